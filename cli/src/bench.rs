@@ -57,7 +57,8 @@ struct Place {
     /// Any setting, for every node; may be given several times.
     #[arg(long, global = true, value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
-    /// PostgreSQL as the message store of the nodes. The measured messages stay in it.
+    /// PostgreSQL as the message store of the nodes. The measured messages stay in it, except with `compare`, which
+    /// creates and removes a database of its own on that server.
     #[arg(long, global = true, value_name = "URL")]
     database_url: Option<SecretString>,
     /// RabbitMQ as the delivery queue of the nodes, beside --database-url.
@@ -85,8 +86,10 @@ impl Place {
             ("--url", !self.urls.is_empty()),
             ("--raft-profile", self.raft_profile.is_some()),
             ("--set", !self.set.is_empty()),
-            ("--database-url", self.database_url.is_some()),
-            ("--rabbitmq-url", self.rabbitmq_url.is_some()),
+            (
+                "--rabbitmq-url without --database-url",
+                self.rabbitmq_url.is_some() && self.database_url.is_none(),
+            ),
             ("--redis-url", self.redis_url.is_some()),
         ];
         match given.into_iter().find(|(_, is_given)| *is_given) {
@@ -100,12 +103,21 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = Output::new(args.output.output);
     let (mut place, mut stop) = (args.place, dev::Stop::new()?);
     place.data = given::file(place.data.as_deref())?;
+    let database = place.database_url.map(|url| database_url(url.expose_secret())).transpose()?;
+    place.database_url = database.map(SecretString::from);
     match &args.task {
         Task::One(command) => one(command, place, output, &mut stop).await,
         Task::Compare(compare) => {
             place.fits_compare()?;
-            let work = bench_compare::run(compare, place.data, place.receiver, output);
-            unless_stopped(&mut stop, work).await.unwrap_or_else(|| Err(stopped()))
+            let servers = (place.database_url, place.rabbitmq_url);
+            let comparison = compare.comparison(place.data, place.receiver, servers)?;
+            let shown = unless_stopped(&mut stop, bench_compare::run(&comparison, output)).await;
+            let cleared = unless_stopped(&mut stop, comparison.clear()).await;
+            if let (Some(Err(error)), None | Some(Err(_))) = (&cleared, &shown) {
+                output::note(&format!("warning: the database of the comparison may be left: {error}"));
+            }
+            shown.ok_or_else(stopped)??;
+            cleared.ok_or_else(stopped)?.map_err(failed)
         }
     }
 }
@@ -127,9 +139,8 @@ async fn one(command: &Command, place: Place, output: Output, stop: &mut dev::St
     let (job, targets, deliver) = job(command, place.receiver)?;
     let program = std::env::current_exe().map_err(Failure::failed)?;
     tell_ignored("bench", &ignored(&place.set));
-    let database = place.database_url.map(|url| database_url(url.expose_secret())).transpose()?;
     let servers = [
-        ("DATABASE_URL", database.map(SecretString::from)),
+        ("DATABASE_URL", place.database_url),
         ("RABBITMQ_URL", place.rabbitmq_url),
         ("REDIS_URL", place.redis_url),
     ];
@@ -292,7 +303,9 @@ mod tests {
             arguments::<Args>(&line).unwrap().place
         };
         assert!(place(&[]).fits_compare().is_ok());
-        for (name, value) in [("--set", "raft.profile=fast"), ("--nodes", "3")] {
+        for (name, value) in
+            [("--set", "raft.profile=fast"), ("--nodes", "3"), ("--rabbitmq-url", "amqp://broker")]
+        {
             let error = place(&[name, value]).fits_compare().unwrap_err();
             assert!(error.to_string().contains(name) && error.exit() == Exit::Usage, "{error}");
         }

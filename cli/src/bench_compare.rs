@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hub_tools::bench::{CompareOptions, run_compare};
+use hub_tools::bench::{CompareOptions, Comparison};
+use secrecy::SecretString;
 
 use super::bench::{Voice, failed};
 use super::{Exit, Failure, Output, given, output, schedule};
@@ -24,26 +25,44 @@ pub(super) struct CompareArgs {
     /// How long each measurement takes.
     #[arg(long, default_value = "5s", value_parser = schedule::span, value_name = "DURATION")]
     duration: Duration,
+    /// Waiting messages in the measurement of a backlog.
+    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000), value_name = "N")]
+    backlog: u64,
+    /// Makes only the measurements with this text in their name; may be given several times.
+    #[arg(long, value_name = "TEXT")]
+    only: Vec<String>,
 }
 
-pub(super) async fn run(
-    args: &CompareArgs,
-    data: Option<PathBuf>,
-    receiver: IpAddr,
-    output: Output,
-) -> Result<(), Failure> {
-    let own = std::env::current_exe().map_err(Failure::failed)?;
-    let others = args.against.iter().map(|program| given::path(program)).collect::<Result<Vec<_>, _>>()?;
-    let options = CompareOptions {
-        programs: std::iter::once(own).chain(others).collect(),
-        etcd: given::file(args.etcd.as_deref())?,
-        rounds: args.rounds.into(),
-        duration: args.duration,
-        data,
-        receiver,
-    };
+impl CompareArgs {
+    /// The comparison of this program with the others.
+    pub(super) fn comparison(
+        &self,
+        data: Option<PathBuf>,
+        receiver: IpAddr,
+        (database, rabbitmq): (Option<SecretString>, Option<SecretString>),
+    ) -> Result<Comparison, Failure> {
+        let own = std::env::current_exe().map_err(Failure::failed)?;
+        let others =
+            self.against.iter().map(|program| given::path(program)).collect::<Result<Vec<_>, _>>()?;
+        let options = CompareOptions {
+            programs: std::iter::once(own).chain(others).collect(),
+            etcd: given::file(self.etcd.as_deref())?,
+            database,
+            rabbitmq,
+            only: self.only.clone(),
+            rounds: self.rounds.into(),
+            duration: self.duration,
+            backlog: self.backlog,
+            data,
+            receiver,
+        };
+        Comparison::new(options).map_err(failed)
+    }
+}
+
+pub(super) async fn run(comparison: &Comparison, output: Output) -> Result<(), Failure> {
     let voice = Voice::new();
-    let report = run_compare(&options, &|text| voice.say(text)).await.map_err(failed)?;
+    let report = comparison.run(&|text| voice.say(text)).await.map_err(failed)?;
     voice.end();
     let heads = report.heads();
     let heads: Vec<&str> = heads.iter().map(String::as_str).collect();

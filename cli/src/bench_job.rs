@@ -18,6 +18,9 @@ pub(super) enum Command {
         load: LoadArgs,
         #[command(flatten)]
         content: ContentArgs,
+        /// Reads each message once it is accepted.
+        #[arg(long)]
+        read_back: bool,
     },
     /// Messages in batches.
     Batch {
@@ -78,6 +81,9 @@ pub(super) enum Command {
         /// Number of kills.
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
         kills: u16,
+        /// Freezes the leader first, as if its machine had lost power.
+        #[arg(long)]
+        freeze: bool,
         /// Time between the return of a killed node and the next kill.
         #[arg(long, default_value = "500ms", value_parser = schedule::span, value_name = "DURATION")]
         pause: Duration,
@@ -184,7 +190,9 @@ pub(super) enum Job {
 /// The job, the number of targets, and whether deliveries are on.
 pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bool), Failure> {
     let (subject, load, content) = match command {
-        Command::Messages { load, content } => (Subject::Messages, load, Some(content)),
+        Command::Messages { load, content, read_back } => {
+            (if *read_back { Subject::ReadBack } else { Subject::Messages }, load, Some(content))
+        }
         Command::Batch { load, content, size } => (Subject::Batch((*size).into()), load, Some(content)),
         Command::Control { load } => (Subject::Control, load, None),
         Command::Reads { load, stale } => (Subject::Reads { stale: *stale }, load, None),
@@ -222,10 +230,11 @@ pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bo
             };
             return Ok((Job::Isolation(job), usize::from(args.targets) - 1, true));
         }
-        Command::Failover { group, kills, pause } => {
+        Command::Failover { group, kills, freeze, pause } => {
             let job = FailoverOptions {
                 kills: (*kills).into(),
                 control: *group == cluster::Group::Control,
+                freeze: *freeze,
                 pause: *pause,
                 quiet: Duration::from_secs(60),
             };

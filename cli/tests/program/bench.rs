@@ -114,3 +114,27 @@ async fn messages_in_a_database_are_watched_while_the_leader_of_control_dies() -
     assert!(report["accepted"].as_u64() > Some(100) && report["usual_gap"]["count"] == 1, "{report}");
     Ok(())
 }
+
+#[test]
+fn a_leader_that_hangs_is_replaced_only_after_a_timeout() -> anyhow::Result<()> {
+    let (exit, report) = report(&["failover", "--freeze", "--kills", "1", "--pause", "0s"])?;
+    assert_eq!(exit, Some(0), "{report}");
+    // The shortest election timeout: a leader whose process has died is replaced sooner.
+    assert!(report["gaps_ms"][0].as_f64() >= Some(200.0), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_comparison_leaves_the_database_server_as_it_was() -> anyhow::Result<()> {
+    let place = Place::on_shared(Kind::Postgres).await?;
+    let chosen = ["--only", "old snapshot", "--only", "read back", "--database-url", place.url()];
+    let (exit, report) =
+        report(&[&["compare", "--rounds", "1", "--duration", "500ms"], &chosen[..]].concat())?;
+    assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{report}");
+    let lines = report["lines"].as_array().map(Vec::as_slice).unwrap_or_default();
+    assert!(lines.len() == 2 && lines.iter().all(|line| line["values"][0].is_number()), "{report}");
+    assert_eq!(place.sql("SELECT count(*) FROM pg_tables WHERE schemaname = 'public'").await?, "0");
+    let left = "SELECT count(*) FROM pg_database WHERE datname LIKE 'message\\_hub\\_bench\\_%'";
+    assert_eq!(place.sql(left).await?, "0");
+    Ok(())
+}

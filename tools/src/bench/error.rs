@@ -42,6 +42,15 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
+    /// The database of a comparison cannot be created, used or removed.
+    #[error("PostgreSQL did not run `{statement}`")]
+    Database {
+        /// The statement.
+        statement: String,
+        /// Why.
+        #[source]
+        source: sqlx::Error,
+    },
     /// The arguments cannot be used.
     #[error("{0}")]
     Usage(String),

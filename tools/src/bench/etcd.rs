@@ -14,8 +14,7 @@ use tonic_prost::ProstCodec;
 use super::{Error, Load, Shot, TempPlace};
 
 const MEMBERS: usize = 3;
-/// Concurrent clients, and the size of a value in bytes: as for messages.
-const CLIENTS: usize = 64;
+/// The size of a value in bytes: as for messages.
 const VALUE: usize = 256;
 /// How long the members may take to elect a leader.
 const READY: Duration = Duration::from_secs(30);
@@ -50,8 +49,13 @@ impl Shot for Client {
     }
 }
 
-/// Puts a second that three members of `program` store on disk.
-pub(super) async fn puts(program: &Path, data: Option<&Path>, duration: Duration) -> Result<f64, Error> {
+/// Puts a second that three members of `program` store on disk for `count` concurrent clients.
+pub(super) async fn puts(
+    program: &Path,
+    data: Option<&Path>,
+    count: usize,
+    duration: Duration,
+) -> Result<f64, Error> {
     let place = TempPlace::new(data)?;
     // Free ports: one for clients and one for members each.
     let listeners: Result<Vec<TcpListener>, _> =
@@ -66,8 +70,8 @@ pub(super) async fn puts(program: &Path, data: Option<&Path>, duration: Duration
     for (at, (client, peer)) in clients.iter().zip(peers).enumerate() {
         members.push(member(program, place.path(), at, (client, peer), &cluster.join(","))?);
     }
-    let mut shots = Vec::with_capacity(CLIENTS);
-    for (number, url) in clients.iter().cycle().take(CLIENTS).enumerate() {
+    let mut shots = Vec::with_capacity(count);
+    for (number, url) in clients.iter().cycle().take(count).enumerate() {
         let endpoint = Endpoint::from_shared(url.clone()).map_err(|error| Error::Usage(error.to_string()))?;
         shots.push(Client { grpc: Grpc::new(endpoint.connect_lazy()), number });
     }

@@ -36,6 +36,9 @@ pub struct FailoverOptions {
     /// `messages`. If a database stores the messages, there is no group `messages`: the leader of `control` is killed, which
     /// must not affect them.
     pub control: bool,
+    /// If true, the leader is frozen, so its connections stay open, as if its machine had lost power. It is killed once
+    /// another node leads.
+    pub freeze: bool,
     /// Time between the return of a killed node and the next kill.
     pub pause: Duration,
     /// How long to wait for further deliveries after the last one.
@@ -123,17 +126,20 @@ pub fn run<'a>(
         let (mut latencies, mut usual) = (Latencies::new()?, Latencies::new()?);
         let mut gaps_ms = Vec::with_capacity(options.kills);
         for kill in 1..=options.kills {
-            let leader = stage.view().await?.leader(group);
-            let leader = leader.and_then(|id| stage.own().ok()?.position(id));
-            let leader = leader.ok_or_else(|| Error::Late(format!("{group} has no leader")))?;
+            let leader = leader(stage, group).await?;
             probe.only_others(nodes, leader);
             probe.warm(stage).await?;
             if !watched.is_zero() {
                 usual.record(probe.gap_after(stage, source::instant(), watched).await?);
             }
             let killed = source::instant();
-            stage.own()?.kill(leader).await?;
+            if options.freeze {
+                stage.own()?.freeze(leader)?;
+            } else {
+                stage.own()?.kill(leader).await?;
+            }
             let gap = probe.gap_after(stage, killed, watched).await?;
+            stage.own()?.kill(leader).await?;
             latencies.record(gap);
             gaps_ms.push((gap.as_secs_f64() * 1e6).round() / 1e3);
             say(&format!(
@@ -167,6 +173,13 @@ pub fn run<'a>(
             file_system: stage.file_system.clone(),
         })
     })
+}
+
+/// The position of the node that leads a group.
+async fn leader(stage: &mut Stage, group: &str) -> Result<usize, Error> {
+    let leader = stage.view().await?.leader(group);
+    let leader = leader.and_then(|id| stage.own().ok()?.position(id));
+    leader.ok_or_else(|| Error::Late(format!("{group} has no leader")))
 }
 
 /// Sends small writes every few milliseconds to the nodes that are up.

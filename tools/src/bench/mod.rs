@@ -21,7 +21,7 @@ mod usage;
 mod verify;
 
 pub use backlog::{BacklogOptions, BacklogReport, run as run_backlog};
-pub use compare::{CompareOptions, CompareReport, run_compare};
+pub use compare::{CompareOptions, CompareReport, Comparison};
 pub use connection::{Connection, Origin};
 pub use error::Error;
 pub use failover::{FailoverOptions, FailoverReport, run as run_failover};

@@ -22,6 +22,8 @@ pub(super) const ANSWER: Duration = Duration::from_secs(15);
 pub enum Subject {
     /// One message a request.
     Messages,
+    /// One message a request, and then a request that reads it.
+    ReadBack,
     /// This many messages a request.
     Batch(usize),
     /// Registrations that change something.
@@ -98,12 +100,13 @@ pub fn run<'a>(
 
 impl Subject {
     const fn has_messages(self) -> bool {
-        matches!(self, Self::Messages | Self::Batch(_))
+        matches!(self, Self::Messages | Self::ReadBack | Self::Batch(_))
     }
 
     fn name(self) -> String {
         match self {
             Self::Messages => "messages".to_owned(),
+            Self::ReadBack => "messages, each read back".to_owned(),
             Self::Batch(size) => format!("batch of {size}"),
             Self::Control => "control".to_owned(),
             Self::Reads { stale: false } => "reads".to_owned(),
@@ -180,7 +183,7 @@ fn report(stage: &Stage, options: &SubjectOptions, outcome: &Outcome, delivered:
 /// When an address is not plain http.
 pub(super) fn shots(stage: &Stage, options: &SubjectOptions) -> Result<Vec<Client>, Error> {
     let path = match options.subject {
-        Subject::Messages => "/api/v1/messages".to_owned(),
+        Subject::Messages | Subject::ReadBack => "/api/v1/messages".to_owned(),
         Subject::Batch(_) => "/api/v1/messages/batch".to_owned(),
         Subject::Control => "/api/v1/services/register".to_owned(),
         Subject::Reads { stale } => {
@@ -244,10 +247,17 @@ impl Client {
         let _infallible = written;
     }
 
+    async fn read(&mut self, id: u128) -> Result<(), String> {
+        let path = format!("{}/{}", self.path, uuid::Uuid::from_u128(id));
+        let path: Uri = path.parse().map_err(|error| format!("{path}: {error}"))?;
+        let reply = self.connection.request(Method::GET, &path, None, Bytes::new(), ANSWER).await?;
+        if reply.status.is_success() { Ok(()) } else { Err(reason(&reply)) }
+    }
+
     fn body(&self) -> String {
         let mut body = String::with_capacity(256 + self.pad.len());
         match self.subject {
-            Subject::Messages => self.push_message(&mut body, self.fired),
+            Subject::Messages | Subject::ReadBack => self.push_message(&mut body, self.fired),
             Subject::Batch(size) => {
                 body.push_str(r#"{"messages":["#);
                 for item in 0..size {
@@ -282,9 +292,12 @@ impl Shot for Client {
             return Err(reason(&reply));
         }
         match self.subject {
-            Subject::Messages => {
+            Subject::Messages | Subject::ReadBack => {
                 let id = message_id(&reply.body).ok_or("a 2xx answer without an id")?;
                 self.ledger.lock().accept(id, source::instant());
+                if self.subject == Subject::ReadBack {
+                    self.read(id).await?;
+                }
                 Ok(1)
             }
             Subject::Batch(_) => batch(&reply.body, &self.ledger),

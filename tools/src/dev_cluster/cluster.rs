@@ -10,6 +10,7 @@ use hub_core::access::Scope;
 use hub_core::id::ServiceName;
 use message_hub_client::ClusterView;
 use message_hub_client::{self as client, Call, Client, source};
+use rustix::process::Signal;
 use secrecy::{ExposeSecret as _, SecretString};
 use url::Url;
 
@@ -264,6 +265,15 @@ impl DevCluster {
             Some(node) => node.kill().await.map_err(|source| Error::Spawn { source }),
             None => Ok(()),
         }
+    }
+
+    /// Freezes a node until it is killed.
+    ///
+    /// # Errors
+    /// When it does not run.
+    pub fn freeze(&self, index: usize) -> Result<(), Error> {
+        let frozen = self.nodes.get(index).map_or(Ok(()), |node| node.signal(Signal::STOP));
+        frozen.map_err(|source| Error::Spawn { source })
     }
 
     /// Stops all nodes cleanly, then removes the folder if it is temporary.

@@ -201,11 +201,14 @@ impl Node {
 
     /// Asks its process to stop cleanly.
     pub(super) fn terminate(&self) {
+        // It may have ended already, which is fine.
+        let _unless_gone = self.signal(Signal::TERM);
+    }
+
+    /// Sends a signal to the process. Fails if there is none.
+    pub(super) fn signal(&self, signal: Signal) -> std::io::Result<()> {
         let pid = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
-        if let Some(pid) = pid {
-            // It may have ended already, which is fine.
-            let _unless_gone = rustix::process::kill_process(pid, Signal::TERM);
-        }
+        Ok(rustix::process::kill_process(pid.ok_or(rustix::io::Errno::SRCH)?, signal)?)
     }
 
     /// Waits until its process has ended, and kills it after `within`.

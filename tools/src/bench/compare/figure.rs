@@ -1,0 +1,104 @@
+//! The figures that a comparison takes from the result of a measurement.
+
+use std::time::Duration;
+
+use crate::bench::{BacklogReport, FailoverReport, IsolationReport, NodeUsage, Report, TransactionsReport};
+
+/// The result of one measurement of one program.
+pub(super) enum Measured {
+    Steady(Report),
+    Transactions(TransactionsReport),
+    Failover(FailoverReport),
+    Backlog(BacklogReport),
+    Isolation(IsolationReport),
+    /// What the nodes used, and in which time.
+    Idle(Vec<NodeUsage>, Duration),
+}
+
+impl Measured {
+    /// Accepted messages that never arrived, and transactions that were lost or half done.
+    pub(super) const fn lost(&self) -> u64 {
+        match self {
+            Self::Steady(report) => report.lost,
+            Self::Transactions(report) => report.lost + report.half_done,
+            Self::Failover(report) => report.lost,
+            Self::Backlog(report) => report.lost,
+            Self::Isolation(report) => report.lost,
+            Self::Idle(..) => 0,
+        }
+    }
+}
+
+/// One line of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Figure {
+    /// Accepted or done a second.
+    Rate,
+    /// Delivered a second.
+    Delivered,
+    /// From the request to its answer.
+    AcceptP99,
+    /// From the answer to the arrival.
+    DeliveryP95,
+    /// Written to disk for each message, by all nodes together.
+    Bytes,
+    /// The time without a committed write.
+    GapP50,
+    GapMax,
+    /// The rate with a backlog, as a share of the rate without one.
+    RateKept,
+    /// The time to list a page of a backlog.
+    PageP95,
+    /// How much later messages arrive at the other targets while one hangs.
+    OthersP99,
+    /// Resident memory of the first node.
+    Memory,
+    /// Its share of one processor.
+    Processor,
+}
+
+impl Figure {
+    /// What follows the name of the trial, and the unit.
+    pub(super) const fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Rate => ("", "/s"),
+            Self::Delivered => (", delivered", "/s"),
+            Self::AcceptP99 => (", answered, p99", "ms"),
+            Self::DeliveryP95 => (", then delivered, p95", "ms"),
+            Self::Bytes => (", written for each", "bytes"),
+            Self::GapP50 => (", p50", "ms"),
+            Self::GapMax => (", longest", "ms"),
+            Self::RateKept => (", share of the rate without it", "%"),
+            Self::PageP95 => (", a page listed, p95", "ms"),
+            Self::OthersP99 => (", change of the others' p99", "%"),
+            Self::Memory => (", memory", "MB"),
+            Self::Processor => (", processor", "%"),
+        }
+    }
+
+    /// Its value; `None` if the result does not have it.
+    pub(super) fn of(self, measured: &Measured) -> Option<f64> {
+        match (measured, self) {
+            (Measured::Steady(report), Self::Rate) => Some(report.accepted_per_s),
+            (Measured::Steady(report), Self::Delivered) => report.delivered_per_s,
+            (Measured::Steady(report), Self::AcceptP99) => Some(report.accept.p99_ms),
+            (Measured::Steady(report), Self::DeliveryP95) => Some(report.delivery.as_ref()?.p95_ms),
+            (Measured::Steady(report), Self::Bytes) => report.written_bytes_per_message,
+            (Measured::Transactions(report), Self::Rate) => Some(report.committed_per_s),
+            (Measured::Failover(report), Self::GapP50) => Some(report.gap.p50_ms),
+            (Measured::Failover(report), Self::GapMax) => Some(report.gap.max_ms),
+            (Measured::Backlog(report), Self::Delivered) => Some(report.delivered_per_s),
+            (Measured::Backlog(report), Self::PageP95) => Some(report.steps.last()?.page.p95_ms),
+            (Measured::Backlog(report), Self::RateKept) => match report.steps.as_slice() {
+                [empty, .., full] => Some(100.0 * full.accepted_per_s / empty.accepted_per_s),
+                _ => None,
+            },
+            (Measured::Isolation(report), Self::OthersP99) => Some(report.p99_moved_percent),
+            (Measured::Idle(nodes, _), Self::Memory) => Some(nodes.first()?.rss_bytes as f64 / 1e6),
+            (Measured::Idle(nodes, time), Self::Processor) => {
+                Some(100.0 * nodes.first()?.cpu_s / time.as_secs_f64())
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Compares programs: makes the same measurements with each in turn, for several rounds.
+
+mod database;
+mod figure;
+mod table;
+mod trial;
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use secrecy::SecretString;
+
+use self::database::Database;
+use self::figure::{Figure, Measured};
+use self::trial::{Store, Trial, Work};
+use super::{
+    Error, Stage, StageOptions, etcd, run, run_backlog, run_failover, run_isolation, run_transactions,
+};
+
+pub use table::CompareReport;
+
+/// How long a new node gets to finish its start before it counts as idle.
+const SETTLE: Duration = Duration::from_secs(3);
+/// Keeps the queues of a measurement apart from those of a cluster on the same broker.
+const QUEUE_PREFIX: &str = "message-hub-bench";
+
+/// What is compared.
+#[derive(Clone, Debug)]
+pub struct CompareOptions {
+    /// The programs, each a version of the hub.
+    pub programs: Vec<PathBuf>,
+    /// The program of etcd, as a peer for writes that a majority stores.
+    pub etcd: Option<PathBuf>,
+    /// A PostgreSQL server. Each measurement on it gets a new database.
+    pub database: Option<SecretString>,
+    /// A RabbitMQ server, for measurements with PostgreSQL.
+    pub rabbitmq: Option<SecretString>,
+    /// Makes only the measurements whose names contain one of these texts; all if there are none.
+    pub only: Vec<String>,
+    /// How often each program is measured.
+    pub rounds: usize,
+    /// Duration of each measurement.
+    pub duration: Duration,
+    /// Number of waiting messages in the measurement of a backlog.
+    pub backlog: u64,
+    /// Folder for the data; the system's temporary folder if `None`.
+    pub data: Option<PathBuf>,
+    /// Address of this machine under which the nodes reach the receiver.
+    pub receiver: IpAddr,
+}
+
+/// A comparison. After [`run`](Self::run) has ended or was dropped, call [`clear`](Self::clear).
+pub struct Comparison {
+    options: CompareOptions,
+    trials: Vec<Trial>,
+    database: Option<Database>,
+}
+
+/// The results of one trial, with one entry for each round.
+struct Rounds {
+    programs: Vec<Vec<Measured>>,
+    puts: Vec<f64>,
+}
+
+impl Comparison {
+    /// Chooses the measurements.
+    ///
+    /// # Errors
+    /// When the options choose none, or the URL of the database is not valid.
+    pub fn new(options: CompareOptions) -> Result<Self, Error> {
+        let trials = trial::chosen(&options)?;
+        let database = options.database.as_ref().map(Database::new).transpose()?;
+        Ok(Self { options, trials, database })
+    }
+
+    /// Makes the measurements; `say` gets progress messages.
+    ///
+    /// # Errors
+    /// When one of them cannot be made.
+    pub fn run<'a>(&'a self, say: &'a dyn Fn(&str)) -> LocalBoxFuture<'a, Result<CompareReport, Error>> {
+        Box::pin(async move {
+            let CompareOptions { programs, rounds, duration, data, .. } = &self.options;
+            // A server that cannot be used should not end the comparison after minutes.
+            if let Some(database) = &self.database {
+                database.renew().await?;
+            }
+            let empty =
+                || Rounds { programs: programs.iter().map(|_| Vec::new()).collect(), puts: Vec::new() };
+            let mut found: Vec<Rounds> = self.trials.iter().map(|_| empty()).collect();
+            for round in 1..=*rounds {
+                for (trial, found) in self.trials.iter().zip(&mut found) {
+                    let tell = |program: &Path| {
+                        say(&format!("round {round} of {rounds}: {}, {}", trial.name, program.display()));
+                    };
+                    for (program, results) in programs.iter().zip(&mut found.programs) {
+                        tell(program);
+                        results.push(self.measure(program, trial).await?);
+                    }
+                    if let (Some(program), Some(clients)) = (&self.options.etcd, trial.etcd_clients) {
+                        tell(program);
+                        found.puts.push(etcd::puts(program, data.as_deref(), clients, *duration).await?);
+                    }
+                }
+            }
+            Ok(self.report(&found))
+        })
+    }
+
+    /// Removes the database of the last measurement.
+    ///
+    /// # Errors
+    /// When the server refuses or does not answer.
+    pub fn clear(&self) -> LocalBoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            match &self.database {
+                Some(database) => database.remove().await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    async fn measure(&self, program: &Path, trial: &Trial) -> Result<Measured, Error> {
+        let database = self.database.as_ref().filter(|_| trial.store != Store::BuiltIn);
+        let mut servers = Vec::new();
+        if let Some(database) = database {
+            database.renew().await?;
+            servers.push(("DATABASE_URL", database.url()));
+        }
+        if let Some(url) = self.options.rabbitmq.as_ref().filter(|_| trial.store == Store::RabbitMq) {
+            servers.extend([("RABBITMQ_URL", url.clone()), ("QUEUE_PREFIX", QUEUE_PREFIX.into())]);
+        }
+        let (targets, deliver) = trial.work.targets();
+        let stage = StageOptions {
+            urls: Vec::new(),
+            token: None,
+            program: program.to_owned(),
+            nodes: trial.nodes,
+            data: self.options.data.clone(),
+            profile: None,
+            settings: Vec::new(),
+            servers,
+            receiver: self.options.receiver,
+            targets,
+            deliver,
+        };
+        let mut stage = Stage::build(&stage).await?;
+        stage.open().await?;
+        let _snapshot = match database.filter(|_| trial.store == Store::OldSnapshot) {
+            Some(database) => Some(database.hold_snapshot().await?),
+            None => None,
+        };
+        let measured = work(&mut stage, &trial.work).await?;
+        stage.close().await?;
+        Ok(measured)
+    }
+
+    fn report(&self, found: &[Rounds]) -> CompareReport {
+        let CompareOptions { programs, etcd, rounds, .. } = &self.options;
+        let mut lines = Vec::new();
+        for (trial, found) in self.trials.iter().zip(found) {
+            for figure in trial.figures {
+                let values =
+                    |rounds: &Vec<Measured>| rounds.iter().filter_map(|one| figure.of(one)).collect();
+                let mut columns: Vec<Vec<f64>> = found.programs.iter().map(values).collect();
+                if etcd.is_some() {
+                    columns.push(if *figure == Figure::Rate { found.puts.clone() } else { Vec::new() });
+                }
+                let (words, unit) = figure.words();
+                lines.push(table::Line::new(format!("{}{words}", trial.name), unit, columns));
+            }
+        }
+        CompareReport {
+            subject: "compare",
+            programs: programs.iter().chain(etcd).map(|program| program.display().to_string()).collect(),
+            rounds: *rounds,
+            lines,
+            lost: found.iter().flat_map(|found| &found.programs).flatten().map(Measured::lost).sum(),
+            processors: std::thread::available_parallelism().map_or(1, usize::from),
+        }
+    }
+}
+
+async fn work(stage: &mut Stage, work: &Work) -> Result<Measured, Error> {
+    let silent = |_: &str| ();
+    Ok(match work {
+        Work::Steady(work) => Measured::Steady(run(stage, work, &silent).await?),
+        Work::Transactions(work) => Measured::Transactions(run_transactions(stage, work, &silent).await?),
+        Work::Failover(work) => Measured::Failover(run_failover(stage, work, &silent).await?),
+        Work::Backlog(work) => Measured::Backlog(run_backlog(stage, work, &silent).await?),
+        Work::Isolation(work) => Measured::Isolation(run_isolation(stage, work, &silent).await?),
+        Work::Idle(duration) => {
+            tokio::time::sleep(SETTLE).await;
+            let before = stage.usage();
+            tokio::time::sleep(*duration).await;
+            Measured::Idle(stage.used_since(&before).await, *duration)
+        }
+    })
+}
