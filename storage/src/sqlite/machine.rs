@@ -65,28 +65,34 @@ impl SqliteMachine {
         &self.writer
     }
 
-    async fn write_back(&self) -> Result<bool, Fault> {
-        let mut paused = self.writer.pause().await?;
-        paused.begin_step()?;
-        let complete = paused.write_back(&self.folder.database()).await?;
-        paused.end_step();
-        Ok(complete)
+    fn write_back(&self) -> BoxFuture<'_, Result<bool, Fault>> {
+        Box::pin(async move {
+            let mut paused = self.writer.pause().await?;
+            paused.begin_step()?;
+            let complete = paused.write_back(&self.folder.database()).await?;
+            paused.end_step();
+            Ok(complete)
+        })
     }
 
-    async fn replace(&mut self, name: &str) -> Result<(), Fault> {
-        let mut paused = self.writer.pause().await?;
-        // A failure from here on leaves the machine between two states.
-        paused.begin_step()?;
-        self.folder.place(name)?;
-        self.folder.switch(name)?;
-        let path = self.folder.database();
-        let old = paused.switch(&path).await?;
-        self.reader.switch(&path).await;
-        old.close().await.map_err(Fault::sql("closing the replaced database"))?;
-        (self.mark, self.durable) = (paused.mark().clone(), AppliedMark::default());
-        self.folder.clean()?;
-        paused.end_step();
-        Ok(())
+    /// Replaces the database with a copy. A bad copy changes nothing.
+    fn replace(&mut self, copy: SnapshotFile) -> BoxFuture<'_, Result<(), Fault>> {
+        Box::pin(async move {
+            let name = snapshot::receive(&self.folder, &copy).await?;
+            let mut paused = self.writer.pause().await?;
+            // A failure from here on leaves the machine between two states.
+            paused.begin_step()?;
+            self.folder.place(&name)?;
+            self.folder.switch(&name)?;
+            let path = self.folder.database();
+            let old = paused.switch(&path).await?;
+            self.reader.switch(&path).await;
+            old.close().await.map_err(Fault::sql("closing the replaced database"))?;
+            (self.mark, self.durable) = (paused.mark().clone(), AppliedMark::default());
+            self.folder.clean()?;
+            paused.end_step();
+            Ok(())
+        })
     }
 
     fn intact(&self) -> Result<(), StateMachineError> {
@@ -138,9 +144,7 @@ impl StateMachine for SqliteMachine {
 
     async fn install(&mut self, file: SnapshotFile) -> Result<(), StateMachineError> {
         self.intact()?;
-        // A bad copy changes nothing.
-        let name = snapshot::receive(&self.folder, &file).await?;
-        Ok(self.replace(&name).await?)
+        Ok(self.replace(file).await?)
     }
 
     async fn close(&mut self) -> Result<(), StateMachineError> {

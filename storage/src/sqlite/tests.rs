@@ -1,6 +1,7 @@
 //! Crashes and copies: the data on disk is either intact, or reported as damaged.
 
 mod damage;
+mod working_set;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -3,7 +3,8 @@
 //! The replicated log makes every entry durable and is applied again after a crash, so the database need not commit each entry. A
 //! transaction stays open across entries, and a page that many messages change is written only once. It is committed after
 //! [`LONGEST`], or when it is large, or as soon as anyone reads more than a single message: a reader always sees everything that
-//! was applied before.
+//! was applied before. Within the transaction, changes wait in the [`WorkingSet`], and are written after their entries have been
+//! answered.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,16 +12,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use hub_core::codec::Command as _;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Line, Record};
 use hub_core::port::{AppliedMark, Entry};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
-use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use super::apply::{self, Effects, Ledger};
+use super::apply::{self, Effects, Ledger, WorkingSet};
 use super::command::{Command, Reply};
 use super::damaged::Damaged;
 use super::database;
@@ -50,8 +53,17 @@ const NEXT_EXPIRY: &str = "SELECT min(d.lease_end) FROM deliveries d INDEXED BY 
 pub(super) struct Writer {
     state: Arc<Mutex<State>>,
     progress: Arc<Progress>,
-    /// Commits run as tasks, because a reader that gives up must not leave one half done.
-    commits: TaskTracker,
+    /// Writes and commits run as tasks, because a reader that gives up must not leave one half done.
+    steps: TaskTracker,
+}
+
+/// How far the changes are taken.
+#[derive(Clone, Copy)]
+enum Step {
+    /// Queries on the writing connection see them.
+    Write,
+    /// All readers see them.
+    Commit,
 }
 
 /// Counts the batches of entries.
@@ -64,6 +76,9 @@ struct Progress {
     shrunk: AtomicU64,
 }
 
+/// The replies to each entry, and their effects.
+type Applied = (Vec<Vec<Reply>>, Effects);
+
 /// The writer without an open transaction. Nothing is applied while this exists.
 pub(super) type Paused = OwnedMutexGuard<State>;
 
@@ -72,8 +87,8 @@ pub(super) struct State {
     connection: SqliteConnection,
     mark: AppliedMark,
     ledger: Ledger,
-    /// The targets whose counters have changed since the last commit.
-    counted: BTreeSet<ServiceName>,
+    /// Empty while no transaction is open.
+    set: WorkingSet,
     open: Option<Open>,
     write_back: WriteBack,
     space: Space,
@@ -81,7 +96,7 @@ pub(super) struct State {
     /// Set during each step. If it stays set, the step has failed or was cancelled, and the state in memory may differ from the
     /// stored one.
     uncertain: bool,
-    /// Why a commit for a reader failed. The next apply fails for the same reason, and ends the node.
+    /// Why a write or a commit in a task failed. The next apply fails for the same reason, and ends the node.
     failure: Option<Fault>,
     damaged: Damaged,
 }
@@ -106,7 +121,7 @@ impl Writer {
             connection,
             mark,
             ledger,
-            counted: BTreeSet::new(),
+            set: WorkingSet::default(),
             open: None,
             write_back: WriteBack::new(path),
             space,
@@ -115,21 +130,27 @@ impl Writer {
             failure: None,
             damaged,
         };
-        Ok(Self { state: Arc::new(Mutex::new(state)), progress, commits: TaskTracker::new() })
+        Ok(Self { state: Arc::new(Mutex::new(state)), progress, steps: TaskTracker::new() })
     }
 
-    /// Applies entries. They become visible when anyone reads.
-    pub(super) async fn apply(
-        &self,
+    /// Applies entries. They become visible when anyone reads. The future is boxed, so that it is compiled in this crate.
+    pub(super) fn apply<'a>(
+        &'a self,
         node: NodeId,
         entries: Vec<Entry<Command>>,
-        mark: &AppliedMark,
-    ) -> Result<(Vec<Vec<Reply>>, Effects), Fault> {
-        let mut state = self.state.lock().await;
-        state.begin_step()?;
-        let applied = state.apply(node, entries, mark).await?;
-        state.end_step();
-        Ok(applied)
+        mark: &'a AppliedMark,
+    ) -> BoxFuture<'a, Result<Applied, Fault>> {
+        Box::pin(async move {
+            let mut state = Arc::clone(&self.state).lock_owned().await;
+            state.begin_step()?;
+            let applied = state.apply(node, entries, mark).await?;
+            state.end_step();
+            if state.set.is_worth_writing() {
+                // The replies need not wait. If this fails, the next apply reports it.
+                drop(self.start(state, Step::Write));
+            }
+            Ok(applied)
+        })
     }
 
     /// The newest time of any applied entry.
@@ -144,21 +165,21 @@ impl Writer {
     }
 
     /// The state with everything that was applied, committed or not. Fails if an earlier step did not end.
-    async fn latest(&self) -> Result<MutexGuard<'_, State>, Fault> {
-        let state = self.state.lock().await;
+    async fn latest(&self) -> Result<OwnedMutexGuard<State>, Fault> {
+        let state = Arc::clone(&self.state).lock_owned().await;
         state.check()?;
-        Ok(state)
+        if state.set.is_written() { Ok(state) } else { finish(self.start(state, Step::Write)).await }
     }
 
     /// How many messages for a target are waiting without a claim, and since when; `None` if there are none.
     pub(super) async fn line(&self, target: &ServiceName) -> Result<Option<Line>, Fault> {
+        if !self.any_waits(target).await {
+            return Ok(None);
+        }
         let mut state = self.latest().await?;
         let State { connection, ledger, .. } = &mut *state;
         let counters = ledger.backlog.get(target).copied().unwrap_or_default();
         let waiting = counters.depth.saturating_sub(counters.in_flight);
-        if waiting == 0 {
-            return Ok(None);
-        }
         let first = ledger.first_due(connection, target).await?;
         Ok(first.map(|first| Line { first, waiting }))
     }
@@ -238,21 +259,31 @@ impl Writer {
 
     /// Commits the open transaction, and lets none begin while the result exists.
     pub(super) async fn pause(&self) -> Result<Paused, Fault> {
-        let state = Arc::clone(&self.state);
-        let committed = self.commits.spawn(async move {
-            let mut state = state.lock_owned().await;
+        finish(self.start(Arc::clone(&self.state).lock_owned().await, Step::Commit)).await
+    }
+
+    fn start(&self, mut state: OwnedMutexGuard<State>, step: Step) -> Running {
+        self.steps.spawn(async move {
             state.begin_step()?;
-            if let Err(fault) = state.commit().await {
+            let done = match step {
+                Step::Write => state.write().await,
+                Step::Commit => state.commit().await,
+            };
+            if let Err(fault) = done {
                 return Err(state.failure.insert(fault).again());
             }
             state.end_step();
             Ok(state)
-        });
-        committed.await.map_err(|error| Fault::File {
-            during: "committing the applied entries",
-            source: std::io::Error::other(error),
-        })?
+        })
     }
+}
+
+/// A step that holds the state, and returns it. If this is dropped, the step goes on, and releases the state at its end.
+type Running = JoinHandle<Result<OwnedMutexGuard<State>, Fault>>;
+
+async fn finish(step: Running) -> Result<OwnedMutexGuard<State>, Fault> {
+    let during = "writing the applied entries";
+    step.await.map_err(|error| Fault::File { during, source: std::io::Error::other(error) })?
 }
 
 impl State {
@@ -295,7 +326,7 @@ impl State {
         node: NodeId,
         entries: Vec<Entry<Command>>,
         mark: &AppliedMark,
-    ) -> Result<(Vec<Vec<Reply>>, Effects), Fault> {
+    ) -> Result<Applied, Fault> {
         let commands = entries.iter().flat_map(|entry| &entry.commands);
         let (count, bytes) = commands
             .fold((0, 0), |(count, bytes), submitted| (count + 1, bytes + submitted.command.size_hint()));
@@ -303,8 +334,8 @@ impl State {
             let begin = sqlx::query("BEGIN IMMEDIATE").execute(&mut self.connection);
             begin.await.map_err(Fault::sql("beginning to apply"))?;
         }
-        let Self { connection, ledger, counted, .. } = self;
-        let (replies, mut effects) = apply::entries(connection, ledger, counted, node, entries).await?;
+        let Self { connection, ledger, set, .. } = self;
+        let (replies, mut effects) = apply::entries(connection, ledger, set, node, entries).await?;
         // A reader would have to commit first, so read the messages to deliver here.
         for grant in &mut effects.granted {
             let ids: Vec<MessageId> = grant.claims.iter().map(|claim| claim.message).collect();
@@ -322,9 +353,18 @@ impl State {
         Ok((replies, effects))
     }
 
+    async fn write(&mut self) -> Result<(), Fault> {
+        self.set.flush(&mut self.connection).await?;
+        self.set.trim();
+        Ok(())
+    }
+
     async fn commit(&mut self) -> Result<(), Fault> {
         let Some(open) = self.open.take() else { return Ok(()) };
-        apply::write_counters(&mut self.connection, &self.ledger, &mut self.counted).await?;
+        // Between two transactions, a repair or a copy may change any row.
+        let mut set = std::mem::take(&mut self.set);
+        set.flush(&mut self.connection).await?;
+        apply::write_counters(&mut self.connection, &self.ledger, &mut set.counted).await?;
         database::write_state(&mut self.connection, &self.mark, &self.ledger).await?;
         let commit = sqlx::query("COMMIT").execute(&mut self.connection);
         commit.await.map_err(Fault::sql("committing the applied entries"))?;

@@ -85,11 +85,12 @@ async fn against_the_model(
     Ok((entries, answers, dump(folder.path()).await))
 }
 
-/// Applies the same entries in batches of these sizes.
+/// Applies the same entries in batches of these sizes. Without `restarts`, changes stay in memory for as long as they can.
 async fn in_portions(
     entries: &[Entry<Command>],
     answers: &[Vec<Vec<Reply>>],
     sizes: &[usize],
+    restarts: bool,
 ) -> Result<String, TestCaseError> {
     let folder = tempfile::tempdir().unwrap();
     let (mut other, _) = machine(folder.path(), Arc::default()).await;
@@ -100,7 +101,7 @@ async fn in_portions(
         let last = portion.last().map_or(0, |entry| entry.index);
         replies.extend(other.apply(portion.to_vec(), mark(last)).await.unwrap());
         rest = more;
-        if last % 3 == 0 {
+        if restarts && last % 3 == 0 {
             // A restart in the middle changes nothing.
             other.close().await.unwrap();
             drop(other);
@@ -127,7 +128,10 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let (entries, answers, rows) = against_the_model(&all, |_| {}).await?;
-            prop_assert_eq!(in_portions(&entries, &answers, &sizes).await?, rows, "rows in other portions");
+            for restarts in [true, false] {
+                let other = in_portions(&entries, &answers, &sizes, restarts).await?;
+                prop_assert_eq!(&other, &rows, "rows in other portions, with restarts: {}", restarts);
+            }
             Ok(())
         })?;
     }

@@ -138,7 +138,7 @@ impl Work<'_> {
 
     /// Claims one message. If no attempt may start any more, ends the message instead, as far as `endings` allows.
     fn claim_one(&mut self, id: MessageId, hold: Hold, endings: &mut usize) -> Option<Granted> {
-        let open = self.slots.get(&id)?.open.as_ref()?;
+        let open = self.set.slots.get(&id)?.open.as_ref()?;
         if open.expires_at.is_some_and(|expires| expires <= hold.claimed_at) {
             let status = open.status.after(Transition::Expire, false).unwrap_or(Status::Expired);
             if let Some(left) = endings.checked_sub(1) {
@@ -205,7 +205,7 @@ impl Work<'_> {
     }
 
     fn holds(&self, claim: &Claim) -> bool {
-        let open = self.slots.get(&claim.message).and_then(|slot| slot.open.as_ref());
+        let open = self.set.slots.get(&claim.message).and_then(|slot| slot.open.as_ref());
         open.is_some_and(|open| {
             open.attempt == claim.attempt
                 && open.hold.is_some_and(|hold| (hold.owner, hold.term) == (claim.owner, claim.term))
@@ -232,7 +232,7 @@ impl Work<'_> {
             SettleOutcome::RetryAt { at, counted } => self.retry(id, at, counted, settlement.error),
         };
         if done && let Some(attempt) = settlement.attempt {
-            self.attempts.push((id, Attempt { number: settlement.claim.attempt, ..attempt }));
+            self.set.attempts.push((id, Attempt { number: settlement.claim.attempt, ..attempt }));
         }
         done
     }
@@ -271,7 +271,8 @@ impl Work<'_> {
                 && started_at == attempt.started_at.as_millis()
                 && outcome == attempt.outcome.as_str()
         };
-        let waiting = self.attempts.iter().rfind(|(of, other)| *of == id && other.number == claim.attempt);
+        let waiting =
+            self.set.attempts.iter().rfind(|(of, other)| *of == id && other.number == claim.attempt);
         if let Some((_, other)) = waiting {
             return Ok(same(other.node.0, other.started_at.as_millis(), other.outcome.as_str()));
         }

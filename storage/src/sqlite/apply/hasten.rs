@@ -9,7 +9,7 @@ impl Work<'_> {
     /// Makes a message due now. Returns `false` and changes nothing if it does not wait for a retry.
     pub(super) fn hasten(&mut self, id: MessageId) -> bool {
         let clock = self.clock();
-        let Some(open) = self.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return false };
+        let Some(open) = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return false };
         if open.status != Status::Retrying || open.due <= clock {
             return false;
         }

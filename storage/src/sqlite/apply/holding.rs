@@ -34,7 +34,7 @@ impl Work<'_> {
     /// Releases a message for delivery. The time it was held does not count towards its age or its waiting time.
     fn release(&mut self, id: MessageId) -> Option<Status> {
         let clock = self.clock();
-        let slot = self.slots.get_mut(&id)?;
+        let slot = self.set.slots.get_mut(&id)?;
         let known = slot.known.as_mut()?;
         let status = known.status.after(Transition::Unhold, false)?;
         known.status = status;
@@ -57,7 +57,7 @@ impl Work<'_> {
         };
         let (target, due, bytes) = (open.target.clone(), open.due, open.bytes);
         slot.open = Some(open);
-        self.unheld.push(id);
+        self.set.unheld.push(id);
         self.touch(id);
         self.count(&target, |counters| {
             counters.depth += 1;
@@ -70,7 +70,7 @@ impl Work<'_> {
     /// Ends a held message without delivery.
     fn end_held(&mut self, id: MessageId, how: Transition, error: Option<Arc<str>>) -> Option<Status> {
         let clock = self.clock();
-        let slot = self.slots.get_mut(&id)?;
+        let slot = self.set.slots.get_mut(&id)?;
         let known = slot.known.as_mut()?;
         let status = known.status.after(how, false)?;
         known.status = status;
@@ -86,7 +86,7 @@ impl Work<'_> {
             error,
             last_request: None,
         });
-        self.unheld.push(id);
+        self.set.unheld.push(id);
         self.touch(id);
         Some(status)
     }
@@ -98,7 +98,7 @@ impl Work<'_> {
         let rows = rows.map_err(Fault::sql("looking for held messages that have expired"))?;
         let ids = rows.iter().map(|found| row::message_id(row::get(found, 0, "id")?));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
-        let unknown: Vec<_> = ids.iter().copied().filter(|id| !self.slots.contains_key(id)).collect();
+        let unknown: Vec<_> = ids.iter().copied().filter(|id| !self.set.slots.contains_key(id)).collect();
         self.load_whole(&unknown).await?;
         for id in &ids {
             self.end_held(*id, Transition::Expire, None);

@@ -102,11 +102,11 @@ impl Work<'_> {
 
     /// The answer to a message that already exists, by its id or by its caller's key; `None` if it is new.
     fn known(&self, message: &NewMessage) -> Option<Judged> {
-        if let Some(known) = self.slots.get(&message.id).and_then(|slot| slot.known.as_ref()) {
+        if let Some(known) = self.set.slots.get(&message.id).and_then(|slot| slot.known.as_ref()) {
             return Some(Ok(accepted(message, known.created_at, false)));
         }
         let key = message.idempotency.as_ref()?;
-        let row = self.keys.get(&key_name(key))?;
+        let row = self.set.keys.get(&key_name(key))?;
         if self.clock().since(row.stored_at) >= KEY_LIFETIME {
             return None;
         }
@@ -138,9 +138,9 @@ impl Work<'_> {
         // A held message has no open row, and does not count towards a backlog.
         let open = message.hold.is_none().then(|| self.open(&message, seq, claim.as_ref(), turn));
         let dirty = open.is_some();
-        self.touched.extend(dirty.then_some(message.id));
-        self.slots.insert(message.id, Slot { seq, known, open, stored: false, dirty, fate: None });
-        self.inserts.push((seq, message));
+        self.set.touched.extend(dirty.then_some(message.id));
+        self.set.slots.insert(message.id, Slot { seq, known, open, stored: false, dirty, fate: None });
+        self.set.inserts.push((seq, message));
         answer
     }
 
@@ -196,8 +196,8 @@ impl Work<'_> {
             accepted_at: message.created_at,
             stored_at: self.clock(),
         };
-        self.keys.insert(name.clone(), row);
-        self.new_keys.push(name);
+        self.set.keys.insert(name.clone(), row);
+        self.set.new_keys.push(name);
     }
 }
 

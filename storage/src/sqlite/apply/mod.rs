@@ -1,5 +1,5 @@
-//! Applies entries. The rows they touch are read in bulk, the commands run in memory one after the other, and the changes are
-//! written in bulk. All of this is one transaction.
+//! Applies entries. The rows they touch are read in bulk, and the commands run in memory one after the other. The changes stay in
+//! the [`WorkingSet`] until they are written in bulk.
 
 mod claim;
 mod hasten;
@@ -7,6 +7,7 @@ mod holding;
 mod insert;
 mod operator;
 mod rows;
+mod set;
 mod sweep;
 mod work;
 
@@ -24,6 +25,7 @@ use super::command::{Command, Item, Reply};
 use super::fault::Fault;
 
 pub(super) use rows::{find_keys, key_name, write_counters, write_open};
+pub(super) use set::WorkingSet;
 pub(super) use work::{Counters, KeyName, Ledger};
 
 /// The effects of applied entries on the delivery queue of this node.
@@ -74,16 +76,16 @@ impl Effects {
     }
 }
 
-/// Applies entries inside the caller's transaction. Adds the targets whose counters have changed to `counted`; before the
-/// transaction ends, [`write_counters`] must write them.
+/// Applies entries inside the caller's transaction. Before it ends, [`WorkingSet::flush`] and [`write_counters`] must write the
+/// changes.
 pub(super) async fn entries(
     connection: &mut SqliteConnection,
     ledger: &mut Ledger,
-    counted: &mut BTreeSet<ServiceName>,
+    set: &mut WorkingSet,
     node: NodeId,
     entries: Vec<Entry<Command>>,
 ) -> Result<(Vec<Vec<Reply>>, Effects), Fault> {
-    let mut work = Work::new(connection, ledger, counted, node);
+    let mut work = Work { connection, ledger, set, node, effects: Effects::default() };
     work.load(&entries).await?;
     let mut replies = Vec::with_capacity(entries.len());
     for entry in entries {
@@ -100,7 +102,7 @@ pub(super) async fn entries(
                 Command::Claim(claim) => Reply::Claimed(work.claim(claim, submitted.request).await?),
                 Command::Sweep(sweep) => Reply::Swept(work.sweep(sweep).await?),
                 Command::Audit(records) => {
-                    work.audits.extend(records);
+                    work.set.audits.extend(records);
                     Reply::Audited
                 }
                 Command::ForgetAudits(old) => {
@@ -111,7 +113,7 @@ pub(super) async fn entries(
                     Reply::Given(hold_ends.into_iter().map(|given| work.end_hold(given)).collect())
                 }
                 Command::Archive(ended) => {
-                    work.ended.extend(ended);
+                    work.set.ended.extend(ended);
                     Reply::Archived
                 }
                 Command::ForgetArchived(old) => {
@@ -124,6 +126,5 @@ pub(super) async fn entries(
         }
         replies.push(of_entry);
     }
-    work.flush().await?;
     Ok((replies, work.effects))
 }

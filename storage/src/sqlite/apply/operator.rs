@@ -21,7 +21,7 @@ impl Work<'_> {
     /// Whether the target received the message in an earlier attempt and answered that it failed or refused it. The message's
     /// own flag covers only attempts without an answer. It must keep this meaning, so that nodes of all versions store the same.
     async fn has_arrived(&mut self, id: MessageId) -> Result<bool, Fault> {
-        if self.attempts.iter().any(|(of, attempt)| *of == id && attempt.outcome.has_arrived()) {
+        if self.set.attempts.iter().any(|(of, attempt)| *of == id && attempt.outcome.has_arrived()) {
             return Ok(true);
         }
         let arrived =
@@ -32,7 +32,7 @@ impl Work<'_> {
 
     fn call_back(&mut self, id: MessageId, request: RequestId) -> CancelOutcome {
         let Some(status) = self.status(id) else { return CancelOutcome::NotFound };
-        let Some(slot) = self.slots.get(&id) else { return CancelOutcome::NotFound };
+        let Some(slot) = self.set.slots.get(&id) else { return CancelOutcome::NotFound };
         let repeated = slot.known.as_ref().filter(|known| known.last_request == Some(request.0));
         if status == Status::Cancelled
             && let Some(known) = repeated
@@ -42,7 +42,7 @@ impl Work<'_> {
         if slot.open.as_ref().and_then(|open| open.hold).is_some_and(|hold| hold.lease_end <= self.clock()) {
             self.lapse(id);
         }
-        let open = self.slots.get(&id).and_then(|slot| slot.open.as_ref());
+        let open = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref());
         let Some((open, next)) =
             open.and_then(|open| Some((open, open.status.after(Transition::Cancel, open.retry_count > 0)?)))
         else {
@@ -56,7 +56,7 @@ impl Work<'_> {
     pub(super) fn replay(&mut self, id: MessageId, request: RequestId) -> DeadLetterOutcome {
         let clock = self.clock();
         let Some(status) = self.status(id) else { return DeadLetterOutcome::NotFound };
-        let Some(slot) = self.slots.get_mut(&id) else { return DeadLetterOutcome::NotFound };
+        let Some(slot) = self.set.slots.get_mut(&id) else { return DeadLetterOutcome::NotFound };
         let Some(known) = slot.known.as_mut() else { return DeadLetterOutcome::Conflict(status) };
         if known.last_request == Some(request.0) {
             return DeadLetterOutcome::Done(Status::Pending);
@@ -112,7 +112,7 @@ impl Work<'_> {
     pub(super) fn discard(&mut self, id: MessageId, request: RequestId) -> DeadLetterOutcome {
         let clock = self.clock();
         let Some(status) = self.status(id) else { return DeadLetterOutcome::NotFound };
-        let Some(slot) = self.slots.get_mut(&id) else { return DeadLetterOutcome::NotFound };
+        let Some(slot) = self.set.slots.get_mut(&id) else { return DeadLetterOutcome::NotFound };
         let Some(known) = slot.known.as_mut() else { return DeadLetterOutcome::Conflict(status) };
         if status == Status::Discarded && known.last_request == Some(request.0) {
             return DeadLetterOutcome::Done(status);

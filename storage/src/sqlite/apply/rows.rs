@@ -1,4 +1,4 @@
-//! Reads the rows that a batch of entries touches, and writes the changes of its commands, in bulk.
+//! Reads the rows that a batch of entries touches, and writes the changes of the working set, in bulk.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -11,6 +11,7 @@ use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
+use super::set::WorkingSet;
 use super::work::{Counters, Fate, KeyName, Known, Ledger, Slot, Work};
 use crate::sqlite::bulk::{Bulk, Query};
 use crate::sqlite::command::{Command, Ended};
@@ -39,6 +40,9 @@ static FIND_WHOLE: Bulk = Bulk::new(
     "?",
     ")",
 );
+
+const NEWEST: &str =
+    "SELECT max(id) FROM (SELECT max(id) AS id FROM messages UNION ALL SELECT max(id) FROM deliveries)";
 
 static FIND_KEYS: Bulk = Bulk::new(
     "reading idempotency keys",
@@ -119,24 +123,55 @@ pub(in crate::sqlite) fn key_name(key: &IdempotencyKey) -> KeyName {
 }
 
 impl Work<'_> {
-    /// Reads the rows that `entries` touch, in their state before the entries.
+    /// Reads the rows that `entries` touch and that the set lacks.
     pub(super) async fn load(&mut self, entries: &[Entry<Command>]) -> Result<(), Fault> {
-        let needs = Needs::of(entries);
-        for found in FIND_OPEN.fetch(self.connection, &needs.open, |query, id| query.bind(blob(*id))).await? {
+        let Needs { mut whole, mut open, mut keys } = Needs::of(entries);
+        // Of these, the set has only the open row. They are read again.
+        let partial = |set: &WorkingSet, id| set.slots.get(id).is_some_and(|slot| slot.known.is_none());
+        let again: Vec<MessageId> = whole.iter().filter(|id| partial(self.set, id)).copied().collect();
+        if !again.is_empty() {
+            self.flush().await?;
+            for id in &again {
+                self.set.slots.remove(id);
+            }
+        }
+        let newest = self.newest().await?;
+        let is_lacking = |id: &MessageId| *id <= newest && !self.set.slots.contains_key(id);
+        whole.retain(is_lacking);
+        open.retain(is_lacking);
+        keys.retain(|name| !self.set.keys.contains_key(name));
+        for found in FIND_OPEN.fetch(self.connection, &open, |query, id| query.bind(blob(*id))).await? {
             if let Some(open) = Open::read(&found, 0)? {
                 self.adopt(open);
             }
         }
-        self.load_whole(&needs.whole).await?;
-        self.keys.extend(find_keys(self.connection, &needs.keys).await?);
+        self.load_whole(&whole).await?;
+        self.set.keys.extend(find_keys(self.connection, &keys).await?);
         Ok(())
+    }
+
+    /// An id that no message in the database exceeds.
+    async fn newest(&mut self) -> Result<MessageId, Fault> {
+        if let Some(newest) = self.set.newest {
+            return Ok(newest);
+        }
+        let found = sqlx::query_scalar::<_, Option<Vec<u8>>>(NEWEST).fetch_one(&mut *self.connection).await;
+        let found = found.map_err(Fault::sql("looking for the newest message"))?;
+        // If the id is damaged, every message is looked up.
+        let newest = found.map_or(Uuid::nil(), |bytes| Uuid::from_slice(&bytes).unwrap_or(Uuid::max()));
+        Ok(*self.set.newest.insert(MessageId(newest)))
+    }
+
+    /// Writes all changes so far, so that later queries see them.
+    pub(super) async fn flush(&mut self) -> Result<(), Fault> {
+        self.set.flush(self.connection).await
     }
 
     /// Reads whole messages. None of them may already be in the set.
     pub(super) async fn load_whole(&mut self, ids: &[MessageId]) -> Result<(), Fault> {
         for found in FIND_WHOLE.fetch(self.connection, ids, |query, id| query.bind(blob(*id))).await? {
             let (id, slot) = read_whole(&found)?;
-            self.slots.insert(id, slot);
+            self.set.slots.insert(id, slot);
         }
         Ok(())
     }
@@ -173,18 +208,23 @@ fn read_whole(found: &SqliteRow) -> Result<(MessageId, Slot), Fault> {
     Ok((id, slot))
 }
 
+/// A message to insert with its number, and how it has ended since.
+type New<'a> = (&'a (i64, NewMessage), Option<Fate>);
+
+/// With `OR FAIL`, SQLite does not copy each page before it changes it. No transaction is committed after a failure.
 static MESSAGES: Bulk = Bulk::new(
     "inserting messages",
-    "INSERT INTO messages (seq, id, sender_service, target_service, message_type, priority, status, created_at, \
+    "INSERT OR FAIL INTO messages (seq, status, processed_at, retry_count, attempt, may_have_arrived, dead_reason, \
+     error_message, last_request, id, sender_service, target_service, message_type, priority, created_at, \
      deliver_at, expires_at, too_old_at, max_retries, checksum, correlation_id, traceparent, metadata, content) \
      VALUES ",
-    "(?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)",
+    "(?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)",
     "",
 );
 
 static FATES: Bulk = Bulk::new(
     "ending messages",
-    "UPDATE messages SET status = v.column2, processed_at = v.column3, retry_count = v.column4, \
+    "UPDATE OR FAIL messages SET status = v.column2, processed_at = v.column3, retry_count = v.column4, \
      attempt = v.column5, may_have_arrived = v.column6, dead_reason = v.column7, error_message = v.column8, \
      last_request = coalesce(v.column9, last_request) FROM (VALUES ",
     "(?,?,?,?,?,?,?,?,?)",
@@ -247,9 +287,15 @@ static ARCHIVE: Bulk = Bulk::new(
     "",
 );
 
-impl Work<'_> {
+impl WorkingSet {
     /// Writes all changes so far, so that later queries see them.
-    pub(super) async fn flush(&mut self) -> Result<(), Fault> {
+    pub(in crate::sqlite) async fn flush(&mut self, connection: &mut SqliteConnection) -> Result<(), Fault> {
+        let inserts = std::mem::take(&mut self.inserts);
+        self.newest = inserts.iter().map(|(_, message)| Some(message.id)).fold(self.newest, Ord::max);
+        // A message that has already ended is inserted with its end.
+        let fate_of = |id| self.slots.get_mut(id).and_then(|slot| slot.fate.take());
+        let new: Vec<New<'_>> =
+            inserts.iter().zip(inserts.iter().map(|(_, message)| &message.id).map(fate_of)).collect();
         let (mut fates, mut open, mut closed) = (Vec::new(), Vec::new(), Vec::new());
         for id in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
@@ -265,12 +311,10 @@ impl Work<'_> {
             }
             slot.stored = slot.open.is_some();
         }
-        let inserts = std::mem::take(&mut self.inserts);
         let held: Vec<(&NewMessage, &Hold)> =
             inserts.iter().filter_map(|(_, message)| Some((message, message.hold.as_ref()?))).collect();
         let attempts = std::mem::take(&mut self.attempts);
-        let connection = &mut *self.connection;
-        MESSAGES.execute(connection, &inserts, bind_message).await?;
+        MESSAGES.execute(connection, &new, bind_message).await?;
         FATES.execute(connection, &fates, bind_fate).await?;
         CLOSED.execute(connection, &closed, |query, id: &MessageId| query.bind(blob(*id))).await?;
         write_open(connection, &open).await?;
@@ -315,15 +359,24 @@ pub(in crate::sqlite) async fn write_counters(
     BACKLOG.execute(connection, &rows, bind_counters).await.map(drop)
 }
 
-fn bind_message(query: Query, (seq, message): &(i64, NewMessage)) -> Query {
-    query
-        .bind(*seq)
+fn bind_message(query: Query, ((seq, message), fate): &New<'_>) -> Query {
+    let untouched = Fate {
+        seq: *seq,
+        status: if message.hold.is_some() { Status::Held } else { Status::Pending },
+        processed_at: None,
+        retry_count: 0,
+        attempt: 0,
+        may_have_arrived: false,
+        dead_reason: None,
+        error: None,
+        last_request: None,
+    };
+    bind_fate(query, fate.as_ref().unwrap_or(&untouched))
         .bind(blob(message.id))
         .bind(message.sender.as_str().to_owned())
         .bind(message.target.as_str().to_owned())
         .bind(message.message_type.clone())
         .bind(message.priority.get())
-        .bind(if message.hold.is_some() { Status::Held } else { Status::Pending }.as_str())
         .bind(message.created_at.as_millis())
         .bind(message.deliver_at.map(Timestamp::as_millis))
         .bind(message.expires_at.map(Timestamp::as_millis))

@@ -69,7 +69,7 @@ impl Work<'_> {
 
     fn end_of_time(&mut self, id: MessageId, sweep: &Sweep, report: &mut SweepReport) {
         let clock = self.clock();
-        let Some(open) = self.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return };
+        let Some(open) = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return };
         if open.expires_at.is_some_and(|expires| expires <= clock) {
             if let Some(status) = open.status.after(Transition::Expire, false) {
                 report.expired += u64::from(self.end(id, Ending::plain(status)));
@@ -105,7 +105,7 @@ impl Work<'_> {
         DROP_ATTEMPTS.execute(self.connection, old, |query, (_, id)| query.bind(blob(*id))).await?;
         DROP_MESSAGES.execute(self.connection, old, |query, (seq, _)| query.bind(*seq)).await?;
         for (_, id) in old {
-            self.slots.remove(id);
+            self.set.slots.remove(id);
         }
         Ok(())
     }
@@ -116,14 +116,14 @@ impl Work<'_> {
         let mut dropped = Vec::with_capacity(ids.len());
         let mut old = Vec::new();
         for id in ids {
-            let dead = self.slots.get(&id).filter(|slot| slot.open.is_none()).and_then(|slot| {
+            let dead = self.set.slots.get(&id).filter(|slot| slot.open.is_none()).and_then(|slot| {
                 let known = slot.known.as_ref().filter(|known| known.status == Status::DeadLetter)?;
                 Some((slot.seq, known.target.clone()))
             });
             dropped.push(dead.is_some());
             let Some((seq, target)) = dead else { continue };
             self.count(&target, |counters| less(&mut counters.dead_letters, 1));
-            self.slots.remove(&id);
+            self.set.slots.remove(&id);
             old.push((seq, id));
         }
         self.delete(&old).await?;

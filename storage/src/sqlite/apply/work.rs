@@ -1,21 +1,22 @@
-//! The working set of one apply batch: the messages it touches, in their state after the commands so far.
+//! The steps that commands take on messages and counters in memory.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{Attempt, NewMessage, Priority, Status, Transition};
+use hub_core::invariant;
+use hub_core::message::{Priority, Status, Transition};
 use hub_core::port::{Backlog, BacklogLimits};
 use hub_core::time::Timestamp;
-use hub_core::{audit, invariant};
 use sqlx::SqliteConnection;
 use uuid::Uuid;
 
 use super::Effects;
-use crate::sqlite::command::{Ended, Insert};
+use super::set::WorkingSet;
+use crate::sqlite::command::Insert;
 use crate::sqlite::fault::Fault;
-use crate::sqlite::row::{Hold, KeyRow, Open, UNREPORTED};
+use crate::sqlite::row::{Hold, Open, UNREPORTED};
 
 /// A target's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -131,58 +132,23 @@ impl Ending {
 /// The scope of an idempotency key: caller and key.
 pub(in crate::sqlite) type KeyName = (String, String);
 
-/// The working set.
+/// Everything that the commands of one batch work on.
 pub(super) struct Work<'a> {
     pub(super) connection: &'a mut SqliteConnection,
     pub(super) ledger: &'a mut Ledger,
+    pub(super) set: &'a mut WorkingSet,
     pub(super) node: NodeId,
     pub(super) effects: Effects,
-    pub(super) slots: HashMap<MessageId, Slot>,
-    /// In the order of their first change since the last flush.
-    pub(super) touched: Vec<MessageId>,
-    pub(super) inserts: Vec<(i64, NewMessage)>,
-    pub(super) attempts: Vec<(MessageId, Attempt)>,
-    pub(super) keys: HashMap<KeyName, KeyRow>,
-    pub(super) new_keys: Vec<KeyName>,
-    pub(super) counted: &'a mut BTreeSet<ServiceName>,
-    pub(super) audits: Vec<audit::Record>,
-    /// Messages that are no longer held.
-    pub(super) unheld: Vec<MessageId>,
-    pub(super) ended: Vec<Ended>,
 }
 
-impl<'a> Work<'a> {
-    pub(super) fn new(
-        connection: &'a mut SqliteConnection,
-        ledger: &'a mut Ledger,
-        counted: &'a mut BTreeSet<ServiceName>,
-        node: NodeId,
-    ) -> Self {
-        Self {
-            connection,
-            ledger,
-            node,
-            effects: Effects::default(),
-            slots: HashMap::new(),
-            touched: Vec::new(),
-            inserts: Vec::new(),
-            attempts: Vec::new(),
-            keys: HashMap::new(),
-            new_keys: Vec::new(),
-            counted,
-            audits: Vec::new(),
-            unheld: Vec::new(),
-            ended: Vec::new(),
-        }
-    }
-
+impl Work<'_> {
     pub(super) fn clock(&self) -> Timestamp {
         self.ledger.clock
     }
 
     pub(super) fn count(&mut self, target: &ServiceName, change: impl FnOnce(&mut Counters)) {
-        if !self.counted.contains(target) {
-            self.counted.insert(target.clone());
+        if !self.set.counted.contains(target) {
+            self.set.counted.insert(target.clone());
         }
         if !self.ledger.backlog.contains_key(target) {
             self.ledger.backlog.insert(target.clone(), Counters::default());
@@ -196,7 +162,7 @@ impl<'a> Work<'a> {
     /// Adds a row found by a query to the set, unless the set has a newer one.
     pub(super) fn adopt(&mut self, open: Open) -> MessageId {
         let id = open.id;
-        self.slots.entry(id).or_insert_with(|| Slot {
+        self.set.slots.entry(id).or_insert_with(|| Slot {
             seq: open.seq,
             known: None,
             open: Some(open),
@@ -209,23 +175,23 @@ impl<'a> Work<'a> {
 
     /// The status of a message in the set; `None` if it does not exist, or if it is not open and was not loaded whole.
     pub(super) fn status(&self, id: MessageId) -> Option<Status> {
-        let slot = self.slots.get(&id)?;
+        let slot = self.set.slots.get(&id)?;
         slot.open.as_ref().map(|open| open.status).or_else(|| slot.known.as_ref().map(|known| known.status))
     }
 
     /// Marks a message for the next flush.
     pub(super) fn touch(&mut self, id: MessageId) {
-        if let Some(slot) = self.slots.get_mut(&id)
+        if let Some(slot) = self.set.slots.get_mut(&id)
             && !slot.dirty
         {
             slot.dirty = true;
-            self.touched.push(id);
+            self.set.touched.push(id);
         }
     }
 
     /// Changes an open message.
     pub(super) fn change(&mut self, id: MessageId, change: impl FnOnce(&mut Open)) {
-        if let Some(open) = self.slots.get_mut(&id).and_then(|slot| slot.open.as_mut()) {
+        if let Some(open) = self.set.slots.get_mut(&id).and_then(|slot| slot.open.as_mut()) {
             change(open);
             self.touch(id);
         }
@@ -234,11 +200,11 @@ impl<'a> Work<'a> {
     /// Ends an open message. Returns `false` and changes nothing if it is not open.
     pub(super) fn end(&mut self, id: MessageId, ending: Ending) -> bool {
         let clock = self.clock();
-        let Some(slot) = self.slots.get_mut(&id) else { return false };
+        let Some(slot) = self.set.slots.get_mut(&id) else { return false };
         let Some(open) = slot.open.take() else { return false };
         if !slot.dirty {
             slot.dirty = true;
-            self.touched.push(id);
+            self.set.touched.push(id);
         }
         let fate = Fate {
             seq: slot.seq,
@@ -278,7 +244,7 @@ impl<'a> Work<'a> {
 
     /// Claims an open, unclaimed message.
     pub(super) fn hold(&mut self, id: MessageId, attempt: u32, hold: Hold) -> bool {
-        let Some(open) = self.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return false };
+        let Some(open) = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return false };
         let Some(status) = open.status.after(Transition::Claim, open.retry_count > 0) else { return false };
         let (target, due) = (open.target.clone(), open.due);
         self.ledger.no_longer_waits(&target, due);
@@ -294,7 +260,7 @@ impl<'a> Work<'a> {
     /// Removes the claim from an open message, so that it waits again.
     pub(super) fn let_go(&mut self, id: MessageId, transition: Transition, due: Option<Timestamp>) -> bool {
         let clock = self.clock();
-        let Some(open) = self.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return false };
+        let Some(open) = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return false };
         let Some(status) = open.status.after(transition, open.retry_count > 0) else { return false };
         let (target, due) = (open.target.clone(), due.unwrap_or(open.due));
         self.change(id, |open| {
@@ -310,11 +276,11 @@ impl<'a> Work<'a> {
     /// Removes a claim whose lease has expired. Its node may have died during the attempt, so it is unknown whether the
     /// target got the message.
     pub(super) fn lapse(&mut self, id: MessageId) {
-        let Some(open) = self.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return };
+        let Some(open) = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return };
         let Some(hold) = open.hold else { return };
         let attempt = hold.unreported(open.attempt);
         if self.let_go(id, Transition::Release, None) {
-            self.attempts.push((id, attempt));
+            self.set.attempts.push((id, attempt));
             self.change(id, |open| {
                 open.may_have_arrived = true;
                 open.error = Some(UNREPORTED.into());

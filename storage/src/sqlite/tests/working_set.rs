@@ -1,0 +1,101 @@
+//! Changes wait in memory, and are written in bulk.
+
+use hub_core::delivery::{Claim, SettleOutcome, Settlement};
+
+use super::*;
+
+/// Enough for several writes within one transaction.
+const MANY: u64 = 1_300;
+
+fn claim(index: u64) -> Claim {
+    let lease_end = Timestamp::from_millis(NOW).plus(Duration::from_secs(30));
+    Claim { message: id(index), attempt: 1, owner: NodeId(2), term: 1, lease_end }
+}
+
+fn claimed(index: u64) -> Entry<Command> {
+    let mut entry = entry(index);
+    items(&mut entry).for_each(|item| item.claim = Some(claim(index)));
+    entry
+}
+
+/// Applies one command; returns its reply.
+async fn run(machine: &mut SqliteMachine, command: Command) -> Reply {
+    let mut entry = entry(machine.applied().index + 1);
+    entry.commands[0].command = command;
+    let mark = mark(entry.index);
+    machine.apply(vec![entry], mark).await.unwrap().remove(0).remove(0)
+}
+
+async fn insert(machine: &mut SqliteMachine, mut entry: Entry<Command>) {
+    run(machine, entry.commands.remove(0).command).await;
+}
+
+async fn deliver(machine: &mut SqliteMachine, index: u64) {
+    let settlement =
+        Settlement { claim: claim(index), outcome: SettleOutcome::Delivered, attempt: None, error: None };
+    assert_eq!(run(machine, Command::Settle(vec![settlement])).await, Reply::Settled(vec![true]), "{index}");
+}
+
+/// Makes every such statement fail.
+async fn forbid(machine: &SqliteMachine, name: &str, statement: &str) {
+    let trigger =
+        format!("CREATE TEMP TRIGGER {name} BEFORE {statement} BEGIN SELECT RAISE(ABORT, 'forbidden'); END");
+    let mut paused = machine.writer().pause().await.unwrap();
+    sqlx::raw_sql(sqlx::AssertSqlSafe(trigger)).execute(paused.connection()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_message_that_is_delivered_at_once_is_written_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    forbid(&machine, "open", "INSERT ON deliveries").await;
+    forbid(&machine, "again", "UPDATE ON messages").await;
+    insert(&mut machine, claimed(1)).await;
+    deliver(&mut machine, 1).await;
+    let record = machine.reader().record(id(1)).await.unwrap().unwrap();
+    assert_eq!(record.status, hub_core::message::Status::Delivered);
+}
+
+#[tokio::test]
+async fn repeats_and_settlements_find_their_messages_before_and_after_a_write() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    for index in 1..=MANY {
+        insert(&mut machine, claimed(index)).await;
+        if index % 2 == 0 {
+            deliver(&mut machine, index / 2).await;
+        } else {
+            insert(&mut machine, claimed(index.div_ceil(3))).await;
+        }
+    }
+    // This is the first commit.
+    let backlog = machine.reader().backlog(&"target".parse().unwrap()).await.unwrap();
+    assert_eq!((backlog.accepted_total, backlog.delivered_total, backlog.depth), (MANY, MANY / 2, MANY / 2));
+    assert_eq!(found(&machine, 1..=MANY).await.unwrap().len() as u64, MANY);
+}
+
+#[tokio::test]
+async fn a_message_that_was_only_settled_is_known_whole_to_the_next_entry() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    insert(&mut machine, claimed(1)).await;
+    machine.close().await.unwrap();
+    deliver(&mut machine, 1).await;
+    let delivered = hub_core::port::CancelOutcome::Conflict(hub_core::message::Status::Delivered);
+    assert_eq!(run(&mut machine, Command::Cancel(id(1))).await, Reply::Cancelled(delivered));
+}
+
+#[tokio::test]
+async fn a_write_that_fails_after_the_replies_ends_the_machine_and_commits_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    forbid(&machine, "broken", "INSERT ON deliveries").await;
+    apply(&mut machine, 1..=MANY).await;
+    let ended = machine.apply(vec![entry(MANY + 1)], mark(MANY + 1)).await.unwrap_err();
+    assert!(format!("{ended:?}").contains("forbidden"), "{ended:?}");
+    assert!(machine.close().await.is_err());
+    drop(machine);
+    let machine = open(folder.path()).await.unwrap();
+    assert_eq!(machine.applied(), AppliedMark::default(), "the log has to bring all of them again");
+    assert_eq!(found(&machine, 1..=3).await.unwrap(), []);
+}
