@@ -19,6 +19,8 @@
  *     enospc                  writes below the root fail with ENOSPC
  *     low-disk                the file system reports 64 MiB of free space
  *     spent-disk              the file system reports a single free block
+ *     die-at-sync             a symbolic link to a shell pattern: a process that begins to sync a matching path removes
+ *                             the link, and dies by SIGKILL
  *
  * Each call finds its file by inode, so duplicated descriptors need no special care. Whatever is not modelled, and would
  * be mistaken for durable (O_SYNC, shared writable mappings, sync), aborts the process. SQLite's -shm is exempt, because
@@ -29,8 +31,10 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <limits.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -348,12 +352,25 @@ __attribute__((constructor)) static void begin(void) {
     ready = true;
 }
 
+static void die_if_chosen(int fd) {
+    char link[PATH_MAX + 32], pattern[PATH_MAX], path[PATH_MAX];
+    snprintf(link, sizeof link, "%s/die-at-sync", faults);
+    int kept = errno;
+    ssize_t length = faults[0] ? readlink(link, pattern, sizeof pattern - 1) : -1;
+    if (length > 0 && (pattern[length] = 0, below_root(fd, path)) && fnmatch(pattern, path, 0) == 0) {
+        syscall(SYS_unlinkat, AT_FDCWD, link, 0);
+        kill(getpid(), SIGKILL);
+    }
+    errno = kept;
+}
+
 static int any_sync(int fd, long number) {
     struct stat status;
     char path[PATH_MAX];
     struct file *file = watched(fd);
     bool folder = !file && ready && fstat(fd, &status) == 0 && S_ISDIR(status.st_mode) && below_root(fd, path);
     if (!file && !folder) return (int)syscall(number, fd);
+    die_if_chosen(fd);
     if (fault("eio-sync")) {
         errno = EIO;
         return -1;

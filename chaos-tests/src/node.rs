@@ -251,7 +251,15 @@ impl Node {
     /// # Errors
     /// The process ended in another way.
     pub async fn died(&mut self) -> anyhow::Result<()> {
-        let status = self.ended(Duration::from_secs(30)).await?;
+        self.killed_within(Duration::from_secs(30)).await
+    }
+
+    /// The same, with another time limit.
+    ///
+    /// # Errors
+    /// It ended otherwise, or not in time.
+    pub async fn killed_within(&mut self, limit: Duration) -> anyhow::Result<()> {
+        let status = self.ended(limit).await?;
         anyhow::ensure!(
             status.signal() == Some(9),
             "node {} ended with {status}, not by SIGKILL",

@@ -132,6 +132,14 @@ impl Disk {
         Ok(())
     }
 
+    /// Kills the next process that begins to sync a file or folder whose path matches this shell pattern.
+    ///
+    /// # Errors
+    /// The switch cannot be written.
+    pub fn die_at_sync(&self, pattern: &str) -> anyhow::Result<()> {
+        Ok(std::os::unix::fs::symlink(pattern, self.faults().join("die-at-sync"))?)
+    }
+
     /// From now on, no process on this disk can connect to this TCP port, at any address.
     ///
     /// # Errors

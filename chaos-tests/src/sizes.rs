@@ -21,6 +21,8 @@ pub struct Sizes {
     pub for_each_fault: usize,
     /// Messages answered before the loss of power.
     pub before_power_cut: usize,
+    /// Power cuts at chosen moments of the write path.
+    pub power_cuts: usize,
     /// How often all faults occur in turn.
     pub rounds: usize,
     /// How often in a row one node loses its folder.
@@ -82,6 +84,7 @@ const SHORT: Sizes = Sizes {
     in_doubt: 300,
     for_each_fault: 300,
     before_power_cut: 300,
+    power_cuts: 10,
     rounds: 1,
     in_a_row: 2,
     standstill: Duration::from_secs(10),
@@ -118,6 +121,7 @@ const LONG: Sizes = Sizes {
     in_doubt: 1_000,
     for_each_fault: 4_000,
     before_power_cut: 2_000,
+    power_cuts: 200,
     rounds: 8,
     in_a_row: 5,
     standstill: Duration::from_secs(30),

@@ -10,6 +10,7 @@ mod jobs;
 mod ledger;
 mod low_disk;
 mod power_cut;
+mod power_cut_moments;
 mod replacing;
 mod small_volume;
 mod steady;
