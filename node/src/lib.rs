@@ -1,4 +1,4 @@
-//! The process that runs a node: configuration, wiring, workers and lifecycle.
+//! The process that runs a node: wiring, workers and lifecycle.
 
 mod allocator;
 mod authorities;
@@ -6,7 +6,6 @@ pub mod backup;
 pub mod broker;
 pub mod clock;
 pub mod coded;
-pub mod config;
 pub mod control_port;
 pub mod data_folder;
 pub mod database;
@@ -27,3 +26,5 @@ mod supervisor;
 pub mod telemetry;
 pub mod wiring;
 pub mod worker;
+
+pub use hub_config as config;

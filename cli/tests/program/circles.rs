@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 
 /// The folders of all crates.
-pub(crate) const CRATES: [&str; 14] = [
+pub(crate) const CRATES: [&str; 15] = [
     "core",
     "tls",
     "raft",
@@ -16,6 +16,7 @@ pub(crate) const CRATES: [&str; 14] = [
     "console",
     "outbound",
     "spans",
+    "config",
     "node",
     "clients/rust",
     "tools",

@@ -20,9 +20,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("hub-console", &[]),
     ("hub-outbound", &["hub-core", "hub-tls"]),
     ("hub-spans", &["hub-core", "hub-tls"]),
+    // It checks settings with the parsers of the crates that use them.
+    ("hub-config", &["hub-core", "hub-tls", "hub-storage", "hub-api", "hub-spans"]),
     (
         "hub-node",
         &[
+            "hub-config",
             "hub-core",
             "hub-tls",
             "hub-raft",

@@ -6,9 +6,9 @@ use hub_core::error::chain;
 use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::fmt::format::FmtSpan;
 
-use super::{Level, filter};
+use super::Level;
 use crate::coded::CodedError;
-use crate::config::{Log, LogFormat};
+use crate::config::{Log, filter};
 
 /// Why logging could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -19,18 +19,6 @@ pub enum LogError {
     /// Logging was set up before.
     #[error("logging is already set up")]
     Twice,
-}
-
-impl LogFormat {
-    /// Whether lines are JSON: if configured, or if stderr is not a terminal.
-    #[must_use]
-    pub fn is_json(self) -> bool {
-        match self {
-            Self::Auto => !std::io::stderr().is_terminal(),
-            Self::Text => false,
-            Self::Json => true,
-        }
-    }
 }
 
 /// Logs why the process ends, with cause and cure. `false` without a log.

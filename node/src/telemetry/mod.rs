@@ -3,12 +3,12 @@
 mod certificates;
 mod checks;
 mod disk;
-mod filter;
+mod level;
 mod log;
 mod process;
 
 pub use checks::Checks;
 pub use disk::space;
-pub use filter::{Level, filter};
+pub use level::Level;
 pub use log::{LogError, init, tell};
 pub use process::{register, register_files};

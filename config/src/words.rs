@@ -1,5 +1,7 @@
 //! Settings with a fixed set of values.
 
+use std::io::IsTerminal;
+
 use super::value::{Form, Raw, Setting};
 
 macro_rules! words {
@@ -50,5 +52,17 @@ words! {
         Fast = "fast",
         /// Heartbeat 500 ms, election 2-4 s: between sites.
         Wan = "wan",
+    }
+}
+
+impl LogFormat {
+    /// Whether lines are JSON: if configured, or if stderr is not a terminal.
+    #[must_use]
+    pub fn is_json(self) -> bool {
+        match self {
+            Self::Auto => !std::io::stderr().is_terminal(),
+            Self::Text => false,
+            Self::Json => true,
+        }
     }
 }

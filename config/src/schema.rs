@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
 /// Declares the sections of the configuration. A section within another one is declared by its full name: `in "raft.tls"`.
 ///
 /// `reload` before a default marks a setting that can change while a node runs. Use it only if everything that reads the
-/// setting follows [`Settings`](crate::settings::Settings), and if no check relates it to a setting that needs a restart.
+/// setting follows the node's `Settings`, and if no check relates it to a setting that needs a restart.
 macro_rules! settings {
     ($(
         $(#[doc = $section_doc:literal])*
@@ -87,7 +87,7 @@ macro_rules! settings {
             impl $Section {
                 const NAME: &'static str = settings!(@name $section $($path)?);
 
-                fn read(reader: &mut $crate::config::schema::Reader<'_>) -> Option<Self> {
+                fn read(reader: &mut $crate::schema::Reader<'_>) -> Option<Self> {
                     $(let $key = reader.take::<$type>(Self::NAME, stringify!($key), $default);)*
                     Some(Self { $($key: $key?,)* })
                 }
@@ -109,13 +109,13 @@ macro_rules! settings {
 
         impl Config {
             /// Reads every section, even after a mistake, so that all mistakes are reported. `None` only if a default is invalid.
-            pub(super) fn read(reader: &mut $crate::config::schema::Reader<'_>) -> Option<Self> {
+            pub(super) fn read(reader: &mut $crate::schema::Reader<'_>) -> Option<Self> {
                 $(let $section = $Section::read(reader);)*
                 Some(Self { $($section: $section?,)* })
             }
 
             /// Applies those changes in `newer` that need no restart. Returns section and key of every difference.
-            pub(crate) fn take_over(&mut self, newer: &Self) -> Vec<(&'static str, &'static str)> {
+            pub fn take_over(&mut self, newer: &Self) -> Vec<(&'static str, &'static str)> {
                 let mut differing = Vec::new();
                 $(self.$section.take_over(&newer.$section, &mut differing);)*
                 differing
@@ -128,16 +128,16 @@ macro_rules! settings {
         ];
 
         /// Every setting, section by section.
-        pub const KEYS: &[$crate::config::Key] = &[
-            $($($crate::config::Key {
+        pub const KEYS: &[$crate::Key] = &[
+            $($($crate::Key {
                 section: $Section::NAME,
                 name: stringify!($key),
                 doc: &[$($doc),*],
                 default: $default,
                 env: settings!(@env $($env)?),
-                form: <$type as $crate::config::Setting>::FORM,
-                secret: <$type as $crate::config::Setting>::SECRET,
-                is_path: <$type as $crate::config::Setting>::PATH,
+                form: <$type as $crate::Setting>::FORM,
+                secret: <$type as $crate::Setting>::SECRET,
+                is_path: <$type as $crate::Setting>::PATH,
                 reload: settings!(@reload $($reload)?),
             },)*)*
         ];

@@ -4,6 +4,7 @@
 mod caller;
 mod check;
 mod error;
+mod filter;
 mod flags;
 mod layers;
 mod level;
@@ -24,6 +25,7 @@ use hub_core::written::Garbled;
 pub use caller::KnownCaller;
 pub use check::{is_safe_for_keys, with_key_file};
 pub use error::{ConfigErrors, Problem, Source};
+pub use filter::filter;
 pub use flags::{ServeFlags, file_name};
 pub use level::LogLevel;
 pub use paths::meant;

@@ -1,10 +1,7 @@
 //! Which log lines are written.
 
-use hub_core::error::chain;
-use tracing::warn;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
-use tracing_subscriber::reload::{Error, Handle};
 
 /// Libraries that log too much at `info`. An error of `lapin` is a lost connection, and one of `openraft` is a stop or a
 /// change of leader: the hub itself logs what an operator must know about both.
@@ -18,25 +15,6 @@ const QUIET: &str = "openraft=off,h2=warn,hyper=warn,tonic=warn,tower=warn,sqlx=
 /// The text is not a valid filter.
 pub fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     EnvFilter::builder().parse(format!("info,{QUIET},{level}"))
-}
-
-/// Changes the log level while the process runs.
-pub struct Level(Box<dyn Fn(EnvFilter) -> Result<(), Error> + Send + Sync>);
-
-impl Level {
-    pub(super) fn of<S: 'static>(handle: Handle<EnvFilter, S>) -> Self {
-        Self(Box::new(move |filter| handle.reload(filter)))
-    }
-
-    /// Uses this level from now on. It was validated with the other settings.
-    pub fn set(&self, level: &str) {
-        let changed = filter(level)
-            .map_err(|error| chain(&error))
-            .and_then(|filter| (self.0)(filter).map_err(|error| chain(&error)));
-        if let Err(error) = changed {
-            warn!(error, level, "the log level stays as it is");
-        }
-    }
 }
 
 #[cfg(test)]
