@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hub_storage::postgres::SetupError;
 use hub_tools::bench::{self, Stage, StageOptions};
 use hub_tools::counted;
 use indicatif::ProgressBar;
@@ -257,7 +258,9 @@ async fn find(stage: &mut Stage, job: &Job, voice: &Voice) -> Result<Found, Fail
 
 pub(super) fn failed(error: bench::Error) -> Failure {
     match error {
-        bench::Error::Usage(_) | bench::Error::InMemory { .. } => Failure::Usage(error.to_string()),
+        bench::Error::Usage(_)
+        | bench::Error::InMemory { .. }
+        | bench::Error::Database(SetupError::Url(_)) => Failure::Usage(error.to_string()),
         bench::Error::Call(error) => Failure::Client(error),
         error => Failure::failed(error),
     }

@@ -33,12 +33,11 @@ const ARROWS: &[(&str, &[&str])] = &[
             "hub-api",
             "hub-console",
             "hub-outbound",
-            "hub-spans",
         ],
     ),
     ("message-hub-client", &["hub-core", "hub-tls"]),
     // They start nodes as processes, so they need not wait for the node to compile.
-    ("hub-tools", &["hub-core", "hub-outbound", "message-hub-client"]),
+    ("hub-tools", &["hub-core", "hub-outbound", "hub-storage", "message-hub-client"]),
     (
         "message-hub",
         &[

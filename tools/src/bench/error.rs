@@ -43,14 +43,8 @@ pub enum Error {
         source: std::io::Error,
     },
     /// The database of a comparison cannot be created, used or removed.
-    #[error("PostgreSQL did not run `{statement}`")]
-    Database {
-        /// The statement.
-        statement: String,
-        /// Why.
-        #[source]
-        source: sqlx::Error,
-    },
+    #[error(transparent)]
+    Database(#[from] hub_storage::postgres::SetupError),
     /// The arguments cannot be used.
     #[error("{0}")]
     Usage(String),

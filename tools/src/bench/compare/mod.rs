@@ -1,6 +1,5 @@
 //! Compares programs: makes the same measurements with each in turn, for several rounds.
 
-mod database;
 mod figure;
 mod table;
 mod trial;
@@ -10,9 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
+use hub_storage::postgres::Scratch;
+use message_hub_client::source;
 use secrecy::SecretString;
 
-use self::database::Database;
 use self::figure::{Figure, Measured};
 use self::trial::{Store, Trial, Work};
 use super::{
@@ -55,7 +55,8 @@ pub struct CompareOptions {
 pub struct Comparison {
     options: CompareOptions,
     trials: Vec<Trial>,
-    database: Option<Database>,
+    /// New for each measurement, so that no program finds the tables or the rows of another.
+    database: Option<Scratch>,
 }
 
 /// The results of one trial, with one entry for each round.
@@ -71,7 +72,8 @@ impl Comparison {
     /// When the options choose none, or the URL of the database is not valid.
     pub fn new(options: CompareOptions) -> Result<Self, Error> {
         let trials = trial::chosen(&options)?;
-        let database = options.database.as_ref().map(Database::new).transpose()?;
+        let id = source::request_key().map_err(message_hub_client::Error::from)?;
+        let database = options.database.as_ref().map(|url| Scratch::new(url, &id)).transpose()?;
         Ok(Self { options, trials, database })
     }
 
@@ -115,7 +117,7 @@ impl Comparison {
     pub fn clear(&self) -> LocalBoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             match &self.database {
-                Some(database) => database.remove().await,
+                Some(database) => Ok(database.remove().await?),
                 None => Ok(()),
             }
         })

@@ -161,7 +161,7 @@ fn faults(options: &CompareOptions) -> Vec<Trial> {
     let isolation = Work::Isolation(IsolationOptions {
         clients: 40,
         rate: 500.0,
-        rounds: 1,
+        rounds: 3,
         round: options.duration,
         content_bytes: CONTENT_BYTES,
         receiver: options.receiver,

@@ -1,0 +1,133 @@
+//! A database that a benchmark creates for itself, and removes again.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use hub_core::written;
+use secrecy::{ExposeSecret as _, SecretString};
+use sqlx::{AssertSqlSafe, Executor as _, PgConnection};
+use url::Url;
+
+use super::setup::{self, SetupError};
+
+/// Time limit for connecting, and for each statement.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// A database named `message_hub_bench_…`.
+pub struct Scratch {
+    /// The URL of a database that exists.
+    server: SecretString,
+    name: String,
+    url: SecretString,
+    may_exist: AtomicBool,
+}
+
+/// Keeps PostgreSQL from vacuuming deleted rows, until it is dropped.
+pub struct HeldSnapshot {
+    _connection: PgConnection,
+}
+
+impl Scratch {
+    /// Names a database on the server of `url` after the hex digits of a random `id`. Nothing is created yet.
+    ///
+    /// # Errors
+    /// The URL is not valid.
+    pub fn new(url: &SecretString, id: &str) -> Result<Self, SetupError> {
+        let name = format!(
+            "message_hub_bench_{}",
+            id.replace(|letter: char| !letter.is_ascii_hexdigit(), "").to_lowercase()
+        );
+        let server = SecretString::from(written::value(url.expose_secret()));
+        let url = with_database(&server, &name)?;
+        Ok(Self { server, name, url, may_exist: AtomicBool::new(false) })
+    }
+
+    /// Its URL.
+    #[must_use]
+    pub fn url(&self) -> SecretString {
+        self.url.clone()
+    }
+
+    /// Creates the database, in place of the one before.
+    pub fn renew(&self) -> BoxFuture<'_, Result<(), SetupError>> {
+        Box::pin(async move {
+            self.remove().await?;
+            let mut connection = connect(&self.server).await?;
+            self.may_exist.store(true, Ordering::Relaxed);
+            run(&mut connection, &format!("CREATE DATABASE {} TEMPLATE template0 ENCODING 'UTF8'", self.name))
+                .await
+        })
+    }
+
+    /// Removes the database, if it was created.
+    pub fn remove(&self) -> BoxFuture<'_, Result<(), SetupError>> {
+        Box::pin(async move {
+            if self.may_exist.load(Ordering::Relaxed) {
+                let statement = format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", self.name);
+                run(&mut connect(&self.server).await?, &statement).await?;
+                self.may_exist.store(false, Ordering::Relaxed);
+            }
+            Ok(())
+        })
+    }
+
+    /// Takes a snapshot of the database.
+    pub fn hold_snapshot(&self) -> BoxFuture<'_, Result<HeldSnapshot, SetupError>> {
+        Box::pin(async move {
+            let mut connection = connect(&self.url).await?;
+            run(&mut connection, "SET idle_in_transaction_session_timeout = 0").await?;
+            run(&mut connection, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await?;
+            Ok(HeldSnapshot { _connection: connection })
+        })
+    }
+}
+
+async fn connect(url: &SecretString) -> Result<PgConnection, SetupError> {
+    let options = setup::parse(url)?;
+    let place = format!("{}:{}", options.get_host(), options.get_port());
+    let connected = tokio::time::timeout(LIMIT, setup::connect(&options, &place)).await;
+    connected
+        .unwrap_or_else(|_| Err(SetupError::Unreachable { place, reason: "no answer in time".to_owned() }))
+}
+
+async fn run(connection: &mut PgConnection, statement: &str) -> Result<(), SetupError> {
+    let done = tokio::time::timeout(LIMIT, connection.execute(AssertSqlSafe(statement))).await;
+    let done = done.unwrap_or_else(|late| Err(sqlx::Error::Io(late.into())));
+    done.map(drop).map_err(setup::failed)
+}
+
+/// The same server, with another database.
+fn with_database(server: &SecretString, name: &str) -> Result<SecretString, SetupError> {
+    setup::parse(server)?;
+    let mut url = Url::parse(server.expose_secret()).map_err(|error| SetupError::Url(error.to_string()))?;
+    url.set_path(&format!("/{name}"));
+    let url = SecretString::from(String::from(url));
+    // A parameter can win over the path. The benchmark would then write to the user's database.
+    if setup::parse(&url)?.get_database() != Some(name) {
+        return Err(SetupError::Url("name the database in its path, not with dbname".to_owned()));
+    }
+    Ok(url)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_database_changes() {
+        let other = |url: &str| with_database(&url.into(), "own").unwrap().expose_secret().to_owned();
+        assert_eq!(
+            other("postgres://a:b%40@db:1/hub?sslmode=require"),
+            "postgres://a:b%40@db:1/own?sslmode=require"
+        );
+        assert_eq!(other("postgresql://db"), "postgresql://db/own");
+    }
+
+    #[test]
+    fn a_url_that_could_lead_to_another_database_is_refused() {
+        for url in ["postgres://db/?dbname=hub", "db:5432", "host=db"] {
+            assert!(with_database(&url.into(), "own").is_err(), "{url}");
+        }
+    }
+}
