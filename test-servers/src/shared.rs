@@ -115,8 +115,11 @@ async fn find_or_start(kind: Kind) -> anyhow::Result<(String, u16)> {
 
 fn arguments(kind: Kind) -> &'static [&'static str] {
     match kind {
-        // No data outlives the run. Several clusters use it at the same time, each with dozens of connections.
-        Kind::Postgres => &["-c", "fsync=off", "-c", "full_page_writes=off", "-c", "max_connections=600"],
+        // No data outlives the run. Several clusters use it at the same time, each with dozens of connections. Autovacuum would
+        // visit the databases of all earlier tests once a minute.
+        Kind::Postgres => {
+            &["--fsync=off", "--full_page_writes=off", "--max_connections=600", "--autovacuum_naptime=1d"]
+        }
         Kind::RabbitMq => &[],
         Kind::Redis => &["--databases", REDIS_DATABASES],
     }
