@@ -19,7 +19,7 @@ use hub_core::message::{Line, Record};
 use hub_core::port::{AppliedMark, Entry};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, SemaphorePermit};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
@@ -42,6 +42,8 @@ const COMMANDS: usize = 4_000;
 const BYTES: usize = 8 << 20;
 /// Number of targets that are looked up at a time. Between two such steps, entries can be applied.
 const TARGETS: usize = 64;
+/// Number of readers of single messages that may use this connection, or wait for it.
+const READERS: usize = 2;
 
 const EXPIRED: &str = "SELECT DISTINCT d.target FROM deliveries d INDEXED BY deliveries_lease \
      WHERE d.owner IS NOT NULL AND d.lease_end <= ?";
@@ -55,6 +57,7 @@ pub(super) struct Writer {
     progress: Arc<Progress>,
     /// Writes and commits run as tasks, because a reader that gives up must not leave one half done.
     steps: TaskTracker,
+    readers: Arc<Semaphore>,
 }
 
 /// How far the changes are taken.
@@ -130,7 +133,12 @@ impl Writer {
             failure: None,
             damaged,
         };
-        Ok(Self { state: Arc::new(Mutex::new(state)), progress, steps: TaskTracker::new() })
+        Ok(Self {
+            state: Arc::new(Mutex::new(state)),
+            progress,
+            steps: TaskTracker::new(),
+            readers: Arc::new(Semaphore::new(READERS)),
+        })
     }
 
     /// Applies entries. They become visible when anyone reads. The future is boxed, so that it is compiled in this crate.
@@ -219,13 +227,22 @@ impl Writer {
 
     /// Makes everything applied before this call visible to readers.
     pub(super) async fn show(&self) -> Result<(), Fault> {
-        if self.is_all_visible() { Ok(()) } else { self.pause().await.map(drop) }
+        let applied = self.progress.applied.load(Ordering::Acquire);
+        let is_visible = || self.progress.visible.load(Ordering::Acquire) >= applied;
+        if is_visible() {
+            return Ok(());
+        }
+        let state = Arc::clone(&self.state).lock_owned().await;
+        // Readers that have waited together share one commit.
+        if is_visible() { Ok(()) } else { finish(self.start(state, Step::Commit)).await.map(drop) }
     }
 
-    /// Whether readers see everything applied before this call.
-    pub(super) fn is_all_visible(&self) -> bool {
+    /// Lets a reader of one message do without a commit. `None` if it needs none anyway, or if many read at once: they would
+    /// take turns here, and hold up the entries.
+    pub(super) fn lend(&self) -> Option<SemaphorePermit<'_>> {
         let applied = self.progress.applied.load(Ordering::Acquire);
-        self.progress.visible.load(Ordering::Acquire) >= applied
+        let is_visible = self.progress.visible.load(Ordering::Acquire) >= applied;
+        if is_visible { None } else { self.readers.try_acquire().ok() }
     }
 
     /// One message with its attempts, as last applied. Forces no commit.

@@ -20,16 +20,16 @@ const NEXT: &str =
 const STEP_BYTES: u64 = 4 << 20;
 
 impl Reader {
-    /// One message with its attempts. Senders often ask for a message that they have just sent. That forces no commit: the writer
-    /// answers if it has changes that readers do not see yet.
+    /// One message with its attempts. Senders often ask for a message that they have just sent. That forces no commit, unless
+    /// many ask at once: the writer answers if it has changes that readers do not see yet.
     pub(in crate::sqlite) async fn record(&self, id: MessageId) -> Result<Option<Record>, Fault> {
         if let Some(writer) = &self.writer
-            && !writer.is_all_visible()
+            && let Some(_turn) = writer.lend()
         {
             return writer.record(id).await;
         }
         let during = "reading a message";
-        let mut moment = self.pool().begin().await.map_err(Fault::sql(during))?;
+        let mut moment = self.current().await?.begin().await.map_err(Fault::sql(during))?;
         let record = with_attempts(&mut moment, id, self.damaged()).await?;
         moment.commit().await.map_err(Fault::sql(during))?;
         Ok(record)

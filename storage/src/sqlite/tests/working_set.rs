@@ -99,3 +99,15 @@ async fn a_write_that_fails_after_the_replies_ends_the_machine_and_commits_nothi
     assert_eq!(machine.applied(), AppliedMark::default(), "the log has to bring all of them again");
     assert_eq!(found(&machine, 1..=3).await.unwrap(), []);
 }
+
+#[tokio::test]
+async fn many_readers_of_single_messages_cause_a_commit_and_all_find_theirs() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    apply(&mut machine, 1..=8).await;
+    let reader = machine.reader();
+    let records = futures::future::join_all((1..=8).map(|index| reader.record(id(index)))).await;
+    assert!(records.iter().all(|record| matches!(record, Ok(Some(_)))), "{records:?}");
+    drop((reader, machine));
+    assert_eq!(open(folder.path()).await.unwrap().applied(), mark(8));
+}
