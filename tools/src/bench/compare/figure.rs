@@ -49,8 +49,9 @@ pub(super) enum Figure {
     RateKept,
     /// The time to list a page of a backlog.
     PageP95,
-    /// How much later messages arrive at the other targets while one hangs.
-    OthersP99,
+    /// From the answer to the arrival at the other targets, before and while one hangs.
+    OthersBefore,
+    OthersDuring,
     /// Resident memory of the first node.
     Memory,
     /// Its share of one processor.
@@ -70,7 +71,8 @@ impl Figure {
             Self::GapMax => (", longest", "ms"),
             Self::RateKept => (", share of the rate without it", "%"),
             Self::PageP95 => (", a page listed, p95", "ms"),
-            Self::OthersP99 => (", change of the others' p99", "%"),
+            Self::OthersBefore => (", the others' p99 before", "ms"),
+            Self::OthersDuring => (", the others' p99 meanwhile", "ms"),
             Self::Memory => (", memory", "MB"),
             Self::Processor => (", processor", "%"),
         }
@@ -93,7 +95,8 @@ impl Figure {
                 [empty, .., full] => Some(100.0 * full.accepted_per_s / empty.accepted_per_s),
                 _ => None,
             },
-            (Measured::Isolation(report), Self::OthersP99) => Some(report.p99_moved_percent),
+            (Measured::Isolation(report), Self::OthersBefore) => Some(report.all_well.p99_ms),
+            (Measured::Isolation(report), Self::OthersDuring) => Some(report.one_hangs.p99_ms),
             (Measured::Idle(nodes, _), Self::Memory) => Some(nodes.first()?.rss_bytes as f64 / 1e6),
             (Measured::Idle(nodes, time), Self::Processor) => {
                 Some(100.0 * nodes.first()?.cpu_s / time.as_secs_f64())

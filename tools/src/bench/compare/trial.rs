@@ -154,7 +154,7 @@ fn three_nodes(messages: SubjectOptions) -> Vec<Trial> {
 }
 
 fn faults(options: &CompareOptions) -> Vec<Trial> {
-    use Figure::{GapMax, GapP50, OthersP99};
+    use Figure::{GapMax, GapP50, OthersBefore, OthersDuring};
     let pause = Duration::from_millis(500);
     let failover =
         |freeze| Work::Failover(FailoverOptions { kills: KILLS, control: true, freeze, pause, quiet: QUIET });
@@ -170,7 +170,7 @@ fn faults(options: &CompareOptions) -> Vec<Trial> {
     vec![
         Trial::new("no writes after the leader's process dies", 3, failover(false), &[GapP50, GapMax]),
         Trial::new("no writes after the leader hangs", 3, failover(true), &[GapP50]),
-        Trial::new("one of ten targets hangs", 3, isolation, &[OthersP99]),
+        Trial::new("one of ten targets hangs", 3, isolation, &[OthersBefore, OthersDuring]),
     ]
 }
 
