@@ -35,20 +35,12 @@ pub struct Position {
 /// # Errors
 /// The database cannot report its position. This includes standbys.
 pub fn position(url: &SecretString, deadline: Instant) -> BoxFuture<'_, Result<Position, SetupError>> {
-    Box::pin(async move {
-        let options = setup::parse(url)?;
-        let place = format!("{}:{}", options.get_host(), options.get_port());
-        let asked = tokio::time::timeout_at(deadline.into(), async {
-            let mut connection = setup::connect(&options, &place).await?;
-            let found = ask(&mut connection).await;
-            // It does not matter whether the connection closes cleanly.
-            drop(connection.close().await);
-            found
-        });
-        asked.await.unwrap_or_else(|_| {
-            Err(SetupError::Unreachable { place: place.clone(), reason: "no answer in time".to_owned() })
-        })
-    })
+    Box::pin(setup::visit(url, deadline, async |mut connection| {
+        let found = ask(&mut connection).await;
+        // It does not matter whether the connection closes cleanly.
+        drop(connection.close().await);
+        found
+    }))
 }
 
 async fn ask(connection: &mut PgConnection) -> Result<Position, SetupError> {

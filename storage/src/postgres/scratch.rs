@@ -1,7 +1,7 @@
 //! A database that a benchmark creates for itself, and removes again.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use hub_core::written;
@@ -84,11 +84,7 @@ impl Scratch {
 }
 
 async fn connect(url: &SecretString) -> Result<PgConnection, SetupError> {
-    let options = setup::parse(url)?;
-    let place = format!("{}:{}", options.get_host(), options.get_port());
-    let connected = tokio::time::timeout(LIMIT, setup::connect(&options, &place)).await;
-    connected
-        .unwrap_or_else(|_| Err(SetupError::Unreachable { place, reason: "no answer in time".to_owned() }))
+    setup::visit(url, Instant::now() + LIMIT, async |connection| Ok(connection)).await
 }
 
 async fn run(connection: &mut PgConnection, statement: &str) -> Result<(), SetupError> {

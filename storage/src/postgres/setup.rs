@@ -139,25 +139,30 @@ pub(super) fn parse(url: &SecretString) -> Result<PgConnectOptions, SetupError> 
 /// # Errors
 /// See [`SetupError`]. Unless the error [is final](SetupError::is_final), the call may be repeated.
 pub fn prepare(url: &SecretString, deadline: Instant) -> BoxFuture<'_, Result<Prepared, SetupError>> {
-    Box::pin(async move {
-        let options = parse(url)?;
-        let place = format!("{}:{}", options.get_host(), options.get_port());
-        let work = async {
-            let mut connection = connect(&options, &place).await?;
-            let prepared = bring_up_to_date(&mut connection).await?;
-            no_half_copy(&mut connection).await?;
-            let copy = copied_here(&mut connection).await?;
-            Ok(Prepared { copy, ..prepared })
-        };
-        tokio::time::timeout_at(deadline.into(), work).await.unwrap_or_else(|_| {
-            Err(SetupError::Unreachable { place: place.clone(), reason: "no answer in time".to_owned() })
-        })
-    })
+    Box::pin(visit(url, deadline, async |mut connection| {
+        let prepared = bring_up_to_date(&mut connection).await?;
+        no_half_copy(&mut connection).await?;
+        let copy = copied_here(&mut connection).await?;
+        Ok(Prepared { copy, ..prepared })
+    }))
 }
 
 /// Connects for the setup.
 pub(super) async fn connect(options: &PgConnectOptions, place: &str) -> Result<PgConnection, SetupError> {
     certificates::connect(options).await.map_err(|error| not_connected(place, &error))
+}
+
+/// Connects to the database of `url`, and hands the connection to `work`. Both must end before `deadline`.
+pub(super) async fn visit<T>(
+    url: &SecretString,
+    deadline: Instant,
+    work: impl AsyncFnOnce(PgConnection) -> Result<T, SetupError>,
+) -> Result<T, SetupError> {
+    let options = parse(url)?;
+    let place = format!("{}:{}", options.get_host(), options.get_port());
+    let visited = async { work(connect(&options, &place).await?).await };
+    let done = tokio::time::timeout_at(deadline.into(), visited).await;
+    done.unwrap_or_else(|_| Err(SetupError::Unreachable { place, reason: "no answer in time".to_owned() }))
 }
 
 /// Does what [`prepare`] does, on an existing connection.
