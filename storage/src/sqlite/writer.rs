@@ -7,6 +7,7 @@
 //! answered.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +20,7 @@ use hub_core::message::{Line, Record};
 use hub_core::port::{AppliedMark, Entry};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
-use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
@@ -42,8 +43,6 @@ const COMMANDS: usize = 4_000;
 const BYTES: usize = 8 << 20;
 /// Number of targets that are looked up at a time. Between two such steps, entries can be applied.
 const TARGETS: usize = 64;
-/// Number of readers of single messages that may use this connection, or wait for it.
-const READERS: usize = 2;
 
 const EXPIRED: &str = "SELECT DISTINCT d.target FROM deliveries d INDEXED BY deliveries_lease \
      WHERE d.owner IS NOT NULL AND d.lease_end <= ?";
@@ -57,7 +56,6 @@ pub(super) struct Writer {
     progress: Arc<Progress>,
     /// Writes and commits run as tasks, because a reader that gives up must not leave one half done.
     steps: TaskTracker,
-    readers: Arc<Semaphore>,
 }
 
 /// How far the changes are taken.
@@ -77,6 +75,16 @@ struct Progress {
     visible: AtomicU64,
     /// Those before the last call of [`Writer::shrink`].
     shrunk: AtomicU64,
+}
+
+impl Progress {
+    fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    fn shows(&self, batches: u64) -> bool {
+        self.visible.load(Ordering::Acquire) >= batches
+    }
 }
 
 /// The replies to each entry, and their effects.
@@ -133,12 +141,7 @@ impl Writer {
             failure: None,
             damaged,
         };
-        Ok(Self {
-            state: Arc::new(Mutex::new(state)),
-            progress,
-            steps: TaskTracker::new(),
-            readers: Arc::new(Semaphore::new(READERS)),
-        })
+        Ok(Self { state: Arc::new(Mutex::new(state)), progress, steps: TaskTracker::new() })
     }
 
     /// Applies entries. They become visible when anyone reads. The future is boxed, so that it is compiled in this crate.
@@ -227,34 +230,40 @@ impl Writer {
 
     /// Makes everything applied before this call visible to readers.
     pub(super) async fn show(&self) -> Result<(), Fault> {
-        let applied = self.progress.applied.load(Ordering::Acquire);
-        let is_visible = || self.progress.visible.load(Ordering::Acquire) >= applied;
-        if is_visible() {
+        let applied = self.progress.applied();
+        if self.progress.shows(applied) {
             return Ok(());
         }
         let state = Arc::clone(&self.state).lock_owned().await;
         // Readers that have waited together share one commit.
-        if is_visible() { Ok(()) } else { finish(self.start(state, Step::Commit)).await.map(drop) }
+        if self.progress.shows(applied) {
+            return Ok(());
+        }
+        finish(self.start(state, Step::Commit)).await.map(drop)
     }
 
-    /// Lets a reader of one message do without a commit. `None` if it needs none anyway, or if many read at once: they would
-    /// take turns here, and hold up the entries.
-    pub(super) fn lend(&self) -> Option<SemaphorePermit<'_>> {
-        let applied = self.progress.applied.load(Ordering::Acquire);
-        let is_visible = self.progress.visible.load(Ordering::Acquire) >= applied;
-        if is_visible { None } else { self.readers.try_acquire().ok() }
-    }
-
-    /// One message with its attempts, as last applied. Forces no commit.
-    pub(super) async fn record(&self, id: MessageId) -> Result<Option<Record>, Fault> {
-        let mut state = self.latest().await?;
-        let State { connection, damaged, .. } = &mut *state;
-        record::with_attempts(connection, id, damaged).await
+    /// Answers for a message that the open transaction has changed, without a write or a commit. For all others, the caller
+    /// continues with the committed state, so that readers of old messages do not hold up the entries.
+    pub(super) async fn record(&self, id: MessageId) -> Result<ControlFlow<Option<Record>>, Fault> {
+        if self.progress.shows(self.progress.applied()) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let mut state = self.state.lock().await;
+        state.check()?;
+        let State { connection, set, damaged, .. } = &mut *state;
+        if !set.has_changed(id) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let found = match set.unwritten_record(id) {
+            None => record::with_attempts(connection, id, damaged).await?,
+            unwritten => unwritten,
+        };
+        Ok(ControlFlow::Break(found.map(|record| set.overlay(record))))
     }
 
     /// Returns some free pages of the database file to the file system, unless entries were applied since the last call.
     pub(super) async fn shrink(&self) -> Result<(), Fault> {
-        let applied = self.progress.applied.load(Ordering::Acquire);
+        let applied = self.progress.applied();
         if self.progress.shrunk.swap(applied, Ordering::Relaxed) != applied {
             return Ok(());
         }
@@ -385,7 +394,7 @@ impl State {
         database::write_state(&mut self.connection, &self.mark, &self.ledger).await?;
         let commit = sqlx::query("COMMIT").execute(&mut self.connection);
         commit.await.map_err(Fault::sql("committing the applied entries"))?;
-        self.progress.visible.store(self.progress.applied.load(Ordering::Acquire), Ordering::Release);
+        self.progress.visible.store(self.progress.applied(), Ordering::Release);
         if self.write_back.committed(open.commands)? {
             write_back::pass(&mut self.connection).await?;
         }

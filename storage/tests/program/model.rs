@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hub_core::delivery::{AttemptOutcome, SettleOutcome};
 use hub_core::id::NodeId;
-use hub_core::message::Fingerprint;
+use hub_core::message::{Fingerprint, Record};
 use hub_core::port::{AppliedMark, Clock, Entry, Stamper, StateMachine, Submitted};
 use hub_core::time::Timestamp;
 use hub_storage::sqlite::{Command, Feed, Options, Reply, SqliteMachine};
@@ -85,6 +85,18 @@ async fn against_the_model(
     Ok((entries, answers, dump(folder.path()).await))
 }
 
+/// What a reader gets for each message that the entries insert.
+async fn records(machine: &SqliteMachine, entries: &[Entry<Command>]) -> Vec<Option<Record>> {
+    let mut all = Vec::new();
+    for submitted in entries.iter().flat_map(|entry| &entry.commands) {
+        let Command::Insert(insert) = &submitted.command else { continue };
+        for item in &insert.items {
+            all.push(machine.reader().record(item.message.id).await.unwrap());
+        }
+    }
+    all
+}
+
 /// Applies the same entries in batches of these sizes. Without `restarts`, changes stay in memory for as long as they can.
 async fn in_portions(
     entries: &[Entry<Command>],
@@ -103,10 +115,12 @@ async fn in_portions(
         rest = more;
         if restarts && last % 3 == 0 {
             // A restart in the middle changes nothing.
+            let before = records(&other, entries).await;
             other.close().await.unwrap();
             drop(other);
             (other, _) = machine(folder.path(), Arc::default()).await;
             prop_assert_eq!(other.applied(), mark(last));
+            prop_assert_eq!(before, records(&other, entries).await, "messages before and after the write");
         }
     }
     other.close().await.unwrap();

@@ -9,7 +9,7 @@ use hub_core::port::{AcceptRefusal, Accepted, BacklogLimits};
 use hub_core::time::Timestamp;
 
 use super::rows::key_name;
-use super::work::{Known, Slot, Work};
+use super::work::{Known, Slot, Work, first_status};
 use crate::sqlite::command::{Insert, Item};
 use crate::sqlite::fault::Fault;
 use crate::sqlite::row::{Hold, KEY_LIFETIME, KeyRow, Open};
@@ -210,7 +210,7 @@ impl Known {
             deliver_at: message.deliver_at,
             expires_at: message.expires_at,
             too_old_at: message.too_old_at,
-            status: if message.hold.is_some() { Status::Held } else { Status::Pending },
+            status: first_status(message),
             attempt: 0,
             retry_count: 0,
             may_have_arrived: false,

@@ -6,6 +6,7 @@ mod hasten;
 mod holding;
 mod insert;
 mod operator;
+mod overlay;
 mod rows;
 mod set;
 mod sweep;

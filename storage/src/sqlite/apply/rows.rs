@@ -12,7 +12,7 @@ use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
 use super::set::WorkingSet;
-use super::work::{Counters, Fate, KeyName, Known, Ledger, Slot, Work};
+use super::work::{Counters, Fate, KeyName, Known, Ledger, Slot, Work, first_status};
 use crate::sqlite::bulk::{Bulk, Query};
 use crate::sqlite::command::{Command, Ended};
 use crate::sqlite::fault::Fault;
@@ -292,10 +292,10 @@ impl WorkingSet {
     pub(in crate::sqlite) async fn flush(&mut self, connection: &mut SqliteConnection) -> Result<(), Fault> {
         let inserts = std::mem::take(&mut self.inserts);
         self.newest = inserts.iter().map(|(_, message)| Some(message.id)).fold(self.newest, Ord::max);
+        self.written.extend(inserts.iter().map(|(_, message)| &message.id).chain(&self.touched));
         // A message that has already ended is inserted with its end.
-        let fate_of = |id| self.slots.get_mut(id).and_then(|slot| slot.fate.take());
-        let new: Vec<New<'_>> =
-            inserts.iter().zip(inserts.iter().map(|(_, message)| &message.id).map(fate_of)).collect();
+        let mut fate_of = |id| self.slots.get_mut(&id).and_then(|slot| slot.fate.take());
+        let new: Vec<New<'_>> = inserts.iter().map(|insert| (insert, fate_of(insert.1.id))).collect();
         let (mut fates, mut open, mut closed) = (Vec::new(), Vec::new(), Vec::new());
         for id in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
@@ -362,7 +362,7 @@ pub(in crate::sqlite) async fn write_counters(
 fn bind_message(query: Query, ((seq, message), fate): &New<'_>) -> Query {
     let untouched = Fate {
         seq: *seq,
-        status: if message.hold.is_some() { Status::Held } else { Status::Pending },
+        status: first_status(message),
         processed_at: None,
         retry_count: 0,
         attempt: 0,

@@ -3,7 +3,7 @@
 //! It outlives a batch of entries, so most entries are answered without a call to the database. A message that is accepted and
 //! delivered between two writes costs one row in `messages`, and none in `deliveries`.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use hub_core::audit;
 use hub_core::id::{MessageId, ServiceName};
@@ -27,8 +27,11 @@ pub(in crate::sqlite) struct WorkingSet {
     pub(super) newest: Option<MessageId>,
     /// The targets whose counters have changed. They are written at the commit.
     pub(in crate::sqlite) counted: BTreeSet<ServiceName>,
+    /// The messages whose rows were written or deleted in this transaction.
+    pub(super) written: HashSet<MessageId>,
     /// In the order of their first change since the last flush.
     pub(super) touched: Vec<MessageId>,
+    /// New messages with their numbers, which ascend.
     pub(super) inserts: Vec<(i64, NewMessage)>,
     pub(super) attempts: Vec<(MessageId, Attempt)>,
     pub(super) new_keys: Vec<KeyName>,

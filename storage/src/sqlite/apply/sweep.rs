@@ -106,6 +106,7 @@ impl Work<'_> {
         DROP_MESSAGES.execute(self.connection, old, |query, (seq, _)| query.bind(*seq)).await?;
         for (_, id) in old {
             self.set.slots.remove(id);
+            self.set.written.insert(*id);
         }
         Ok(())
     }

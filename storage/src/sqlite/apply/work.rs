@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::invariant;
-use hub_core::message::{Priority, Status, Transition};
+use hub_core::message::{NewMessage, Priority, Status, Transition};
 use hub_core::port::{Backlog, BacklogLimits};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
@@ -84,6 +84,11 @@ pub(super) struct Known {
     /// The size of the message. For a stored message it is known only if it is held or a dead letter, because these may still
     /// be delivered.
     pub(super) bytes: u64,
+}
+
+/// The status in the row of a new message in `messages`.
+pub(super) const fn first_status(message: &NewMessage) -> Status {
+    if message.hold.is_some() { Status::Held } else { Status::Pending }
 }
 
 /// An update of the changing columns of `messages`.

@@ -1,5 +1,6 @@
 //! Reads messages for display, and checks all for damage.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use hub_core::id::MessageId;
@@ -20,16 +21,19 @@ const NEXT: &str =
 const STEP_BYTES: u64 = 4 << 20;
 
 impl Reader {
-    /// One message with its attempts. Senders often ask for a message that they have just sent. That forces no commit, unless
-    /// many ask at once: the writer answers if it has changes that readers do not see yet.
-    pub(in crate::sqlite) async fn record(&self, id: MessageId) -> Result<Option<Record>, Fault> {
+    /// One message with its attempts. Senders often ask for a message that they have just sent, so this forces no commit: the
+    /// writer answers if the message has changes that readers do not see yet.
+    ///
+    /// # Errors
+    /// The database cannot be read, or the message is damaged.
+    pub async fn record(&self, id: MessageId) -> Result<Option<Record>, Fault> {
         if let Some(writer) = &self.writer
-            && let Some(_turn) = writer.lend()
+            && let ControlFlow::Break(changed) = writer.record(id).await?
         {
-            return writer.record(id).await;
+            return Ok(changed);
         }
         let during = "reading a message";
-        let mut moment = self.current().await?.begin().await.map_err(Fault::sql(during))?;
+        let mut moment = self.pool().begin().await.map_err(Fault::sql(during))?;
         let record = with_attempts(&mut moment, id, self.damaged()).await?;
         moment.commit().await.map_err(Fault::sql(during))?;
         Ok(record)

@@ -1,6 +1,7 @@
 //! Changes wait in memory, and are written in bulk.
 
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
+use hub_core::message::Status;
 
 use super::*;
 
@@ -52,8 +53,9 @@ async fn a_message_that_is_delivered_at_once_is_written_once() {
     forbid(&machine, "again", "UPDATE ON messages").await;
     insert(&mut machine, claimed(1)).await;
     deliver(&mut machine, 1).await;
+    machine.close().await.unwrap();
     let record = machine.reader().record(id(1)).await.unwrap().unwrap();
-    assert_eq!(record.status, hub_core::message::Status::Delivered);
+    assert_eq!(record.status, Status::Delivered);
 }
 
 #[tokio::test]
@@ -81,7 +83,7 @@ async fn a_message_that_was_only_settled_is_known_whole_to_the_next_entry() {
     insert(&mut machine, claimed(1)).await;
     machine.close().await.unwrap();
     deliver(&mut machine, 1).await;
-    let delivered = hub_core::port::CancelOutcome::Conflict(hub_core::message::Status::Delivered);
+    let delivered = hub_core::port::CancelOutcome::Conflict(Status::Delivered);
     assert_eq!(run(&mut machine, Command::Cancel(id(1))).await, Reply::Cancelled(delivered));
 }
 
@@ -101,13 +103,17 @@ async fn a_write_that_fails_after_the_replies_ends_the_machine_and_commits_nothi
 }
 
 #[tokio::test]
-async fn many_readers_of_single_messages_cause_a_commit_and_all_find_theirs() {
+async fn readers_of_single_messages_see_the_newest_state_and_cause_no_write() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
-    apply(&mut machine, 1..=8).await;
+    insert(&mut machine, claimed(1)).await;
+    forbid(&machine, "new", "INSERT ON messages").await;
+    forbid(&machine, "ended", "UPDATE ON messages").await;
+    deliver(&mut machine, 1).await;
+    insert(&mut machine, claimed(2)).await;
     let reader = machine.reader();
-    let records = futures::future::join_all((1..=8).map(|index| reader.record(id(index)))).await;
-    assert!(records.iter().all(|record| matches!(record, Ok(Some(_)))), "{records:?}");
-    drop((reader, machine));
-    assert_eq!(open(folder.path()).await.unwrap().applied(), mark(8));
+    let records = futures::future::join_all((1..=3).map(|index| reader.record(id(index)))).await;
+    let statuses: Vec<_> = records.into_iter().map(|found| Some(found.unwrap()?.status)).collect();
+    assert_eq!(statuses, [Some(Status::Delivered), Some(Status::Delivering), None]);
+    assert!(machine.close().await.is_err(), "a write would have failed");
 }
