@@ -84,7 +84,9 @@ impl Scratch {
 }
 
 async fn connect(url: &SecretString) -> Result<PgConnection, SetupError> {
-    setup::visit(url, Instant::now() + LIMIT, async |connection| Ok(connection)).await
+    #[expect(clippy::disallowed_methods, reason = "a benchmark runs in real time")]
+    let deadline = Instant::now() + LIMIT;
+    setup::visit(url, deadline, async |connection| Ok(connection)).await
 }
 
 async fn run(connection: &mut PgConnection, statement: &str) -> Result<(), SetupError> {
