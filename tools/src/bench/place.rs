@@ -100,6 +100,15 @@ impl TempPlace {
         Ok(Self { folder, file_system })
     }
 
+    /// Waits until its file system has written everything that any program left in memory.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn sync_file_system(&self) -> Result<(), Error> {
+        let synced = std::fs::File::open(self.path()).and_then(|folder| Ok(rustix::fs::syncfs(folder)?));
+        synced.map_err(|source| Error::Folder { path: self.path().to_owned(), source })
+    }
+
     /// The folder.
     #[must_use]
     pub fn path(&self) -> &Path {

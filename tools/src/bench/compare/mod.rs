@@ -15,6 +15,7 @@ use secrecy::SecretString;
 
 use self::figure::{Figure, Measured};
 use self::trial::{Store, Trial, Work};
+use super::place::TempPlace;
 use super::{
     Error, Stage, StageOptions, etcd, run, run_backlog, run_failover, run_isolation, run_transactions,
 };
@@ -96,12 +97,16 @@ impl Comparison {
                     let tell = |program: &Path| {
                         say(&format!("round {round} of {rounds}: {}, {}", trial.name, program.display()));
                     };
-                    for (program, results) in programs.iter().zip(&mut found.programs) {
+                    // Whoever goes first follows another kind of load, so the programs take turns.
+                    let mut turns: Vec<_> = programs.iter().zip(&mut found.programs).collect();
+                    turns.rotate_left((round - 1).checked_rem(programs.len()).unwrap_or(0));
+                    for (program, results) in turns {
                         tell(program);
                         results.push(self.measure(program, trial).await?);
                     }
                     if let (Some(program), Some(clients)) = (&self.options.etcd, trial.etcd_clients) {
                         tell(program);
+                        self.calm_disk()?;
                         found.puts.push(etcd::puts(program, data.as_deref(), clients, *duration).await?);
                     }
                 }
@@ -121,6 +126,12 @@ impl Comparison {
                 None => Ok(()),
             }
         })
+    }
+
+    /// Writes what earlier measurements left in memory. Otherwise, the kernel does so half a minute later, and delays the syncs
+    /// of whichever program runs then.
+    fn calm_disk(&self) -> Result<(), Error> {
+        TempPlace::new(self.options.data.as_deref())?.sync_file_system()
     }
 
     async fn measure(&self, program: &Path, trial: &Trial) -> Result<Measured, Error> {
@@ -147,6 +158,7 @@ impl Comparison {
             targets,
             deliver,
         };
+        self.calm_disk()?;
         let mut stage = Stage::build(&stage).await?;
         stage.open().await?;
         let _snapshot = match database.filter(|_| trial.store == Store::OldSnapshot) {

@@ -20,7 +20,7 @@ impl Line {
         for values in &mut rounds {
             values.sort_by(f64::total_cmp);
         }
-        let values = rounds.iter().map(|values| values.get(values.len() / 2).copied()).collect();
+        let values = rounds.iter().map(|values| median(values)).collect();
         Self { figure, unit, values, rounds }
     }
 
@@ -32,6 +32,11 @@ impl Line {
             _ => format!("{median:.digits$} {unit}"),
         }
     }
+}
+
+fn median(sorted: &[f64]) -> Option<f64> {
+    let last = sorted.len().checked_sub(1)?;
+    Some(sorted.get(last / 2)?.midpoint(*sorted.get(sorted.len() / 2)?))
 }
 
 /// The result of a comparison.
@@ -75,8 +80,8 @@ mod tests {
 
     #[test]
     fn the_middle_one_counts() {
-        let line = Line::new(String::new(), "/s", vec![vec![3.0, 1.0, 200.0], Vec::new()]);
-        assert_eq!(line.values, [Some(3.0), None]);
+        let line = Line::new(String::new(), "/s", vec![vec![3.0, 1.0, 200.0], vec![4.0, 1.0], Vec::new()]);
+        assert_eq!(line.values, [Some(3.0), Some(2.5), None]);
     }
 
     #[test]
