@@ -35,12 +35,13 @@ pub struct Position {
 /// # Errors
 /// The database cannot report its position. This includes standbys.
 pub fn position(url: &SecretString, deadline: Instant) -> BoxFuture<'_, Result<Position, SetupError>> {
-    Box::pin(setup::visit(url, deadline, async |mut connection| {
+    let work = async |mut connection: PgConnection| {
         let found = ask(&mut connection).await;
         // It does not matter whether the connection closes cleanly.
         drop(connection.close().await);
         found
-    }))
+    };
+    Box::pin(async move { setup::visit(&setup::parse(url)?, deadline, work).await })
 }
 
 async fn ask(connection: &mut PgConnection) -> Result<Position, SetupError> {

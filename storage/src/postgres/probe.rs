@@ -63,19 +63,15 @@ pub struct Report {
 pub fn probe(url: &SecretString, deadline: Instant) -> BoxFuture<'_, Result<Report, SetupError>> {
     Box::pin(async move {
         let options = setup::parse(url)?;
-        let place = format!("{}:{}", options.get_host(), options.get_port());
-        let looked = tokio::time::timeout_at(deadline.into(), async {
-            let mut connection = setup::connect(&options, &place).await?;
+        let work = async |mut connection: PgConnection| {
             connection.execute(GIVE_UP).await.map_err(setup::failed)?;
             let mut report = look(&mut connection).await?;
             if report.missing == 0 && !report.read_only {
                 report.trouble = trouble(&options, connection, deadline).await;
             }
             Ok(report)
-        });
-        looked.await.unwrap_or_else(|_| {
-            Err(SetupError::Unreachable { place: place.clone(), reason: "no answer in time".to_owned() })
-        })
+        };
+        setup::visit(&options, deadline, work).await
     })
 }
 

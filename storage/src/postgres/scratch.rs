@@ -86,7 +86,7 @@ impl Scratch {
 async fn connect(url: &SecretString) -> Result<PgConnection, SetupError> {
     #[expect(clippy::disallowed_methods, reason = "a benchmark runs in real time")]
     let deadline = Instant::now() + LIMIT;
-    setup::visit(url, deadline, async |connection| Ok(connection)).await
+    setup::visit(&setup::parse(url)?, deadline, async |connection| Ok(connection)).await
 }
 
 async fn run(connection: &mut PgConnection, statement: &str) -> Result<(), SetupError> {

@@ -139,28 +139,26 @@ pub(super) fn parse(url: &SecretString) -> Result<PgConnectOptions, SetupError> 
 /// # Errors
 /// See [`SetupError`]. Unless the error [is final](SetupError::is_final), the call may be repeated.
 pub fn prepare(url: &SecretString, deadline: Instant) -> BoxFuture<'_, Result<Prepared, SetupError>> {
-    Box::pin(visit(url, deadline, async |mut connection| {
+    let work = async |mut connection: PgConnection| {
         let prepared = bring_up_to_date(&mut connection).await?;
         no_half_copy(&mut connection).await?;
         let copy = copied_here(&mut connection).await?;
         Ok(Prepared { copy, ..prepared })
-    }))
+    };
+    Box::pin(async move { visit(&parse(url)?, deadline, work).await })
 }
 
-/// Connects for the setup.
-pub(super) async fn connect(options: &PgConnectOptions, place: &str) -> Result<PgConnection, SetupError> {
-    certificates::connect(options).await.map_err(|error| not_connected(place, &error))
-}
-
-/// Connects to the database of `url`, and hands the connection to `work`. Both must end before `deadline`.
+/// Connects, and hands the connection to `work`. Both must end before `deadline`.
 pub(super) async fn visit<T>(
-    url: &SecretString,
+    options: &PgConnectOptions,
     deadline: Instant,
     work: impl AsyncFnOnce(PgConnection) -> Result<T, SetupError>,
 ) -> Result<T, SetupError> {
-    let options = parse(url)?;
     let place = format!("{}:{}", options.get_host(), options.get_port());
-    let visited = async { work(connect(&options, &place).await?).await };
+    let visited = async {
+        let connected = certificates::connect(options).await;
+        work(connected.map_err(|error| not_connected(&place, &error))?).await
+    };
     let done = tokio::time::timeout_at(deadline.into(), visited).await;
     done.unwrap_or_else(|_| Err(SetupError::Unreachable { place, reason: "no answer in time".to_owned() }))
 }
@@ -289,7 +287,7 @@ async fn applied(connection: &mut PgConnection) -> Result<Vec<i64>, SetupError> 
         .map_err(failed)
 }
 
-pub(super) fn not_connected(place: &str, error: &sqlx::Error) -> SetupError {
+fn not_connected(place: &str, error: &sqlx::Error) -> SetupError {
     let place = place.to_owned();
     let code = error.as_database_error().and_then(|error| error.code()).unwrap_or_default().into_owned();
     let reason = error.to_string();

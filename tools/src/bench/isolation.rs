@@ -11,7 +11,7 @@ use message_hub_client::source;
 use serde::Serialize;
 use tokio::sync::watch;
 
-use super::histogram::Quantiles;
+use super::histogram::{self, Quantiles};
 use super::report::quantiles;
 use super::subject::{Client, shots};
 use super::{Error, FileSystem, Load, Receiver, SharedLedger, Stage, Subject, SubjectOptions};
@@ -212,7 +212,7 @@ fn median(rounds: &[Quantiles]) -> Quantiles {
     let of = |value: fn(&Quantiles) -> f64| {
         let mut values: Vec<f64> = rounds.iter().map(value).collect();
         values.sort_by(f64::total_cmp);
-        values.get(values.len() / 2).copied().unwrap_or_default()
+        histogram::median(&values).unwrap_or_default()
     };
     Quantiles {
         count: rounds.iter().map(|round| round.count).sum(),
@@ -232,6 +232,7 @@ mod tests {
         let round = |p99_ms| Quantiles { count: 10, p50_ms: 1.0, p95_ms: 2.0, p99_ms, max_ms: 9.0 };
         let found = median(&[round(3.0), round(500.0), round(4.0)]);
         assert_eq!((found.count, found.p99_ms), (30, 4.0));
+        assert_eq!(median(&[round(3.0), round(4.0)]).p99_ms, 3.5);
         assert_eq!(median(&[]), Quantiles::default());
     }
 }

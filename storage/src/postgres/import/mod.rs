@@ -12,7 +12,6 @@ use futures::future::BoxFuture;
 use hub_core::port::Clock;
 use hub_core::time::Timestamp;
 use secrecy::SecretString;
-use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection, PgConnection};
 
 use super::fault::{Fault, command, within};
@@ -223,14 +222,8 @@ async fn compare(connection: &mut PgConnection, clock: &dyn Clock, deadline: Ins
 }
 
 async fn connect(url: &SecretString, clock: &dyn Clock) -> Result<PgConnection, ImportError> {
-    let options: PgConnectOptions = setup::parse(url)?.application_name(SESSION_NAME);
-    let place = format!("{}:{}", options.get_host(), options.get_port());
-    let connected =
-        tokio::time::timeout_at((clock.instant() + CONNECT).into(), setup::connect(&options, &place));
-    match connected.await {
-        Ok(connected) => Ok(connected?),
-        Err(_) => Err(SetupError::Unreachable { place, reason: "no answer in time".to_owned() }.into()),
-    }
+    let options = setup::parse(url)?.application_name(SESSION_NAME);
+    Ok(setup::visit(&options, clock.instant() + CONNECT, async |connection| Ok(connection)).await?)
 }
 
 async fn timed<T>(

@@ -117,3 +117,28 @@ async fn readers_of_single_messages_see_the_newest_state_and_cause_no_write() {
     assert_eq!(statuses, [Some(Status::Delivered), Some(Status::Delivering), None]);
     assert!(machine.close().await.is_err(), "a write would have failed");
 }
+
+#[tokio::test]
+async fn reading_an_older_message_commits_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    apply(&mut machine, 1..=1).await;
+    machine.writer().show().await.unwrap();
+    apply(&mut machine, 2..=2).await;
+    assert_eq!(found(&machine, 1..=1).await.unwrap().len(), 1);
+    drop(machine);
+    assert_eq!(open(folder.path()).await.unwrap().applied(), mark(1));
+}
+
+#[tokio::test]
+async fn readers_that_wait_together_share_one_commit() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    apply(&mut machine, 1..=1).await;
+    let writer = machine.writer().clone();
+    // The lock is fair: the first reader commits, an entry is applied, and then it is the second reader's turn.
+    let (first, (), second) = futures::join!(writer.show(), apply(&mut machine, 2..=2), writer.show());
+    first.and(second).unwrap();
+    drop((writer, machine));
+    assert_eq!(open(folder.path()).await.unwrap().applied(), mark(1), "the second reader has committed, too");
+}

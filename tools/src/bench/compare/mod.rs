@@ -128,8 +128,7 @@ impl Comparison {
         })
     }
 
-    /// Writes what earlier measurements left in memory. Otherwise, the kernel does so half a minute later, and delays the syncs
-    /// of whichever program runs then.
+    /// Writes what earlier measurements left in memory. Otherwise, the kernel would do so during a later one.
     fn calm_disk(&self) -> Result<(), Error> {
         TempPlace::new(self.options.data.as_deref())?.sync_file_system()
     }

@@ -2,6 +2,8 @@
 
 use serde::Serialize;
 
+use crate::bench::histogram::median;
+
 /// One figure of all programs.
 #[derive(Clone, Debug, Serialize)]
 pub struct Line {
@@ -32,11 +34,6 @@ impl Line {
             _ => format!("{median:.digits$} {unit}"),
         }
     }
-}
-
-fn median(sorted: &[f64]) -> Option<f64> {
-    let last = sorted.len().checked_sub(1)?;
-    Some(sorted.get(last / 2)?.midpoint(*sorted.get(sorted.len() / 2)?))
 }
 
 /// The result of a comparison.
