@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use hub_core::error::{CATALOGUE, Code, Explanation, chain, code};
+use hub_node_runtime::lifecycle::Failure;
 use hub_raft::OpenError;
 use hub_storage::sqlite;
 
 use crate::config::ConfigErrors;
-use crate::lifecycle::Failure;
 
 /// Why a node does not start, or cannot go on.
 #[derive(Debug, thiserror::Error)]

@@ -1,19 +1,16 @@
-//! The process that runs a node: wiring, workers and lifecycle.
+//! The process that runs a node: its start, its wiring, and the commands that work on its data folder.
+//!
+//! This crate is compiled without optimisation, except for published programs. So are the generic functions and the `async fn`
+//! of other crates that it calls. What runs for each message belongs in [`hub_node_runtime`].
 
-mod allocator;
 mod authorities;
 pub mod backup;
 pub mod broker;
-pub mod clock;
 pub mod coded;
-pub mod control_port;
 pub mod data_folder;
 pub mod database;
 pub mod doctor;
-mod dying;
 pub mod identity;
-pub mod ids;
-pub mod lifecycle;
 mod open_files;
 mod provider;
 pub mod recover;
@@ -25,6 +22,5 @@ pub mod store_kind;
 mod supervisor;
 pub mod telemetry;
 pub mod wiring;
-pub mod worker;
 
 pub use hub_config as config;

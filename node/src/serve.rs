@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use hub_core::error::code;
+use hub_node_runtime::lifecycle::Signals;
 use tracing::{info, warn};
 
 use crate::coded::CodedError;
 use crate::config::{Config, Inputs, Loaded};
-use crate::lifecycle::Signals;
 use crate::open_files;
 use crate::reload::Reloads;
 use crate::settings::Settings;

@@ -15,6 +15,7 @@ use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::port::{Clock, Group};
 use hub_core::time::Timestamp;
+use hub_node_runtime::clock::HubClock;
 use hub_raft::{Rebuild, Remains};
 use hub_storage::copy::{self, Done, Origin, Totals};
 use hub_storage::postgres::{Import, ImportError, Standing};
@@ -22,7 +23,6 @@ use hub_storage::sqlite::Walk;
 use secrecy::SecretString;
 use uuid::Uuid;
 
-use crate::clock::HubClock;
 use crate::coded::CodedError;
 use crate::data_folder::DataFolder;
 use crate::database;

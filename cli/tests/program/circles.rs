@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 
 /// The folders of all crates.
-pub(crate) const CRATES: [&str; 15] = [
+pub(crate) const CRATES: [&str; 16] = [
     "core",
     "tls",
     "raft",
@@ -17,6 +17,7 @@ pub(crate) const CRATES: [&str; 15] = [
     "outbound",
     "spans",
     "config",
+    "runtime",
     "node",
     "clients/rust",
     "tools",

@@ -22,9 +22,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("hub-spans", &["hub-core", "hub-tls"]),
     // It checks settings with the parsers of the crates that use them.
     ("hub-config", &["hub-core", "hub-tls", "hub-storage", "hub-api", "hub-spans"]),
+    ("hub-node-runtime", &["hub-core", "hub-raft", "hub-storage", "hub-outbound"]),
     (
         "hub-node",
         &[
+            "hub-node-runtime",
             "hub-config",
             "hub-core",
             "hub-tls",
@@ -46,6 +48,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "hub-storage",
             "hub-api",
             "hub-node",
+            "hub-node-runtime",
             "hub-tools",
             "message-hub-client",
             "hub-test-servers",

@@ -8,6 +8,7 @@ use hub_core::control::Restore;
 use hub_core::error::{Code, code};
 use hub_core::id::NodeId;
 use hub_core::port::{AppliedMark, Group, IdSource as _};
+use hub_node_runtime::ids::Ids;
 use hub_raft::Rebuild;
 use uuid::Uuid;
 
@@ -17,7 +18,6 @@ use super::intake::unpack;
 use crate::coded::CodedError;
 use crate::data_folder::{DataFolder, first_entry};
 use crate::identity::Identity;
-use crate::ids::Ids;
 use crate::store_kind::StoreKind;
 
 /// The result of a restore.

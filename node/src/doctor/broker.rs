@@ -3,13 +3,13 @@
 use hub_core::error::chain;
 use hub_core::id::ServiceName;
 use hub_core::port::IdSource as _;
+use hub_node_runtime::ids::Ids;
 use hub_storage::rabbitmq::admin::Admin;
 use hub_storage::rabbitmq::{Error, Options};
 
 use super::Finding;
 use crate::broker::{code_of, options};
 use crate::config::Config;
-use crate::ids::Ids;
 
 const PART: &str = "rabbitmq";
 /// The database names at most this many services.

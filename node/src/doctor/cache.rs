@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use hub_node_runtime::clock::HubClock;
 use hub_storage::redis::probe;
 
 use super::Finding;
-use crate::clock::HubClock;
 use crate::config::Config;
 use crate::wiring::cache::options;
 

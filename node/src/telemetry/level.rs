@@ -1,18 +1,17 @@
 //! Changes which log lines are written while the process runs.
 
 use hub_core::error::chain;
+use hub_node_runtime::log::Reload;
 use tracing::warn;
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::reload::{Error, Handle};
 
 use crate::config::filter;
 
 /// Changes the log level while the process runs.
-pub struct Level(Box<dyn Fn(EnvFilter) -> Result<(), Error> + Send + Sync>);
+pub struct Level(Reload);
 
 impl Level {
-    pub(super) fn of<S: 'static>(handle: Handle<EnvFilter, S>) -> Self {
-        Self(Box::new(move |filter| handle.reload(filter)))
+    pub(super) fn new(reload: Reload) -> Self {
+        Self(reload)
     }
 
     /// Uses this level from now on. It was validated with the other settings.

@@ -1,10 +1,8 @@
-//! Log lines on stderr: text for people, JSON for machines.
-
-use std::io::IsTerminal;
+//! Sets up logging, and logs why the process ends.
 
 use hub_core::error::chain;
+use hub_node_runtime::log;
 use tracing_subscriber::filter::ParseError;
-use tracing_subscriber::fmt::format::FmtSpan;
 
 use super::Level;
 use crate::coded::CodedError;
@@ -34,20 +32,8 @@ pub fn tell(error: &CodedError) -> bool {
 /// # Errors
 /// The level is invalid, or logging was set up before.
 pub fn init(options: &Log) -> Result<Level, LogError> {
-    let json = options.format.is_json();
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter(&options.level)?)
-        .with_span_events(FmtSpan::NONE)
-        .with_writer(std::io::stderr);
-    let (level, done) = if json {
-        let builder = builder.json().flatten_event(true).with_current_span(true).with_span_list(false);
-        let builder = builder.with_filter_reloading();
-        (Level::of(builder.reload_handle()), builder.try_init())
-    } else {
-        let builder = builder.with_ansi(std::io::stderr().is_terminal()).with_filter_reloading();
-        (Level::of(builder.reload_handle()), builder.try_init())
-    };
-    done.map_err(|_| LogError::Twice)?;
+    let installed = log::install(filter(&options.level)?, options.format.is_json());
+    let level = Level::new(installed.ok_or(LogError::Twice)?);
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let message = panic.payload_as_str().unwrap_or("no message");

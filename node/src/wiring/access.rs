@@ -126,11 +126,11 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::clock::HubClock;
     use crate::config::{Inputs, load};
     use crate::settings::Settings;
     use crate::wiring::admission::Admission;
     use crate::wiring::forming::Probe;
+    use hub_node_runtime::clock::HubClock;
 
     const SECRET: &str = "a secret key that is long enough for a test";
     const NEWER: &str = "a newer secret that is long enough for a test";

@@ -11,6 +11,8 @@ use hub_core::port::{
     AuditLog, Backups, BreakerNeighbours, BreakerView, ClusterControl, MessageStore, Replicator, SharedCache,
     TransactionNews, TransactionStore,
 };
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_runtime::targets::Targets;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -18,10 +20,8 @@ use tokio_util::task::TaskTracker;
 use super::base::{Base, metrics};
 use super::cache;
 use super::delivery::Health;
-use super::targets::Targets;
 use crate::coded::CodedError;
 use crate::config::Config;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 const KIND: TaskKind =
     TaskKind { name: "rest", stage: Stage::Serve, on_error: OnError::StopNode, on_cancel: OnCancel::Finish };

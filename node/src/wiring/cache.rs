@@ -6,6 +6,8 @@ use hub_api::Rates;
 use hub_core::error::code;
 use hub_core::limit::Rate;
 use hub_core::port::{BreakerCopies, Check, CheckStatus, SharedCache};
+use hub_node_runtime::control_port::StoreChecks;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::Peers;
 use hub_storage::memory::LocalCache;
 use hub_storage::redis::{self, Counts, Endpoint, Handle, Options, Standing};
@@ -17,9 +19,7 @@ use super::base::{Base, metrics};
 use crate::authorities::authorities;
 use crate::coded::CodedError;
 use crate::config::{Config, Limits};
-use crate::control_port::StoreChecks;
 use crate::identity::Identity;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 const KIND: TaskKind =
     TaskKind { name: "redis", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };

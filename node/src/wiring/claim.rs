@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use hub_core::id::NodeId;
 use hub_core::written::value;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{Invitation, Transport};
 use tokio::sync::watch;
 use tracing::error;
@@ -13,7 +14,6 @@ use tracing::error;
 use super::base::Base;
 use super::groups::Groups;
 use crate::identity::Identity;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 const KIND: TaskKind =
     TaskKind { name: "claim", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };

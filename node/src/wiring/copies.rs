@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use hub_node_runtime::control_port::LedGroups;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Work};
+use hub_node_runtime::worker::copier::{self, Breakers, Copier, Subject, Transactions};
+
 use super::base::Base;
 use super::cache::Cache;
 use super::groups::Groups;
-use crate::control_port::LedGroups;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use crate::worker::copier::{self, Breakers, Copier, Subject, Transactions};
 
 const DATABASE: &str = "PostgreSQL";
 
@@ -30,7 +31,10 @@ struct Copiers<'a> {
 }
 
 impl Copiers<'_> {
-    fn start<S: Subject>(&self, name: &'static str, place: &'static str, copies: S) {
+    fn start<S: Subject>(&self, name: &'static str, place: &'static str, copies: S)
+    where
+        Copier<S>: Work,
+    {
         let copier = Copier::new(copier::Ports {
             state: self.groups.state.clone(),
             leadership: self.steered.control.followed.seen.clone(),
@@ -41,9 +45,6 @@ impl Copiers<'_> {
         });
         let (on_error, on_cancel) = (OnError::StopNode, OnCancel::Drop);
         let kind = TaskKind { name, stage: Stage::Base, on_error, on_cancel };
-        self.base.tasks.once(kind, |tokens| async move {
-            copier.run(tokens).await;
-            Ok(())
-        });
+        self.base.tasks.work(kind, copier);
     }
 }

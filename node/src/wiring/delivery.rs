@@ -9,15 +9,15 @@ use hub_core::port::{
     AuditLog, ClusterControl, DeliveryQueue, DirectDelivery, HealthAnswers, HealthNeighbours, HealthReports,
     Heartbeats, MessageStore, Replicator, SharedCache, TransactionStore,
 };
+use hub_node_runtime::control_port::Seen;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_runtime::targets::Targets;
+use hub_node_runtime::worker::{breaker, delivery, health_checker, leases, sweeper};
 use hub_outbound::{self as outbound, Guard, Outbound, SystemResolver};
 use tokio::sync::watch;
 
 use super::base::{Base, metrics};
-use super::targets::Targets;
 use crate::coded::CodedError;
-use crate::control_port::Seen;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use crate::worker::{breaker, delivery, health_checker, leases, sweeper};
 
 const fn kind(name: &'static str) -> TaskKind {
     TaskKind { name, stage: Stage::Work, on_error: OnError::StopNode, on_cancel: OnCancel::Finish }
@@ -111,14 +111,8 @@ pub fn start(base: &Base, handle: &delivery::Handle, ports: Ports) -> Result<Hea
             metrics: base.registry.clone(),
         })
         .map_err(metrics)?;
-    base.tasks.once(kind("delivery"), |tokens| async move {
-        dispatcher.run(tokens).await;
-        Ok(())
-    });
-    base.tasks.once(kind("sweeper"), |tokens| async move {
-        sweeper.run(tokens).await;
-        Ok(())
-    });
+    base.tasks.work(kind("delivery"), dispatcher);
+    base.tasks.work(kind("sweeper"), sweeper);
     Ok(health)
 }
 
@@ -157,14 +151,8 @@ fn health(base: &Base, ports: &Ports, outbound: Outbound) -> Result<Health, Code
         .map_err(metrics)?;
     let answers =
         health_checker::Answers::new(ports.state.clone(), outbound, heartbeats.clone(), reports.clone());
-    base.tasks.once(kind("health_checks"), |tokens| async move {
-        checker.run(tokens).await;
-        Ok(())
-    });
-    base.tasks.once(kind("heartbeats"), |tokens| async move {
-        keeper.run(tokens).await;
-        Ok(())
-    });
+    base.tasks.work(kind("health_checks"), checker);
+    base.tasks.work(kind("heartbeats"), keeper);
     Ok(Health {
         reports: Arc::new(reports),
         heartbeats: Arc::new(heartbeats),

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::membership::room::{Room, takes_messages};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_raft::{Group, Rooms, Transport};
 use hub_storage::sqlite::{SqliteMachine, Store};
 use tracing::{error, info, warn};
 
 use super::base::Base;
 use crate::data_folder::DataFolder;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use crate::telemetry::space;
 
 /// The pause between two checks. The system reports no event for free space.
@@ -95,11 +95,11 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::clock::HubClock;
     use crate::config::{Inputs, ServeFlags, load};
     use crate::settings::Settings;
     use crate::wiring::access::cluster_key;
     use crate::wiring::admission::Admission;
+    use hub_node_runtime::clock::HubClock;
 
     #[test]
     fn the_last_space_is_left_alone() {

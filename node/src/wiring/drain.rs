@@ -8,12 +8,11 @@ use hub_core::control::State;
 use hub_core::id::NodeId;
 use hub_core::membership::room::Room;
 use hub_core::port::Clock;
+use hub_node_runtime::control_port::{LedGroups, hand_over};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_raft::Transport;
 use tokio::sync::watch;
 use tracing::info;
-
-use crate::control_port::{LedGroups, hand_over};
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 
 /// Time limit for one hand-over before the state is checked again.
 const HAND_OVER: Duration = Duration::from_secs(10);

@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use hub_core::control::{Formats, State};
 use hub_core::message::LIFT;
-use hub_core::port::{Group, Stamper};
-use hub_raft::{CopyCalls, GroupOptions, Transport};
+use hub_core::port::Group;
+use hub_node_runtime::control_port::disk_check;
+use hub_node_runtime::groups::{message_proposals, open_messages};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_runtime::worker::delivery::Handle;
+use hub_raft::{CopyCalls, Transport};
 use hub_storage::sqlite::{self, Feed, StoreOptions, StorePorts};
 use tokio::sync::watch;
 
 use super::base::Base;
-use super::disk;
-use super::groups::open_group;
 use super::message_plane::MessagePlane;
+use super::{disk, groups};
 use crate::coded::CodedError;
-use crate::control_port::disk_check;
 use crate::data_folder::DataFolder;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use crate::worker::delivery::Handle;
 
 /// Entries between two checkpoints of the messages, and entries kept in the log for followers that were away.
 const MESSAGE_ENTRIES: u64 = 1_000;
@@ -47,11 +47,11 @@ pub async fn open(
     let options = sqlite::Options { folder: folder.path().join("messages").join("db"), readers: READERS };
     let machine = options.open(Arc::clone(&feed)).await?;
     let reader = machine.reader();
-    let mut options = GroupOptions::new("messages", folder.path().join("messages"));
+    let mut options = groups::options(base, folder, Group::Messages);
     options.checkpoint_every = MESSAGE_ENTRIES;
     options.keep_entries = MESSAGE_ENTRIES;
-    let stamper = Arc::clone(&feed) as Arc<dyn Stamper<sqlite::Command>>;
-    let group = open_group(base, Group::Messages, options, machine, transport, Some(stamper)).await?;
+    let group = open_messages(options, machine, Arc::clone(&feed), transport, &base.registry).await?;
+    groups::watch_failure(base, Group::Messages, &group);
     // The messages are often newer than the control state. If hub time were behind them, retries would not wait.
     base.clock.reach(reader.clock().await);
     let log = group.clone();
@@ -59,7 +59,7 @@ pub async fn open(
         log_surplus: Arc::new(move || log.surplus_log_bytes()),
         lift: Arc::new(move || if state.borrow().formats < Formats::V0_2 { Duration::ZERO } else { LIFT }),
         copies: Arc::new(CopyCalls::new(transport)),
-        replicator: Arc::new(group.clone()),
+        replicator: message_proposals(&group),
         reader,
         feed,
         clock: base.time(),

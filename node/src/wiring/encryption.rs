@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::error::code;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_tls::{FileError, Files, Mode, Purpose, Tls};
 use tracing::{info, warn};
 
 use crate::coded::CodedError;
 use crate::config::Config;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 
 /// How often the files are checked.
 const LOOK: Duration = Duration::from_secs(5);

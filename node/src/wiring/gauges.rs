@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use hub_core::port::ClusterControl;
+use hub_node_runtime::control_port::{ControlPort, LedGroups, Majorities};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_runtime::worker::backlog_gauges;
 
 use super::base::{Base, metrics};
 use super::groups::Groups;
 use crate::coded::CodedError;
-use crate::control_port::{ControlPort, LedGroups, Majorities};
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use crate::telemetry::Checks;
-use crate::worker::backlog_gauges;
 
 const KIND: TaskKind = TaskKind {
     name: "backlog_gauges",
@@ -43,9 +43,6 @@ pub(super) fn start(
         metrics: base.registry.clone(),
     };
     let gauges = ports.build().map_err(metrics)?;
-    base.tasks.once(KIND, |tokens| async move {
-        gauges.run(tokens).await;
-        Ok(())
-    });
+    base.tasks.work(KIND, gauges);
     Ok(())
 }

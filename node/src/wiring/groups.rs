@@ -8,7 +8,12 @@ use hub_core::breaker::Config;
 use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::port::{self, ClusterError, GroupStatus, Replicator, Stamper, StateMachine};
+use hub_core::port::{self, ClusterError, GroupStatus, Replicator, StateMachine};
+use hub_node_runtime::control_port::Steered;
+use hub_node_runtime::groups::{control_proposals, open_control};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_runtime::worker::breaker;
+use hub_node_runtime::worker::delivery::Handle;
 use hub_raft::{ControlGroup, Group, GroupOptions, MemoryOptions, Profile, Transport, View};
 use tokio::sync::watch;
 
@@ -19,11 +24,7 @@ use super::undo::Undo;
 use super::{delivery, disk, embedded, postgres, strangers};
 use crate::coded::CodedError;
 use crate::config::RaftProfile;
-use crate::control_port::Steered;
 use crate::data_folder::DataFolder;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use crate::worker::breaker;
-use crate::worker::delivery::Handle;
 
 const fn kind(name: &'static str, on_cancel: OnCancel) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel }
@@ -59,8 +60,9 @@ pub(super) async fn open(
     let memory = MemoryOptions { dir: folder.path().join("control").join("snapshot") };
     let built = tokio::task::spawn_blocking(move || memory.build::<Machine>()).await;
     let (machine, view) = built.map_err(|error| fault("control", &error))??;
-    let control = GroupOptions::new("control", folder.path().join("control"));
-    let control = open_group(base, port::Group::Control, control, machine, transport, None).await?;
+    let options = options(base, folder, port::Group::Control);
+    let control = open_control(options, machine, transport, &base.registry).await?;
+    watch_failure(base, port::Group::Control, &control);
     undo.push(control.clone().shutdown());
     let state = view.follow();
     // New timestamps must not be older than those in the log.
@@ -94,7 +96,7 @@ fn breakers(
     let ports = breaker::Ports {
         node,
         registry: state.clone(),
-        control: Arc::new(control.clone()),
+        control: control_proposals(control),
         clock: base.time(),
         ids: Arc::clone(&base.ids),
         metrics: base.registry.clone(),
@@ -103,22 +105,13 @@ fn breakers(
     let (worker, handle) = breaker::Options { defaults, all_deliver: base.config.postgres.url.is_some() }
         .build(ports)
         .map_err(metrics)?;
-    base.tasks.once(kind("breakers", OnCancel::Drop), |_| async move {
-        worker.run().await;
-        Ok(())
-    });
+    base.tasks.work(kind("breakers", OnCancel::Drop), worker);
     Ok(handle)
 }
 
-/// Opens one group. If it fails later, the node stops.
-pub(super) async fn open_group<M: StateMachine>(
-    base: &Base,
-    which: port::Group,
-    mut options: GroupOptions,
-    machine: M,
-    transport: &Transport,
-    stamper: Option<Arc<dyn Stamper<M::Command>>>,
-) -> Result<Group<M>, CodedError> {
+/// The options that both groups have in common.
+pub(super) fn options(base: &Base, folder: &DataFolder, which: port::Group) -> GroupOptions {
+    let mut options = GroupOptions::new(which.as_str(), folder.path().join(which.as_str()));
     options.profile = match base.config.raft.profile {
         RaftProfile::Default => Profile::Default,
         RaftProfile::Fast => Profile::Fast,
@@ -126,12 +119,11 @@ pub(super) async fn open_group<M: StateMachine>(
     };
     options.max_waiting_bytes =
         base.settings.part(|now| usize::try_from(now.raft.max_waiting.0).unwrap_or(usize::MAX));
-    let group = Group::open(options, machine, transport, stamper, &base.registry).await?;
-    watch_failure(base, which, &group);
-    Ok(group)
+    options
 }
 
-fn watch_failure<M: StateMachine>(base: &Base, which: port::Group, group: &Group<M>) {
+/// Stops the node if the group fails.
+pub(super) fn watch_failure<M: StateMachine>(base: &Base, which: port::Group, group: &Group<M>) {
     let group = group.clone();
     base.tasks.once(kind(which.as_str(), OnCancel::Drop), |_| async move {
         let failure = group.failed().await;
@@ -147,7 +139,7 @@ impl Groups {
     /// Proposes control commands.
     #[must_use]
     pub fn proposals(&self) -> Arc<dyn Replicator<Command, Reply>> {
-        Arc::new(self.control.clone())
+        control_proposals(&self.control)
     }
 
     /// Leaves the groups and closes the logs.

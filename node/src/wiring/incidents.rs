@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use hub_core::control::{Incident, State, incidents};
 use hub_core::id::{NodeId, ServiceName};
+use hub_node_runtime::control_port::Seen;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::base::Base;
-use crate::control_port::Seen;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 const KIND: TaskKind = TaskKind {
     name: "incidents",

@@ -9,6 +9,7 @@ use std::time::Duration;
 use hub_api::auth::{KeySet, Verifier};
 use hub_core::current::Current;
 use hub_core::error::{chain, code};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_outbound::{Anywhere, Outbound};
 use tracing::{info, warn};
 
@@ -16,7 +17,6 @@ use super::base::Base;
 use super::delivery::outbound;
 use crate::coded::CodedError;
 use crate::config::{Config, Secret, with_key_file};
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use crate::provider::Provider;
 
 /// How often the file is checked, and the minimum time between two requests to the provider.

@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
+use hub_node_runtime::control_port::LedGroups;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_runtime::worker::hastener::{self, Hastener};
+use hub_node_runtime::worker::jobs::{self, Jobs};
+use hub_node_runtime::worker::scribe::{self, Scribe};
+
 use super::base::Base;
 use super::groups::Groups;
-use crate::control_port::LedGroups;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use crate::worker::hastener::{self, Hastener};
-use crate::worker::jobs::{self, Jobs};
-use crate::worker::scribe::{self, Scribe};
 
 const fn kind(name: &'static str) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop }
@@ -24,20 +25,14 @@ pub(super) fn start(base: &Base, groups: &Groups, steered: &LedGroups) {
         log: Arc::clone(&groups.messages.audit),
         clock: base.time(),
     });
-    base.tasks.once(kind("audit"), |tokens| async move {
-        scribe.run(tokens).await;
-        Ok(())
-    });
+    base.tasks.work(kind("audit"), scribe);
     let hastener = Hastener::new(hastener::Ports {
         state: groups.state.clone(),
         leadership: leadership.clone(),
         store: Arc::clone(&groups.messages.store),
         clock: base.time(),
     });
-    base.tasks.once(kind("hastener"), |tokens| async move {
-        hastener.run(tokens).await;
-        Ok(())
-    });
+    base.tasks.work(kind("hastener"), hastener);
     let jobs = Jobs::new(jobs::Ports {
         state: groups.state.clone(),
         leadership: leadership.clone(),
@@ -48,8 +43,5 @@ pub(super) fn start(base: &Base, groups: &Groups, steered: &LedGroups) {
         clock: base.time(),
         ids: Arc::clone(&base.ids),
     });
-    base.tasks.once(TaskKind { stage: Stage::Work, ..kind("jobs") }, |tokens| async move {
-        jobs.run(tokens).await;
-        Ok(())
-    });
+    base.tasks.work(TaskKind { stage: Stage::Work, ..kind("jobs") }, jobs);
 }

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use hub_core::port::{
     AuditLog, BreakerCopies, DeliveryQueue, MessageStore, TransactionCopies, TransactionStore,
 };
+use hub_node_runtime::control_port::StoreChecks;
 use hub_raft::Group;
 use hub_storage::sqlite::SqliteMachine;
-
-use crate::control_port::StoreChecks;
 
 /// Stores copies of the state that the cluster has agreed on.
 pub struct Copies {

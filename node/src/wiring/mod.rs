@@ -34,7 +34,6 @@ mod standstill;
 mod startup_port;
 mod strangers;
 pub mod succession;
-pub mod targets;
 pub mod transactions;
 mod undo;
 mod upgrade;

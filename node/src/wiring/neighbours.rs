@@ -7,11 +7,10 @@ use async_trait::async_trait;
 use hub_core::id::NodeId;
 use hub_core::port::Trouble;
 use hub_core::time::Sample;
+use hub_node_runtime::clock::PeerClocks;
+use hub_node_runtime::control_port;
 use hub_raft::Peers;
 use hub_tls::Mode;
-
-use crate::clock::PeerClocks;
-use crate::control_port;
 
 /// This node's knowledge of the others, for its ports.
 pub(super) struct Known(pub(super) Peers);

@@ -9,6 +9,12 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ClusterControl, Group, Replicator, StateMachine};
 use hub_core::time::{Sample, Timestamp};
+use hub_node_runtime::clock::{HubClock, PATIENCE, Sampler, SamplerMetrics, wait_for_date, wrong_clock};
+use hub_node_runtime::control_port::{ControlPort, Led, LedGroups, Parts, follow, hand_over};
+use hub_node_runtime::groups::message_proposals;
+use hub_node_runtime::lifecycle::{Failure, OnCancel, OnError, Stage, TaskKind, Tasks};
+use hub_node_runtime::targets::Targets;
+use hub_node_runtime::worker::breaker_state::BreakerState;
 use hub_outbound::SystemResolver;
 use hub_raft::{BreakerCalls, HealthCalls, KeeperOptions, Peers, Transport};
 use tokio::sync::watch;
@@ -24,21 +30,16 @@ use super::drain::{self, Live};
 use super::groups::{self, Groups, Steering};
 use super::neighbours::Known;
 use super::startup_port::StartupPort;
-use super::targets::Targets;
 use super::undo::Undo;
 use super::{
     access, api, backup, cache, claim, copies, delivery, gauges, incidents, led, postgres, recovery, spans,
     standstill, transactions, upgrade, votes,
 };
-use crate::clock::{HubClock, PATIENCE, Sampler, SamplerMetrics, wait_for_date, wrong_clock};
 use crate::coded::CodedError;
-use crate::control_port::{ControlPort, Led, LedGroups, Parts, follow, hand_over};
 use crate::data_folder::{DataFolder, Endpoints};
 use crate::identity::Identity;
-use crate::lifecycle::{Failure, OnCancel, OnError, Stage, TaskKind, Tasks};
 use crate::settings::Settings;
 use crate::store_kind::StoreKind;
-use crate::worker::breaker_state::BreakerState;
 
 /// Time limit for the other nodes to report their clocks at the start.
 const WALL_CLOCKS: Duration = Duration::from_secs(1);
@@ -354,8 +355,12 @@ fn control(
     claimed: Claim,
 ) -> (Arc<ControlPort>, LedGroups) {
     let led = LedGroups {
-        control: led_group(base, Group::Control, &groups.control),
-        messages: groups.messages.group.as_ref().map(|group| led_group(base, Group::Messages, group)),
+        control: led_group(base, Group::Control, &groups.control, &groups.proposals()),
+        messages: groups
+            .messages
+            .group
+            .as_ref()
+            .map(|group| led_group(base, Group::Messages, group, &message_proposals(group))),
     };
     let port = Arc::new(ControlPort::new(Parts {
         node: transport.node(),
@@ -377,12 +382,16 @@ fn control(
     (port, led)
 }
 
-fn led_group<M: StateMachine>(base: &Base, name: Group, group: &hub_raft::Group<M>) -> Led {
-    let replicator: Arc<dyn Replicator<M::Command, M::Reply>> = Arc::new(group.clone());
+fn led_group<M: StateMachine>(
+    base: &Base,
+    name: Group,
+    group: &hub_raft::Group<M>,
+    proposals: &Arc<dyn Replicator<M::Command, M::Reply>>,
+) -> Led {
     Led {
         group: name,
         steered: Arc::new(Steering(group.clone())),
-        followed: follow(name, &replicator, &base.time(), &base.tasks),
+        followed: follow(name, proposals, &base.time(), &base.tasks),
     }
 }
 
@@ -444,10 +453,7 @@ fn follow_state(
     incidents::log(base, transport.node(), leadership, groups.state.clone());
     upgrade::follow(base, groups);
     let shown = BreakerState::new(&base.registry, groups.state.clone()).map_err(metrics)?;
-    base.tasks.once(kind("breaker_state"), |tokens| async move {
-        shown.run(tokens).await;
-        Ok(())
-    });
+    base.tasks.work(kind("breaker_state"), shown);
     led::start(base, groups, steered);
     copies::start(base, groups, steered, cache);
     Ok(())

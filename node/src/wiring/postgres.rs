@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use hub_core::control::State;
 use hub_core::port::{Check, CheckStatus, Clock};
+use hub_node_runtime::control_port::log_disk_check;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_runtime::worker::delivery::Handle;
 use hub_raft::Transport;
 use hub_storage::postgres::{self, Outbox, Ports, Prepared, Store, TransactionCopies, prepare};
 use hub_storage::rabbitmq::Broker;
@@ -19,11 +22,8 @@ use super::drained_queue::DrainedQueue;
 use super::message_plane::{Copies, MessagePlane};
 use super::rabbitmq;
 use crate::coded::CodedError;
-use crate::control_port::log_disk_check;
 use crate::data_folder::{DataFolder, KnownDatabase};
 use crate::database::{refused, url_of};
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use crate::worker::delivery::Handle;
 
 /// How long the start itself waits for the server. After that, the wait continues while the node runs.
 const FIRST: Duration = Duration::from_secs(5);

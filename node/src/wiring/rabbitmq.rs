@@ -6,6 +6,7 @@ use hub_core::control::State;
 use hub_core::error::chain;
 use hub_core::id::NodeId;
 use hub_core::port::{Check, CheckStatus, DeliveryQueue};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_storage::rabbitmq::admin::Admin;
 use hub_storage::rabbitmq::{Broker, BuildError, Error, Options, Outlet, Ports, Rows, Standing};
 use tokio::sync::watch;
@@ -14,7 +15,6 @@ use tracing::warn;
 use super::base::{Base, metrics};
 use crate::broker::{options, refused};
 use crate::coded::CodedError;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 const KIND: TaskKind = TaskKind {
     name: "rabbitmq",

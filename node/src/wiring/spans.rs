@@ -5,12 +5,12 @@ use std::sync::Arc;
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::Tracer;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::Mutex;
 
 use super::base::Base;
 use crate::authorities::authorities;
 use crate::coded::CodedError;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 /// A failure of tracing must not stop the node.
 const KIND: TaskKind =

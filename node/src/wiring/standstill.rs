@@ -1,12 +1,12 @@
 //! Logs that a restored cluster calls no service, and when that ends.
 
 use hub_core::control::State;
+use hub_node_runtime::control_port::stands_still;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::base::Base;
-use crate::control_port::stands_still;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 const KIND: TaskKind = TaskKind {
     name: "standstill",

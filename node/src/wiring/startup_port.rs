@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -10,7 +11,6 @@ use tracing::info;
 use super::address::share;
 use super::base::Base;
 use crate::coded::CodedError;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use crate::supervisor;
 
 const KIND: TaskKind =

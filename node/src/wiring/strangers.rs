@@ -8,6 +8,8 @@ use futures::future::join_all;
 use hub_core::control::State;
 use hub_core::id::NodeId;
 use hub_core::port::{Check, CheckStatus};
+use hub_node_runtime::control_port::StoreChecks;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{ControlGroup, HandshakeError, JoinError, Joiner, Seen};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -18,8 +20,6 @@ use super::address::others;
 use super::base::Base;
 use super::message_plane::MessagePlane;
 use crate::config::{Config, HostPort};
-use crate::control_port::StoreChecks;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 const KIND: TaskKind =
     TaskKind { name: "strangers", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
@@ -175,10 +175,10 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
-    use crate::clock::HubClock;
     use crate::config::{Inputs, load};
     use crate::settings::Settings;
     use crate::wiring::admission::Admission;
+    use hub_node_runtime::clock::HubClock;
 
     #[tokio::test]
     async fn a_stranger_is_a_node_that_answers_and_belongs_elsewhere() {

@@ -3,6 +3,7 @@
 
 use hub_core::error::{Code, code};
 use hub_core::port::Clock;
+use hub_node_runtime::clock::HubClock;
 use tracing::info;
 
 use super::admission::Admission;
@@ -11,7 +12,6 @@ use super::forming::{JoinError, Probe};
 use super::startup_port::StartupPort;
 use super::undo::Undo;
 use super::{access, address};
-use crate::clock::HubClock;
 use crate::coded::CodedError;
 use crate::config::Config;
 use crate::data_folder::{Successor, first_entry};

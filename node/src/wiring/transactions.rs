@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use hub_core::id::NodeId;
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_runtime::targets::Targets;
+use hub_node_runtime::worker::transaction::{Gauges, News, Ports};
 
 use super::base::{Base, metrics};
 use super::delivery::outbound;
 use super::groups::Groups;
-use super::targets::Targets;
 use crate::coded::CodedError;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use crate::worker::transaction::{Gauges, News, Ports};
 
 const DRIVER: TaskKind = TaskKind {
     name: "transactions",
@@ -42,15 +42,9 @@ pub fn start(base: &Base, node: NodeId, groups: &Groups, targets: &Targets) -> R
     let driver = ports.build().map_err(metrics)?;
     let gauges = Gauges::new(groups.state.clone(), base.time()).map_err(metrics)?;
     base.registry.register(Box::new(gauges)).map_err(metrics)?;
-    base.tasks.once(DRIVER, |tokens| async move {
-        driver.run(tokens).await;
-        Ok(())
-    });
+    base.tasks.work(DRIVER, driver);
     let news = News::new(groups.state.clone());
     let bell = news.clone();
-    base.tasks.once(NEWS, |_| async move {
-        bell.run().await;
-        Ok(())
-    });
+    base.tasks.work(NEWS, bell);
     Ok(news)
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use hub_core::port::Clock;
+use hub_node_runtime::lifecycle::Stage;
 
 use super::base::Base;
-use crate::lifecycle::Stage;
 
 /// How long the tasks may take to end.
 const LIMIT: Duration = Duration::from_secs(1);

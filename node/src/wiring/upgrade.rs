@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use hub_core::control::{Command, Formats, State};
 use hub_core::port::{Clock as _, Replicator as _, Submitted};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::base::Base;
 use super::groups::Groups;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 const KIND: TaskKind =
     TaskKind { name: "upgrade", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };

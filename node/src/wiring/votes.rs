@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use hub_core::current::Current;
 use hub_core::port::{Clock as _, Replicator as _};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 use super::admission::formed;
 use super::base::Base;
 use super::groups::Groups;
 use crate::identity::Identity;
-use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 /// How long this node waits for its vote after it has caught up.
 const VOTE: Duration = Duration::from_secs(10);

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use hub_core::time::Timestamp;
+use hub_node_runtime::clock::{HubClock, Machine, SystemMachine};
 
 use super::*;
-use crate::clock::{HubClock, Machine, SystemMachine};
 
 /// Peers that give their answers in order and repeat the last one.
 #[derive(Default)]

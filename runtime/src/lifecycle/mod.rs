@@ -1,0 +1,13 @@
+//! Every background task of the process: what its failure means, how it is cancelled, and in which order a stopping node ends
+//! the tasks.
+
+mod kind;
+mod signal;
+mod tasks;
+
+pub use kind::{OnCancel, OnError, Stage, TaskKind};
+pub use signal::Signals;
+pub use tasks::{Failure, TaskError, Tasks, Tokens, Work};
+
+#[cfg(test)]
+mod tests;

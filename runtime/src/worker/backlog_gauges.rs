@@ -1,0 +1,269 @@
+//! The backlog and the dead letters of each service, as metrics of the whole cluster. Only the leader shows them, so that
+//! nothing is counted twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hub_core::id::ServiceName;
+use hub_core::port::{Backlog, Clock, MessageStore, StoreError};
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
+use prometheus::{Gauge, GaugeVec, IntGaugeVec, Opts};
+use tokio::sync::watch;
+
+use super::Registry;
+use super::labels::{Labels, OTHERS};
+use crate::control_port::Seen;
+use crate::lifecycle::{Tokens, Work};
+
+/// How often the store is queried.
+const EVERY: Duration = Duration::from_secs(5);
+/// The pause after a query is this many times as long as the query took, within the two limits.
+const REST: u32 = 20;
+/// The longest pause: one slow query must not hide what waits.
+const LONGEST_REST: Duration = Duration::from_secs(30);
+/// Maximum number of services with a label of their own.
+const LABELS: usize = 1_000;
+
+/// The ports of the gauges.
+pub struct Ports {
+    /// The messages.
+    pub store: Arc<dyn MessageStore>,
+    /// The leadership of the group that reports for the cluster.
+    pub leadership: watch::Receiver<Seen>,
+    /// The control state.
+    pub registry: Registry,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// Where metrics are registered.
+    pub metrics: prometheus::Registry,
+}
+
+impl Ports {
+    /// Registers the metrics.
+    ///
+    /// # Errors
+    /// They are registered already.
+    pub fn build(self) -> Result<BacklogGauges, prometheus::Error> {
+        let board = Arc::new(Board::new()?);
+        self.metrics.register(Box::new(Shown(Arc::clone(&board))))?;
+        Ok(BacklogGauges { ports: self, board, labels: Labels::new(LABELS) })
+    }
+}
+
+/// Keeps the gauges up to date while this node leads.
+pub struct BacklogGauges {
+    ports: Ports,
+    board: Arc<Board>,
+    labels: Labels,
+}
+
+impl BacklogGauges {
+    /// Keeps showing the store's reports.
+    async fn follow(&self) {
+        loop {
+            let started = self.ports.clock.instant();
+            match self.read().await {
+                Ok(counts) => self.board.show(&counts),
+                Err(error) => {
+                    tracing::debug!(%error, "the backlogs are not shown: the store does not answer");
+                    self.board.clear();
+                }
+            }
+            let took = self.ports.clock.instant().saturating_duration_since(started);
+            tokio::time::sleep(pause(took)).await;
+        }
+    }
+
+    async fn read(&self) -> Result<BTreeMap<String, Counts>, StoreError> {
+        let backlogs = self.ports.store.backlogs().await?;
+        let waits = self.ports.store.waits().await?;
+        let services = self.ports.registry.borrow().services.clone();
+        Ok(add_up(&self.labels, &backlogs, &waits, |service| services.contains_key(service)))
+    }
+}
+
+#[async_trait]
+impl Work for BacklogGauges {
+    /// Runs until `tokens.soft` is cancelled.
+    async fn run(self, tokens: Tokens) {
+        let mut leadership = self.ports.leadership.clone();
+        loop {
+            let leads = leadership.borrow_and_update().leadership.ready;
+            tokio::select! {
+                () = tokens.soft.cancelled() => break,
+                changed = leadership.wait_for(|seen| seen.leadership.ready != leads) => if changed.is_err() {
+                    break;
+                },
+                () = self.follow(), if leads => {}
+            }
+            self.board.clear();
+        }
+        self.board.clear();
+    }
+}
+
+fn pause(took: Duration) -> Duration {
+    (took * REST).clamp(EVERY, LONGEST_REST)
+}
+
+/// The values under one label.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Counts {
+    open: u64,
+    dead: u64,
+    oldest_due: Duration,
+}
+
+/// The counts by label. The one for all others is always there, so that the metrics exist as long as there is a leader.
+fn add_up(
+    labels: &Labels,
+    backlogs: &[(ServiceName, Backlog)],
+    waits: &[(ServiceName, Duration)],
+    registered: impl Fn(&ServiceName) -> bool,
+) -> BTreeMap<String, Counts> {
+    let waits: BTreeMap<_, _> = waits.iter().map(|(service, wait)| (service, *wait)).collect();
+    let reports = |backlog: &Backlog| backlog.depth > 0 || backlog.dead_letters > 0;
+    let busy = backlogs.iter().filter(|(_, backlog)| reports(backlog)).map(|(service, _)| service);
+    let busy: BTreeSet<_> = busy.collect();
+    labels.retain(|service| registered(service) || busy.contains(service));
+    let mut counts = BTreeMap::from([(OTHERS.to_owned(), Counts::default())]);
+    for (service, backlog) in backlogs {
+        if !busy.contains(service) && !labels.has(service) {
+            continue;
+        }
+        let count = counts.entry(labels.of(service).to_owned()).or_default();
+        count.open += backlog.depth;
+        count.dead += backlog.dead_letters;
+        count.oldest_due = count.oldest_due.max(waits.get(service).copied().unwrap_or_default());
+    }
+    counts
+}
+
+/// The gauges, which change all at once.
+struct Board {
+    open: IntGaugeVec,
+    dead: IntGaugeVec,
+    oldest_due: GaugeVec,
+    changing: Mutex<()>,
+}
+
+impl Board {
+    fn new() -> Result<Self, prometheus::Error> {
+        let opts = |name: &str, help: &str| Opts::new(name, format!("{help}; reported only by the leader"));
+        let by_service = ["service"];
+        Ok(Self {
+            open: IntGaugeVec::new(
+                opts(
+                    "hub_service_backlog_messages",
+                    "Open messages (waiting, retrying or being delivered), by service",
+                ),
+                &by_service,
+            )?,
+            dead: IntGaugeVec::new(
+                opts("hub_service_dead_letters", "Dead letters (messages that were given up), by service"),
+                &by_service,
+            )?,
+            oldest_due: GaugeVec::new(
+                opts(
+                    "hub_service_oldest_due_seconds",
+                    "Time that the oldest due message has waited, in seconds, by service; 0 if none is due",
+                ),
+                &by_service,
+            )?,
+            changing: Mutex::default(),
+        })
+    }
+
+    fn clear(&self) {
+        self.show(&BTreeMap::new());
+    }
+
+    fn show(&self, counts: &BTreeMap<String, Counts>) {
+        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        self.open.reset();
+        self.dead.reset();
+        self.oldest_due.reset();
+        let whole = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+        for (service, count) in counts {
+            let label = [service.as_str()];
+            self.open.with_label_values(&label).set(whole(count.open));
+            self.dead.with_label_values(&label).set(whole(count.dead));
+            let oldest: Gauge = self.oldest_due.with_label_values(&label);
+            oldest.set(count.oldest_due.as_secs_f64());
+        }
+    }
+}
+
+/// Exports the board to Prometheus.
+struct Shown(Arc<Board>);
+
+impl Collector for Shown {
+    fn desc(&self) -> Vec<&Desc> {
+        [self.0.open.desc(), self.0.dead.desc(), self.0.oldest_due.desc()].concat()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let _changing = self.0.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        [self.0.open.collect(), self.0.dead.collect(), self.0.oldest_due.collect()].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backlog(service: &str, depth: u64, dead_letters: u64) -> (ServiceName, Backlog) {
+        (service.parse().unwrap(), Backlog { depth, dead_letters, ..Backlog::default() })
+    }
+
+    fn counts(open: u64, dead: u64, seconds: u64) -> Counts {
+        Counts { open, dead, oldest_due: Duration::from_secs(seconds) }
+    }
+
+    #[test]
+    fn the_first_services_that_have_something_to_report_are_named_and_the_others_add_up() {
+        let labels = Labels::new(2);
+        let waits = |seconds: &[(&str, u64)]| -> Vec<(ServiceName, Duration)> {
+            let wait = |(service, wait): &(&str, u64)| (service.parse().unwrap(), Duration::from_secs(*wait));
+            seconds.iter().map(wait).collect()
+        };
+        let all = [
+            backlog("a", 1, 0),
+            backlog("b", 0, 0),
+            backlog("c", 0, 2),
+            backlog("d", 3, 1),
+            backlog("e", 4, 0),
+        ];
+        let found = add_up(&labels, &all, &waits(&[("a", 7), ("d", 5), ("e", 9)]), |_| true);
+        let expected = [("(others)", counts(7, 1, 9)), ("a", counts(1, 0, 7)), ("c", counts(0, 2, 0))];
+        assert_eq!(found, expected.map(|(service, counts)| (service.to_owned(), counts)).into());
+
+        // A service that has a name keeps it, at zero, as long as it is registered.
+        let all = [backlog("a", 0, 0), backlog("c", 0, 0), backlog("d", 3, 1)];
+        let found = add_up(&labels, &all, &[], |service| service.as_str() != "c");
+        let expected = [("(others)", counts(0, 0, 0)), ("a", counts(0, 0, 0)), ("d", counts(3, 1, 0))];
+        assert_eq!(found, expected.map(|(service, counts)| (service.to_owned(), counts)).into());
+    }
+
+    #[test]
+    fn a_slow_query_is_repeated_later_but_soon() {
+        let pauses = [10, 500, 8_000].map(|took| pause(Duration::from_millis(took)).as_secs());
+        assert_eq!(pauses, [5, 10, 30]);
+    }
+
+    #[test]
+    fn nothing_is_shown_unless_this_node_leads() {
+        let registry = prometheus::Registry::new();
+        let board = Arc::new(Board::new().unwrap());
+        registry.register(Box::new(Shown(Arc::clone(&board)))).unwrap();
+        assert!(registry.gather().is_empty());
+        board.show(&add_up(&Labels::new(1), &[], &[], |_| true));
+        let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
+        assert!(text.contains("hub_service_backlog_messages{service=\"(others)\"} 0"), "{text}");
+        board.clear();
+        assert!(registry.gather().is_empty());
+    }
+}

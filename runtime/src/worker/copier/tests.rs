@@ -1,0 +1,250 @@
+//! What is copied, and when.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_trait::async_trait;
+use hub_core::breaker::Record;
+use hub_core::id::ServiceName;
+use hub_core::port::{BreakerCopies, BreakerCopy, Leadership};
+use hub_core::time::Timestamp;
+use hub_core::transaction::{Phase, Transaction};
+use hub_storage::suite::ended;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::clock::HubClock;
+
+/// Records every request.
+struct Told {
+    to: mpsc::UnboundedSender<String>,
+    /// Whether it refuses every request.
+    away: AtomicBool,
+    /// The copies it holds, as `count at revision`.
+    holds: Mutex<String>,
+}
+
+impl Told {
+    fn say(&self, what: String) -> Result<(), CopyError> {
+        self.to.send(what).unwrap();
+        if self.away.load(Ordering::SeqCst) {
+            return Err(CopyError::Failed("away".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl BreakerCopies for Told {
+    async fn write(&self, copies: Vec<BreakerCopy>, at: u64, _: Instant) -> Result<(), CopyError> {
+        let names: Vec<&str> = copies.iter().map(|copy| copy.service.as_str()).collect();
+        self.say(format!("write {} at {at}", names.join(" ")))
+    }
+
+    async fn finish(&self, kept: Option<Vec<ServiceName>>, at: u64, _: Instant) -> Result<(), CopyError> {
+        let kept = kept.map(|kept| kept.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "));
+        self.say(format!("finish {} at {at}", kept.as_deref().unwrap_or("-")))
+    }
+
+    async fn intact(&self, count: usize, at: u64, _: Instant) -> Result<bool, CopyError> {
+        self.say(format!("look {count} at {at}"))?;
+        Ok(*self.holds.lock().unwrap() == format!("{count} at {at}"))
+    }
+}
+
+/// A copier, its environment, and its requests.
+struct Stage {
+    state: watch::Sender<State>,
+    leadership: watch::Sender<Seen>,
+    told: Arc<Told>,
+    asked: mpsc::UnboundedReceiver<String>,
+    soft: CancellationToken,
+    running: JoinSet<()>,
+}
+
+impl Stage {
+    fn new(looks: bool) -> Self {
+        let (to, asked) = mpsc::unbounded_channel();
+        let (leadership, seen) = watch::channel(Seen { leadership: Leadership::default(), leaderless: None });
+        let (state, view) = watch::channel(State::default());
+        let told = Arc::new(Told { to, away: AtomicBool::new(false), holds: Mutex::default() });
+        let copies = Breakers(told.clone());
+        let ports = Ports {
+            state: view,
+            leadership: seen,
+            copies,
+            place: "the test",
+            look_every: if looks { Duration::from_millis(20) } else { LOOK },
+            clock: Arc::new(HubClock::default()),
+        };
+        let soft = CancellationToken::new();
+        let mut running = JoinSet::new();
+        running.spawn(
+            Copier::new(ports).copy_until(Tokens { soft: soft.clone(), hard: CancellationToken::new() }),
+        );
+        Self { state, leadership, told, asked, soft, running }
+    }
+
+    fn set(&self, revision: u64, service: &str, epoch: Option<u64>) {
+        self.state.send_modify(|state| {
+            let service: ServiceName = service.parse().unwrap();
+            state.revision = revision;
+            match epoch {
+                Some(epoch) => {
+                    state.breakers.insert(service, Arc::new(Record { epoch, ..Record::default() }));
+                }
+                None => drop(state.breakers.remove(&service)),
+            }
+        });
+    }
+
+    fn lead(&self, ready: bool) {
+        let leadership = Leadership { term: 1, leader: None, ready };
+        self.leadership.send_replace(Seen { leadership, leaderless: None });
+    }
+
+    async fn next(&mut self) -> String {
+        tokio::time::timeout(Duration::from_secs(60), self.asked.recv()).await.expect("in time").unwrap()
+    }
+
+    async fn end(mut self) {
+        self.soft.cancel();
+        let ended = tokio::time::timeout(Duration::from_secs(60), self.running.join_next()).await;
+        ended.expect("ends").unwrap().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_new_leader_copies_all_and_then_what_changes() {
+    let mut stage = Stage::new(false);
+    stage.set(5, "a", Some(5));
+    stage.set(6, "b", Some(6));
+    stage.lead(true);
+    assert_eq!(stage.next().await, "write a b at 6");
+    assert_eq!(stage.next().await, "finish a b at 6");
+    stage.set(7, "b", Some(7));
+    assert_eq!(stage.next().await, "write b at 7");
+    assert_eq!(stage.next().await, "finish - at 7");
+    stage.set(8, "a", None);
+    assert_eq!(stage.next().await, "finish b at 8");
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn what_was_lost_is_written_again() {
+    let mut stage = Stage::new(true);
+    "1 at 5".clone_into(&mut stage.told.holds.lock().unwrap());
+    stage.set(5, "a", Some(5));
+    stage.lead(true);
+    assert_eq!(stage.next().await, "write a at 5");
+    assert_eq!(stage.next().await, "finish a at 5");
+    for _ in 0..3 {
+        assert_eq!(stage.next().await, "look 1 at 5", "nothing was lost");
+    }
+    // A change that does not concern breakers is not copied.
+    stage.state.send_modify(|state| state.revision = 6);
+    assert_eq!(stage.next().await, "look 1 at 5");
+    "0 at 0".clone_into(&mut stage.told.holds.lock().unwrap());
+    let mut next = stage.next().await;
+    while next == "look 1 at 5" {
+        next = stage.next().await;
+    }
+    assert_eq!(next, "write a at 6");
+    assert_eq!(stage.next().await, "finish a at 6");
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn what_was_lost_is_found_while_changes_never_pause() {
+    let mut stage = Stage::new(true);
+    stage.set(5, "a", Some(5));
+    stage.lead(true);
+    assert_eq!(stage.next().await, "write a at 5");
+    assert_eq!(stage.next().await, "finish a at 5");
+    let looked = async {
+        let mut revision = 6;
+        loop {
+            // Far more often than the copier checks.
+            stage.state.send_modify(|state| state.revision = revision);
+            revision += 1;
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            if let Ok(asked) = stage.asked.try_recv() {
+                return asked;
+            }
+        }
+    };
+    let asked = tokio::time::timeout(Duration::from_secs(60), looked).await.expect("a look");
+    assert_eq!(asked, "look 1 at 5");
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn what_went_while_it_failed_is_removed_later() {
+    let mut stage = Stage::new(false);
+    stage.set(5, "a", Some(5));
+    stage.lead(true);
+    assert_eq!(stage.next().await, "write a at 5");
+    assert_eq!(stage.next().await, "finish a at 5");
+    stage.told.away.store(true, Ordering::SeqCst);
+    stage.set(6, "b", Some(6));
+    assert_eq!(stage.next().await, "write b at 6", "it is unknown whether it arrived");
+    stage.set(7, "b", None);
+    stage.told.away.store(false, Ordering::SeqCst);
+    assert_eq!(stage.next().await, "write a at 7");
+    assert_eq!(stage.next().await, "finish a at 7");
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn what_could_not_be_written_is_written_later() {
+    let mut stage = Stage::new(false);
+    stage.told.away.store(true, Ordering::SeqCst);
+    stage.set(5, "a", Some(5));
+    stage.lead(true);
+    assert_eq!(stage.next().await, "write a at 5");
+    stage.set(6, "b", Some(6));
+    assert_eq!(stage.next().await, "write a b at 6", "in its latest state");
+    stage.told.away.store(false, Ordering::SeqCst);
+    assert_eq!(stage.next().await, "write a b at 6");
+    assert_eq!(stage.next().await, "finish a b at 6");
+    stage.end().await;
+}
+
+/// A state with these transactions, each with whether it has ended.
+fn transactions(all: &[(u64, bool)]) -> State {
+    let mut state = State::default();
+    for (number, over) in all {
+        let one = (*ended(*number, Timestamp::EPOCH, 0).unwrap()).clone();
+        let phase = if *over { one.phase.clone() } else { Phase::Active { until: Timestamp::MAX } };
+        state.transactions.put(Transaction { phase, ..one });
+    }
+    state
+}
+
+#[test]
+fn transactions_are_copied_as_they_change_and_removed_only_if_nobody_saw_their_end() {
+    type Subject = super::Transactions;
+    let changed = |before: Option<&State>, now: &State| -> Vec<u64> {
+        Subject::changed(before, now).iter().map(|one| one.decision().map_or(0, |end| end.index)).collect()
+    };
+    let kept = |before: Option<&State>, now: &State| Subject::kept(before, now).map(|kept| kept.len());
+    let first = transactions(&[(1, false), (2, false), (3, true)]);
+    assert_eq!((changed(None, &first), kept(None, &first)), (vec![0, 0, 3], Some(2)), "a new leader");
+    assert_eq!(Subject::count(&first), 2);
+    assert_eq!((changed(Some(&first), &first), kept(Some(&first), &first)), (vec![], None));
+    let mut later = first.clone();
+    later.transactions.put((*ended(2, Timestamp::EPOCH, 0).unwrap()).clone());
+    assert_eq!((changed(Some(&first), &later), kept(Some(&first), &later)), (vec![2], None), "one ended");
+    let mut latest = later.clone();
+    for one in later.transactions.all().values().filter(|one| one.status().is_final()) {
+        assert!(latest.transactions.forget(one.id, Timestamp::MAX));
+    }
+    assert_eq!((changed(Some(&later), &latest), kept(Some(&later), &latest)), (vec![], None), "forgotten");
+    assert_eq!(
+        (changed(Some(&first), &latest), kept(Some(&first), &latest)),
+        (vec![], Some(1)),
+        "its end was missed"
+    );
+}

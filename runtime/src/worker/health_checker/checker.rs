@@ -1,0 +1,382 @@
+//! The loop: makes the checks that are due, and reports changes to the cluster in batches.
+
+use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hub_core::control::{Command, HealthChange, Refusal, Reply, State};
+use hub_core::current::Current;
+use hub_core::id::NodeId;
+use hub_core::port::{
+    CheckResult, Clock, ClusterControl, Committed, HealthNeighbours, IdSource, ProposeError, Replicator,
+    Submitted,
+};
+use hub_core::registry::checkers_of;
+use hub_outbound::Outbound;
+use prometheus::{Histogram, HistogramOpts, IntCounterVec, IntGauge, Opts};
+use tokio::task::JoinSet;
+
+use super::handle::{Handle, Key};
+use super::opinion::{Opinion, ask};
+use super::probe::{Seen, probe};
+use super::protection::Protection;
+use super::schedule::{Due, Schedule};
+use crate::lifecycle::{Tokens, Work};
+use crate::worker::leases;
+use crate::worker::{Registry, services_changed};
+
+/// How often to determine which nodes are live; this also happens after each change of the registry.
+const LOOK: Duration = Duration::from_secs(2);
+/// Changes of the registry that follow each other faster than this are handled together.
+const SETTLE: Duration = Duration::from_millis(250);
+/// Time limit for a report to the cluster.
+const TELL: Duration = Duration::from_secs(5);
+/// The pause after a failed report.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Maximum changes in one command.
+const CHANGES: usize = 1_000;
+
+/// Settings of health checks.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Maximum checks under way on this node; default 64.
+    pub concurrency: Current<usize>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { concurrency: 64.into() }
+    }
+}
+
+/// The ports of the checker.
+pub struct Ports {
+    /// The control state.
+    pub registry: Registry,
+    /// Where changes are proposed.
+    pub control: Arc<dyn Replicator<Command, Reply>>,
+    /// Which nodes are live, and which of them is this one.
+    pub cluster: Arc<dyn ClusterControl>,
+    /// The other nodes, for second opinions.
+    pub neighbours: Arc<dyn HealthNeighbours>,
+    /// The state of instances that send heartbeats.
+    pub leases: leases::Handle,
+    /// Calls the instances.
+    pub outbound: Outbound,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// Random numbers.
+    pub ids: Arc<dyn IdSource>,
+    /// Where metrics are registered.
+    pub metrics: prometheus::Registry,
+}
+
+impl Options {
+    /// Creates the checker, and the handle that shows its results.
+    ///
+    /// # Errors
+    /// Its metrics are registered already.
+    pub fn build(self, ports: Ports) -> Result<(Checker, Handle), prometheus::Error> {
+        let metrics = Metrics::register(&ports.metrics)?;
+        let handle = Handle::new(ports.registry.clone(), ports.leases.clone());
+        let protection = Protection::register(&ports.metrics)?;
+        let checker = Checker {
+            concurrency: self.concurrency,
+            handle: handle.clone(),
+            schedule: Schedule::default(),
+            assigned: State::default(),
+            running: JoinSet::new(),
+            asking: JoinSet::new(),
+            telling: None,
+            protection,
+            ports,
+            metrics,
+        };
+        Ok((checker, handle))
+    }
+}
+
+struct Metrics {
+    checks: IntCounterVec,
+    opinions: IntCounterVec,
+    seconds: Histogram,
+    instances: IntGauge,
+}
+
+impl Metrics {
+    fn register(registry: &prometheus::Registry) -> Result<Self, prometheus::Error> {
+        let metrics = Self {
+            checks: IntCounterVec::new(
+                Opts::new("hub_health_checks_total", "Health checks made by this node, by result"),
+                &["result"],
+            )?,
+            opinions: IntCounterVec::new(
+                Opts::new(
+                    "hub_health_second_opinions_total",
+                    "Second opinions requested before an instance counts as critical, by answer",
+                ),
+                &["answer"],
+            )?,
+            seconds: Histogram::with_opts(
+                HistogramOpts::new("hub_health_check_seconds", "Duration of a health check, in seconds")
+                    .buckets(vec![0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 2.0, 5.0, 10.0, 60.0]),
+            )?,
+            instances: IntGauge::new(
+                "hub_health_checked_instances",
+                "Instances whose health this node checks",
+            )?,
+        };
+        registry.register(Box::new(metrics.checks.clone()))?;
+        registry.register(Box::new(metrics.opinions.clone()))?;
+        registry.register(Box::new(metrics.seconds.clone()))?;
+        registry.register(Box::new(metrics.instances.clone()))?;
+        Ok(metrics)
+    }
+}
+
+/// Why the cluster does not know of a change.
+#[derive(Debug, thiserror::Error)]
+enum Untold {
+    /// The change may not be in the log.
+    #[error(transparent)]
+    Proposal(#[from] ProposeError),
+    /// It is in the log, but had no effect.
+    #[error("changes of health were refused: {0}")]
+    Refused(Refusal),
+}
+
+type Telling = BoxFuture<'static, Result<Vec<HealthChange>, Untold>>;
+type Checked = (Key, u64, Seen, Duration);
+type Asked = (Key, u64, Opinion);
+
+/// Checks instances until told to stop.
+pub struct Checker {
+    concurrency: Current<usize>,
+    handle: Handle,
+    schedule: Schedule,
+    /// The services, and the standstill if there is one, that the schedule follows.
+    assigned: State,
+    running: JoinSet<Checked>,
+    asking: JoinSet<Asked>,
+    telling: Option<Telling>,
+    protection: Protection,
+    ports: Ports,
+    metrics: Metrics,
+}
+
+impl Checker {
+    /// Maximum checks under way, and maximum questions to other nodes.
+    fn places(&self) -> usize {
+        (*self.concurrency.get()).max(1)
+    }
+
+    /// Determines again which nodes are live, and which instances are registered.
+    fn assign(&mut self) {
+        let live = self.live();
+        let me = self.ports.cluster.node_id();
+        let mut state = self.ports.registry.borrow().clone();
+        let services = state.services.clone();
+        self.assigned = State { services, standstill: state.standstill, ..State::default() };
+        if state.standstill.is_some() {
+            state.services.clear();
+        }
+        self.protection.look(&state);
+        let now = self.ports.clock.instant();
+        self.schedule.assign(&state, &live, me, now, |bound| self.ports.ids.below(bound));
+        self.handle.assigned(&live, |key| self.schedule.is_mine(key));
+        self.metrics.instances.set(i64::try_from(self.schedule.len()).unwrap_or(i64::MAX));
+    }
+
+    fn live(&self) -> BTreeSet<NodeId> {
+        let nodes = self.ports.cluster.status().nodes;
+        nodes.into_iter().filter(|node| node.live && !node.draining).map(|node| node.id).collect()
+    }
+
+    fn start_due(&mut self) {
+        let now = self.ports.clock.instant();
+        loop {
+            let left = self.places().saturating_sub(self.running.len());
+            if left == 0 {
+                return;
+            }
+            let Some(due) = self.schedule.pop(now, left) else { return };
+            let Due { key, url, check, round } = due;
+            let (outbound, clock) = (self.ports.outbound.clone(), Arc::clone(&self.ports.clock));
+            self.running.spawn(async move {
+                let begun = clock.instant();
+                // Without a result, the instance would never be checked again.
+                let seen = AssertUnwindSafe(probe(&outbound, &url, &check)).catch_unwind().await;
+                let seen = seen
+                    .unwrap_or_else(|_| Seen { health: None, detail: "not checked: the hub failed".into() });
+                (key, round, seen, clock.instant().saturating_duration_since(begun))
+            });
+        }
+    }
+
+    fn until_next(&mut self) -> Duration {
+        if self.running.len() >= self.places() {
+            return LOOK;
+        }
+        let now = self.ports.clock.instant();
+        self.schedule.next().map_or(LOOK, |at| at.saturating_duration_since(now))
+    }
+
+    fn checked(&mut self, (key, round, seen, took): Checked) {
+        let now = self.ports.clock.instant();
+        let below = |bound| self.ports.ids.below(bound);
+        if !self.schedule.done(&key, round, seen.health, now, below) {
+            return;
+        }
+        let result = match seen.health {
+            Some(hub_core::registry::Health::Passing) => "passing",
+            Some(hub_core::registry::Health::Warning) => "warning",
+            Some(hub_core::registry::Health::Critical) => "critical",
+            None => "not_checked",
+        };
+        self.metrics.checks.with_label_values(&[result]).inc();
+        self.metrics.seconds.observe(took.as_secs_f64());
+        let result = CheckResult {
+            at: self.ports.clock.now(),
+            took_ms: u32::try_from(took.as_millis()).unwrap_or(u32::MAX),
+            seen: seen.health,
+            detail: seen.detail,
+        };
+        self.handle.record(key, result);
+    }
+
+    /// Whether the cluster has a known leader.
+    fn is_led(&self) -> bool {
+        self.ports.control.leadership().leader.is_some()
+    }
+
+    /// Asks other nodes about instances that seem critical from here.
+    fn ask_others(&mut self) {
+        let places = self.places().saturating_sub(self.asking.len());
+        let doubts = self.schedule.doubts(places);
+        if doubts.is_empty() {
+            return;
+        }
+        let me = self.ports.cluster.node_id();
+        let mut live = self.live();
+        live.remove(&me);
+        let led = self.is_led();
+        for doubt in doubts {
+            let others = checkers_of(&doubt.key.0, &doubt.key.1, &live);
+            let neighbours = Arc::clone(&self.ports.neighbours);
+            self.asking.spawn(async move {
+                let opinion = ask(&*neighbours, &others, led, &doubt).await;
+                (doubt.key, doubt.round, opinion)
+            });
+        }
+    }
+
+    fn asked(&mut self, (key, round, opinion): Asked) {
+        self.metrics.opinions.with_label_values(&[opinion.as_str()]).inc();
+        if opinion != Opinion::Agreed {
+            tracing::info!(
+                service = %key.0, instance = %key.1, opinion = opinion.as_str(),
+                "an instance seems critical from here, but no other node agrees: nothing changes"
+            );
+        }
+        self.schedule.answered(&key, round, opinion == Opinion::Agreed);
+    }
+
+    /// Reports changes to the cluster, with one command at a time; the next one includes what gathers meanwhile.
+    fn tell(&mut self) {
+        // A proposal that waits for a leader would report old observations.
+        if self.telling.is_some() || !self.is_led() {
+            return;
+        }
+        let changes = self.schedule.changes(CHANGES);
+        if changes.is_empty() {
+            return;
+        }
+        let control = Arc::clone(&self.ports.control);
+        let deadline = self.ports.clock.instant() + TELL;
+        let proposal =
+            Submitted { request: self.ports.ids.request_id(), command: Command::SetHealth(changes.clone()) };
+        self.telling = Some(
+            async move {
+                let untold = match control.propose(proposal, deadline).await {
+                    Ok(Committed { reply: Reply::Refused(refusal), .. }) => Untold::Refused(refusal),
+                    Ok(_) => return Ok(changes),
+                    Err(error) => error.into(),
+                };
+                tokio::time::sleep(PAUSE).await;
+                Err(untold)
+            }
+            .boxed(),
+        );
+    }
+
+    fn told(&mut self, told: Result<Vec<HealthChange>, Untold>) {
+        match told {
+            Ok(changes) => {
+                for change in &changes {
+                    tracing::info!(
+                        service = %change.service, instance = %change.instance, health = ?change.health,
+                        "health changed"
+                    );
+                }
+                self.schedule.told(&changes);
+            }
+            Err(error) => tracing::warn!(%error, "changes of health could not be reported; trying again"),
+        }
+    }
+}
+
+#[async_trait]
+impl Work for Checker {
+    /// Runs until `tokens.soft` is cancelled. Checks under way are then dropped: another node takes them over.
+    async fn run(mut self, tokens: Tokens) {
+        let mut registry = self.ports.registry.clone();
+        let mut look = tokio::time::interval(LOOK);
+        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut changed = None;
+        loop {
+            self.start_due();
+            self.ask_others();
+            self.tell();
+            let wait = self.until_next();
+            let is_news = |now: &State| services_changed(&self.assigned, now);
+            tokio::select! {
+                () = tokens.soft.cancelled() => return,
+                _ = look.tick() => self.assign(),
+                true = async { registry.wait_for(is_news).await.is_ok() }, if changed.is_none() => {
+                    changed = Some(Box::pin(tokio::time::sleep(SETTLE)));
+                }
+                () = pending_or(&mut changed) => {
+                    changed = None;
+                    self.assign();
+                }
+                Some(done) = self.running.join_next() => {
+                    if let Ok(checked) = done {
+                        self.checked(checked);
+                    }
+                }
+                Some(done) = self.asking.join_next() => {
+                    if let Ok(asked) = done {
+                        self.asked(asked);
+                    }
+                }
+                told = pending_or(&mut self.telling) => {
+                    self.telling = None;
+                    self.told(told);
+                }
+                () = tokio::time::sleep(wait) => {}
+            }
+        }
+    }
+}
+
+/// Waits for the future if there is one, otherwise forever.
+async fn pending_or<F: std::future::Future + Unpin>(future: &mut Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
+    }
+}

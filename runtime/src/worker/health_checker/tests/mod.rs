@@ -1,0 +1,415 @@
+//! The checker, with real instances on loopback and a control group in memory.
+
+mod schedule;
+
+use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use axum::Router;
+use axum::http::StatusCode;
+use hub_core::control::{Command, HealthChange, Refusal, Reply, Standstill, State};
+use hub_core::id::{InstanceId, MessageId, NodeId, RequestId, ServiceName};
+use hub_core::port::{
+    ClusterControl, ClusterError, ClusterStatus, Committed, Group, GroupStatus, HealthNeighbours,
+    HealthReports, HeartbeatError, IdSource, Leadership, NodeStatus, ProposeError, QuorumCheck, ReadError,
+    Readiness, Replicator, Role, Submitted,
+};
+use hub_core::registry::{CheckKind, Health, HealthCheck};
+use hub_core::time::Timestamp;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::opinion::{Opinion, ask};
+use super::schedule::Doubt;
+use super::*;
+use crate::clock::HubClock;
+use crate::ids::Ids;
+use crate::lifecycle::{Tokens, Work};
+use crate::worker::delivery::tests::service;
+use crate::worker::leases;
+
+const ME: NodeId = NodeId(1);
+
+/// Applies changes of health to the state that readers watch; the first proposals fail, or are refused.
+struct Control {
+    state: watch::Sender<State>,
+    fail: AtomicU32,
+    refuse: AtomicU32,
+    proposals: AtomicU32,
+    leaderless: AtomicBool,
+}
+
+#[async_trait]
+impl Replicator<Command, Reply> for Control {
+    async fn propose(
+        &self,
+        proposal: Submitted<Command>,
+        _deadline: Instant,
+    ) -> Result<Committed<Reply>, ProposeError> {
+        self.proposals.fetch_add(1, Ordering::SeqCst);
+        let take = |left: &AtomicU32| {
+            left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
+        };
+        if take(&self.fail) {
+            return Err(ProposeError::NoLeader);
+        }
+        if take(&self.refuse) {
+            return Ok(Committed { index: 1, reply: Reply::Refused(Refusal::RequestTableFull) });
+        }
+        let Command::SetHealth(changes) = proposal.command else { panic!("only health is proposed") };
+        self.state.send_modify(|state| changes.iter().for_each(|change| set(state, change)));
+        Ok(Committed { index: 1, reply: Reply::Changed(1) })
+    }
+
+    async fn propose_in_term(
+        &self,
+        _term: u64,
+        _proposals: Vec<Submitted<Command>>,
+        _deadline: Instant,
+    ) -> Result<Vec<Committed<Reply>>, ProposeError> {
+        Err(ProposeError::LeadershipMoved)
+    }
+
+    async fn read_barrier(&self, _deadline: Instant) -> Result<u64, ReadError> {
+        Err(ReadError::NoLeader)
+    }
+
+    fn leadership(&self) -> Leadership {
+        let leader = (!self.leaderless.load(Ordering::SeqCst)).then_some(ME);
+        Leadership { leader, ..Leadership::default() }
+    }
+
+    async fn leadership_changed(&self, _seen: Leadership) -> Leadership {
+        std::future::pending().await
+    }
+}
+
+fn set(state: &mut State, change: &HealthChange) {
+    let service = state.services.get_mut(&change.service).unwrap();
+    let instance = Arc::make_mut(service).instances.get_mut(&change.instance).unwrap();
+    instance.health = change.health;
+}
+
+/// A cluster of this many live nodes, of which this is the first.
+struct Cluster(u64);
+
+#[async_trait]
+impl ClusterControl for Cluster {
+    fn node_id(&self) -> NodeId {
+        ME
+    }
+
+    fn status(&self) -> ClusterStatus {
+        let node = |id| NodeStatus {
+            id: NodeId(id),
+            rest_url: String::new(),
+            raft_addr: String::new(),
+            version: String::new(),
+            role: Role::Voter,
+            live: true,
+            silence: None,
+            draining: false,
+            applied: std::collections::BTreeMap::new(),
+            tls: None,
+            troubles: Vec::new(),
+        };
+        ClusterStatus {
+            cluster_id: Some(1),
+            generation: 1,
+            node_id: ME,
+            control: GroupStatus::default(),
+            messages: Some(GroupStatus::default()),
+            nodes: (1..=self.0).map(node).collect(),
+            formats: hub_core::control::Formats::default(),
+            standstill: None,
+        }
+    }
+
+    fn readiness(&self) -> Readiness {
+        Readiness::default()
+    }
+
+    async fn quorum_without(&self, _node: NodeId) -> Option<QuorumCheck> {
+        None
+    }
+
+    async fn transfer(
+        &self,
+        _group: Group,
+        _to: Option<NodeId>,
+        _deadline: Instant,
+    ) -> Result<NodeId, ClusterError> {
+        Err(ClusterError::NoNode)
+    }
+
+    async fn drain(&self, _node: NodeId, _deadline: Instant) -> Result<(), ClusterError> {
+        Err(ClusterError::NoNode)
+    }
+
+    async fn undrain(&self, _node: NodeId, _deadline: Instant) -> Result<(), ClusterError> {
+        Err(ClusterError::NoNode)
+    }
+
+    async fn remove(&self, _node: NodeId, _deadline: Instant) -> Result<(), ClusterError> {
+        Err(ClusterError::NoNode)
+    }
+}
+
+/// What the other nodes see: the same for each, or nothing.
+#[derive(Default)]
+struct Others {
+    sees: Mutex<Option<Health>>,
+    asked: AtomicU32,
+}
+
+#[async_trait]
+impl HealthNeighbours for Others {
+    async fn heartbeat(
+        &self,
+        _: NodeId,
+        _: &ServiceName,
+        _: &InstanceId,
+        _: Instant,
+    ) -> Result<(), HeartbeatError> {
+        Err(HeartbeatError::NoLeader)
+    }
+
+    async fn check(
+        &self,
+        node: NodeId,
+        _: &ServiceName,
+        _: &InstanceId,
+        _: &str,
+        _: Duration,
+    ) -> Option<Health> {
+        assert_ne!(node, ME);
+        self.asked.fetch_add(1, Ordering::SeqCst);
+        *self.sees.lock().unwrap()
+    }
+}
+
+async fn wait_for_health(state: &mut watch::Receiver<State>, health: Health) {
+    let seen = state.wait_for(|state| {
+        let service = state.services.values().next().unwrap();
+        service.instances.values().all(|instance| instance.health == health)
+    });
+    assert!(tokio::time::timeout(Duration::from_secs(60), seen).await.unwrap().is_ok());
+}
+
+/// Starts checks at once, instead of at a random point in their interval.
+struct AtOnce(Ids);
+
+impl IdSource for AtOnce {
+    fn message_id(&self, now: Timestamp) -> MessageId {
+        self.0.message_id(now)
+    }
+
+    fn request_id(&self) -> RequestId {
+        self.0.request_id()
+    }
+
+    fn below(&self, _bound: u64) -> u64 {
+        0
+    }
+
+    fn secret(&self, bytes: &mut [u8]) {
+        self.0.secret(bytes);
+    }
+}
+
+/// A checker of one instance whose answer a test sets.
+struct Stage {
+    answer: Arc<AtomicU16>,
+    control: Arc<Control>,
+    view: watch::Receiver<State>,
+    handle: Handle,
+    others: Arc<Others>,
+    name: ServiceName,
+    tokens: Tokens,
+    _tasks: JoinSet<()>,
+}
+
+impl Stage {
+    /// The first `fail` proposals fail, the next `refuse` are refused.
+    async fn start(check: HealthCheck, fail: u32, refuse: u32) -> Self {
+        Self::among(1, check, fail, refuse).await
+    }
+
+    /// The same in a cluster of `nodes`.
+    async fn among(nodes: u64, check: HealthCheck, fail: u32, refuse: u32) -> Self {
+        let answer = Arc::new(AtomicU16::new(500));
+        let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let answers = Arc::clone(&answer);
+        let app = Router::new().fallback(move || {
+            let code = StatusCode::from_u16(answers.load(Ordering::SeqCst)).unwrap();
+            async move { code }
+        });
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move { axum::serve(listener, app).await.unwrap() });
+
+        let mut checked = service("combat", &[&url]);
+        checked.health_check = check;
+        let name = checked.name.clone();
+        let mut state = State::default();
+        state.services.insert(name.clone(), Arc::new(checked));
+        let control = Arc::new(Control {
+            state: watch::Sender::new(state),
+            fail: AtomicU32::new(fail),
+            refuse: AtomicU32::new(refuse),
+            proposals: AtomicU32::new(0),
+            leaderless: AtomicBool::new(false),
+        });
+        let others = Arc::new(Others::default());
+        let metrics = prometheus::Registry::new();
+        let leases = leases::Ports {
+            node: ME,
+            registry: control.state.subscribe(),
+            control: control.clone(),
+            neighbours: others.clone(),
+            clock: Arc::new(HubClock::default()),
+            ids: Arc::new(Ids::new()),
+            metrics: metrics.clone(),
+        };
+        let (_keeper, leases) = leases.build().unwrap();
+        let ports = Ports {
+            registry: control.state.subscribe(),
+            control: control.clone(),
+            cluster: Arc::new(Cluster(nodes)),
+            neighbours: others.clone(),
+            leases,
+            outbound: crate::worker::loopback::client(),
+            clock: Arc::new(HubClock::default()),
+            ids: Arc::new(AtOnce(Ids::new())),
+            metrics,
+        };
+        let (checker, handle) = Options::default().build(ports).unwrap();
+        let tokens = Tokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
+        tasks.spawn(checker.run(tokens.clone()));
+        let view = control.state.subscribe();
+        Self { answer, control, view, handle, others, name, tokens, _tasks: tasks }
+    }
+}
+
+#[tokio::test]
+async fn an_instance_that_fails_is_taken_out_and_one_that_recovers_comes_back() {
+    let mut stage = Stage::start(quick(), 0, 0).await;
+    wait_for_health(&mut stage.view, Health::Critical).await;
+    let report = stage.handle.reports(&stage.name).into_values().next().unwrap();
+    assert_eq!(report.checked_by, Some(ME));
+    let last = report.last.unwrap();
+    assert_eq!((last.seen, &*last.detail), (Some(Health::Critical), "answered 500"));
+    stage.answer.store(200, Ordering::SeqCst);
+    wait_for_health(&mut stage.view, Health::Passing).await;
+    stage.tokens.soft.cancel();
+}
+
+#[tokio::test]
+async fn a_change_that_failed_or_was_refused_is_told_again_without_another_check() {
+    let rare = HealthCheck { interval_s: 3_600, unhealthy: 1, ..quick() };
+    let mut stage = Stage::start(rare, 1, 1).await;
+    wait_for_health(&mut stage.view, Health::Critical).await;
+    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 3);
+    stage.tokens.soft.cancel();
+}
+
+/// A node that is cut off from the others sees every check fail.
+#[tokio::test]
+async fn a_node_that_is_cut_off_takes_nobody_out() {
+    let mut stage = Stage::start(quick(), 0, 0).await;
+    stage.control.leaderless.store(true, Ordering::SeqCst);
+    let seen = async {
+        loop {
+            let reports = stage.handle.reports(&stage.name);
+            if reports.values().any(|report| report.last.as_ref().is_some_and(|last| last.seen.is_some())) {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), seen).await.expect("a check");
+    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
+    stage.control.leaderless.store(false, Ordering::SeqCst);
+    wait_for_health(&mut stage.view, Health::Critical).await;
+    stage.tokens.soft.cancel();
+}
+
+#[tokio::test]
+async fn without_peers_an_instance_is_critical_only_while_there_is_a_leader() {
+    let (_, service, instance) = one("combat");
+    let doubt = Doubt { key: (service, instance), url: "http://10.0.0.1".into(), timeout_s: 1, round: 0 };
+    let others = Others::default();
+    assert_eq!(ask(&others, &[], true, &doubt).await, Opinion::Agreed);
+    assert_eq!(ask(&others, &[], false, &doubt).await, Opinion::Unheard);
+    assert_eq!(ask(&others, &[NodeId(2)], true, &doubt).await, Opinion::Unheard);
+}
+
+fn quick() -> HealthCheck {
+    HealthCheck { kind: CheckKind::Http, interval_s: 1, healthy: 1, unhealthy: 2, ..HealthCheck::default() }
+}
+
+fn one(name: &str) -> (State, ServiceName, InstanceId) {
+    let mut checked = service(name, &["http://10.0.0.1"]);
+    checked.health_check = quick();
+    let mut state = State::default();
+    let name = checked.name.clone();
+    state.services.insert(name.clone(), Arc::new(checked));
+    (state, name, "i0".parse().unwrap())
+}
+
+#[tokio::test]
+async fn a_node_that_alone_sees_an_instance_fail_takes_nobody_out() {
+    let mut stage = Stage::among(3, quick(), 0, 0).await;
+    *stage.others.sees.lock().unwrap() = Some(Health::Passing);
+    let asked = async |times: u32| {
+        while stage.others.asked.load(Ordering::SeqCst) < times {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), asked(2)).await.unwrap();
+    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
+    // Nobody answers: nothing changes either.
+    *stage.others.sees.lock().unwrap() = None;
+    tokio::time::timeout(Duration::from_secs(60), asked(6)).await.unwrap();
+    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
+    *stage.others.sees.lock().unwrap() = Some(Health::Critical);
+    wait_for_health(&mut stage.view, Health::Critical).await;
+    stage.tokens.soft.cancel();
+}
+
+#[tokio::test]
+async fn a_connection_is_enough_where_only_that_is_checked() {
+    let check = HealthCheck { kind: CheckKind::Tcp, ..quick() };
+    let stage = Stage::start(check, 0, 0).await;
+    let last = async || loop {
+        let report = stage.handle.reports(&stage.name).into_values().next().unwrap();
+        if let Some(last) = report.last {
+            return last;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    let last = tokio::time::timeout(Duration::from_secs(60), last()).await.unwrap();
+    assert_eq!(
+        (last.seen, &*last.detail),
+        (Some(Health::Passing), "connected"),
+        "though it still answers 500"
+    );
+    stage.tokens.soft.cancel();
+}
+
+#[tokio::test]
+async fn a_restored_cluster_checks_nobody_until_it_is_resumed() {
+    let mut stage = Stage::start(quick(), 0, 0).await;
+    let standstill = Some(Standstill { backup_at: Timestamp::EPOCH });
+    stage.control.state.send_modify(|state| state.standstill = standstill);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let checked = stage.handle.reports(&stage.name).into_values().any(|report| report.last.is_some());
+    assert!(!checked && stage.control.proposals.load(Ordering::SeqCst) == 0);
+    stage.control.state.send_modify(|state| state.standstill = None);
+    wait_for_health(&mut stage.view, Health::Critical).await;
+    stage.tokens.soft.cancel();
+}

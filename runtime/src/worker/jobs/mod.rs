@@ -1,0 +1,114 @@
+//! Bulk jobs: the node that leads `control` carries them out.
+//!
+//! This file starts and ends that work. `job` works on one job during one term, `page` on the messages of one page, and `room`
+//! says how many more messages fit into a target's backlog. The control state says how far each job has come: see
+//! [`hub_core::job`].
+
+mod job;
+mod page;
+mod room;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use hub_core::control::{Command, Reply, State};
+use hub_core::current::Current;
+use hub_core::port::{BacklogLimits, Clock, IdSource, MessageStore, Replicator};
+use tokio::sync::watch;
+
+use self::job::Worker;
+use crate::control_port::Seen;
+use crate::lifecycle::{Tokens, Work};
+
+/// What jobs need.
+pub struct Ports {
+    /// The control state.
+    pub state: watch::Receiver<State>,
+    /// The leader of the group.
+    pub leadership: watch::Receiver<Seen>,
+    /// Proposes commands.
+    pub control: Arc<dyn Replicator<Command, Reply>>,
+    /// The messages.
+    pub store: Arc<dyn MessageStore>,
+    /// The bounds of each target's backlog.
+    pub backlog: Current<BacklogLimits>,
+    /// How long a message that is sent again may stay open.
+    pub max_age: Current<Duration>,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// Ids of messages that are sent again.
+    pub ids: Arc<dyn IdSource>,
+}
+
+/// Carries out jobs while this node leads.
+pub struct Jobs {
+    ports: Ports,
+}
+
+impl Jobs {
+    /// Creates it without any job in progress.
+    #[must_use]
+    pub const fn new(ports: Ports) -> Self {
+        Self { ports }
+    }
+
+    async fn follow(&self) {
+        let mut leadership = self.ports.leadership.clone();
+        loop {
+            let now = leadership.borrow_and_update().leadership;
+            if now.ready {
+                let over = async { leadership.wait_for(|seen| seen.leadership != now).await.is_err() };
+                tokio::select! {
+                    () = self.lead(now.term) => return,
+                    has_ended = over => if has_ended {
+                        return;
+                    }
+                }
+            } else if leadership.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Works on all jobs at once. Returns when the node ends.
+    async fn lead(&self, term: u64) {
+        let mut state = self.ports.state.clone();
+        let (mut busy, mut work) = (BTreeSet::new(), FuturesUnordered::new());
+        loop {
+            let now = state.borrow_and_update().clone();
+            // Restored messages stay unchanged until an operator has checked them.
+            for job in now.jobs.running().filter(|_| now.standstill.is_none()) {
+                let id = job.id;
+                if busy.insert(id) {
+                    let worker = Worker::new(&self.ports, term, job);
+                    work.push(async move {
+                        worker.run().await;
+                        id
+                    });
+                }
+            }
+            tokio::select! {
+                Some(id) = work.next(), if !work.is_empty() => {
+                    busy.remove(&id);
+                }
+                changed = state.changed() => if changed.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Work for Jobs {
+    /// Runs until `tokens.soft` is cancelled. The next leader continues with the page that is noted.
+    async fn run(self, tokens: Tokens) {
+        tokens.soft.run_until_cancelled(self.follow()).await;
+    }
+}

@@ -1,0 +1,367 @@
+//! What follows from heartbeats and from their absence, and the keeper over a control group in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use hub_core::control::{Command, HealthChange, Standstill, State};
+use hub_core::id::{InstanceId, NodeId, ServiceName};
+use hub_core::port::{Clock, HealthNeighbours, HeartbeatError, Heartbeats, Leadership};
+use hub_core::registry::{CheckKind, Health, HealthCheck, Service};
+use hub_core::time::Timestamp;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::book::{Book, Key};
+use super::*;
+use crate::clock::HubClock;
+use crate::ids::Ids;
+use crate::lifecycle::{Tokens, Work};
+use crate::worker::control_double::Control;
+use crate::worker::delivery::tests::service;
+use crate::worker::services_changed;
+
+const ME: NodeId = NodeId(1);
+const OTHER: NodeId = NodeId(2);
+fn start() -> Timestamp {
+    Timestamp::from_millis(1_800_000_000_000)
+}
+
+fn ttl(interval_s: u32, deregister_after_s: Option<u32>) -> HealthCheck {
+    let kind = CheckKind::Ttl;
+    HealthCheck { kind, interval_s, timeout_s: 1, unhealthy: 3, deregister_after_s, ..HealthCheck::default() }
+}
+
+fn told(name: &str, instances: usize, check: HealthCheck) -> Service {
+    let urls: Vec<String> =
+        (0..instances).map(|at| format!("http://10.0.{}.{}", at / 250, at % 250)).collect();
+    let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
+    Service { health_check: check, ..service(name, &urls) }
+}
+
+fn holding(service: Service) -> State {
+    let mut state = State::default();
+    state.services.insert(service.name.clone(), Arc::new(service));
+    state
+}
+
+fn key(state: &State, instance: &str) -> Key {
+    (state.services.keys().next().unwrap().clone(), instance.parse().unwrap())
+}
+
+fn hear(book: &mut Book, state: &State, key: &Key, now: Instant) -> bool {
+    let service = &state.services[&key.0];
+    book.hear(key.clone(), service, &service.instances[&key.1], now, start())
+}
+
+fn set(state: &mut State, key: &Key, health: Health, since: Timestamp) {
+    let instance = Arc::make_mut(state.services.get_mut(&key.0).unwrap()).instances.get_mut(&key.1).unwrap();
+    instance.health = health;
+    instance.health_since = since;
+}
+
+#[expect(clippy::disallowed_methods, reason = "any moment will do")]
+fn some_moment() -> Instant {
+    Instant::now()
+}
+
+const fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+#[test]
+fn who_is_not_heard_of_is_critical_until_it_is_heard_of_again() {
+    let mut state = holding(told("combat", 2, ttl(10, None)));
+    let (quiet, loud) = (key(&state, "i0"), key(&state, "i1"));
+    let begin = some_moment();
+    let mut book = Book::new(begin);
+    book.follow(&state, begin);
+    assert!(!hear(&mut book, &state, &loud, begin + secs(29)), "it passes already");
+    assert!(book.changes(begin + secs(29), 10).is_empty());
+    assert_eq!(book.next_end(), Some(begin + secs(30)));
+    let changes = book.changes(begin + secs(30), 10);
+    assert_eq!(changes.len(), 1);
+    assert_eq!((&changes[0].instance, changes[0].health), (&quiet.1, Health::Critical));
+    set(&mut state, &quiet, Health::Critical, start());
+    book.follow(&state, begin + secs(31));
+    assert!(book.changes(begin + secs(31), 10).is_empty(), "the cluster knows");
+    assert!(hear(&mut book, &state, &quiet, begin + secs(40)), "the cluster should know");
+    let changes = book.changes(begin + secs(40), 10);
+    assert_eq!((&changes[0].instance, changes[0].health), (&quiet.1, Health::Passing));
+}
+
+#[test]
+fn a_new_leader_restarts_all_leases_and_marks_no_instance_healthy() {
+    let mut state = holding(told("combat", 2, ttl(10, None)));
+    let critical = key(&state, "i0");
+    set(&mut state, &critical, Health::Critical, start());
+    let begin = some_moment();
+    let mut book = Book::new(begin);
+    book.follow(&state, begin);
+    assert!(book.changes(begin + secs(29), 10).is_empty());
+    assert_eq!(book.changes(begin + secs(30), 10).len(), 1, "only the one that was passing");
+    // It registers again: as good as a heartbeat.
+    set(&mut state, &critical, Health::Passing, start());
+    book.follow(&state, begin + secs(35));
+    let changes = book.changes(begin + secs(35), 10);
+    assert!(changes.iter().all(|change| change.instance != critical.1), "{changes:?}");
+}
+
+#[test]
+fn what_stays_critical_is_removed_unless_it_is_heard_of_or_the_leader_is_new() {
+    let mut state = holding(told("combat", 5, ttl(10, Some(60))));
+    let begin = some_moment();
+    let [gone, back, operated] = ["i0", "i1", "i2"].map(|id| key(&state, id));
+    for one in [&gone, &back, &operated] {
+        set(&mut state, one, Health::Critical, start());
+    }
+    let held = Arc::make_mut(state.services.get_mut(&operated.0).unwrap());
+    held.instances.get_mut(&operated.1).unwrap().maintenance = true;
+    let mut book = Book::new(begin);
+    book.follow(&state, begin);
+    let late = start().plus(secs(60));
+    assert!(Book::may_remove(&state));
+    assert!(book.expired(&state, begin + secs(29), late, 10).is_empty(), "too new to know");
+    hear(&mut book, &state, &back, begin + secs(29));
+    assert!(book.expired(&state, begin + secs(30), start().plus(secs(59)), 10).is_empty());
+    let expired = book.expired(&state, begin + secs(30), late, 10);
+    assert_eq!(expired.len(), 1);
+    assert_eq!((&expired[0].instance, expired[0].since), (&gone.1, start()));
+    // All look dead at once: the outage may be on this side.
+    for one in ["i3", "i4"] {
+        let one = key(&state, one);
+        set(&mut state, &one, Health::Critical, start());
+    }
+    book.follow(&state, begin + secs(30));
+    assert!(book.expired(&state, begin + secs(30), late, 10).is_empty() && !Book::may_remove(&state));
+    // A day later, one is well: the others are left over from past releases.
+    let days_later = start().plus(Service::SPARED);
+    assert!(book.expired(&state, begin + secs(60), days_later, 10).is_empty());
+    set(&mut state, &back, Health::Passing, days_later);
+    assert_eq!(book.expired(&state, begin + secs(60), days_later, 10).len(), 3);
+}
+
+#[test]
+fn only_services_and_a_standstill_concern_leases() {
+    let before = holding(told("combat", 2, ttl(10, None)));
+    let mut now = before.clone();
+    (now.revision, now.clock) = (before.revision + 1, start());
+    assert!(!services_changed(&before, &now));
+    now.standstill = Some(Standstill { backup_at: Timestamp::EPOCH });
+    assert!(services_changed(&before, &now));
+    let mut now = before.clone();
+    let instance = key(&now, "i0");
+    set(&mut now, &instance, Health::Critical, start());
+    assert!(services_changed(&before, &now));
+}
+
+/// Ten thousand healthy instances send heartbeats for twenty minutes, and nothing is reported.
+#[test]
+fn an_idle_cluster_writes_nothing() {
+    let state = holding(told("combat", 10_000, ttl(10, Some(60))));
+    let begin = some_moment();
+    let mut book = Book::new(begin);
+    book.follow(&state, begin);
+    let keys: Vec<Key> = state
+        .services
+        .values()
+        .next()
+        .unwrap()
+        .instances
+        .keys()
+        .map(|id| (state.services.keys().next().unwrap().clone(), id.clone()))
+        .collect();
+    for minute in 0..60_u64 {
+        for (at, key) in keys.iter().enumerate() {
+            // Each at its own moment.
+            let now = begin + secs(minute * 20) + Duration::from_millis(at as u64);
+            assert!(!hear(&mut book, &state, key, now));
+        }
+        let now = begin + secs(minute * 20 + 10);
+        assert!(book.changes(now, 1).is_empty());
+        assert!(book.expired(&state, now, start().plus(secs(minute * 20)), 1).is_empty());
+    }
+}
+
+/// The other node, which leads when the test says so.
+#[derive(Default)]
+struct Neighbour {
+    heard: AtomicU32,
+}
+
+#[async_trait]
+impl HealthNeighbours for Neighbour {
+    async fn heartbeat(
+        &self,
+        node: NodeId,
+        _: &ServiceName,
+        _: &InstanceId,
+        _: Instant,
+    ) -> Result<(), HeartbeatError> {
+        assert_eq!(node, OTHER);
+        self.heard.fetch_add(1, Ordering::SeqCst);
+        Ok(())
+    }
+
+    async fn check(
+        &self,
+        _: NodeId,
+        _: &ServiceName,
+        _: &InstanceId,
+        _: &str,
+        _: Duration,
+    ) -> Option<Health> {
+        None
+    }
+}
+
+struct Stage {
+    control: Arc<Control>,
+    neighbour: Arc<Neighbour>,
+    handle: Handle,
+    clock: Arc<HubClock>,
+    tasks: JoinSet<()>,
+}
+
+impl Stage {
+    /// One instance with this check; this node leads.
+    fn start(check: HealthCheck) -> Self {
+        let (mut stage, keeper) = Self::prepare(check);
+        let tokens = Tokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
+        stage.tasks.spawn(keeper.run(tokens));
+        stage
+    }
+
+    /// The same, with a keeper that does not run.
+    fn prepare(check: HealthCheck) -> (Self, Keeper) {
+        let clock = Arc::new(HubClock::default());
+        let control = Control::new(ME, &clock);
+        control.register("combat", "http://10.0.0.1", check);
+        let neighbour = Arc::new(Neighbour::default());
+        let ports = Ports {
+            node: ME,
+            registry: control.state.subscribe(),
+            control: control.clone(),
+            neighbours: neighbour.clone(),
+            clock: clock.clone(),
+            ids: Arc::new(Ids::new()),
+            metrics: prometheus::Registry::new(),
+        };
+        let (keeper, handle) = ports.build().unwrap();
+        (Self { control, neighbour, handle, clock, tasks: JoinSet::new() }, keeper)
+    }
+
+    async fn heartbeat(&self, instance: &str) -> Result<(), HeartbeatError> {
+        let deadline = self.clock.instant() + secs(30);
+        self.handle.heard(&"combat".parse().unwrap(), &instance.parse().unwrap(), deadline).await
+    }
+
+    async fn until(&self, fits: impl FnMut(&State) -> bool) {
+        let mut state = self.control.state.subscribe();
+        let seen = state.wait_for(fits);
+        assert!(tokio::time::timeout(secs(60), seen).await.unwrap().is_ok());
+    }
+
+    fn instance_is(state: &State, health: Health) -> bool {
+        state.services.values().all(|service| service.instances.values().all(|one| one.health == health))
+    }
+}
+
+#[tokio::test]
+async fn a_lease_that_ends_is_told_and_one_heartbeat_heals() {
+    let stage = Stage::start(ttl(1, None));
+    stage.control.fails.store(true, Ordering::SeqCst);
+    stage.until(|state| Stage::instance_is(state, Health::Critical)).await;
+    let beats = async {
+        loop {
+            stage.heartbeat("i0").await.unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = beats => {}
+        () = stage.until(|state| Stage::instance_is(state, Health::Passing)) => {}
+    }
+    let report = stage.handle.reports(stage.control.state.borrow().services.values().next().unwrap());
+    let report = report.into_values().next().unwrap();
+    assert_eq!((report.checked_by, &*report.last.unwrap().detail), (Some(ME), "heartbeat"));
+    assert_eq!(stage.heartbeat("i9").await, Err(HeartbeatError::Unknown));
+}
+
+#[tokio::test]
+async fn a_leader_that_slept_through_an_election_changes_nothing() {
+    let (stage, keeper) = Stage::prepare(ttl(10, None));
+    let begin = stage.clock.instant();
+    let mut book = Book::new(begin);
+    book.follow(&stage.control.state.borrow(), begin);
+    *stage.handle.book() = Some(book);
+    // It wakes up when all leases have long ended, and does not know yet that another node leads.
+    stage.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
+    keeper.tell(1, begin + secs(60)).await;
+    assert!(Stage::instance_is(&stage.control.state.borrow(), Health::Passing));
+    keeper.tell(2, begin + secs(60)).await;
+    assert!(Stage::instance_is(&stage.control.state.borrow(), Health::Critical));
+}
+
+#[tokio::test]
+async fn what_stays_critical_goes_and_has_to_register_again() {
+    let check = HealthCheck { unhealthy: 1, ..ttl(1, Some(1)) };
+    let stage = Stage::start(check.clone());
+    stage.control.register_instance("combat", ("i1", "http://10.0.0.2"), check);
+    let beats = async {
+        loop {
+            stage.heartbeat("i1").await.unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = beats => {}
+        () = stage.until(|state| state.services.values().all(|service| service.instances.len() == 1)) => {}
+    }
+    assert_eq!(stage.heartbeat("i0").await, Err(HeartbeatError::Unknown));
+    assert!(stage.control.proposals.load(Ordering::SeqCst) >= 2, "critical first, then gone");
+}
+
+#[tokio::test]
+async fn heartbeats_follow_the_leader() {
+    let stage = Stage::start(ttl(3_600, None));
+    stage.heartbeat("i0").await.unwrap();
+    assert_eq!(stage.neighbour.heard.load(Ordering::SeqCst), 0);
+    stage.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
+    stage.heartbeat("i0").await.unwrap();
+    assert_eq!(stage.neighbour.heard.load(Ordering::SeqCst), 1);
+    // There is no leader for a while, and the keeper waits for one.
+    stage.control.leadership.send_replace(Leadership { term: 3, leader: None, ready: false });
+    let heard = stage.heartbeat("i0");
+    tokio::pin!(heard);
+    assert!(tokio::time::timeout(Duration::from_millis(50), &mut heard).await.is_err());
+    stage.control.leadership.send_replace(Leadership { term: 3, leader: Some(ME), ready: true });
+    heard.await.unwrap();
+    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
+}
+
+#[tokio::test]
+async fn a_heartbeat_for_what_is_checked_otherwise_is_refused() {
+    let stage = Stage::start(HealthCheck { kind: CheckKind::Tcp, ..HealthCheck::default() });
+    assert_eq!(stage.heartbeat("i0").await, Err(HeartbeatError::NotExpected));
+    let change = HealthChange {
+        service: "combat".parse().unwrap(),
+        instance: "i0".parse().unwrap(),
+        url: "http://10.0.0.1".into(),
+        health: Health::Critical,
+    };
+    stage.control.apply(Command::SetHealth(vec![change]));
+    stage.until(|state| Stage::instance_is(state, Health::Critical)).await;
+}
+
+#[tokio::test]
+async fn in_a_restored_cluster_the_time_of_instances_begins_when_it_is_resumed() {
+    let stage = Stage::start(HealthCheck { unhealthy: 1, ..ttl(1, Some(1)) });
+    let standstill = Some(Standstill { backup_at: Timestamp::EPOCH });
+    stage.control.state.send_modify(|state| state.standstill = standstill);
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0, "nobody is called critical");
+    stage.control.state.send_modify(|state| state.standstill = None);
+    stage.until(|state| Stage::instance_is(state, Health::Critical)).await;
+}

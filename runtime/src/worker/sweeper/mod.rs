@@ -1,0 +1,259 @@
+//! The sweeper: on the node in charge of the messages, it ends those whose time is over, and deletes old ones.
+
+mod dead_letters;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hub_core::current::Current;
+use hub_core::id::ServiceName;
+use hub_core::port::{
+    AuditLog, Clock, DeadLetterLimits, MessageStore, StoreError, SweepReport, TransactionStore,
+};
+use hub_core::time::Timestamp;
+use prometheus::{IntCounterVec, Opts};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::watch;
+
+use self::dead_letters::DeadLetters;
+use super::Registry;
+use super::dead_letters as given_up;
+use crate::control_port::Seen;
+use crate::lifecycle::{Tokens, Work};
+
+/// Time limit for one sweep.
+const SWEEP: Duration = Duration::from_secs(10);
+/// The pause when a sweep left more to do, so that others get their turn.
+const BREATH: Duration = Duration::from_millis(20);
+/// The shortest pause before the next known end.
+const SHORTEST: Duration = Duration::from_millis(100);
+/// The pause after a failed sweep.
+const AFTER_FAILURE: Duration = Duration::from_secs(2);
+
+/// How often to look for old records of what operators did, and for old transactions.
+const FORGET: Duration = Duration::from_secs(3_600);
+
+/// Settings of the sweeper.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// How long final messages are kept.
+    pub retention: Current<Duration>,
+    /// How long records of what operators did are kept; default 365 days.
+    pub audit_retention: Current<Duration>,
+    /// How long the outcome of a transaction can be queried after its end; default 7 days.
+    pub archive_retention: Duration,
+    /// Which dead letters are kept; default 30 days, 4 GiB.
+    pub dead_letters: Current<DeadLetterLimits>,
+    /// Maximum messages of each kind that one sweep ends; default 1,000.
+    pub limit: u32,
+    /// The longest pause; default 5 s. A message written since the last sweep may end earlier than that sweep knew, and is
+    /// then ended late by up to this pause. (In any case, no attempt starts after the end.)
+    pub longest_pause: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            retention: Duration::from_secs(7 * 24 * 3600).into(),
+            audit_retention: Duration::from_secs(365 * 24 * 3600).into(),
+            archive_retention: Duration::from_secs(7 * 24 * 3600),
+            dead_letters: DeadLetterLimits {
+                age: Some(Duration::from_secs(30 * 24 * 3600)),
+                bytes: Some(4 << 30),
+            }
+            .into(),
+            limit: 1_000,
+            longest_pause: Duration::from_secs(5),
+        }
+    }
+}
+
+/// The ports of the sweeper.
+pub struct Ports {
+    /// The messages.
+    pub store: Arc<dyn MessageStore>,
+    /// The log of what operators did.
+    pub audit: Arc<dyn AuditLog>,
+    /// Transactions that have ended.
+    pub transactions: Arc<dyn TransactionStore>,
+    /// The leader of the messages, if a group stores them: a new leader sweeps at once.
+    pub leadership: Option<watch::Receiver<Seen>>,
+    /// Whether results of attempts wait for the store. A sweep ends expired leases, and the store then ignores such a result.
+    pub owes_results: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// The control state.
+    pub registry: Registry,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// Where metrics are registered.
+    pub metrics: prometheus::Registry,
+}
+
+impl Options {
+    /// Creates the sweeper.
+    ///
+    /// # Errors
+    /// Its metrics are registered already.
+    pub fn build(self, ports: Ports) -> Result<Sweeper, prometheus::Error> {
+        let swept = IntCounterVec::new(
+            Opts::new(
+                "hub_swept_messages_total",
+                "Messages ended or deleted by the sweeper, by end: expired, buried (too old) or pruned",
+            ),
+            &["end"],
+        )?;
+        ports.metrics.register(Box::new(swept.clone()))?;
+        // Shown from the start, at zero.
+        for end in ["expired", "buried", "pruned"] {
+            swept.get_metric_with_label_values(&[end])?;
+        }
+        let dead_letters = DeadLetters::new(self.dead_letters.clone(), &ports.metrics)?;
+        Ok(Sweeper { sweeps: Sweeps { options: self, ports, swept }, dead_letters })
+    }
+}
+
+impl Ports {
+    /// Whether this node has to sweep: any node, unless a group stores the messages.
+    fn is_in_charge(&self) -> bool {
+        self.leadership.as_ref().is_none_or(|seen| seen.borrow().leadership.ready)
+    }
+}
+
+/// Sweeps until told to stop.
+pub struct Sweeper {
+    sweeps: Sweeps,
+    dead_letters: DeadLetters,
+}
+
+#[async_trait]
+impl Work for Sweeper {
+    /// Runs until `tokens.soft` is cancelled.
+    async fn run(self, tokens: Tokens) {
+        let Self { sweeps, dead_letters } = self;
+        let (dead, logged) = unbounded_channel();
+        let dead_letters = dead_letters.run(&sweeps.ports, sweeps.options.limit, &tokens);
+        tokio::join!(sweeps.run(&tokens, dead), dead_letters, given_up::log(logged, tokens.soft.clone()));
+    }
+}
+
+struct Sweeps {
+    options: Options,
+    ports: Ports,
+    swept: IntCounterVec,
+}
+
+impl Sweeps {
+    /// Each sweep is complete in itself: dropping one half way loses nothing.
+    async fn run(&self, tokens: &Tokens, dead: UnboundedSender<given_up::DeadLetters>) {
+        let mut leadership = self.ports.leadership.clone();
+        let mut pause = BREATH;
+        let mut forget_at = self.ports.clock.instant();
+        loop {
+            tokio::select! {
+                () = tokens.soft.cancelled() => return,
+                () = tokio::time::sleep(pause) => {}
+                () = comes_to_lead(&mut leadership) => {}
+            }
+            // Restored messages stay unchanged until an operator has checked them.
+            if self.ports.registry.borrow().standstill.is_some() {
+                pause = self.options.longest_pause;
+                continue;
+            }
+            if (self.ports.owes_results)() {
+                pause = SHORTEST;
+                continue;
+            }
+            tokio::select! {
+                () = tokens.soft.cancelled() => return,
+                result = self.sweep() => pause = self.pause(result, &dead),
+            }
+            if self.ports.clock.instant() >= forget_at {
+                tokio::select! {
+                    () = tokens.soft.cancelled() => return,
+                    wait = self.forget() => {
+                        forget_at = self.ports.clock.instant() + wait;
+                        // Otherwise more transactions could end during the pause than were deleted.
+                        pause = pause.min(wait);
+                    }
+                }
+            }
+        }
+    }
+
+    async fn sweep(&self) -> Result<SweepReport, StoreError> {
+        let services = self.ports.registry.borrow().services.clone();
+        let registered = move |name: &ServiceName| services.contains_key(name);
+        let deadline = self.ports.clock.instant() + SWEEP;
+        let retention = *self.options.retention.get();
+        self.ports.store.sweep(&registered, retention, self.options.limit, deadline).await
+    }
+
+    /// Deletes some of the old records of what operators did, and some of the old transactions. Returns when to continue.
+    async fn forget(&self) -> Duration {
+        match self.forget_some().await {
+            Ok(true) => BREATH,
+            Ok(false) => FORGET,
+            Err(error) => {
+                tracing::debug!(%error, "old records could not be deleted; trying again");
+                AFTER_FAILURE
+            }
+        }
+    }
+
+    async fn forget_some(&self) -> Result<bool, StoreError> {
+        let Options { archive_retention, limit, .. } = self.options;
+        let audit_retention = *self.options.audit_retention.get();
+        let deadline = self.ports.clock.instant() + SWEEP;
+        let audits = self.ports.audit.forget(audit_retention, limit, deadline).await?;
+        let ended = self.ports.transactions.forget_archived(archive_retention, limit, deadline).await?;
+        Ok(audits || ended)
+    }
+
+    /// Counts and logs what a sweep did, and returns when to sweep again.
+    fn pause(
+        &self,
+        result: Result<SweepReport, StoreError>,
+        dead: &UnboundedSender<given_up::DeadLetters>,
+    ) -> Duration {
+        match result {
+            Ok(mut report) => {
+                for (service, reason, count) in report.dead.drain(..) {
+                    // The receiver outlives every sweep.
+                    let _ = dead.send(given_up::DeadLetters { service, reason, count, error: None });
+                }
+                for (end, count) in
+                    [("expired", report.expired), ("buried", report.buried), ("pruned", report.pruned)]
+                {
+                    self.swept.with_label_values(&[end]).inc_by(count);
+                }
+                until_next(&report, self.ports.clock.now(), self.options.longest_pause)
+            }
+            Err(error) => {
+                tracing::debug!(%error, "sweep failed");
+                AFTER_FAILURE
+            }
+        }
+    }
+}
+
+/// How long to wait after a successful sweep.
+fn until_next(report: &SweepReport, now: Timestamp, longest: Duration) -> Duration {
+    if report.more {
+        return BREATH;
+    }
+    report.next.map_or(longest, |next| next.since(now)).clamp(SHORTEST.min(longest), longest)
+}
+
+/// Waits until this node becomes the leader.
+async fn comes_to_lead(leadership: &mut Option<watch::Receiver<Seen>>) {
+    let Some(leadership) = leadership else { return std::future::pending().await };
+    while leadership.changed().await.is_ok() {
+        if leadership.borrow_and_update().leadership.ready {
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests;

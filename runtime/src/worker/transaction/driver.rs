@@ -1,0 +1,146 @@
+//! Drives transactions on one node at a time: the leader of the control group, once it has applied an entry of its own term.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hub_core::control::{Command, Reply, State};
+use hub_core::id::NodeId;
+use hub_core::port::{Clock, IdSource, Leadership, Replicator, Tracer, TransactionStore};
+use hub_outbound::Outbound;
+
+use super::caller::Caller;
+use super::held::Keeper;
+use super::metrics::Metrics;
+use super::session::Session;
+use crate::lifecycle::{Tokens, Work};
+use crate::worker::Registry;
+use crate::worker::breaker;
+
+/// Time limit for one attempt to have the leadership confirmed.
+const CONFIRM: Duration = Duration::from_secs(5);
+/// The pause after a failed attempt.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The ports of the driver.
+pub struct Ports {
+    /// This node.
+    pub node: NodeId,
+    /// The control state.
+    pub registry: Registry,
+    /// Proposes commands, and names the leader.
+    pub control: Arc<dyn Replicator<Command, Reply>>,
+    /// Held messages, and the archive.
+    pub store: Arc<dyn TransactionStore>,
+    /// Calls participants.
+    pub outbound: Outbound,
+    /// Their breakers.
+    pub breakers: breaker::Handle,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// Random numbers.
+    pub ids: Arc<dyn IdSource>,
+    /// Records calls, if there is a trace collector.
+    pub tracer: Option<Arc<dyn Tracer>>,
+    /// Where metrics are registered.
+    pub metrics: prometheus::Registry,
+}
+
+/// Drives transactions while this node leads.
+pub struct Driver {
+    pub(super) ports: Arc<Ports>,
+    pub(super) caller: Arc<Caller>,
+}
+
+impl Ports {
+    /// Creates the driver.
+    ///
+    /// # Errors
+    /// Its metrics are registered already.
+    pub fn build(self) -> Result<Driver, prometheus::Error> {
+        let caller = Caller {
+            registry: self.registry.clone(),
+            outbound: self.outbound.clone(),
+            breakers: self.breakers.clone(),
+            clock: Arc::clone(&self.clock),
+            ids: Arc::clone(&self.ids),
+            tracer: self.tracer.clone(),
+            metrics: Metrics::register(&self.metrics)?,
+            calls: Default::default(),
+        };
+        Ok(Driver { ports: Arc::new(self), caller: Arc::new(caller) })
+    }
+
+    fn leads(&self, leadership: Leadership) -> bool {
+        leadership.ready && leadership.leader == Some(self.node)
+    }
+}
+
+impl Driver {
+    async fn drive(&self) {
+        loop {
+            let seen = self.ports.control.leadership();
+            if !self.ports.leads(seen) {
+                self.ports.control.leadership_changed(seen).await;
+                continue;
+            }
+            let leading = async {
+                self.wait_until(|state| !state.rests_transactions()).await;
+                self.confirm().await;
+                let formats = self.ports.registry.borrow().formats;
+                let session = Session::new(&self.ports, &self.caller, seen.term);
+                let keeper = Keeper::new(&self.ports, &self.caller);
+                tokio::select! {
+                    // Transactions may have been paused while the leadership was confirmed, so check that first.
+                    biased;
+                    () = self.wait_until(State::rests_transactions) => {
+                        tracing::info!("transactions are paused: no participant is called");
+                    }
+                    // After an upgrade, the hub also looks for decisions that were lost in a recovery. Only a new session
+                    // considers transactions that have not changed.
+                    () = self.wait_until(|state| state.formats != formats) => {}
+                    () = session.run() => {}
+                    () = keeper.run() => {}
+                }
+            };
+            tokio::select! {
+                () = leading => {}
+                () = self.wait_until_deposed(seen) => {}
+            }
+        }
+    }
+
+    /// Waits until a majority confirms that this node's state is current. Otherwise, a deposed leader that does not know it yet
+    /// would call the participants of transactions that its successor has already decided.
+    async fn confirm(&self) {
+        while let Err(error) = self.ports.control.read_barrier(self.ports.clock.instant() + CONFIRM).await {
+            tracing::debug!(%error, "no majority confirms this leader; transactions wait");
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn wait_until(&self, is_met: impl FnMut(&State) -> bool) {
+        let mut registry = self.ports.registry.clone();
+        if registry.wait_for(is_met).await.is_err() {
+            // The state channel closes only when the node ends.
+            tokio::time::sleep(Duration::MAX).await;
+        }
+    }
+
+    /// Waits until this node no longer leads, or leads in another term.
+    async fn wait_until_deposed(&self, start: Leadership) {
+        let mut seen = start;
+        while self.ports.leads(seen) && seen.term == start.term {
+            seen = self.ports.control.leadership_changed(seen).await;
+        }
+    }
+}
+
+#[async_trait]
+impl Work for Driver {
+    /// Runs until `tokens.soft` is cancelled. Calls in progress may be cut off, because the next leader repeats them for all open
+    /// transactions.
+    async fn run(self, tokens: Tokens) {
+        tokens.soft.run_until_cancelled(self.drive()).await;
+    }
+}
