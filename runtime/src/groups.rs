@@ -1,14 +1,17 @@
-//! The two replicated groups of a node. `Group` is generic, so it is compiled where it is opened and where it becomes a
-//! [`Replicator`]. Both happen here, in an optimised crate.
+//! The two replicated groups of a node. `Group` is generic, so it is compiled where it is opened, where it becomes a
+//! [`Replicator`], and where its [`Keeper`] runs. All of that happens here, in an optimised crate.
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use futures::future::BoxFuture;
 use hub_core::control::{self, Machine};
 use hub_core::port::Replicator;
-use hub_raft::{ControlGroup, Group, GroupOptions, MemoryState, OpenError, Transport};
+use hub_raft::{ControlGroup, Group, GroupOptions, Keeper, MemoryState, OpenError, Transport};
 use hub_storage::sqlite::{self, Feed, SqliteMachine};
 use prometheus::Registry;
+
+use crate::lifecycle::{Tokens, Work};
 
 /// The group that stores messages on the nodes themselves.
 pub type MessageGroup = Group<SqliteMachine>;
@@ -50,4 +53,11 @@ pub fn control_proposals(group: &ControlGroup) -> Arc<dyn Replicator<control::Co
 #[must_use]
 pub fn message_proposals(group: &MessageGroup) -> Arc<dyn Replicator<sqlite::Command, sqlite::Reply>> {
     Arc::new(group.clone())
+}
+
+#[async_trait]
+impl Work for Keeper<SqliteMachine> {
+    async fn run(self, _: Tokens) {
+        Keeper::run(self).await;
+    }
 }

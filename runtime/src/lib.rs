@@ -3,6 +3,7 @@
 mod allocator;
 pub mod clock;
 pub mod control_port;
+pub mod drained_queue;
 mod dying;
 pub mod groups;
 pub mod ids;

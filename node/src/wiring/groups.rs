@@ -14,6 +14,7 @@ use hub_node_runtime::groups::{control_proposals, open_control};
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_runtime::worker::breaker;
 use hub_node_runtime::worker::delivery::Handle;
+use hub_node_runtime::worker::relay::Relay;
 use hub_raft::{ControlGroup, Group, GroupOptions, MemoryOptions, Profile, Transport, View};
 use tokio::sync::watch;
 
@@ -38,6 +39,8 @@ pub struct Groups {
     pub view: View<Machine>,
     /// The control state, with notification of its changes.
     pub state: watch::Receiver<State>,
+    /// The same, with notification only when the members, the formats or the standstill change.
+    pub cluster: watch::Receiver<State>,
     /// The messages.
     pub messages: MessagePlane,
     /// The delivery slots.
@@ -67,6 +70,8 @@ pub(super) async fn open(
     let state = view.follow();
     // New timestamps must not be older than those in the log.
     base.clock.reach(state.borrow().clock);
+    let (relay, cluster) = Relay::new(state.clone());
+    base.tasks.work(kind("relay", OnCancel::Drop), relay);
     let breakers = breakers(base, transport.node(), &control, &state)?;
     // The message store reserves delivery slots for new messages, so they exist before it.
     let delivery = delivery::handle(base, state.clone(), breakers.clone());
@@ -81,7 +86,7 @@ pub(super) async fn open(
         undo.push(group.shutdown());
     }
     messages.checks = strangers::watch(base, transport.node(), &control, &state, &messages);
-    Ok(Groups { control, view, state, messages, delivery, breakers })
+    Ok(Groups { control, view, state, cluster, messages, delivery, breakers })
 }
 
 /// The breakers of this node, connected to those of the cluster.
@@ -144,8 +149,8 @@ impl Groups {
 
     /// Leaves the groups and closes the logs.
     pub async fn shutdown(self) {
-        let Self { control, view, state, messages, delivery, breakers } = self;
-        drop((view, state, delivery, breakers));
+        let Self { control, view, state, cluster, messages, delivery, breakers } = self;
+        drop((view, state, cluster, delivery, breakers));
         tokio::join!(control.shutdown(), messages.shutdown());
     }
 }

@@ -13,7 +13,6 @@ mod copies;
 pub mod delivery;
 mod disk;
 pub mod drain;
-mod drained_queue;
 pub mod embedded;
 pub mod encryption;
 pub mod forming;

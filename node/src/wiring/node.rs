@@ -9,7 +9,9 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ClusterControl, Group, Replicator, StateMachine};
 use hub_core::time::{Sample, Timestamp};
-use hub_node_runtime::clock::{HubClock, PATIENCE, Sampler, SamplerMetrics, wait_for_date, wrong_clock};
+use hub_node_runtime::clock::{
+    Follower, HubClock, PATIENCE, Sampler, SamplerMetrics, wait_for_date, wrong_clock,
+};
 use hub_node_runtime::control_port::{ControlPort, Led, LedGroups, Parts, follow, hand_over};
 use hub_node_runtime::groups::message_proposals;
 use hub_node_runtime::lifecycle::{Failure, OnCancel, OnError, Stage, TaskKind, Tasks};
@@ -339,10 +341,7 @@ fn keep_members(base: &Base, transport: &Transport, groups: &Groups, identity: &
         database_id: Arc::clone(&base.database_id),
     };
     let keeper = options.build(transport, &groups.control, groups.messages.group.as_ref(), &groups.view);
-    base.tasks.once(kind("membership"), |_| async move {
-        keeper.run().await;
-        Ok(())
-    });
+    base.tasks.work(kind("membership"), keeper);
 }
 
 /// The cluster as operators see it, and the groups whose leadership can be transferred.
@@ -408,13 +407,7 @@ fn keep_time(
         asker.run(move || members.borrow().members.keys().copied().collect()).await;
         Ok(())
     });
-    let (mut followed, clock) = (groups.state.clone(), Arc::clone(&base.clock));
-    base.tasks.once(kind("time"), |_| async move {
-        while followed.changed().await.is_ok() {
-            clock.reach(followed.borrow_and_update().clock);
-        }
-        Ok(())
-    });
+    base.tasks.work(kind("time"), Follower { state: groups.state.clone(), clock: Arc::clone(&base.clock) });
     let state = groups.state.clone();
     let sampler = Sampler {
         node: endpoints.node_id,
@@ -446,9 +439,9 @@ fn follow_state(
     live: &Live,
     cache: &Cache,
 ) -> Result<(), CodedError> {
-    let (led, state) = (steered.clone(), groups.state.clone());
+    let (led, state) = (steered.clone(), groups.cluster.clone());
     drain::watch(&base.tasks, transport, state, led, Arc::clone(live), base.time());
-    standstill::tell(base, groups.state.clone());
+    standstill::tell(base, groups.cluster.clone());
     let leadership = steered.control.followed.seen.clone();
     incidents::log(base, transport.node(), leadership, groups.state.clone());
     upgrade::follow(base, groups);

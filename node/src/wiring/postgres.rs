@@ -7,6 +7,7 @@ use std::time::Duration;
 use hub_core::control::State;
 use hub_core::port::{Check, CheckStatus, Clock};
 use hub_node_runtime::control_port::log_disk_check;
+use hub_node_runtime::drained_queue::DrainedQueue;
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_runtime::worker::delivery::Handle;
 use hub_raft::Transport;
@@ -18,7 +19,6 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::base::{Base, metrics};
-use super::drained_queue::DrainedQueue;
 use super::message_plane::{Copies, MessagePlane};
 use super::rabbitmq;
 use crate::coded::CodedError;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hub_core::control::{Command, Formats, State};
-use hub_core::port::{Clock as _, Replicator as _, Submitted};
+use hub_core::port::{Clock as _, Submitted};
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -31,7 +31,7 @@ fn can_finish(state: &State) -> bool {
 pub(super) fn follow(base: &Base, groups: &Groups) {
     let (setting, mut by_itself) = watch::channel(false);
     base.settings.follow(|now| now.raft.finish_upgrades, move |wanted| _ = setting.send_replace(*wanted));
-    let (base, control, mut state) = (base.clone(), groups.control.clone(), groups.state.clone());
+    let (base, control, mut state) = (base.clone(), groups.proposals(), groups.cluster.clone());
     let mut messages = groups.messages.group.clone();
     base.tasks.clone().once(KIND, |_| async move {
         let mut formats = state.borrow().formats;

@@ -16,6 +16,7 @@ pub mod leases;
 #[cfg(test)]
 mod loopback;
 mod registry;
+pub mod relay;
 pub mod scribe;
 pub mod sweeper;
 pub mod transaction;

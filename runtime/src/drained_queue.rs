@@ -14,7 +14,7 @@ use hub_core::time::Timestamp;
 use tokio::sync::watch;
 
 /// A queue that pauses while the node drains.
-pub(super) struct DrainedQueue {
+pub struct DrainedQueue {
     inner: Arc<dyn DeliveryQueue>,
     node: NodeId,
     state: watch::Receiver<State>,
@@ -27,11 +27,7 @@ pub(super) struct DrainedQueue {
 impl DrainedQueue {
     /// Wraps `inner`, for `node` as found in the control state.
     #[must_use]
-    pub(super) const fn new(
-        inner: Arc<dyn DeliveryQueue>,
-        node: NodeId,
-        state: watch::Receiver<State>,
-    ) -> Self {
+    pub const fn new(inner: Arc<dyn DeliveryQueue>, node: NodeId, state: watch::Receiver<State>) -> Self {
         Self { inner, node, state, started: AtomicBool::new(false), resting: AtomicBool::new(false) }
     }
 

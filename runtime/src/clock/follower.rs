@@ -1,0 +1,27 @@
+//! Keeps hub time from falling behind the log: new timestamps must not be older than those of applied entries.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use hub_core::control::State;
+use tokio::sync::watch;
+
+use super::HubClock;
+use crate::lifecycle::{Tokens, Work};
+
+/// See the module.
+pub struct Follower {
+    /// The control state.
+    pub state: watch::Receiver<State>,
+    /// The clock to advance.
+    pub clock: Arc<HubClock>,
+}
+
+#[async_trait]
+impl Work for Follower {
+    async fn run(mut self, _: Tokens) {
+        while self.state.changed().await.is_ok() {
+            self.clock.reach(self.state.borrow_and_update().clock);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Passes the control state on to tasks that only care about the cluster itself. Under load, the state changes thousands of
+//! times a second, and each change would wake all of them.
+
+use async_trait::async_trait;
+use hub_core::control::State;
+use tokio::sync::watch;
+
+use super::Registry;
+use crate::lifecycle::{Tokens, Work};
+
+/// See the module.
+pub struct Relay {
+    from: Registry,
+    to: watch::Sender<State>,
+}
+
+impl Relay {
+    /// Creates the relay and its receiver, which wakes only when the members, the formats or the standstill change.
+    #[must_use]
+    pub fn new(mut from: Registry) -> (Self, Registry) {
+        let (to, receiver) = watch::channel(from.borrow_and_update().clone());
+        (Self { from, to }, receiver)
+    }
+}
+
+#[async_trait]
+impl Work for Relay {
+    async fn run(mut self, _: Tokens) {
+        while self.from.changed().await.is_ok() {
+            let now = self.from.borrow_and_update().clone();
+            self.to.send_if_modified(|held| {
+                // Replaced in any case, because an old state would keep its memory.
+                let before = std::mem::replace(held, now);
+                !before.members.ptr_eq(&held.members)
+                    || before.formats != held.formats
+                    || before.standstill != held.standstill
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use hub_core::control::Formats;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+
+    #[test]
+    fn only_changes_of_the_cluster_wake_the_receiver() {
+        let state = watch::Sender::new(State::default());
+        let (relay, mut receiver) = Relay::new(state.subscribe());
+        let mut running =
+            relay.run(Tokens { soft: CancellationToken::new(), hard: CancellationToken::new() });
+        let mut wakes = |change: fn(&mut State)| {
+            state.send_modify(change);
+            assert!((&mut running).now_or_never().is_none());
+            let woken = receiver.has_changed().unwrap();
+            assert_eq!(*receiver.borrow_and_update(), *state.borrow());
+            woken
+        };
+        assert!(!wakes(|state| state.revision += 1));
+        assert!(wakes(|state| state.formats = Formats::NEWEST));
+        assert!(!wakes(|state| state.revision += 1));
+    }
+}
