@@ -9,9 +9,10 @@ use bytes::Bytes;
 use hub_core::control::State;
 use hub_core::current::Current;
 use hub_core::port::{Backup, BackupError, Backups, Clock, StateMachineError, StoreError};
-use hub_raft::{ControlGroup, Copy, Group};
+use hub_node_runtime::groups::MessageGroup;
+use hub_raft::{ControlGroup, Copy};
 use hub_storage::postgres;
-use hub_storage::sqlite::{DiskLimit, SqliteMachine};
+use hub_storage::sqlite::DiskLimit;
 use secrecy::SecretString;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt;
@@ -33,7 +34,7 @@ pub struct Parts {
     /// The control group.
     pub control: ControlGroup,
     /// The messages, if the nodes store them.
-    pub messages: Option<Group<SqliteMachine>>,
+    pub messages: Option<MessageGroup>,
     /// Otherwise, the URL of their database.
     pub database: Option<SecretString>,
     /// The control state.

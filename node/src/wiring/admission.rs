@@ -9,6 +9,7 @@ use hub_core::control::{Command, Refusal, Reply, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ProposeError, Replicator, StateMachine, Submitted};
+use hub_node_runtime::groups::MessageGroup;
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{ClusterKey, ControlGroup, Joiner, Transport, TransportOptions};
 use tokio::net::TcpListener;
@@ -295,7 +296,7 @@ struct Announcer {
     transport: Transport,
     control: Arc<dyn Replicator<Command, Reply>>,
     control_group: ControlGroup,
-    messages: Option<hub_raft::Group<hub_storage::sqlite::SqliteMachine>>,
+    messages: Option<MessageGroup>,
     state: watch::Receiver<State>,
     identity: Identity,
     register: Register,

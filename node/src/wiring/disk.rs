@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::membership::room::{Room, takes_messages};
+use hub_node_runtime::groups::MessageGroup;
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
-use hub_raft::{Group, Rooms, Transport};
-use hub_storage::sqlite::{SqliteMachine, Store};
+use hub_raft::{Rooms, Transport};
+use hub_storage::sqlite::Store;
 use tracing::{error, info, warn};
 
 use super::base::Base;
@@ -23,12 +24,7 @@ const KIND: TaskKind =
     TaskKind { name: "disk", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 
 /// Watches the disk of a node that stores messages.
-pub(super) fn watch_messages(
-    tasks: &Tasks,
-    transport: &Transport,
-    group: &Group<SqliteMachine>,
-    store: &Arc<Store>,
-) {
+pub(super) fn watch_messages(tasks: &Tasks, transport: &Transport, group: &MessageGroup, store: &Arc<Store>) {
     let (me, rooms) = (transport.node(), transport.rooms().clone());
     let (group, store) = (group.clone(), Arc::clone(store));
     watch(tasks, transport.rooms(), move || {

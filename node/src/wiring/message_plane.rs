@@ -7,8 +7,7 @@ use hub_core::port::{
     AuditLog, BreakerCopies, DeliveryQueue, MessageStore, TransactionCopies, TransactionStore,
 };
 use hub_node_runtime::control_port::StoreChecks;
-use hub_raft::Group;
-use hub_storage::sqlite::SqliteMachine;
+use hub_node_runtime::groups::MessageGroup;
 
 /// Stores copies of the state that the cluster has agreed on.
 pub struct Copies {
@@ -29,7 +28,7 @@ pub struct MessagePlane {
     /// The messages to deliver.
     pub queue: Arc<dyn DeliveryQueue>,
     /// The replicated group that stores them; `None` if a database does.
-    pub group: Option<Group<SqliteMachine>>,
+    pub group: Option<MessageGroup>,
     /// Stores copies for programs that query the database; `None` if there is none.
     pub copies: Option<Copies>,
     /// The checks of the store, and of strangers where the other nodes that store messages should be.

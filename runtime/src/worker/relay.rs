@@ -42,7 +42,9 @@ impl Work for Relay {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use hub_core::control::Formats;
+    use hub_core::control::{Formats, Member, Standstill};
+    use hub_core::id::NodeId;
+    use hub_core::time::Timestamp;
     use tokio_util::sync::CancellationToken;
 
     use super::*;
@@ -62,6 +64,20 @@ mod tests {
         };
         assert!(!wakes(|state| state.revision += 1));
         assert!(wakes(|state| state.formats = Formats::NEWEST));
+        assert!(wakes(|state| state.standstill = Some(Standstill { backup_at: Timestamp::EPOCH })));
+        assert!(wakes(|state| drop(state.members.insert(NodeId(2), member()))));
         assert!(!wakes(|state| state.revision += 1));
+    }
+
+    fn member() -> Member {
+        Member {
+            id: NodeId(2),
+            incarnation: 1,
+            raft_addr: "hub-2:8300".into(),
+            rest_url: "http://hub-2:8200".into(),
+            version: "1".into(),
+            draining: false,
+            joined_at: Timestamp::EPOCH,
+        }
     }
 }

@@ -79,6 +79,6 @@ impl Options {
     /// Its metrics are already registered.
     pub fn build(self, handle: &Handle, ports: Ports) -> Result<Dispatcher, BuildError> {
         let metrics = Metrics::register(&ports.metrics, self.labelled_targets)?;
-        Ok(Dispatcher { options: self, shared: handle.shared(), ports, metrics: Arc::new(metrics) })
+        Ok(Dispatcher::new(self, handle.shared(), ports, metrics))
     }
 }
