@@ -148,7 +148,8 @@ async fn share((name, answer, then): (&str, &'static str, Then), count: usize) -
     let arrived = |rows: &[queue::Row]| rows.iter().filter(|row| row.status == Status::Delivered).count();
     bench.queue.wait(&format!("{name}: all"), |rows| arrived(rows) == all).await;
     let after = attempts();
-    let took = pace.tick().await.duration_since(begin);
+    // Not from the ticks: on a busy machine, they lag behind.
+    let took = begin.elapsed();
     bench.finish().await;
     let [good, bad] = [0, 1].map(|which| after[which] - before[which]);
     // On a busy machine the messages take so long that the others are tried again.
