@@ -34,19 +34,24 @@ pub struct Targets {
     members: watch::Receiver<State>,
     /// The addresses of nodes that have a name, as [`Self::follow_names`] last found them.
     named: Current<BTreeMap<String, Vec<IpAddr>>>,
+    /// The places of the members, as they were last parsed.
+    places: Current<Vec<Places>>,
 }
 
-/// The addresses at which a node is reached: for clients, and for other nodes.
-fn places(member: &Member) -> [Option<TargetUrl>; 2] {
-    [rest(member), raft(member)]
+/// The addresses at which a node is reached.
+struct Places {
+    of: Member,
+    /// For clients.
+    rest: Option<TargetUrl>,
+    /// For other nodes.
+    raft: Option<TargetUrl>,
 }
 
-fn rest(member: &Member) -> Option<TargetUrl> {
-    member.rest_url.parse().ok()
-}
-
-fn raft(member: &Member) -> Option<TargetUrl> {
-    format!("http://{}", member.raft_addr).parse().ok()
+impl Places {
+    fn of(member: &Member) -> Self {
+        let raft = format!("http://{}", member.raft_addr).parse().ok();
+        Self { of: member.clone(), rest: member.rest_url.parse().ok(), raft }
+    }
 }
 
 /// Where a node takes messages, below its URL for clients.
@@ -64,7 +69,17 @@ impl Targets {
     /// of the other nodes are in the control state.
     #[must_use]
     pub fn new(allowed: Current<Vec<IpNet>>, own_ports: [u16; 2], members: watch::Receiver<State>) -> Self {
-        Self { allowed, own_ports, members, named: BTreeMap::new().into() }
+        Self { allowed, own_ports, members, named: BTreeMap::new().into(), places: Vec::new().into() }
+    }
+
+    /// The places of all members. Each registration needs them, so they are parsed only after a change.
+    fn places(&self) -> Arc<Vec<Places>> {
+        let (known, state) = (self.places.get(), self.members.borrow());
+        if known.iter().map(|places| &places.of).eq(state.members.values()) {
+            return known;
+        }
+        self.places.set(state.members.values().map(Places::of).collect());
+        self.places.get()
     }
 
     /// Starts to look up the names of nodes. From then on, no other name leads to them either.
@@ -84,7 +99,7 @@ impl Targets {
     /// Looks up the names under which nodes reach each other. The URL for clients may lead to a load balancer, which serves other
     /// services at the same address.
     async fn look_up(&self, resolver: &dyn Resolver) {
-        let places: Vec<TargetUrl> = self.members.borrow().members.values().filter_map(raft).collect();
+        let places: Vec<TargetUrl> = self.places().iter().filter_map(|places| places.raft.clone()).collect();
         let known = &self.named.get();
         let found = places.into_iter().filter_map(|place| match place.host {
             Host::Name(name) => Some((name, place.port)),
@@ -109,9 +124,9 @@ impl Targets {
             let is_same = matches!(&place.host, Host::Name(own) if plain(own) == plain(name));
             is_same && place.port == target.port
         };
-        self.members.borrow().members.values().any(|member| {
-            raft(member).is_some_and(|place| is_at(&place))
-                || rest(member).is_some_and(|place| is_at(&place) && leads_to_node(&target.path, &place.path))
+        self.places().iter().any(|Places { rest, raft, .. }| {
+            raft.as_ref().is_some_and(is_at)
+                || rest.as_ref().is_some_and(|place| is_at(place) && leads_to_node(&target.path, &place.path))
         })
     }
 
@@ -139,7 +154,7 @@ impl Targets {
             policy.allowed.clone_from(&allowed);
         }
         policy.hub_ports.extend(self.own_ports);
-        for url in self.members.borrow().members.values().flat_map(places).flatten() {
+        for url in self.places().iter().flat_map(|places| [&places.rest, &places.raft]).flatten() {
             policy.hub_ports.push(url.port);
             if let Host::Ip(ip) = url.host {
                 policy.hub_addresses.push(ip);
@@ -173,6 +188,11 @@ mod tests {
     }
 
     fn with_node(allowed: &[&str], raft_addr: &str, rest_url: &str) -> Targets {
+        let allowed: Vec<IpNet> = allowed.iter().map(|net| net.parse().unwrap()).collect();
+        Targets::new(allowed.into(), [8210, 8310], watch::channel(state(raft_addr, rest_url)).1)
+    }
+
+    fn state(raft_addr: &str, rest_url: &str) -> State {
         let mut state = State::default();
         let member = Member {
             id: NodeId(2),
@@ -184,8 +204,18 @@ mod tests {
             joined_at: Timestamp::EPOCH,
         };
         state.members.insert(NodeId(2), member);
-        let allowed: Vec<IpNet> = allowed.iter().map(|net| net.parse().unwrap()).collect();
-        Targets::new(allowed.into(), [8210, 8310], watch::channel(state).1)
+        state
+    }
+
+    #[test]
+    fn a_node_that_moves_is_refused_at_its_new_address() {
+        let (members, receiver) = watch::channel(state("10.1.2.3:8300", "http://10.1.2.3:8200"));
+        let targets = Targets::new(Vec::new().into(), [8210, 8310], receiver);
+        let allowed =
+            || ["http://10.1.2.3:8200", "http://10.1.2.4:8200"].map(|url| targets.check_url(url).is_ok());
+        assert_eq!(allowed(), [false, true]);
+        members.send_replace(state("10.1.2.4:8300", "http://10.1.2.4:8200"));
+        assert_eq!(allowed(), [true, false]);
     }
 
     #[test]

@@ -76,7 +76,8 @@ pub(super) struct Remembered {
 /// Requests of the last minute of state time. An entry is never dropped sooner: a full table refuses new requests instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestTable {
-    by_id: OrdMap<RequestId, Remembered>,
+    /// By the id as a number, which is quicker to compare.
+    by_id: OrdMap<u128, Remembered>,
     /// Oldest first. State time never steps back, so this is the order of expiry too.
     order: Vector<RequestId>,
     capacity: usize,
@@ -112,36 +113,36 @@ impl RequestTable {
     }
 
     pub(super) fn get(&self, request: &RequestId) -> Option<&Remembered> {
-        self.by_id.get(request)
+        self.by_id.get(&request.0.as_u128())
     }
 
     /// Oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&RequestId, &Remembered)> {
-        self.order.iter().filter_map(|request| self.by_id.get_key_value(request))
+        self.order.iter().filter_map(|request| Some((request, self.get(request)?)))
     }
 
     /// Appends a request; one that is already there stays as is.
     pub(super) fn push(&mut self, request: RequestId, remembered: Remembered) {
-        if !self.by_id.contains_key(&request) {
-            self.by_id.insert(request, remembered);
-            self.order.push_back(request);
+        match self.by_id.insert(request.0.as_u128(), remembered) {
+            Some(first) => drop(self.by_id.insert(request.0.as_u128(), first)),
+            None => self.order.push_back(request),
         }
     }
 
     pub(super) fn expire(&mut self, clock: Timestamp) {
         while let Some(oldest) = self.order.front() {
-            if self.by_id.get(oldest).is_some_and(|remembered| remembered.expires_at > clock) {
+            if self.get(oldest).is_some_and(|remembered| remembered.expires_at > clock) {
                 return;
             }
-            self.by_id.remove(oldest);
+            self.by_id.remove(&oldest.0.as_u128());
             self.order.pop_front();
         }
     }
 
     /// Whether the queue lists each request of the map exactly once.
     pub(super) fn is_consistent(&self) -> bool {
-        let named: BTreeSet<_> = self.order.iter().collect();
-        self.order.len() == self.by_id.len() && named.into_iter().eq(self.by_id.keys())
+        let named: BTreeSet<_> = self.order.iter().map(|request| request.0.as_u128()).collect();
+        self.order.len() == self.by_id.len() && named.iter().eq(self.by_id.keys())
     }
 }
 

@@ -120,11 +120,12 @@ fn updated(old: &Service, registration: &Registration, clock: Timestamp) -> Resu
     for (id, url, weight) in &registration.instances {
         let url = url
             .parse::<TargetUrl>()
-            .map_err(|error| refuse(FieldError::invalid("/instances", error.to_string())))?;
+            .map_err(|error| refuse(FieldError::invalid("/instances", error.to_string())))?
+            .to_string();
         let old = service.instances.get(id);
-        let instance = match old.filter(|old| *old.url == *url.to_string()) {
+        let instance = match old.filter(|old| *old.url == *url) {
             Some(old) => Instance { weight: *weight, ..again(old, &service.health_check, clock) },
-            None => placed(old, id, url.to_string().into(), *weight, clock),
+            None => placed(old, id, url.into(), *weight, clock),
         };
         if service.instances.get(id) != Some(&instance) {
             service.instances.insert(id.clone(), instance);

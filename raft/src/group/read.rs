@@ -56,6 +56,8 @@ impl<M: StateMachine> Core<M> {
     /// Repeats the quorum check while readers are waiting.
     async fn ask_rounds(self: Arc<Self>) {
         loop {
+            // Requests that have already arrived join this check.
+            tokio::task::yield_now().await;
             let readers = {
                 let mut waiting = self.reads.state();
                 waiting.readers.retain(|reader| !reader.is_closed());
