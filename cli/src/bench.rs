@@ -200,7 +200,7 @@ async fn clear(
     was_stopped: bool,
     stop: &mut dev::Stop,
 ) {
-    let clearing = if was_stopped { stage.clear_soon() } else { stage.clear() };
+    let clearing = async { if was_stopped { stage.clear_soon().await } else { stage.clear().await } };
     if was_stopped && !stage.left().is_empty() {
         voice.say("stopping, and removing the measurement's services; press Ctrl+C again to end at once");
     }

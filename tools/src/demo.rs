@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
 use hub_core::id::ServiceName;
 use message_hub_client::{self as client, Call, Client, source};
 use serde::Deserialize;
@@ -78,34 +77,29 @@ impl Demo {
     ///
     /// # Errors
     /// When the service cannot listen or be registered.
-    pub fn start(cluster: &DevCluster, rate: f64) -> LocalBoxFuture<'_, Result<Self, Error>> {
-        Box::pin(async move {
-            let fail = |error: crate::bench::Error| Error::Demo(error.to_string());
-            let ledger = Arc::new(SharedLedger::new().map_err(fail)?);
-            let receiver =
-                Receiver::start(IpAddr::V4(Ipv4Addr::LOCALHOST), Arc::clone(&ledger)).await.map_err(fail)?;
-            let url = receiver.url().map_err(fail)?;
-            let body = json!({
-                "name": SERVICE,
-                "instances": [{ "id": INSTANCE, "url": url.as_str().trim_end_matches('/') }],
-                "health_check": { "kind": "http", "path": "/health" },
-                "tags": [SERVICE],
-            });
-            let client = cluster.client()?;
-            client.send(Call::post("/api/v1/services/register").json(body.to_string())).await?;
-            if client.send(Call::get(service(""))).await?.json::<Registered>()?.is_parked() {
-                client.send(Call::put(service("/resume"))).await?;
-            }
-            let counters = Arc::new(Counters::default());
-            let mut sender = JoinSet::new();
-            let traffic = Traffic {
-                ledger: Arc::clone(&ledger),
-                counters: Arc::clone(&counters),
-                turn: Mutex::default(),
-            };
-            sender.spawn(send(clients(cluster)?, rate, Arc::new(traffic)));
-            Ok(Self { ledger, counters, _receiver: receiver, _sender: sender })
-        })
+    pub async fn start(cluster: &DevCluster, rate: f64) -> Result<Self, Error> {
+        let fail = |error: crate::bench::Error| Error::Demo(error.to_string());
+        let ledger = Arc::new(SharedLedger::new().map_err(fail)?);
+        let receiver =
+            Receiver::start(IpAddr::V4(Ipv4Addr::LOCALHOST), Arc::clone(&ledger)).await.map_err(fail)?;
+        let url = receiver.url().map_err(fail)?;
+        let body = json!({
+            "name": SERVICE,
+            "instances": [{ "id": INSTANCE, "url": url.as_str().trim_end_matches('/') }],
+            "health_check": { "kind": "http", "path": "/health" },
+            "tags": [SERVICE],
+        });
+        let client = cluster.client()?;
+        client.send(Call::post("/api/v1/services/register").json(body.to_string())).await?;
+        if client.send(Call::get(service(""))).await?.json::<Registered>()?.is_parked() {
+            client.send(Call::put(service("/resume"))).await?;
+        }
+        let counters = Arc::new(Counters::default());
+        let mut sender = JoinSet::new();
+        let traffic =
+            Traffic { ledger: Arc::clone(&ledger), counters: Arc::clone(&counters), turn: Mutex::default() };
+        sender.spawn(send(clients(cluster)?, rate, Arc::new(traffic)));
+        Ok(Self { ledger, counters, _receiver: receiver, _sender: sender })
     }
 
     /// Removes the service that an earlier demo registered: nothing listens at its address any more. If messages wait for it, or
@@ -113,23 +107,21 @@ impl Demo {
     ///
     /// # Errors
     /// When the cluster does not answer, or refuses the pause.
-    pub fn park(cluster: &DevCluster) -> LocalBoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            let client = cluster.client()?;
-            let found = match client.send(Call::get(service(""))).await {
-                Err(error) if error.problem().is_some_and(|problem| problem.status == 404) => return Ok(()),
-                found => found?.json::<Registered>()?,
-            };
-            if !found.is_of_demo() {
-                return Ok(());
-            }
-            let backlog: Backlog = client.send(Call::get(service("/backlog"))).await?.json()?;
-            let is_removed = backlog.depth == 0 && client.send(Call::delete(service(""))).await.is_ok();
-            if !is_removed && !found.paused {
-                client.send(Call::put(service("/pause")).reason(Some(PARKED.to_owned()))).await?;
-            }
-            Ok(())
-        })
+    pub async fn park(cluster: &DevCluster) -> Result<(), Error> {
+        let client = cluster.client()?;
+        let found = match client.send(Call::get(service(""))).await {
+            Err(error) if error.problem().is_some_and(|problem| problem.status == 404) => return Ok(()),
+            found => found?.json::<Registered>()?,
+        };
+        if !found.is_of_demo() {
+            return Ok(());
+        }
+        let backlog: Backlog = client.send(Call::get(service("/backlog"))).await?.json()?;
+        let is_removed = backlog.depth == 0 && client.send(Call::delete(service(""))).await.is_ok();
+        if !is_removed && !found.paused {
+            client.send(Call::put(service("/pause")).reason(Some(PARKED.to_owned()))).await?;
+        }
+        Ok(())
     }
 
     /// The totals so far.

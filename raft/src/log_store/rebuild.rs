@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use futures::future::BoxFuture;
 use hub_core::id::NodeId;
 use hub_core::port::AppliedMark;
 use hub_core::transaction::RECOVERY_TERMS;
@@ -64,39 +63,37 @@ impl Rebuild {
     ///
     /// # Errors
     /// The disk fails, or the folder is in use.
-    pub fn rebuild(self, node: NodeId) -> BoxFuture<'static, Result<Remains, OpenError>> {
-        Box::pin(async move {
-            let lost = salvage(&self.log_dir, &LogOptions::default(), true)?;
-            accept(&self.log_dir)?;
-            let (shared, closed) = open(&self.log_dir, &LogOptions::default())?;
-            let (last, membership) = self.read(&shared)?;
-            let (applied, _) = self.applied()?;
-            let vote = shared.read().log_state().vote().copied().map(Vote::from);
-            let term = |id: &LogId| id.committed_leader_id().term;
-            let seen = [last.as_ref().map(term), vote.map(|vote| vote.leader_id().term)];
-            let term = (seen.into_iter().flatten().max().unwrap_or(0) / RECOVERY_TERMS + 1) * RECOVERY_TERMS;
-            let entry = log_id(term, node.0, last.as_ref().map_or(0, |id| id.index() + 1));
-            let nodes = BTreeMap::from([(node.0, NodeAddr::default())]);
-            let only = Membership::new(vec![BTreeSet::from([node.0])], nodes)
-                .map_err(|error| OpenError::start(self.log_dir.display(), error))?;
-            let (done, wait) = C::oneshot();
-            let change = |log: &mut raft_log::RaftLog<super::flush::Types>| {
-                log.save_vote(DiskVote::from(&Vote::new_committed(term, node.0)))?;
-                // The state may be ahead of the log: skip the entries missing from the log.
-                let end = log.log_state().last().map(|last| last.index);
-                if let Some(applied) = applied.filter(|applied| end.is_none_or(|end| end < applied.index())) {
-                    log.purge(DiskLogId::from(&applied))?;
-                }
-                log.append([(DiskLogId::from(&entry), DiskPayload(Payload::Membership(only)))])?;
-                log.commit(DiskLogId::from(&entry)).map(drop)
-            };
-            let io_error = |source| OpenError::Io { path: self.log_dir.clone(), source };
-            shared.write(change, Some(IOFlushed::signal(done))).map_err(io_error)?;
-            wait.await.map_err(|error| OpenError::start(self.log_dir.display(), error))?.map_err(io_error)?;
-            drop(shared);
-            let _closed = closed.await;
-            Ok(Remains { voters: names(&membership), last_index: last.map_or(0, |id| id.index()), lost })
-        })
+    pub async fn rebuild(self, node: NodeId) -> Result<Remains, OpenError> {
+        let lost = salvage(&self.log_dir, &LogOptions::default(), true)?;
+        accept(&self.log_dir)?;
+        let (shared, closed) = open(&self.log_dir, &LogOptions::default())?;
+        let (last, membership) = self.read(&shared)?;
+        let (applied, _) = self.applied()?;
+        let vote = shared.read().log_state().vote().copied().map(Vote::from);
+        let term = |id: &LogId| id.committed_leader_id().term;
+        let seen = [last.as_ref().map(term), vote.map(|vote| vote.leader_id().term)];
+        let term = (seen.into_iter().flatten().max().unwrap_or(0) / RECOVERY_TERMS + 1) * RECOVERY_TERMS;
+        let entry = log_id(term, node.0, last.as_ref().map_or(0, |id| id.index() + 1));
+        let nodes = BTreeMap::from([(node.0, NodeAddr::default())]);
+        let only = Membership::new(vec![BTreeSet::from([node.0])], nodes)
+            .map_err(|error| OpenError::start(self.log_dir.display(), error))?;
+        let (done, wait) = C::oneshot();
+        let change = |log: &mut raft_log::RaftLog<super::flush::Types>| {
+            log.save_vote(DiskVote::from(&Vote::new_committed(term, node.0)))?;
+            // The state may be ahead of the log: skip the entries missing from the log.
+            let end = log.log_state().last().map(|last| last.index);
+            if let Some(applied) = applied.filter(|applied| end.is_none_or(|end| end < applied.index())) {
+                log.purge(DiskLogId::from(&applied))?;
+            }
+            log.append([(DiskLogId::from(&entry), DiskPayload(Payload::Membership(only)))])?;
+            log.commit(DiskLogId::from(&entry)).map(drop)
+        };
+        let io_error = |source| OpenError::Io { path: self.log_dir.clone(), source };
+        shared.write(change, Some(IOFlushed::signal(done))).map_err(io_error)?;
+        wait.await.map_err(|error| OpenError::start(self.log_dir.display(), error))?.map_err(io_error)?;
+        drop(shared);
+        let _closed = closed.await;
+        Ok(Remains { voters: names(&membership), last_index: last.map_or(0, |id| id.index()), lost })
     }
 
     fn applied(&self) -> Result<(Option<LogId>, Membership), OpenError> {

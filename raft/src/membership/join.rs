@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use hub_core::error::chain;
 use hub_core::id::NodeId;
 use hub_tls::Tls;
@@ -134,76 +133,64 @@ impl Joiner {
     ///
     /// # Errors
     /// The node does not answer, or refuses this one.
-    pub fn probe<'a>(&'a self, peer: &'a str, limit: Duration) -> BoxFuture<'a, Result<Seen, JoinError>> {
-        Box::pin(async move {
-            let asked = tokio::time::timeout(limit, async {
-                let channel =
-                    joiner_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await?;
-                let reply = HubClient::new(channel).status(pb::StatusRequest {}).await;
-                Ok::<_, JoinError>(reply.map_err(|status| later(&status))?.into_inner())
-            });
-            let reply = asked.await.map_err(|_| JoinError::Later("no answer in time".to_owned()))??;
-            let cluster = Some(id_from(&reply.cluster)).filter(|cluster| *cluster != 0);
-            Ok(Seen { cluster, node: NodeId(reply.node) })
-        })
+    pub async fn probe(&self, peer: &str, limit: Duration) -> Result<Seen, JoinError> {
+        let asked = tokio::time::timeout(limit, async {
+            let channel = joiner_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await?;
+            let reply = HubClient::new(channel).status(pb::StatusRequest {}).await;
+            Ok::<_, JoinError>(reply.map_err(|status| later(&status))?.into_inner())
+        });
+        let reply = asked.await.map_err(|_| JoinError::Later("no answer in time".to_owned()))??;
+        let cluster = Some(id_from(&reply.cluster)).filter(|cluster| *cluster != 0);
+        Ok(Seen { cluster, node: NodeId(reply.node) })
     }
 
     /// Asks a node without a cluster to wait for the one that `founder` creates. `false` if it does not agree.
-    pub fn promise<'a>(&'a self, peer: &'a str, founder: &'a str, limit: Duration) -> BoxFuture<'a, bool> {
-        Box::pin(async move {
-            let asked = tokio::time::timeout(limit, async {
-                let channel =
-                    joiner_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await.ok()?;
-                let request = pb::PromiseRequest { founder: founder.to_owned() };
-                HubClient::new(channel).promise(request).await.ok()
-            });
-            asked.await.ok().flatten().is_some_and(|reply| reply.into_inner().given)
-        })
+    pub async fn promise(&self, peer: &str, founder: &str, limit: Duration) -> bool {
+        let asked = tokio::time::timeout(limit, async {
+            let channel =
+                joiner_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await.ok()?;
+            let request = pb::PromiseRequest { founder: founder.to_owned() };
+            HubClient::new(channel).promise(request).await.ok()
+        });
+        asked.await.ok().flatten().is_some_and(|reply| reply.into_inner().given)
     }
 
     /// Asks the node at `peer` for admission, or for readmission under a new address.
     ///
     /// # Errors
     /// See [`JoinError`].
-    pub fn join<'a>(
-        &'a self,
-        peer: &'a str,
-        card: &'a Card,
-        limit: Duration,
-    ) -> BoxFuture<'a, Result<Joined, JoinError>> {
-        Box::pin(async move {
-            let asked = tokio::time::timeout(limit, async {
-                let (node, cluster) = (card.node.unwrap_or_default(), card.cluster.unwrap_or(0));
-                let channel =
-                    joiner_channel(peer, (&self.key, &self.tls), node, self.boot, (cluster, card.generation))
-                        .await?;
-                let request = pb::JoinRequest {
-                    node: node.0,
-                    incarnation: id_to(card.incarnation),
-                    raft_addr: card.raft_addr.clone(),
-                    rest_url: card.rest_url.clone(),
-                    version: card.version.clone(),
-                    cluster: card.cluster.map(id_to).unwrap_or_default(),
-                    hops: 0,
-                    timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
-                    database: card.database,
-                    database_id: card.database_id.map(id_to).unwrap_or_default(),
-                };
-                let reply = HubClient::new(channel).join(request).await;
-                Ok::<_, JoinError>(reply.map_err(|status| later(&status))?.into_inner())
-            });
-            let reply = asked.await.map_err(|_| JoinError::Later("no answer in time".to_owned()))??;
-            match reply.result {
-                Some(pb::join_reply::Result::Joined(joined)) => Ok(Joined {
-                    node: NodeId(joined.node),
-                    cluster: id_from(&joined.cluster),
-                    generation: joined.generation,
-                    nodes: joined.nodes.into_iter().map(|node| (NodeId(node.id), node.addr)).collect(),
-                }),
-                Some(pb::join_reply::Result::Refused(refused)) => Err(refusal(&refused)),
-                None => Err(JoinError::Later("the answer is empty".to_owned())),
-            }
-        })
+    pub async fn join(&self, peer: &str, card: &Card, limit: Duration) -> Result<Joined, JoinError> {
+        let asked = tokio::time::timeout(limit, async {
+            let (node, cluster) = (card.node.unwrap_or_default(), card.cluster.unwrap_or(0));
+            let channel =
+                joiner_channel(peer, (&self.key, &self.tls), node, self.boot, (cluster, card.generation))
+                    .await?;
+            let request = pb::JoinRequest {
+                node: node.0,
+                incarnation: id_to(card.incarnation),
+                raft_addr: card.raft_addr.clone(),
+                rest_url: card.rest_url.clone(),
+                version: card.version.clone(),
+                cluster: card.cluster.map(id_to).unwrap_or_default(),
+                hops: 0,
+                timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
+                database: card.database,
+                database_id: card.database_id.map(id_to).unwrap_or_default(),
+            };
+            let reply = HubClient::new(channel).join(request).await;
+            Ok::<_, JoinError>(reply.map_err(|status| later(&status))?.into_inner())
+        });
+        let reply = asked.await.map_err(|_| JoinError::Later("no answer in time".to_owned()))??;
+        match reply.result {
+            Some(pb::join_reply::Result::Joined(joined)) => Ok(Joined {
+                node: NodeId(joined.node),
+                cluster: id_from(&joined.cluster),
+                generation: joined.generation,
+                nodes: joined.nodes.into_iter().map(|node| (NodeId(node.id), node.addr)).collect(),
+            }),
+            Some(pb::join_reply::Result::Refused(refused)) => Err(refusal(&refused)),
+            None => Err(JoinError::Later("the answer is empty".to_owned())),
+        }
     }
 }
 

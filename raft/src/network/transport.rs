@@ -6,7 +6,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use hub_core::id::NodeId;
 use hub_core::port::{BreakerView, Clock, HealthAnswers, MessageCopies, Trouble};
 use hub_core::repeats::Repeats;
@@ -469,15 +468,13 @@ impl Transport {
     }
 
     /// Completes when the cluster has excluded this node: it was removed, or is from before a recovery.
-    pub fn expelled(&self) -> BoxFuture<'_, Refusal> {
-        Box::pin(async move {
-            let mut expelled = self.inner.expelled.subscribe();
-            let refusal = expelled.wait_for(Option::is_some).await.ok().and_then(|refusal| *refusal);
-            match refusal {
-                Some(refusal) => refusal,
-                None => std::future::pending().await,
-            }
-        })
+    pub async fn expelled(&self) -> Refusal {
+        let mut expelled = self.inner.expelled.subscribe();
+        let refusal = expelled.wait_for(Option::is_some).await.ok().and_then(|refusal| *refusal);
+        match refusal {
+            Some(refusal) => refusal,
+            None => std::future::pending().await,
+        }
     }
 
     /// Why a node refuses this one, if it does.
@@ -487,13 +484,11 @@ impl Transport {
     }
 
     /// Stops serving and closes all connections.
-    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            self.inner.tasks.stop().await;
-            locked(&self.inner.channels).clear();
-            *locked(&self.inner.health) = None;
-            *locked(&self.inner.breakers) = None;
-            *locked(&self.inner.copies) = None;
-        })
+    pub async fn shutdown(&self) {
+        self.inner.tasks.stop().await;
+        locked(&self.inner.channels).clear();
+        *locked(&self.inner.health) = None;
+        *locked(&self.inner.breakers) = None;
+        *locked(&self.inner.copies) = None;
     }
 }

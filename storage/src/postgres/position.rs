@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use futures::future::BoxFuture;
 use hub_core::time::Timestamp;
 use secrecy::SecretString;
 use sqlx::{Connection, PgConnection, Row};
@@ -34,14 +33,14 @@ pub struct Position {
 ///
 /// # Errors
 /// The database cannot report its position. This includes standbys.
-pub fn position(url: &SecretString, deadline: Instant) -> BoxFuture<'_, Result<Position, SetupError>> {
+pub async fn position(url: &SecretString, deadline: Instant) -> Result<Position, SetupError> {
     let work = async |mut connection: PgConnection| {
         let found = ask(&mut connection).await;
         // It does not matter whether the connection closes cleanly.
         drop(connection.close().await);
         found
     };
-    Box::pin(async move { setup::visit(&setup::parse(url)?, deadline, work).await })
+    setup::visit(&setup::parse(url)?, deadline, work).await
 }
 
 async fn ask(connection: &mut PgConnection) -> Result<Position, SetupError> {

@@ -3,7 +3,6 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
 use secrecy::SecretString;
@@ -60,19 +59,17 @@ pub struct Report {
 ///
 /// # Errors
 /// The database cannot be used.
-pub fn probe(url: &SecretString, deadline: Instant) -> BoxFuture<'_, Result<Report, SetupError>> {
-    Box::pin(async move {
-        let options = setup::parse(url)?;
-        let work = async |mut connection: PgConnection| {
-            connection.execute(GIVE_UP).await.map_err(setup::failed)?;
-            let mut report = look(&mut connection).await?;
-            if report.missing == 0 && !report.read_only {
-                report.trouble = trouble(&options, connection, deadline).await;
-            }
-            Ok(report)
-        };
-        setup::visit(&options, deadline, work).await
-    })
+pub async fn probe(url: &SecretString, deadline: Instant) -> Result<Report, SetupError> {
+    let options = setup::parse(url)?;
+    let work = async |mut connection: PgConnection| {
+        connection.execute(GIVE_UP).await.map_err(setup::failed)?;
+        let mut report = look(&mut connection).await?;
+        if report.missing == 0 && !report.read_only {
+            report.trouble = trouble(&options, connection, deadline).await;
+        }
+        Ok(report)
+    };
+    setup::visit(&options, deadline, work).await
 }
 
 async fn look(connection: &mut PgConnection) -> Result<Report, SetupError> {

@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use hub_core::written;
 use secrecy::{ExposeSecret as _, SecretString};
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection};
@@ -50,36 +49,30 @@ impl Scratch {
     }
 
     /// Creates the database, in place of the one before.
-    pub fn renew(&self) -> BoxFuture<'_, Result<(), SetupError>> {
-        Box::pin(async move {
-            self.remove().await?;
-            let mut connection = connect(&self.server).await?;
-            self.may_exist.store(true, Ordering::Relaxed);
-            run(&mut connection, &format!("CREATE DATABASE {} TEMPLATE template0 ENCODING 'UTF8'", self.name))
-                .await
-        })
+    pub async fn renew(&self) -> Result<(), SetupError> {
+        self.remove().await?;
+        let mut connection = connect(&self.server).await?;
+        self.may_exist.store(true, Ordering::Relaxed);
+        run(&mut connection, &format!("CREATE DATABASE {} TEMPLATE template0 ENCODING 'UTF8'", self.name))
+            .await
     }
 
     /// Removes the database, if it was created.
-    pub fn remove(&self) -> BoxFuture<'_, Result<(), SetupError>> {
-        Box::pin(async move {
-            if self.may_exist.load(Ordering::Relaxed) {
-                let statement = format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", self.name);
-                run(&mut connect(&self.server).await?, &statement).await?;
-                self.may_exist.store(false, Ordering::Relaxed);
-            }
-            Ok(())
-        })
+    pub async fn remove(&self) -> Result<(), SetupError> {
+        if self.may_exist.load(Ordering::Relaxed) {
+            let statement = format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", self.name);
+            run(&mut connect(&self.server).await?, &statement).await?;
+            self.may_exist.store(false, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Takes a snapshot of the database.
-    pub fn hold_snapshot(&self) -> BoxFuture<'_, Result<HeldSnapshot, SetupError>> {
-        Box::pin(async move {
-            let mut connection = connect(&self.url).await?;
-            run(&mut connection, "SET idle_in_transaction_session_timeout = 0").await?;
-            run(&mut connection, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await?;
-            Ok(HeldSnapshot { _connection: connection })
-        })
+    pub async fn hold_snapshot(&self) -> Result<HeldSnapshot, SetupError> {
+        let mut connection = connect(&self.url).await?;
+        run(&mut connection, "SET idle_in_transaction_session_timeout = 0").await?;
+        run(&mut connection, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await?;
+        Ok(HeldSnapshot { _connection: connection })
     }
 }
 

@@ -3,7 +3,6 @@
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use secrecy::{ExposeSecret, SecretString};
 use sqlx::migrate::MigrateError;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
@@ -138,14 +137,14 @@ pub(super) fn parse(url: &SecretString) -> Result<PgConnectOptions, SetupError> 
 ///
 /// # Errors
 /// See [`SetupError`]. Unless the error [is final](SetupError::is_final), the call may be repeated.
-pub fn prepare(url: &SecretString, deadline: Instant) -> BoxFuture<'_, Result<Prepared, SetupError>> {
+pub async fn prepare(url: &SecretString, deadline: Instant) -> Result<Prepared, SetupError> {
     let work = async |mut connection: PgConnection| {
         let prepared = bring_up_to_date(&mut connection).await?;
         no_half_copy(&mut connection).await?;
         let copy = copied_here(&mut connection).await?;
         Ok(Prepared { copy, ..prepared })
     };
-    Box::pin(async move { visit(&parse(url)?, deadline, work).await })
+    visit(&parse(url)?, deadline, work).await
 }
 
 /// Connects, and hands the connection to `work`. Both must end before `deadline`.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use futures::future::BoxFuture;
 use hub_core::delivery::Settlement;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
@@ -58,15 +57,13 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Unavailable`]: it does not answer before `deadline`.
-    pub fn takes_writes(&self, deadline: Instant) -> BoxFuture<'_, Result<bool, StoreError>> {
-        Box::pin(async move {
-            let inner = &self.inner;
-            let asked = match inner.work.takes_writes_now(deadline).await {
-                Some(asked) => asked,
-                None => inner.reads.takes_writes(deadline).await,
-            };
-            asked.map_err(Fault::of_read)
-        })
+    pub async fn takes_writes(&self, deadline: Instant) -> Result<bool, StoreError> {
+        let inner = &self.inner;
+        let asked = match inner.work.takes_writes_now(deadline).await {
+            Some(asked) => asked,
+            None => inner.reads.takes_writes(deadline).await,
+        };
+        asked.map_err(Fault::of_read)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use hub_core::id::{RequestId, ServiceName};
 use lapin::Connection;
 use lapin::options::QueuePurgeOptions;
@@ -41,19 +40,15 @@ impl Admin {
     ///
     /// # Errors
     /// The broker cannot be reached or refuses the connection.
-    pub fn connect(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(async move {
-            let connection = Arc::new(connection::open(&options, "message-hub command".to_owned()).await?);
-            let declarer = Declarer::new(Arc::clone(&connection));
-            Ok(Self { options, connection, declarer })
-        })
+    pub async fn connect(options: Options) -> Result<Self, Error> {
+        let connection = Arc::new(connection::open(&options, "message-hub command".to_owned()).await?);
+        let declarer = Declarer::new(Arc::clone(&connection));
+        Ok(Self { options, connection, declarer })
     }
 
     /// The version reported by the broker; `None` if it cannot be read without a handshake (TLS).
-    pub fn version(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(
-            async move { tokio::time::timeout(CALL, super::greeting::version(&self.options)).await.ok()? },
-        )
+    pub async fn version(&self) -> Option<String> {
+        tokio::time::timeout(CALL, super::greeting::version(&self.options)).await.ok()?
     }
 
     /// Checks that the user may create, write to and read from queues of the prefix, by doing all three with a temporary
@@ -61,8 +56,8 @@ impl Admin {
     ///
     /// # Errors
     /// [`Error::Rights`] if one is not permitted.
-    pub fn try_rights(&self, mark: RequestId) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move { trial::run(&self.options, &self.connection, mark).await })
+    pub async fn try_rights(&self, mark: RequestId) -> Result<(), Error> {
+        trial::run(&self.options, &self.connection, mark).await
     }
 
     /// Checks whether a policy drops unread messages: writes messages to a temporary queue, waits a second, and returns how many
@@ -70,8 +65,8 @@ impl Admin {
     ///
     /// # Errors
     /// As [`Self::try_rights`].
-    pub fn try_keeping(&self, mark: RequestId) -> BoxFuture<'_, Result<(u32, u32), Error>> {
-        Box::pin(async move { trial::keep(&self.options, &self.connection, mark).await })
+    pub async fn try_keeping(&self, mark: RequestId) -> Result<(u32, u32), Error> {
+        trial::keep(&self.options, &self.connection, mark).await
     }
 
     /// The command that shows which policies apply to the hub's queues. The broker does not tell its clients.
@@ -85,42 +80,35 @@ impl Admin {
     ///
     /// # Errors
     /// [`Error::Arguments`] if a queue exists with different arguments.
-    pub fn examine<'a>(&'a mut self, service: &'a ServiceName) -> BoxFuture<'a, Result<Queues, Error>> {
-        Box::pin(async move {
-            let found = self.look(service).await?;
-            // A passive declaration does not compare arguments. An active one does, and changes nothing if the queue exists.
-            for (kind, _) in [(Kind::Work, found.work), (Kind::Dead, found.dead)]
-                .iter()
-                .filter(|(_, depth)| depth.is_some())
-            {
-                self.declarer.declare(&self.options, *kind, service).await?;
-            }
-            Ok(found)
-        })
+    pub async fn examine(&mut self, service: &ServiceName) -> Result<Queues, Error> {
+        let found = self.look(service).await?;
+        // A passive declaration does not compare arguments. An active one does, and changes nothing if the queue exists.
+        for (kind, _) in
+            [(Kind::Work, found.work), (Kind::Dead, found.dead)].iter().filter(|(_, depth)| depth.is_some())
+        {
+            self.declarer.declare(&self.options, *kind, service).await?;
+        }
+        Ok(found)
     }
 
     /// Creates the missing queues of a service; returns their contents.
     ///
     /// # Errors
     /// [`Error::Arguments`] if a queue exists with different arguments.
-    pub fn set_up<'a>(&'a mut self, service: &'a ServiceName) -> BoxFuture<'a, Result<Queues, Error>> {
-        Box::pin(async move {
-            let work = self.declarer.declare(&self.options, Kind::Work, service).await?;
-            let dead = self.declarer.declare(&self.options, Kind::Dead, service).await?;
-            Ok(self.queues(service, Some(work), Some(dead)))
-        })
+    pub async fn set_up(&mut self, service: &ServiceName) -> Result<Queues, Error> {
+        let work = self.declarer.declare(&self.options, Kind::Work, service).await?;
+        let dead = self.declarer.declare(&self.options, Kind::Dead, service).await?;
+        Ok(self.queues(service, Some(work), Some(dead)))
     }
 
     /// The contents of a service's queues.
     ///
     /// # Errors
     /// The broker fails or does not permit it.
-    pub fn look<'a>(&'a mut self, service: &'a ServiceName) -> BoxFuture<'a, Result<Queues, Error>> {
-        Box::pin(async move {
-            let work = self.declarer.look(&self.options, Kind::Work, service).await?;
-            let dead = self.declarer.look(&self.options, Kind::Dead, service).await?;
-            Ok(self.queues(service, work, dead))
-        })
+    pub async fn look(&mut self, service: &ServiceName) -> Result<Queues, Error> {
+        let work = self.declarer.look(&self.options, Kind::Work, service).await?;
+        let dead = self.declarer.look(&self.options, Kind::Dead, service).await?;
+        Ok(self.queues(service, work, dead))
     }
 
     fn queues(&self, service: &ServiceName, work: Option<Depth>, dead: Option<Depth>) -> Queues {
@@ -134,33 +122,25 @@ impl Admin {
     ///
     /// # Errors
     /// The broker fails or does not permit it.
-    pub fn purge<'a>(
-        &'a mut self,
-        kind: Kind,
-        service: &'a ServiceName,
-    ) -> BoxFuture<'a, Result<Option<u32>, Error>> {
-        Box::pin(async move {
-            let queue = self.options.prefix.queue(kind, service);
-            let channel = connection::channel(&self.connection).await?;
-            let call = channel.queue_purge(queue.as_str().into(), QueuePurgeOptions::default());
-            match tokio::time::timeout(CALL, call).await {
-                Ok(Ok(count)) => {
-                    drop(in_time("close a channel", channel.close(200, "done".into())).await);
-                    Ok(Some(count))
-                }
-                Ok(Err(source)) => match Error::with_queue("empty", &queue, source) {
-                    error if error.is_missing_queue() => Ok(None),
-                    error => Err(error),
-                },
-                Err(_) => Err(Error::Timeout("empty a queue")),
+    pub async fn purge(&mut self, kind: Kind, service: &ServiceName) -> Result<Option<u32>, Error> {
+        let queue = self.options.prefix.queue(kind, service);
+        let channel = connection::channel(&self.connection).await?;
+        let call = channel.queue_purge(queue.as_str().into(), QueuePurgeOptions::default());
+        match tokio::time::timeout(CALL, call).await {
+            Ok(Ok(count)) => {
+                drop(in_time("close a channel", channel.close(200, "done".into())).await);
+                Ok(Some(count))
             }
-        })
+            Ok(Err(source)) => match Error::with_queue("empty", &queue, source) {
+                error if error.is_missing_queue() => Ok(None),
+                error => Err(error),
+            },
+            Err(_) => Err(Error::Timeout("empty a queue")),
+        }
     }
 
     /// Closes the connection.
-    pub fn close(self) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            connection::close(&self.connection).await;
-        })
+    pub async fn close(self) {
+        connection::close(&self.connection).await;
     }
 }

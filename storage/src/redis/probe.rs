@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use hub_core::port::Clock;
 use hub_core::time::Timestamp;
 
@@ -28,17 +27,11 @@ pub struct Report {
 ///
 /// # Errors
 /// The problem, with its remedy.
-pub fn probe<'a>(
-    options: &'a Options,
-    clock: &'a dyn Clock,
-    limit: Duration,
-) -> BoxFuture<'a, Result<Report, Fault>> {
-    Box::pin(async move {
-        match tokio::time::timeout(limit, look(options, clock, limit)).await {
-            Ok(found) => found,
-            Err(_) => Err(Fault::Slow(limit)),
-        }
-    })
+pub async fn probe(options: &Options, clock: &dyn Clock, limit: Duration) -> Result<Report, Fault> {
+    match tokio::time::timeout(limit, look(options, clock, limit)).await {
+        Ok(found) => found,
+        Err(_) => Err(Fault::Slow(limit)),
+    }
 }
 
 async fn look(options: &Options, clock: &dyn Clock, limit: Duration) -> Result<Report, Fault> {

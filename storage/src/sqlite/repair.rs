@@ -5,7 +5,6 @@
 use std::path::Path;
 
 use futures::TryStreamExt;
-use futures::future::BoxFuture;
 use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::port::AppliedMark;
@@ -63,17 +62,15 @@ pub struct Repaired {
 ///
 /// # Errors
 /// The database is damaged beyond repair, or the disk fails.
-pub fn repair(folder: &Path, act: bool) -> BoxFuture<'_, Result<Repaired, Fault>> {
-    Box::pin(async move {
-        let path = Folder::open(folder)?.database();
-        let mut connection = database::connect(&path).await?;
-        let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await.map_err(Fault::sql(DURING))?;
-        let repaired = mend(&mut transaction, &path).await?;
-        let ended = if act { transaction.commit().await } else { transaction.rollback().await };
-        ended.map_err(Fault::sql(DURING))?;
-        connection.close().await.map_err(Fault::sql(DURING))?;
-        Ok(repaired)
-    })
+pub async fn repair(folder: &Path, act: bool) -> Result<Repaired, Fault> {
+    let path = Folder::open(folder)?.database();
+    let mut connection = database::connect(&path).await?;
+    let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await.map_err(Fault::sql(DURING))?;
+    let repaired = mend(&mut transaction, &path).await?;
+    let ended = if act { transaction.commit().await } else { transaction.rollback().await };
+    ended.map_err(Fault::sql(DURING))?;
+    connection.close().await.map_err(Fault::sql(DURING))?;
+    Ok(repaired)
 }
 
 async fn mend(connection: &mut SqliteConnection, path: &Path) -> Result<Repaired, Fault> {

@@ -101,17 +101,15 @@ impl Walk {
     ///
     /// # Errors
     /// The database is not ours, from a newer version, or damaged, or the disk fails.
-    pub fn open(folder: &Path) -> BoxFuture<'_, Result<Self, Fault>> {
-        Box::pin(async move {
-            let folder = Folder::open(folder)?;
-            let mut connection = database::open_writer(&folder.database()).await?;
-            let (mark, ledger) = database::read_mark(&mut connection).await?;
-            let during = "counting messages";
-            let found = sqlx::query(TOTALS).fetch_one(&mut connection).await.map_err(Fault::sql(during))?;
-            let one = |column| row::get::<i64>(&found, column, "count").map(i64::cast_unsigned);
-            let totals = Totals { messages: one(0)?, open: one(1)?, dead_letters: one(2)?, keys: one(3)? };
-            Ok(Self { connection, mark, clock: ledger.clock, totals, damaged: Damaged::default() })
-        })
+    pub async fn open(folder: &Path) -> Result<Self, Fault> {
+        let folder = Folder::open(folder)?;
+        let mut connection = database::open_writer(&folder.database()).await?;
+        let (mark, ledger) = database::read_mark(&mut connection).await?;
+        let during = "counting messages";
+        let found = sqlx::query(TOTALS).fetch_one(&mut connection).await.map_err(Fault::sql(during))?;
+        let one = |column| row::get::<i64>(&found, column, "count").map(i64::cast_unsigned);
+        let totals = Totals { messages: one(0)?, open: one(1)?, dead_letters: one(2)?, keys: one(3)? };
+        Ok(Self { connection, mark, clock: ledger.clock, totals, damaged: Damaged::default() })
     }
 
     /// The last log entry that the database has applied.
@@ -136,8 +134,8 @@ impl Walk {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn close(self) -> BoxFuture<'static, Result<(), Fault>> {
-        Box::pin(async move { self.connection.close().await.map_err(Fault::sql("closing the database")) })
+    pub async fn close(self) -> Result<(), Fault> {
+        self.connection.close().await.map_err(Fault::sql("closing the database"))
     }
 
     /// The messages that were left out so far because they are damaged.

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use tokio::process::{Child, Command};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -75,10 +76,17 @@ pub(super) async fn puts(
         let endpoint = Endpoint::from_shared(url.clone()).map_err(|error| Error::Usage(error.to_string()))?;
         shots.push(Client { grpc: Grpc::new(endpoint.connect_lazy()), number });
     }
-    ready(&mut shots).await?;
-    let outcome = Load { duration, rate: None }.run(&mut shots).await?;
+    let rate = measure(&mut shots, duration).await;
     drop(members);
-    Ok(outcome.units as f64 / outcome.elapsed.as_secs_f64().max(f64::EPSILON))
+    rate
+}
+
+fn measure(clients: &mut [Client], duration: Duration) -> LocalBoxFuture<'_, Result<f64, Error>> {
+    Box::pin(async move {
+        ready(clients).await?;
+        let outcome = Load { duration, rate: None }.run(clients).await?;
+        Ok(outcome.units as f64 / outcome.elapsed.as_secs_f64().max(f64::EPSILON))
+    })
 }
 
 fn member(

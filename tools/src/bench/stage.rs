@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use message_hub_client::ClusterView;
@@ -94,76 +93,72 @@ impl Stage {
     ///
     /// # Errors
     /// When any of that fails.
-    pub fn build(options: &StageOptions) -> LocalBoxFuture<'_, Result<Self, Error>> {
-        Box::pin(async move {
-            let ledger = Arc::new(SharedLedger::new()?);
-            let receiver = Receiver::start(options.receiver, Arc::clone(&ledger)).await?;
-            let sender: ServiceName =
-                SENDER.parse().map_err(|error| Error::Usage(format!("{SENDER} {error}")))?;
-            let targets = (0..options.targets).map(|number| format!("bench-{number}")).collect();
-            if options.urls.is_empty() {
-                let place = TempPlace::new(options.data.as_deref())?;
-                let mut own = dev_cluster::Options::new(options.program.clone(), options.nodes);
-                own.data = Some(place.path().to_owned());
-                own.profile.clone_from(&options.profile);
-                // The limits on the backlog must not end the measurement early.
-                own.settings = ["backlog_limit=1000000000", "backlog_bytes=0", "backlog_age=0s"]
-                    .map(|one| format!("messages.{one}"))
-                    .to_vec();
-                own.settings.extend(options.settings.iter().cloned());
-                let servers = options.servers.iter().map(|(name, url)| ((*name).to_owned(), url.clone()));
-                own.environment = servers.collect();
-                let cluster = DevCluster::start(&own).await?;
-                Ok(Self {
-                    client: cluster.client()?,
-                    urls: cluster.urls(),
-                    token: cluster.token(&sender)?,
-                    cluster: Some(cluster),
-                    file_system: Some(place.file_system.clone()),
-                    place: Some(place),
-                    ledger,
-                    receiver,
-                    others: RefCell::default(),
-                    targets,
-                    delivers: options.deliver,
-                    registered: RefCell::default(),
-                })
-            } else {
-                let timeout = Duration::from_secs(10);
-                let (urls, token) = (options.urls.clone(), options.token.clone());
-                let client =
-                    client::Options { urls: urls.clone(), token: token.clone(), timeout, authorities: None }
-                        .build()?;
-                Ok(Self {
-                    cluster: None,
-                    client,
-                    ledger,
-                    targets,
-                    file_system: None,
-                    receiver,
-                    others: RefCell::default(),
-                    urls,
-                    token,
-                    delivers: options.deliver,
-                    registered: RefCell::default(),
-                    place: None,
-                })
-            }
-        })
+    pub async fn build(options: &StageOptions) -> Result<Self, Error> {
+        let ledger = Arc::new(SharedLedger::new()?);
+        let receiver = Receiver::start(options.receiver, Arc::clone(&ledger)).await?;
+        let sender: ServiceName =
+            SENDER.parse().map_err(|error| Error::Usage(format!("{SENDER} {error}")))?;
+        let targets = (0..options.targets).map(|number| format!("bench-{number}")).collect();
+        if options.urls.is_empty() {
+            let place = TempPlace::new(options.data.as_deref())?;
+            let mut own = dev_cluster::Options::new(options.program.clone(), options.nodes);
+            own.data = Some(place.path().to_owned());
+            own.profile.clone_from(&options.profile);
+            // The limits on the backlog must not end the measurement early.
+            own.settings = ["backlog_limit=1000000000", "backlog_bytes=0", "backlog_age=0s"]
+                .map(|one| format!("messages.{one}"))
+                .to_vec();
+            own.settings.extend(options.settings.iter().cloned());
+            let servers = options.servers.iter().map(|(name, url)| ((*name).to_owned(), url.clone()));
+            own.environment = servers.collect();
+            let cluster = DevCluster::start(&own).await?;
+            Ok(Self {
+                client: cluster.client()?,
+                urls: cluster.urls(),
+                token: cluster.token(&sender)?,
+                cluster: Some(cluster),
+                file_system: Some(place.file_system.clone()),
+                place: Some(place),
+                ledger,
+                receiver,
+                others: RefCell::default(),
+                targets,
+                delivers: options.deliver,
+                registered: RefCell::default(),
+            })
+        } else {
+            let timeout = Duration::from_secs(10);
+            let (urls, token) = (options.urls.clone(), options.token.clone());
+            let client =
+                client::Options { urls: urls.clone(), token: token.clone(), timeout, authorities: None }
+                    .build()?;
+            Ok(Self {
+                cluster: None,
+                client,
+                ledger,
+                targets,
+                file_system: None,
+                receiver,
+                others: RefCell::default(),
+                urls,
+                token,
+                delivers: options.deliver,
+                registered: RefCell::default(),
+                place: None,
+            })
+        }
     }
 
     /// Registers the targets, and pauses them if deliveries are off.
     ///
     /// # Errors
     /// When the hub refuses.
-    pub fn open(&self) -> LocalBoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            let url = self.receiver.url()?;
-            for target in &self.targets {
-                self.register(target, &url).await?;
-            }
-            self.deliver(self.delivers).await
-        })
+    pub async fn open(&self) -> Result<(), Error> {
+        let url = self.receiver.url()?;
+        for target in &self.targets {
+            self.register(target, &url).await?;
+        }
+        self.deliver(self.delivers).await
     }
 
     /// Registers a service of this name at `url`.
@@ -211,34 +206,30 @@ impl Stage {
 
     /// Removes the services that were registered. If a message has not arrived, all of them stay: without its service, it could
     /// become a dead letter.
-    pub fn clear(&self) -> LocalBoxFuture<'_, ()> {
-        Box::pin(async move {
-            if self.ledger.lock().totals().missing() > 0 {
+    pub async fn clear(&self) {
+        if self.ledger.lock().totals().missing() > 0 {
+            return;
+        }
+        for name in self.left() {
+            if !self.remove(&name).await {
                 return;
             }
-            for name in self.left() {
-                if !self.remove(&name).await {
-                    return;
-                }
-                self.registered.borrow_mut().remove(&name);
-            }
-        })
+            self.registered.borrow_mut().remove(&name);
+        }
     }
 
     /// The same after the measurement was stopped: waits for the last messages first, and gives up after ten seconds.
-    pub fn clear_soon(&self) -> LocalBoxFuture<'_, ()> {
-        Box::pin(async move {
-            if self.registered.borrow().is_empty() {
-                return;
-            }
-            let clear = async {
-                tokio::time::sleep(CUT_OFF).await;
-                self.ledger.settled(SILENCE).await;
-                self.clear().await;
-            };
-            // If it takes longer, `left` names what remains.
-            let _in_time = tokio::time::timeout(CLEARING, clear).await;
-        })
+    pub async fn clear_soon(&self) {
+        if self.registered.borrow().is_empty() {
+            return;
+        }
+        let clear = async {
+            tokio::time::sleep(CUT_OFF).await;
+            self.ledger.settled(SILENCE).await;
+            self.clear().await;
+        };
+        // If it takes longer, `left` names what remains.
+        let _in_time = tokio::time::timeout(CLEARING, clear).await;
     }
 
     /// Removes a service once nothing is open for it. Returns whether it is gone.
@@ -354,14 +345,12 @@ impl Stage {
     ///
     /// # Errors
     /// When a node cannot be stopped.
-    pub fn close(self) -> LocalBoxFuture<'static, Result<(), Error>> {
-        Box::pin(async move {
-            let Self { cluster, place, .. } = self;
-            if let Some(cluster) = cluster {
-                cluster.stop().await?;
-            }
-            drop(place);
-            Ok(())
-        })
+    pub async fn close(self) -> Result<(), Error> {
+        let Self { cluster, place, .. } = self;
+        if let Some(cluster) = cluster {
+            cluster.stop().await?;
+        }
+        drop(place);
+        Ok(())
     }
 }

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use futures::future::LocalBoxFuture;
 use futures::future::select_all;
 use hub_core::access::Scope;
 use hub_core::id::ServiceName;
@@ -45,38 +44,36 @@ impl DevCluster {
     ///
     /// # Errors
     /// When a node does not start or the cluster does not form in time.
-    pub fn start(options: &Options) -> LocalBoxFuture<'_, Result<Self, Error>> {
-        Box::pin(async move {
-            let folder = Folder::open(options.data.as_deref(), options.nodes)?;
-            let ports = ports(options, &folder)?;
-            let key = folder.key()?;
-            let (auth, authorities) = (options.auth, options.authorities.clone());
-            let mut cluster = Self { nodes: Vec::new(), ids: Vec::new(), key, auth, authorities, folder };
-            let deadline = source::instant() + options.ready_within;
-            for (number, (rest_port, raft_port)) in (1..).zip(ports) {
-                let plan = cluster.plan(options, number, rest_port, raft_port);
-                cluster.nodes.push(Node::start(plan)?);
-                // The other nodes need the address of the first.
-                if number == 1 {
-                    cluster.listening(1, deadline).await?;
-                }
+    pub async fn start(options: &Options) -> Result<Self, Error> {
+        let folder = Folder::open(options.data.as_deref(), options.nodes)?;
+        let ports = ports(options, &folder)?;
+        let key = folder.key()?;
+        let (auth, authorities) = (options.auth, options.authorities.clone());
+        let mut cluster = Self { nodes: Vec::new(), ids: Vec::new(), key, auth, authorities, folder };
+        let deadline = source::instant() + options.ready_within;
+        for (number, (rest_port, raft_port)) in (1..).zip(ports) {
+            let plan = cluster.plan(options, number, rest_port, raft_port);
+            cluster.nodes.push(Node::start(plan)?);
+            // The other nodes need the address of the first.
+            if number == 1 {
+                cluster.listening(1, deadline).await?;
             }
-            for number in 2..=options.nodes {
-                cluster.listening(number, deadline).await?;
-            }
-            let taken: Vec<_> = cluster.nodes.iter().map(Node::ports).collect();
-            cluster.folder.keep_ports(&taken)?;
-            let addresses: Vec<String> =
-                cluster.nodes.iter().filter_map(|node| Some(node.endpoints()?.raft_addr.clone())).collect();
-            for node in &mut cluster.nodes {
-                let own = node.endpoints().map(|endpoints| endpoints.raft_addr.clone());
-                node.set_join(
-                    addresses.iter().filter(|address| Some(*address) != own.as_ref()).cloned().collect(),
-                );
-            }
-            cluster.ready(deadline, options.ready_within).await?;
-            Ok(cluster)
-        })
+        }
+        for number in 2..=options.nodes {
+            cluster.listening(number, deadline).await?;
+        }
+        let taken: Vec<_> = cluster.nodes.iter().map(Node::ports).collect();
+        cluster.folder.keep_ports(&taken)?;
+        let addresses: Vec<String> =
+            cluster.nodes.iter().filter_map(|node| Some(node.endpoints()?.raft_addr.clone())).collect();
+        for node in &mut cluster.nodes {
+            let own = node.endpoints().map(|endpoints| endpoints.raft_addr.clone());
+            node.set_join(
+                addresses.iter().filter(|address| Some(*address) != own.as_ref()).cloned().collect(),
+            );
+        }
+        cluster.ready(deadline, options.ready_within).await?;
+        Ok(cluster)
     }
 
     fn plan(&self, options: &Options, number: usize, rest_port: u16, raft_port: u16) -> Plan {
@@ -280,16 +277,14 @@ impl DevCluster {
     ///
     /// # Errors
     /// When the folder cannot be removed.
-    pub fn stop(mut self) -> LocalBoxFuture<'static, Result<(), Error>> {
-        Box::pin(async move {
-            for node in &self.nodes {
-                node.terminate();
-            }
-            for node in &mut self.nodes {
-                node.gone(STOP).await.map_err(|source| Error::Spawn { source })?;
-            }
-            self.folder.close()
-        })
+    pub async fn stop(mut self) -> Result<(), Error> {
+        for node in &self.nodes {
+            node.terminate();
+        }
+        for node in &mut self.nodes {
+            node.gone(STOP).await.map_err(|source| Error::Spawn { source })?;
+        }
+        self.folder.close()
     }
 }
 

@@ -5,7 +5,6 @@ mod duty;
 mod hub;
 mod restart;
 
-use futures::future::LocalBoxFuture;
 use hub_core::delivery::TransportError;
 use hub_core::transaction::Answer;
 use serde::Serialize;
@@ -32,21 +31,16 @@ pub struct Finding {
 ///
 /// # Errors
 /// Nothing answers at all.
-pub fn examine<'a>(
-    hub: &'a Hub,
-    restart: Option<&'a Restart>,
-) -> LocalBoxFuture<'a, Result<Vec<Finding>, Error>> {
-    Box::pin(async move {
-        if let Answer::Silence(class) = hub.begin()?.status().await {
-            let hint = if class == TransportError::Broken.as_str() { hub.about_signature() } else { "" };
-            return Err(Error::Silent(class, hint));
+pub async fn examine(hub: &Hub, restart: Option<&Restart>) -> Result<Vec<Finding>, Error> {
+    if let Answer::Silence(class) = hub.begin()?.status().await {
+        let hint = if class == TransportError::Broken.as_str() { hub.about_signature() } else { "" };
+        return Err(Error::Silent(class, hint));
+    }
+    let mut findings = Vec::new();
+    for duty in Duty::ALL {
+        if let Some(tried) = duty.tried(hub, restart).await {
+            findings.push(Finding { duty, passed: tried.is_ok(), found: tried.err(), rule: duty.rule() });
         }
-        let mut findings = Vec::new();
-        for duty in Duty::ALL {
-            if let Some(tried) = duty.tried(hub, restart).await {
-                findings.push(Finding { duty, passed: tried.is_ok(), found: tried.err(), rule: duty.rule() });
-            }
-        }
-        Ok(findings)
-    })
+    }
+    Ok(findings)
 }

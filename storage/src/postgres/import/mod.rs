@@ -8,7 +8,6 @@ mod write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use hub_core::port::Clock;
 use hub_core::time::Timestamp;
 use secrecy::SecretString;
@@ -88,22 +87,20 @@ impl Import {
     ///
     /// # Errors
     /// The database cannot be used.
-    pub fn look<'a>(
-        url: &'a SecretString,
+    pub async fn look(
+        url: &SecretString,
         origin: Origin,
-        clock: &'a dyn Clock,
-    ) -> BoxFuture<'a, Result<Standing, ImportError>> {
-        Box::pin(async move {
-            let mut connection = connect(url, clock).await?;
-            let deadline = clock.instant() + PART;
-            timed(clock.instant() + PART, setup::missing(&mut connection)).await?;
-            let standing = found::standing(&mut connection, origin, deadline).await?;
-            if !matches!(standing, Standing::Finished(_)) {
-                nobody_works(&mut connection, deadline).await?;
-            }
-            drop(connection.close().await);
-            Ok(standing)
-        })
+        clock: &dyn Clock,
+    ) -> Result<Standing, ImportError> {
+        let mut connection = connect(url, clock).await?;
+        let deadline = clock.instant() + PART;
+        timed(clock.instant() + PART, setup::missing(&mut connection)).await?;
+        let standing = found::standing(&mut connection, origin, deadline).await?;
+        if !matches!(standing, Standing::Finished(_)) {
+            nobody_works(&mut connection, deadline).await?;
+        }
+        drop(connection.close().await);
+        Ok(standing)
     }
 
     /// Migrates the database and begins a copy, or resumes it. With `start_over`, the data of an unfinished copy is deleted
@@ -111,63 +108,59 @@ impl Import {
     ///
     /// # Errors
     /// The database cannot be used, holds other data, or is in use by hubs.
-    pub fn begin(
+    pub async fn begin(
         url: &SecretString,
         origin: Origin,
         clock: Arc<dyn Clock>,
         start_over: bool,
-    ) -> BoxFuture<'_, Result<(Self, Standing), ImportError>> {
-        Box::pin(async move {
-            let mut connection = connect(url, &*clock).await?;
-            let database = timed(clock.instant() + WHOLE, setup::bring_up_to_date(&mut connection)).await?.id;
-            let deadline = clock.instant() + PART;
-            command(&mut connection, "setting up the session", deadline, SESSION).await?;
-            let alone = sqlx::query_scalar(ALONE).fetch_one(&mut connection);
-            if !within("looking for other copies", deadline, alone).await? {
-                return Err(ImportError::Wrong(
-                    "another process is copying into the same database".to_owned(),
-                ));
-            }
-            let gap = compare(&mut connection, &*clock, deadline).await?;
-            let during = "beginning the copy";
-            command(&mut connection, during, deadline, "BEGIN").await?;
-            command(&mut connection, during, deadline, "LOCK TABLE store_copy IN EXCLUSIVE MODE").await?;
-            let mut standing = found::standing(&mut connection, origin, deadline).await?;
-            if !matches!(standing, Standing::Finished(_)) {
-                nobody_works(&mut connection, deadline).await?;
-                if start_over && standing.is_unfinished() {
-                    let alone = sqlx::query_scalar(ONLY_THE_COPY).fetch_one(&mut connection);
-                    if !within("counting the rows to delete", clock.instant() + WHOLE, alone).await? {
-                        return Err(ImportError::Refused(Standing::Occupied));
-                    }
-                    command(&mut connection, "starting over", deadline, WIPE).await?;
-                    standing = Standing::Empty;
+    ) -> Result<(Self, Standing), ImportError> {
+        let mut connection = connect(url, &*clock).await?;
+        let database = timed(clock.instant() + WHOLE, setup::bring_up_to_date(&mut connection)).await?.id;
+        let deadline = clock.instant() + PART;
+        command(&mut connection, "setting up the session", deadline, SESSION).await?;
+        let alone = sqlx::query_scalar(ALONE).fetch_one(&mut connection);
+        if !within("looking for other copies", deadline, alone).await? {
+            return Err(ImportError::Wrong("another process is copying into the same database".to_owned()));
+        }
+        let gap = compare(&mut connection, &*clock, deadline).await?;
+        let during = "beginning the copy";
+        command(&mut connection, during, deadline, "BEGIN").await?;
+        command(&mut connection, during, deadline, "LOCK TABLE store_copy IN EXCLUSIVE MODE").await?;
+        let mut standing = found::standing(&mut connection, origin, deadline).await?;
+        if !matches!(standing, Standing::Finished(_)) {
+            nobody_works(&mut connection, deadline).await?;
+            if start_over && standing.is_unfinished() {
+                let alone = sqlx::query_scalar(ONLY_THE_COPY).fetch_one(&mut connection);
+                if !within("counting the rows to delete", clock.instant() + WHOLE, alone).await? {
+                    return Err(ImportError::Refused(Standing::Occupied));
                 }
+                command(&mut connection, "starting over", deadline, WIPE).await?;
+                standing = Standing::Empty;
             }
-            let done = match standing {
-                Standing::Empty => {
-                    let begin = sqlx::query(BEGIN)
-                        .bind(found::cluster_text(origin.cluster))
-                        .bind(origin.node.cast_signed())
-                        .bind(origin.entry.cast_signed());
-                    within(during, deadline, begin.execute(&mut connection)).await?;
-                    Done::default()
-                }
-                Standing::Part(done) | Standing::Finished(done) => done,
-                other => return Err(ImportError::Refused(other)),
-            };
-            command(&mut connection, during, deadline, "COMMIT").await?;
-            // A hub that connected earlier does not know of this copy. One that connects from now on will find it.
-            if standing == Standing::Empty
-                && let Err(error) = nobody_works(&mut connection, deadline).await
-            {
-                command(&mut connection, "undoing the start of the copy", deadline, "DELETE FROM store_copy")
-                    .await?;
-                return Err(error);
+        }
+        let done = match standing {
+            Standing::Empty => {
+                let begin = sqlx::query(BEGIN)
+                    .bind(found::cluster_text(origin.cluster))
+                    .bind(origin.node.cast_signed())
+                    .bind(origin.entry.cast_signed());
+                within(during, deadline, begin.execute(&mut connection)).await?;
+                Done::default()
             }
-            let days = write::Days::default();
-            Ok((Self { connection, clock, origin, database, gap, done, days }, standing))
-        })
+            Standing::Part(done) | Standing::Finished(done) => done,
+            other => return Err(ImportError::Refused(other)),
+        };
+        command(&mut connection, during, deadline, "COMMIT").await?;
+        // A hub that connected earlier does not know of this copy. One that connects from now on will find it.
+        if standing == Standing::Empty
+            && let Err(error) = nobody_works(&mut connection, deadline).await
+        {
+            command(&mut connection, "undoing the start of the copy", deadline, "DELETE FROM store_copy")
+                .await?;
+            return Err(error);
+        }
+        let days = write::Days::default();
+        Ok((Self { connection, clock, origin, database, gap, done, days }, standing))
     }
 
     /// The id of the database.
@@ -186,21 +179,18 @@ impl Import {
     ///
     /// # Errors
     /// The database failed. The call may be repeated.
-    pub fn finish(mut self) -> BoxFuture<'static, Result<(), ImportError>> {
-        Box::pin(async move {
-            let deadline = self.clock.instant() + PART;
-            let finish = sqlx::query(FINISH)
-                .bind(found::cluster_text(self.origin.cluster))
-                .bind(self.origin.node.cast_signed())
-                .bind(self.origin.entry.cast_signed());
-            let finished =
-                within("finishing the copy", deadline, finish.execute(&mut self.connection)).await?;
-            if finished.rows_affected() != 1 {
-                return Err(ImportError::Wrong("the copy is no longer in the database".to_owned()));
-            }
-            drop(self.connection.close().await);
-            Ok(())
-        })
+    pub async fn finish(mut self) -> Result<(), ImportError> {
+        let deadline = self.clock.instant() + PART;
+        let finish = sqlx::query(FINISH)
+            .bind(found::cluster_text(self.origin.cluster))
+            .bind(self.origin.node.cast_signed())
+            .bind(self.origin.entry.cast_signed());
+        let finished = within("finishing the copy", deadline, finish.execute(&mut self.connection)).await?;
+        if finished.rows_affected() != 1 {
+            return Err(ImportError::Wrong("the copy is no longer in the database".to_owned()));
+        }
+        drop(self.connection.close().await);
+        Ok(())
     }
 }
 

@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
 use hub_storage::postgres::Scratch;
 use message_hub_client::source;
 use secrecy::SecretString;
@@ -82,50 +81,45 @@ impl Comparison {
     ///
     /// # Errors
     /// When one of them cannot be made.
-    pub fn run<'a>(&'a self, say: &'a dyn Fn(&str)) -> LocalBoxFuture<'a, Result<CompareReport, Error>> {
-        Box::pin(async move {
-            let CompareOptions { programs, rounds, duration, data, .. } = &self.options;
-            // A server that cannot be used should not end the comparison after minutes.
-            if let Some(database) = &self.database {
-                database.renew().await?;
-            }
-            let empty =
-                || Rounds { programs: programs.iter().map(|_| Vec::new()).collect(), puts: Vec::new() };
-            let mut found: Vec<Rounds> = self.trials.iter().map(|_| empty()).collect();
-            for round in 1..=*rounds {
-                for (trial, found) in self.trials.iter().zip(&mut found) {
-                    let tell = |program: &Path| {
-                        say(&format!("round {round} of {rounds}: {}, {}", trial.name, program.display()));
-                    };
-                    // Whoever goes first follows another kind of load, so the programs take turns.
-                    let mut turns: Vec<_> = programs.iter().zip(&mut found.programs).collect();
-                    turns.rotate_left((round - 1).checked_rem(programs.len()).unwrap_or(0));
-                    for (program, results) in turns {
-                        tell(program);
-                        results.push(self.measure(program, trial).await?);
-                    }
-                    if let (Some(program), Some(clients)) = (&self.options.etcd, trial.etcd_clients) {
-                        tell(program);
-                        self.calm_disk()?;
-                        found.puts.push(etcd::puts(program, data.as_deref(), clients, *duration).await?);
-                    }
+    pub async fn run(&self, say: &dyn Fn(&str)) -> Result<CompareReport, Error> {
+        let CompareOptions { programs, rounds, duration, data, .. } = &self.options;
+        // A server that cannot be used should not end the comparison after minutes.
+        if let Some(database) = &self.database {
+            database.renew().await?;
+        }
+        let empty = || Rounds { programs: programs.iter().map(|_| Vec::new()).collect(), puts: Vec::new() };
+        let mut found: Vec<Rounds> = self.trials.iter().map(|_| empty()).collect();
+        for round in 1..=*rounds {
+            for (trial, found) in self.trials.iter().zip(&mut found) {
+                let tell = |program: &Path| {
+                    say(&format!("round {round} of {rounds}: {}, {}", trial.name, program.display()));
+                };
+                // Whoever goes first follows another kind of load, so the programs take turns.
+                let mut turns: Vec<_> = programs.iter().zip(&mut found.programs).collect();
+                turns.rotate_left((round - 1).checked_rem(programs.len()).unwrap_or(0));
+                for (program, results) in turns {
+                    tell(program);
+                    results.push(self.measure(program, trial).await?);
+                }
+                if let (Some(program), Some(clients)) = (&self.options.etcd, trial.etcd_clients) {
+                    tell(program);
+                    self.calm_disk()?;
+                    found.puts.push(etcd::puts(program, data.as_deref(), clients, *duration).await?);
                 }
             }
-            Ok(self.report(&found))
-        })
+        }
+        Ok(self.report(&found))
     }
 
     /// Removes the database of the last measurement.
     ///
     /// # Errors
     /// When the server refuses or does not answer.
-    pub fn clear(&self) -> LocalBoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            match &self.database {
-                Some(database) => Ok(database.remove().await?),
-                None => Ok(()),
-            }
-        })
+    pub async fn clear(&self) -> Result<(), Error> {
+        match &self.database {
+            Some(database) => Ok(database.remove().await?),
+            None => Ok(()),
+        }
     }
 
     /// Writes what earlier measurements left in memory. Otherwise, the kernel would do so during a later one.
