@@ -5,7 +5,8 @@ use std::sync::Arc;
 use hub_core::id::{BranchId, ServiceName};
 use hub_core::transaction::{Branch, Vote};
 use serde::Serialize;
-use utoipa::ToSchema;
+
+use crate::operations::ToSchema;
 
 /// One participant's vote.
 #[derive(Clone, Debug, Serialize, ToSchema)]

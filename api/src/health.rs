@@ -14,30 +14,21 @@ use hub_core::error::code;
 use hub_core::port::{CheckStatus, Readiness};
 use prometheus::{Encoder, TextEncoder};
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
+use crate::operations::{ToSchema, operation, operations};
 use crate::problem::Problem;
 
 /// How long to wait before checking again whether the node is ready.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The calls at the root.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new()
-        .routes(routes!(livez))
-        .routes(routes!(readyz))
-        .routes(routes!(health))
-        .routes(routes!(metrics))
-}
+operations!(livez, readyz, health, metrics);
 
 /// Is the process alive?
 ///
 /// Depends on nothing else: after a failure, restart the process.
-#[utoipa::path(
+#[operation(
     get,
     path = "/livez",
     operation_id = "livez",
@@ -52,7 +43,7 @@ async fn livez() -> &'static str {
 ///
 /// A node is ready when it has caught up, or can serve from the last known state, but not while it drains. The first line is
 /// `ok` or `degraded`; with `verbose`, a line for each check follows.
-#[utoipa::path(
+#[operation(
     get,
     path = "/readyz",
     operation_id = "readyz",
@@ -130,7 +121,7 @@ pub struct CheckView {
 /// Show this node's health
 ///
 /// A summary for users. The status is always 200; load balancers use `/readyz`.
-#[utoipa::path(
+#[operation(
     get,
     path = "/health",
     operation_id = "health",
@@ -158,7 +149,7 @@ async fn health(State(hub): State<Arc<Hub>>) -> Json<HealthReport> {
 /// Metrics
 ///
 /// In Prometheus' text format.
-#[utoipa::path(
+#[operation(
     get,
     path = "/metrics",
     operation_id = "metrics",

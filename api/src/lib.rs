@@ -12,21 +12,29 @@ mod hub;
 pub mod json;
 mod load;
 mod metrics;
-mod openapi;
+mod operations;
 mod options;
 pub mod problem;
+mod received;
 mod request_log;
 mod router;
 mod server;
 mod startup;
+mod swagger;
 mod traffic;
 pub mod v1;
 
 pub use extract::SESSION_COOKIE;
 pub use hub::{ControlGroup, ControlView, Hub, Leaving, Ports, UrlPolicy};
 pub use metrics::Metrics;
-pub use openapi::{DeliveredMessage, ParticipantAnswer, ParticipantCall, document};
 pub use options::{Options, Rates};
-pub use router::router;
+pub use received::{DeliveredMessage, ParticipantAnswer, ParticipantCall};
+pub use router::{document, router};
 pub use server::{Server, ServerOptions};
 pub use startup::{Reason, serve_startup};
+
+// They generate `openapi.json`.
+#[cfg(test)]
+mod openapi;
+#[cfg(test)]
+mod parameters;

@@ -13,15 +13,15 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use bytes::Bytes;
 use hub_core::error::code;
-use utoipa_swagger_ui::{Config, SwaggerUi};
 
 use crate::edge::{as_page, framed};
 use crate::extract::{Caller, fingerprint, read_body, read_order};
 use crate::hub::Hub;
-use crate::openapi;
 use crate::problem::Problem;
+use crate::{health, swagger, v1};
 
-const DOCUMENT: &str = "/openapi.json";
+/// What `openapi.json` has in the place of the version.
+pub(crate) const NO_VERSION: &str = "0.0.0";
 
 /// Where the pages for people begin.
 const PAGES: &str = "/ui";
@@ -34,23 +34,33 @@ const FORM_FACTOR: usize = 10;
 const FORM_REST: usize = 256 << 10;
 
 /// The router for the whole API.
+// Inline, so that `v1::routes` is compiled in the crate that calls it.
+#[inline]
 pub fn router(hub: Arc<Hub>) -> Router {
-    let (calls, _) = openapi::routes().split_for_parts();
+    around(v1::routes(), hub)
+}
+
+/// Adds the routes outside `/api`, and the layers.
+#[inline(never)]
+fn around(calls: Router<Arc<Hub>>, hub: Arc<Hub>) -> Router {
     let version = hub.options.get().version.clone();
-    // Generated when it is first read: at the start, it would take a tenth of a node's start-up time, and megabytes of memory.
     let served = Arc::new(LazyLock::new(move || Document::new(&version)));
-    let document = |State(hub): State<Arc<Hub>>, parts: Parts| async move { document(&hub, &parts, &served) };
-    // Without this setting, the page would send the document to a validator on the Internet.
-    let config = Config::new([DOCUMENT]).validator_url("none").persist_authorization(true);
-    let page = Router::from(SwaggerUi::new("/docs").config(config))
-        .layer(from_fn_with_state(Arc::clone(&hub), while_open));
+    let serve = |State(hub): State<Arc<Hub>>, parts: Parts| async move { served.answer(&hub, &parts) };
     let router = calls
+        .merge(health::routes(""))
         .route("/", get(home))
-        .route(DOCUMENT, get(document))
-        .merge(page)
+        .route("/openapi.json", get(serve))
+        .merge(swagger::routes().layer(from_fn_with_state(Arc::clone(&hub), while_open)))
         .fallback(nothing)
         .method_not_allowed_fallback(|| async { StatusCode::METHOD_NOT_ALLOWED });
     framed(router, &hub).with_state(hub)
+}
+
+/// The OpenAPI document (version 3.1) of this version of the hub, as JSON.
+#[must_use]
+pub fn document(version: &str) -> String {
+    let field = |version| format!(r#""version": {}"#, serde_json::Value::from(version));
+    include_str!("../openapi.json").replacen(&field(NO_VERSION), &field(version), 1)
 }
 
 /// The whole API with pages for people, which `pages` makes. They call the API that it gets.
@@ -116,20 +126,20 @@ struct Document {
 
 impl Document {
     fn new(version: &str) -> Self {
-        let text = Bytes::from(openapi::document(version));
+        let text = Bytes::from(document(version));
         let tag = format!("\"{:x}\"", u128::from_be_bytes(fingerprint(&text).0));
         Self { text, tag }
     }
-}
 
-fn document(hub: &Hub, parts: &Parts, served: &Document) -> Result<Response, Problem> {
-    if !hub.options.get().open_docs {
-        Caller::of(parts, hub)?;
+    fn answer(&self, hub: &Hub, parts: &Parts) -> Result<Response, Problem> {
+        if !hub.options.get().open_docs {
+            Caller::of(parts, hub)?;
+        }
+        let headers = [
+            (CONTENT_TYPE, "application/json".to_owned()),
+            (CACHE_CONTROL, "private, no-cache".to_owned()),
+            (ETAG, self.tag.clone()),
+        ];
+        Ok((headers, self.text.clone()).into_response())
     }
-    let headers = [
-        (CONTENT_TYPE, "application/json".to_owned()),
-        (CACHE_CONTROL, "private, no-cache".to_owned()),
-        (ETAG, served.tag.clone()),
-    ];
-    Ok((headers, served.text.clone()).into_response())
 }

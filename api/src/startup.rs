@@ -8,7 +8,6 @@ use axum::extract::{Request, State};
 use axum::http::HeaderValue;
 use axum::http::header::{CONNECTION, EXPECT};
 use axum::response::{IntoResponse, Response};
-use futures::future::BoxFuture;
 use hub_core::error::code;
 use hub_tls::Tls;
 use tokio::net::TcpListener;
@@ -31,26 +30,24 @@ const GREETING: Duration = Duration::from_secs(10);
 pub type Reason = watch::Receiver<Arc<str>>;
 
 /// Answers until `stop`: `/livez` succeeds, and everything else fails with `reason`.
-pub fn serve_startup(
+pub async fn serve_startup(
     listener: TcpListener,
     tls: Arc<Tls>,
     reason: Reason,
     stop: CancellationToken,
-) -> BoxFuture<'static, std::io::Result<()>> {
-    Box::pin(async move {
-        let answers = Router::new().fallback(answer).with_state(reason);
-        let left = stop.clone();
-        let served = axum::serve(Entrance::new(listener, tls, GREETING), answers)
-            .with_graceful_shutdown(stop.cancelled_owned());
-        let late = async {
-            left.cancelled().await;
-            tokio::time::sleep(LEAVE).await;
-        };
-        tokio::select! {
-            served = served => served,
-            () = late => Ok(()),
-        }
-    })
+) -> std::io::Result<()> {
+    let answers = Router::new().fallback(answer).with_state(reason);
+    let left = stop.clone();
+    let served = axum::serve(Entrance::new(listener, tls, GREETING), answers)
+        .with_graceful_shutdown(stop.cancelled_owned());
+    let late = async {
+        left.cancelled().await;
+        tokio::time::sleep(LEAVE).await;
+    };
+    tokio::select! {
+        served = served => served,
+        () = late => Ok(()),
+    }
 }
 
 async fn answer(State(reason): State<Reason>, request: Request) -> Response {

@@ -7,7 +7,8 @@ use hub_core::id::ServiceName;
 use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
 use serde::Serialize;
-use utoipa::ToSchema;
+
+use crate::operations::ToSchema;
 
 /// Samples for an hour, each a minute after the one before.
 const SAMPLES: usize = 61;

@@ -4,7 +4,6 @@ mod body;
 mod caller;
 mod conditions;
 mod cookie;
-mod documented;
 mod params;
 mod trace;
 
@@ -13,7 +12,6 @@ pub(crate) use caller::{Caller, bearer};
 pub(crate) use conditions::{Expected, has_seen, if_match, no_condition, only_new};
 pub use cookie::SESSION_COOKIE;
 pub(crate) use cookie::{MAX_TOKEN, session_cookie};
-pub(crate) use documented::{Freshness, HubReason, RepeatKey};
 pub(crate) use params::{
     Params, fingerprint, idempotency_key, message_id, one_of, request_id, service_name, transaction_id,
 };

@@ -1,21 +1,22 @@
-//! The OpenAPI document. It is generated from the handlers, so that it matches them.
+//! Generates the OpenAPI document from the handlers, and checks that `openapi.json`, which nodes serve, equals it.
 
 mod problems;
-mod received;
 mod shapes;
 mod transactions;
 mod webhooks;
 mod words;
 
-use std::sync::Arc;
+use std::fs;
+use std::path::Path;
 
 use utoipa::OpenApi;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
-use utoipa_axum::router::OpenApiRouter;
 
-pub use self::received::{DeliveredMessage, ParticipantAnswer, ParticipantCall};
-use crate::hub::Hub;
-use crate::{health, problem, v1};
+use crate::router::NO_VERSION;
+use crate::{health, problem, received, v1};
+
+/// Set this variable to write the file anew after you have changed a call.
+const UPDATE: &str = "UPDATE_OPENAPI";
 
 /// The document apart from its operations.
 #[derive(OpenApi)]
@@ -49,8 +50,8 @@ use crate::{health, problem, v1};
 )]
 struct Document;
 
-/// All calls with their documentation.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+/// The document as the handlers describe it.
+fn described() -> utoipa::openapi::OpenApi {
     let mut document = Document::openapi();
     let scheme = HttpBuilder::new()
         .scheme(HttpAuthScheme::Bearer)
@@ -59,17 +60,39 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .build();
     let components = document.components.get_or_insert_default();
     components.add_security_scheme("token", SecurityScheme::Http(scheme));
-    OpenApiRouter::with_openapi(document).merge(health::routes()).nest(v1::PREFIX, v1::routes())
+    let v1 = [
+        v1::message::Operations::openapi(),
+        v1::dead_letter::Operations::openapi(),
+        v1::job::Operations::openapi(),
+        v1::service::Operations::openapi(),
+        v1::circuit_breaker::Operations::openapi(),
+        v1::transaction::Operations::openapi(),
+        v1::audit::Operations::openapi(),
+        v1::cluster::Operations::openapi(),
+        v1::overview::Operations::openapi(),
+        v1::session::Operations::openapi(),
+    ];
+    let document = document.merge_from(health::Operations::openapi());
+    v1.into_iter().fold(document, |document, part| document.nest(v1::PREFIX, part))
 }
 
-/// The document of this version as JSON (OpenAPI 3.1).
-#[must_use]
-pub fn document(version: &str) -> String {
-    let mut document = routes().into_openapi();
-    let without_terms = problems::complete(&mut document);
-    debug_assert!(without_terms.is_empty(), "{without_terms:?}");
+#[test]
+fn every_operation_has_its_terms() {
+    assert_eq!(problems::complete(&mut described()), Vec::<String>::new());
+}
+
+#[test]
+fn the_served_document_is_up_to_date() {
+    let mut document = described();
+    problems::complete(&mut document);
     document.webhooks = Some(webhooks::paths());
     document.components.iter_mut().for_each(shapes::complete);
-    version.clone_into(&mut document.info.version);
-    document.to_pretty_json().unwrap_or_default()
+    NO_VERSION.clone_into(&mut document.info.version);
+    let fresh = document.to_pretty_json().unwrap() + "\n";
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("openapi.json");
+    if std::env::var_os(UPDATE).is_some() {
+        fs::write(&kept, &fresh).unwrap();
+    }
+    let same = fs::read_to_string(&kept).unwrap() == fresh;
+    assert!(same, "the API has changed: run `{UPDATE}=1 bash .ci/test the_served_document`");
 }

@@ -240,12 +240,3 @@ fn response(codes: &[Code]) -> utoipa::openapi::Response {
     content.example = example;
     ResponseBuilder::new().description(lines.join("\n\n")).content(PROBLEM_JSON, content).build()
 }
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn every_operation_has_its_terms() {
-        let mut document = crate::openapi::routes().into_openapi();
-        assert_eq!(super::complete(&mut document), Vec::<String>::new());
-    }
-}

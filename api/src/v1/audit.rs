@@ -11,25 +11,20 @@ use hub_core::audit::{Filter, Record};
 use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::control::{HUB_CONSISTENCY, word};
 use super::message::read_fault;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
+use crate::operations::{ToSchema, operation, operations};
 use crate::problem::Problem;
 
 const DEFAULT_LIMIT: u32 = 50;
 const MAX_LIMIT: u32 = 500;
 const TIME: &str = "a time as in 2026-11-23T08:55:00Z";
 
-/// The calls under `/audit`.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new().routes(routes!(list))
-}
+operations!(list);
 
 /// One action by an operator.
 #[derive(Debug, Serialize, ToSchema)]
@@ -78,7 +73,7 @@ pub struct AuditPage {
 /// a node fails meanwhile. Every other action has two records: `ACTION.asked` for the request, then `ACTION` if it succeeded
 /// or `ACTION.refused` if not. If neither follows, the outcome is unknown. While the message store does not answer, operators
 /// can still act, but only the node's log records it.
-#[utoipa::path(
+#[operation(
     get,
     path = "/audit",
     operation_id = "listAudit",

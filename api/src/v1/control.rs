@@ -20,6 +20,7 @@ use hub_core::id::{RequestId, ServiceName};
 use hub_core::port::Consistency;
 use hub_core::registry::Service;
 
+use super::prefix::PREFIX;
 use crate::extract::{Caller, Params, no_condition, refuse_body, request_id};
 use crate::hub::Hub;
 use crate::problem::Problem;
@@ -159,7 +160,7 @@ impl Change {
         command: Command,
         deadline: Instant,
     ) -> Result<Changed, Problem> {
-        let request = request_id(&self.headers, &self.caller, &self.method, self.uri.path(), &*hub.ids)?;
+        let request = request_id(&self.headers, &self.caller, &self.method, self.path(), &*hub.ids)?;
         let changed = submit(hub, request, command, deadline).await??;
         self.audit();
         Ok(changed)
@@ -233,6 +234,12 @@ impl Change {
         audit::Record { id: hub.ids.message_id(now).0, at: now, actor, action, target, reason }
     }
 
+    /// The path below `/api/v1`. Request ids depend on it, so it must be the same in all versions.
+    fn path(&self) -> &str {
+        let path = self.uri.path();
+        path.strip_prefix(PREFIX).unwrap_or(path)
+    }
+
     /// Names what the call changes: a service, a node, a job. The first name stays.
     pub(crate) fn names(&self, resource: impl Display) -> Arc<str> {
         Arc::clone(self.resource.get_or_init(|| resource.to_string().into()))
@@ -244,7 +251,7 @@ impl Change {
             target: "hub_api::audit",
             subject = self.caller.0.subject,
             method = %self.method,
-            path = self.uri.path(),
+            path = self.path(),
             resource = self.resource.get().map(|name| &**name),
             reason = self.reason.as_deref(),
             "changed"
@@ -355,6 +362,7 @@ mod tests {
         tracing::subscriber::with_default(log.clone(), || change.audit());
         let fields = log.0.lock().unwrap();
         assert!(fields.contains("resource=\"inventory\""), "{fields}");
+        assert!(fields.contains("path=\"/services/register\""), "{fields}");
     }
 
     #[test]

@@ -15,27 +15,19 @@ use hub_core::id::MessageId;
 use hub_core::message::{Filter, Status};
 use hub_core::port::DeadLetterOutcome;
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use super::control::Change;
-use super::message::{
-    MessagePage, MessageView, READERS, changeable, conflict, find, id_view, list_query, page_answer,
-    read_fault,
-};
-use crate::extract::{Caller, Freshness, HubReason, Params, message_id};
+#[cfg(test)]
+use super::message::{MessagePage, MessageView};
+use super::message::{READERS, changeable, conflict, find, id_view, list_query, page_answer, read_fault};
+use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
+use crate::operations::{ToSchema, operation, operations};
+#[cfg(test)]
+use crate::parameters::{Freshness, HubReason};
 use crate::problem::Problem;
 
-/// The calls under `/dead-letters`.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new()
-        .routes(routes!(list))
-        .routes(routes!(groups::groups))
-        .routes(routes!(get, discard))
-        .routes(routes!(replay))
-}
+operations!(list, groups::groups, get, discard, replay);
 
 /// A dead letter that was sent again or discarded.
 #[derive(Debug, Serialize, ToSchema)]
@@ -52,7 +44,7 @@ pub struct DeadLetterView {
 ///
 /// Newest message first, without attempts. Lists may lag slightly behind writes. A page may hold fewer than `limit` messages
 /// although more follow (large messages, rare matches): only a null `next_cursor` marks the end.
-#[utoipa::path(
+#[operation(
     get,
     path = "/dead-letters",
     operation_id = "listDeadLetters",
@@ -81,7 +73,7 @@ async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -
 }
 
 /// Show a dead letter
-#[utoipa::path(
+#[operation(
     get,
     path = "/dead-letters/{id}",
     operation_id = "getDeadLetter",
@@ -115,7 +107,7 @@ fn no_dead_letter() -> Problem {
 /// Send a dead letter again
 ///
 /// The message keeps its id and its attempts; `retry_count` starts again. Refused if the message has expired.
-#[utoipa::path(
+#[operation(
     post,
     path = "/dead-letters/{id}/replay",
     operation_id = "replayDeadLetter",
@@ -153,7 +145,7 @@ async fn replay(
 }
 
 /// Discard a dead letter
-#[utoipa::path(
+#[operation(
     delete,
     path = "/dead-letters/{id}",
     operation_id = "discardDeadLetter",

@@ -11,31 +11,38 @@ pub mod overview;
 mod page;
 mod prefix;
 pub mod service;
-mod session;
+pub(crate) mod session;
 pub mod transaction;
 pub(crate) mod watch;
 
 use std::sync::Arc;
 
-use utoipa_axum::router::OpenApiRouter;
+use axum::Router;
 
 pub(crate) use prefix::PREFIX;
 
 use crate::hub::Hub;
 
-/// All calls with their documentation.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new()
-        .merge(message::routes())
-        .merge(dead_letter::routes())
-        .merge(job::routes())
-        .merge(service::routes())
-        .merge(circuit_breaker::routes())
-        .merge(transaction::routes())
-        .merge(audit::routes())
-        .merge(cluster::routes())
-        .merge(overview::routes())
-        .merge(session::routes())
+/// All calls.
+///
+/// An inline function is compiled in the crate that calls it. So the calls for operators are compiled with the wiring of a node,
+/// which `--release` does not optimise.
+#[inline]
+pub(crate) fn routes() -> Router<Arc<Hub>> {
+    routes_for_services()
+        .merge(dead_letter::routes(PREFIX))
+        .merge(job::routes(PREFIX))
+        .merge(circuit_breaker::routes(PREFIX))
+        .merge(audit::routes(PREFIX))
+        .merge(cluster::routes(PREFIX))
+        .merge(overview::routes(PREFIX))
+        .merge(session::routes(PREFIX))
+}
+
+/// The calls that services make all the time.
+#[inline(never)]
+fn routes_for_services() -> Router<Arc<Hub>> {
+    message::routes(PREFIX).merge(service::routes(PREFIX)).merge(transaction::routes(PREFIX))
 }
 
 #[cfg(test)]

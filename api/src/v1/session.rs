@@ -11,19 +11,14 @@ use axum::response::{IntoResponse, Response};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use crate::auth::Access;
 use crate::extract::{Caller, MAX_TOKEN, Params, bearer, refuse_body, session_cookie};
 use crate::hub::Hub;
+use crate::operations::{ToSchema, operation, operations};
 use crate::problem::Problem;
 
-/// The calls for sessions.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new().routes(routes!(who, sign_in, sign_out))
-}
+operations!(who, sign_in, sign_out);
 
 /// Who calls, and what they may do.
 #[derive(Debug, Serialize, ToSchema)]
@@ -43,7 +38,7 @@ pub(super) struct SessionView {
 /// Show who calls
 ///
 /// The rights of the token that the call carries.
-#[utoipa::path(
+#[operation(
     get,
     path = "/session",
     operation_id = "getSession",
@@ -68,7 +63,7 @@ async fn who(
 ///
 /// Puts the token into a cookie that scripts cannot read. From then on, pages that this hub serves can leave the token out, as
 /// `EventSource` has to. The cookie has the token's rights, and ends with it.
-#[utoipa::path(
+#[operation(
     post,
     path = "/session",
     operation_id = "signIn",
@@ -97,7 +92,7 @@ async fn sign_in(
 /// Sign out
 ///
 /// Removes the cookie. The token itself stays valid until it ends.
-#[utoipa::path(
+#[operation(
     delete,
     path = "/session",
     operation_id = "signOut",

@@ -18,6 +18,26 @@ async fn served_and_shown() {
     assert!(page.text().contains("swagger-ui"));
 }
 
+#[tokio::test]
+async fn the_page_gets_every_file_that_it_names() {
+    let rig = Rig::new();
+    let page = rig.raw(Call::get("/docs/")).await.expect(200);
+    let page = page.text();
+    let links = page.split("href=\"").skip(1).chain(page.split("src=\"").skip(1));
+    let names: Vec<&str> = links.filter_map(|link| link.trim_start_matches("./").split('"').next()).collect();
+    assert_eq!(names.len(), 7, "{page}");
+    for name in names {
+        rig.raw(Call::get(&format!("/docs/{name}"))).await.expect(200);
+    }
+    rig.raw(Call::get("/docs/nothing.js")).await.expect(404);
+}
+
+#[test]
+fn the_document_names_the_version_of_the_node() {
+    let document: Value = serde_json::from_str(&hub_api::document("1.2.3")).unwrap();
+    assert_eq!(document["info"]["version"], "1.2.3");
+}
+
 #[test]
 fn operations_are_named_once_and_references_lead_somewhere() {
     let document: Value = serde_json::from_str(&hub_api::document("0.0.0")).unwrap();

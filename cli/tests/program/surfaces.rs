@@ -14,11 +14,6 @@ fn message_hub(arguments: &[&str]) -> anyhow::Result<String> {
 }
 
 #[test]
-fn openapi_document() {
-    insta::assert_snapshot!(hub_api::document("0.0.0"));
-}
-
-#[test]
 fn default_configuration() -> anyhow::Result<()> {
     insta::assert_snapshot!(message_hub(&["config", "default"])?);
     Ok(())

@@ -2,7 +2,8 @@
 //! mistake is reported.
 
 use serde::Serialize;
-use utoipa::ToSchema;
+
+use crate::operations::ToSchema;
 
 /// Why to set a mode, and for how long.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

@@ -21,24 +21,17 @@ pub use view::{
 };
 pub use watch::BreakersWatch;
 
-use std::sync::Arc;
+use crate::operations::operations;
 
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
-
-use crate::hub::Hub;
-
-/// The calls under `/circuit-breakers`.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new()
-        .routes(routes!(read::list))
-        .routes(routes!(watch::watch))
-        .routes(routes!(read::get))
-        .routes(routes!(read::events))
-        .routes(routes!(operate::reset))
-        .routes(routes!(operate::force_open))
-        .routes(routes!(operate::force_close))
-        .routes(routes!(operate::observe))
-        .routes(routes!(operate::auto))
-        .routes(routes!(config::configure))
-}
+operations!(
+    read::list,
+    watch::watch,
+    read::get,
+    read::events,
+    operate::reset,
+    operate::force_open,
+    operate::force_close,
+    operate::observe,
+    operate::auto,
+    config::configure
+);

@@ -15,13 +15,18 @@ use hub_core::id::ServiceName;
 use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
 
+#[cfg(test)]
 use super::input::{ModeInput, ResetInput};
 use super::live::resting;
 use super::read::{detail, record};
+#[cfg(test)]
 use super::view::BreakerDetail;
-use crate::extract::{Params, RepeatKey, if_match, is_bare, read_order, refuse_untyped, service_name};
+use crate::extract::{Params, if_match, is_bare, read_order, refuse_untyped, service_name};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::RepeatKey;
 use crate::problem::Problem;
 use crate::v1::control::{Change, mark, submit, tag, unexpected, write_down};
 
@@ -89,7 +94,7 @@ pub(crate) async fn end_rests(hub: &Hub, change: &Change, service: &ServiceName)
 ///
 /// The breaker closes, returns to mode `auto`, and its counters are zeroed. Instances that asked for a pause get deliveries
 /// again.
-#[utoipa::path(
+#[operation(
     post,
     path = "/circuit-breakers/{service}/reset",
     operation_id = "resetBreaker",
@@ -122,7 +127,7 @@ pub(super) async fn reset(
 ///
 /// No deliveries go out; messages wait, and use up no attempts. When the mode ends, a probe decides whether the breaker
 /// closes.
-#[utoipa::path(
+#[operation(
     post,
     path = "/circuit-breakers/{service}/force-open",
     operation_id = "forceBreakerOpen",
@@ -150,7 +155,7 @@ pub(super) async fn force_open(
 /// Hold a circuit breaker closed
 ///
 /// All deliveries go out, whatever nodes see.
-#[utoipa::path(
+#[operation(
     post,
     path = "/circuit-breakers/{service}/force-close",
     operation_id = "forceBreakerClosed",
@@ -178,7 +183,7 @@ pub(super) async fn force_close(
 /// Observe a circuit breaker without effect
 ///
 /// All deliveries go out. The breaker only records in its events when it would have opened.
-#[utoipa::path(
+#[operation(
     post,
     path = "/circuit-breakers/{service}/observe",
     operation_id = "observeBreaker",
@@ -206,7 +211,7 @@ pub(super) async fn observe(
 /// Return a circuit breaker to automatic mode
 ///
 /// The cluster decides again, from what its nodes see. A breaker that was held open is probed before it closes.
-#[utoipa::path(
+#[operation(
     post,
     path = "/circuit-breakers/{service}/auto",
     operation_id = "setBreakerAuto",

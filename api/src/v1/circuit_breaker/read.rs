@@ -14,8 +14,11 @@ use super::event::BreakerEvents;
 use super::live::windows;
 use super::view::{BreakerDetail, BreakerPage, BreakerView, StateView};
 use crate::edge::InMotion;
-use crate::extract::{Caller, Freshness, Params, service_name};
+use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::control::{Seen, read, tag};
 use crate::v1::page::Page;
@@ -41,7 +44,7 @@ pub(super) fn record(state: &control::State, name: &ServiceName) -> Arc<Record> 
 /// List circuit breakers
 ///
 /// One for each registered service, by name.
-#[utoipa::path(
+#[operation(
     get,
     path = "/circuit-breakers",
     operation_id = "listBreakers",
@@ -109,7 +112,7 @@ pub(super) async fn detail(
 /// Show a circuit breaker
 ///
 /// The state agreed by the cluster, its reason, each node's view, and the backlog.
-#[utoipa::path(
+#[operation(
     get,
     path = "/circuit-breakers/{service}",
     operation_id = "getBreaker",
@@ -140,7 +143,7 @@ pub(super) async fn get(
 /// Show a circuit breaker's history
 ///
 /// Its last 100 changes, newest first: when, why, and by whom.
-#[utoipa::path(
+#[operation(
     get,
     path = "/circuit-breakers/{service}/events",
     operation_id = "listBreakerEvents",

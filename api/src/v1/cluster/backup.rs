@@ -14,8 +14,11 @@ use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::port::BackupError;
 
-use crate::extract::{HubReason, Params};
+use crate::extract::Params;
 use crate::hub::Hub;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::Change;
 
@@ -43,7 +46,7 @@ impl From<BackupError> for Problem {
 /// One file with everything that was acknowledged before the call, for `message-hub backup verify` and `restore`. It holds
 /// the signing secrets of all services: protect it like a password. The hub sends the file while creating it, at a limited
 /// rate; verify it after the download.
-#[utoipa::path(
+#[operation(
     get,
     path = "/cluster/backup",
     operation_id = "backUpCluster",

@@ -1,7 +1,8 @@
 //! Request bodies from operators, as the OpenAPI document describes them.
 
 use serde::Serialize;
-use utoipa::ToSchema;
+
+use crate::operations::ToSchema;
 
 /// Which node to drain.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

@@ -14,23 +14,16 @@ pub use view::{
     TransferView, UpgradeView,
 };
 
-use std::sync::Arc;
+use crate::operations::operations;
 
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
-
-use crate::hub::Hub;
-
-/// The calls under `/cluster`.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new()
-        .routes(routes!(read::status))
-        .routes(routes!(read::quorum))
-        .routes(routes!(operate::drain))
-        .routes(routes!(operate::undrain))
-        .routes(routes!(operate::transfer))
-        .routes(routes!(operate::remove))
-        .routes(routes!(backup::save))
-        .routes(routes!(resume::resume))
-        .routes(routes!(upgrade::finish))
-}
+operations!(
+    read::status,
+    read::quorum,
+    operate::drain,
+    operate::undrain,
+    operate::transfer,
+    operate::remove,
+    backup::save,
+    resume::resume,
+    upgrade::finish
+);

@@ -10,11 +10,15 @@ use hub_core::access::Scope;
 use hub_core::id::NodeId;
 use hub_core::port::{ClusterError, Group};
 
+#[cfg(test)]
 use super::input::{DrainInput, TransferInput};
 use super::view::{DrainView, TransferView};
-use crate::extract::{HubReason, Params, is_bare, no_condition, read_body, refuse_untyped};
+use crate::extract::{Params, is_bare, no_condition, read_body, refuse_untyped};
 use crate::hub::Hub;
 use crate::json;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::Change;
 
@@ -25,7 +29,7 @@ const MAX_BODY: usize = 16 << 10;
 ///
 /// The node takes no more deliveries, hands over its leaderships and becomes unready, but keeps answering requests. The call
 /// returns when the node leads nothing.
-#[utoipa::path(
+#[operation(
     post,
     path = "/cluster/drain",
     operation_id = "drainNode",
@@ -44,7 +48,7 @@ pub(super) async fn drain(
 }
 
 /// End a node's drain
-#[utoipa::path(
+#[operation(
     post,
     path = "/cluster/undrain",
     operation_id = "undrainNode",
@@ -83,7 +87,7 @@ async fn set_draining(
 /// Hand over a leadership
 ///
 /// The call returns when another node leads.
-#[utoipa::path(
+#[operation(
     post,
     path = "/cluster/transfer-leader",
     operation_id = "transferLeader",
@@ -117,7 +121,7 @@ pub(super) async fn transfer(
 ///
 /// The node leaves the cluster for good and cannot rejoin. If it leads, it hands over first. Refused if the cluster would
 /// lose its majority.
-#[utoipa::path(
+#[operation(
     delete,
     path = "/cluster/members/{id}",
     operation_id = "removeNode",

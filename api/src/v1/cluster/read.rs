@@ -11,6 +11,7 @@ use hub_core::id::NodeId;
 use super::view::{ClusterView, QuorumView};
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
+use crate::operations::operation;
 use crate::problem::Problem;
 
 /// Scopes that may read the cluster.
@@ -19,7 +20,7 @@ const READERS: [Scope; 2] = [Scope::ServicesRead, Scope::ClusterAdmin];
 /// Show the cluster
 ///
 /// Nodes, groups, their leaders and log positions, as the answering node knows them.
-#[utoipa::path(
+#[operation(
     get,
     path = "/cluster",
     operation_id = "getCluster",
@@ -41,7 +42,7 @@ pub(super) async fn status(
 }
 
 /// Check whether a node can be stopped
-#[utoipa::path(
+#[operation(
     get,
     path = "/cluster/quorum",
     operation_id = "checkQuorum",

@@ -9,8 +9,11 @@ use hub_core::access::Scope;
 use hub_core::control::Command;
 
 use super::view::ResumeView;
-use crate::extract::{HubReason, Params};
+use crate::extract::Params;
 use crate::hub::Hub;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::Change;
 
@@ -19,7 +22,7 @@ use crate::v1::control::Change;
 /// The cluster then delivers messages and checks the health of services again. Has no effect if the cluster was not restored,
 /// or was resumed before. Transactions that were open in the backup stay paused: start
 /// their participants, then resume transactions.
-#[utoipa::path(
+#[operation(
     post,
     path = "/cluster/resume",
     operation_id = "resumeCluster",

@@ -10,8 +10,11 @@ use hub_core::control::{Command, Formats};
 use hub_core::error::code;
 
 use super::view::UpgradeView;
-use crate::extract::{HubReason, Params};
+use crate::extract::Params;
 use crate::hub::Hub;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::Change;
 
@@ -19,7 +22,7 @@ use crate::v1::control::Change;
 ///
 /// The nodes then also write formats that only their new version can read, so no node can go back to the previous version.
 /// Until then, every node can. Has no effect if the upgrade is already finished.
-#[utoipa::path(
+#[operation(
     post,
     path = "/cluster/upgrade/finish",
     operation_id = "finishUpgrade",

@@ -9,10 +9,10 @@ use hub_core::id::MessageId;
 use hub_core::message::DeadGroup;
 use hub_core::time::Timestamp;
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
+use crate::operations::{ToSchema, operation};
 use crate::problem::Problem;
 use crate::v1::message::{NAME, read_fault, visible_to};
 
@@ -95,7 +95,7 @@ pub(super) fn cause(params: &mut Params) -> (Option<DeadReason>, Option<Arc<str>
 ///
 /// By service, reason and error, so that you see what went wrong before you look at single messages. Counts the newest 10,000
 /// dead letters; may lag slightly behind writes.
-#[utoipa::path(
+#[operation(
     get,
     path = "/dead-letters/groups",
     operation_id = "groupDeadLetters",

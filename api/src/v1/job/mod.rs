@@ -10,24 +10,22 @@ mod view;
 
 pub use view::{JobFilter, JobInput, JobPage, JobPreview, JobView};
 
-use std::sync::Arc;
-
 use hub_core::error::code;
 use hub_core::job::{Action, Job, JobId};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-use crate::hub::Hub;
+use crate::operations::operations;
 use crate::problem::Problem;
 
-/// The calls under `/dead-letters/jobs` and `/messages/jobs`.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new()
-        .routes(routes!(operate::begin_with_letters, read::list_of_letters))
-        .routes(routes!(operate::begin_with_messages, read::list_of_messages))
-        .routes(routes!(read::get_of_letters, operate::stop_with_letters))
-        .routes(routes!(read::get_of_messages, operate::stop_with_messages))
-}
+operations!(
+    operate::begin_with_letters,
+    read::list_of_letters,
+    operate::begin_with_messages,
+    read::list_of_messages,
+    read::get_of_letters,
+    operate::stop_with_letters,
+    read::get_of_messages,
+    operate::stop_with_messages
+);
 
 /// The messages that a job is about. Each kind has its own calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,9 +15,14 @@ use hub_core::job::{Action, Job, Order};
 
 use super::parse::{Giver, order};
 use super::preview::preview;
-use super::{About, JobInput, JobPreview, JobView, job_id};
-use crate::extract::{HubReason, Params, RepeatKey, no_condition, read_body};
+use super::{About, JobView, job_id};
+#[cfg(test)]
+use super::{JobInput, JobPreview};
+use crate::extract::{Params, no_condition, read_body};
 use crate::hub::Hub;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::{HubReason, RepeatKey};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::control::{Change, Changed, unexpected};
@@ -30,7 +35,7 @@ const MAX_BODY: usize = 128 << 10;
 /// The job takes the dead letters that match and died before it began, newest first, and each only once. It survives the end
 /// of any node. While the backlog of a target is more than half full, it waits. With `dry_run`, the answer is 200 with the
 /// number of matches and the newest of them, and nothing changes.
-#[utoipa::path(
+#[operation(
     post,
     path = "/dead-letters/jobs",
     operation_id = "startDeadLetterJob",
@@ -58,7 +63,7 @@ pub(super) async fn begin_with_letters(
 ///
 /// `cancel` takes messages that wait, `resend` sends messages that have ended again as new ones; `resent_from` in their
 /// metadata is the old id. Otherwise as for dead letters.
-#[utoipa::path(
+#[operation(
     post,
     path = "/messages/jobs",
     operation_id = "startMessageJob",
@@ -140,7 +145,7 @@ fn job(changed: Changed) -> Result<Arc<Job>, Problem> {
 /// Stop a job on dead letters
 ///
 /// It finishes what it has begun, about a second's worth; the rest stays as it is. A job that has ended is shown as it ended.
-#[utoipa::path(
+#[operation(
     delete,
     path = "/dead-letters/jobs/{id}",
     operation_id = "stopDeadLetterJob",
@@ -164,7 +169,7 @@ pub(super) async fn stop_with_letters(
 /// Stop a job on messages
 ///
 /// It finishes what it has begun, about a second's worth; the rest stays as it is. A job that has ended is shown as it ended.
-#[utoipa::path(
+#[operation(
     delete,
     path = "/messages/jobs/{id}",
     operation_id = "stopMessageJob",

@@ -9,15 +9,18 @@ use hub_core::access::Scope;
 use hub_core::control::Refusal;
 
 use super::{About, JobPage, JobView, job_id};
-use crate::extract::{Caller, Freshness, Params};
+use crate::extract::{Caller, Params};
 use crate::hub::Hub;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::control::read;
 
 /// List the jobs on dead letters
 ///
 /// Those that run, and the last ones that ended, newest first. The hub remembers the last 100 jobs.
-#[utoipa::path(
+#[operation(
     get,
     path = "/dead-letters/jobs",
     operation_id = "listDeadLetterJobs",
@@ -36,7 +39,7 @@ pub(super) async fn list_of_letters(
 /// List the jobs on messages
 ///
 /// Those that run, and the last ones that ended, newest first. The hub remembers the last 100 jobs.
-#[utoipa::path(
+#[operation(
     get,
     path = "/messages/jobs",
     operation_id = "listMessageJobs",
@@ -63,7 +66,7 @@ async fn list(hub: &Hub, caller: &Caller, mut params: Params, about: About) -> R
 }
 
 /// Show a job on dead letters
-#[utoipa::path(
+#[operation(
     get,
     path = "/dead-letters/jobs/{id}",
     operation_id = "getDeadLetterJob",
@@ -84,7 +87,7 @@ pub(super) async fn get_of_letters(
 }
 
 /// Show a job on messages
-#[utoipa::path(
+#[operation(
     get,
     path = "/messages/jobs/{id}",
     operation_id = "getMessageJob",

@@ -3,7 +3,8 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use utoipa::ToSchema;
+
+use crate::operations::ToSchema;
 
 /// A message to send.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

@@ -26,19 +26,14 @@ pub(super) use read::{changeable, conflict, find, read_fault};
 pub(super) use send::REPLAYED;
 pub(super) use view::{id_view, page_answer, preview_answer};
 
-use std::sync::Arc;
+use crate::operations::operations;
 
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
-
-use crate::hub::Hub;
-
-/// The calls under `/messages`.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new()
-        .routes(routes!(send::send, read::list))
-        .routes(routes!(batch::send_batch))
-        .routes(routes!(read::get, read::cancel))
-        .routes(routes!(two_phase::confirm))
-        .routes(routes!(two_phase::discard))
-}
+operations!(
+    send::send,
+    read::list,
+    batch::send_batch,
+    read::get,
+    read::cancel,
+    two_phase::confirm,
+    two_phase::discard
+);

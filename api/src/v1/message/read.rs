@@ -17,10 +17,15 @@ use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::filter::{READERS, list_query};
-use super::view::{CancelledView, MessagePage, MessageView, id_view, page_answer, waiting_view};
+use super::view::{CancelledView, id_view, page_answer, waiting_view};
+#[cfg(test)]
+use super::view::{MessagePage, MessageView};
 use super::waiting::{HeldBy, joined, obstacle, waiting_for};
-use crate::extract::{Caller, Freshness, Params, message_id};
+use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::resting;
 use crate::v1::control::Change;
@@ -110,7 +115,7 @@ pub(super) fn no_message() -> Problem {
 /// Show a message
 ///
 /// Includes its attempts. Every node shows a message by its id as soon as the sender has the answer.
-#[utoipa::path(
+#[operation(
     get,
     path = "/messages/{id}",
     operation_id = "getMessage",
@@ -216,7 +221,7 @@ async fn keep_ended(hub: &Hub, record: &Record) {
 ///
 /// Newest first, without attempts. Lists may lag slightly behind writes. A page may hold fewer than `limit` messages although
 /// more follow (large messages, rare matches): only a null `next_cursor` marks the end.
-#[utoipa::path(
+#[operation(
     get,
     path = "/messages",
     operation_id = "listMessages",
@@ -254,7 +259,7 @@ pub(super) async fn list(
 ///
 /// Possible only while no node has claimed it for delivery. A `held` message cannot be cancelled: its sender or its
 /// transaction decides. `may_have_arrived: false` guarantees that the target never gets the message.
-#[utoipa::path(
+#[operation(
     delete,
     path = "/messages/{id}",
     operation_id = "cancelMessage",

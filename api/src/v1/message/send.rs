@@ -20,8 +20,8 @@ use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use serde::Serialize;
-use utoipa::ToSchema;
 
+#[cfg(test)]
 use super::MessageInput;
 use super::join::{attach, tie, within_transaction};
 use super::rate::pass;
@@ -30,6 +30,7 @@ use crate::extract::{Caller, Params, Trace, fingerprint, idempotency_key, read_b
 use crate::hub::{Hub, describe};
 use crate::json;
 use crate::load::Worth;
+use crate::operations::{ToSchema, operation};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::transaction::may_send_in;
@@ -47,7 +48,7 @@ const BODY_SLACK: usize = 64 << 10;
 /// permitted message. Messages refused by a limit do not count.
 ///
 /// With a `transaction_id`, the message is `held`, and delivered only if that transaction commits.
-#[utoipa::path(
+#[operation(
     post,
     path = "/messages",
     operation_id = "sendMessage",

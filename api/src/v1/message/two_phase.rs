@@ -17,6 +17,7 @@ use super::read::{conflict, find, hold, no_message, read_fault, recorded};
 use super::view::HeldView;
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
+use crate::operations::operation;
 use crate::problem::Problem;
 use crate::v1::control::Change;
 
@@ -24,7 +25,7 @@ use crate::v1::control::Change;
 ///
 /// Call this when the sender's own work is done: the hub then delivers the message, which was sent with `?hold=true`. It is
 /// safe to repeat the call.
-#[utoipa::path(
+#[operation(
     post,
     path = "/messages/{id}/confirm",
     operation_id = "confirmMessage",
@@ -52,7 +53,7 @@ pub(super) async fn confirm(
 ///
 /// Call this when the sender's own work was not done: the hub then drops the message, which was sent with `?hold=true`. It is
 /// safe to repeat the call.
-#[utoipa::path(
+#[operation(
     post,
     path = "/messages/{id}/discard",
     operation_id = "discardMessage",

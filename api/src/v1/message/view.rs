@@ -12,10 +12,10 @@ use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use utoipa::ToSchema;
 
 use super::waiting::{WaitingFor, given_up};
 use crate::extract::Caller;
+use crate::operations::ToSchema;
 use crate::problem::Problem;
 use crate::v1::control::{HUB_CONSISTENCY, word};
 

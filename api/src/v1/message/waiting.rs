@@ -9,7 +9,8 @@ use hub_core::registry::{Pause, PauseCause};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use serde::Serialize;
-use utoipa::ToSchema;
+
+use crate::operations::ToSchema;
 
 /// The error class of an attempt whose node did not report how it ended.
 const LEASE_EXPIRED: &str = "lease_expired";

@@ -12,8 +12,8 @@ use hub_core::port::{Backlog, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service};
 use hub_core::time::Timestamp;
 use serde::Serialize;
-use utoipa::ToSchema;
 
+use crate::operations::ToSchema;
 use crate::v1::message::{WaitingFor, held_open, obstacle};
 use crate::v1::service::ServiceStatus;
 

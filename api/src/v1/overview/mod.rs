@@ -15,14 +15,12 @@ use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Status};
 use hub_core::port::{Backlog, Check, CheckStatus, ClusterStatus, Consistency, Readiness, StoreError};
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use self::findings::{Finding, Seen, find, of_retries, seems_whole, sort};
 use super::control::read;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
+use crate::operations::{ToSchema, operation, operations};
 use crate::problem::Problem;
 use crate::traffic::MinuteView;
 
@@ -35,10 +33,7 @@ const MOST_RETRIES: usize = 20;
 /// How many messages of a service are examined to find the one that was answered with 410.
 const MOST_GONE: u32 = 20;
 
-/// The call under `/overview`.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new().routes(routes!(overview))
-}
+operations!(overview);
 
 /// The whole hub at a glance.
 #[derive(Debug, Serialize, ToSchema)]
@@ -87,7 +82,7 @@ impl MessageCounts {
 /// Show what is wrong
 ///
 /// One finding for each cause, with its next step. Also the number of messages, and the traffic of the last hour.
-#[utoipa::path(
+#[operation(
     get,
     path = "/overview",
     operation_id = "getOverview",

@@ -18,13 +18,15 @@ use hub_core::registry::{CheckKind, MAX_INSTANCES, MAX_SERVICES, Service};
 
 use super::headers;
 use super::heartbeat::registered_again;
+#[cfg(test)]
 use super::input::RegistrationInput;
 use super::parse::{self, Parsed};
 use super::view::{RegisteredView, ServiceView};
-use crate::extract::{
-    Expected, HubReason, Params, RepeatKey, if_match, only_new, read_body, refuse_body, service_name,
-};
+use crate::extract::{Expected, Params, if_match, only_new, read_body, refuse_body, service_name};
 use crate::hub::Hub;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::{HubReason, RepeatKey};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::control::{Change, Changed, mark, no_service, submit, tag};
@@ -41,7 +43,7 @@ const DRAIN_LOOK: Duration = Duration::from_millis(100);
 /// Registering again is idempotent, and changes what differs; instances that are not named stay. A registration without any
 /// settings leaves those of the service as they are; one with settings replaces them all. `If-Match` with a revision guards
 /// an update. `secret` is shown only in the answer that made it.
-#[utoipa::path(
+#[operation(
     post,
     path = "/services/register",
     operation_id = "registerService",
@@ -250,7 +252,7 @@ pub(super) fn fresh_secret(hub: &Hub) -> Arc<str> {
 /// Its messages wait until it registers again, or become dead letters. With `drain=true`, the hub first waits for its backlog
 /// to empty, for at most a minute. A service in transactions that have not ended is not removed, unless `force=true`. Its
 /// branches are then stuck until it registers again or they are resolved by hand.
-#[utoipa::path(
+#[operation(
     delete,
     path = "/services/{name}",
     operation_id = "deregisterService",
@@ -372,7 +374,7 @@ async fn drained(hub: &Hub, service: &ServiceName, deadline: Instant) -> Result<
 }
 
 /// Remove an instance
-#[utoipa::path(
+#[operation(
     delete,
     path = "/services/{name}/instances/{id}",
     operation_id = "deregisterInstance",

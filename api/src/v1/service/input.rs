@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
-use utoipa::ToSchema;
+
+use crate::operations::ToSchema;
 
 /// A service to register, or to update. `{"name", "url"}` is enough.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

@@ -17,8 +17,11 @@ use super::health_view::{HealthSummary, HealthSummaryPage, ServiceHealth, Servic
 use super::last_checks::LastChecks;
 use super::view::{BacklogView, RoutesView, ServicePage, ServiceView};
 use crate::edge::InMotion;
-use crate::extract::{Caller, Freshness, Params, service_name};
+use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::resting;
 use crate::v1::control::{HUB_CONSISTENCY, Seen, read, tag, word};
@@ -62,7 +65,7 @@ impl Filter {
 }
 
 /// List services
-#[utoipa::path(
+#[operation(
     get,
     path = "/services",
     operation_id = "listServices",
@@ -104,7 +107,7 @@ async fn page<T>(
 }
 
 /// Show a service
-#[utoipa::path(
+#[operation(
     get,
     path = "/services/{name}",
     operation_id = "getService",
@@ -152,7 +155,7 @@ async fn one(
 /// List a service's available instances
 ///
 /// The instances that may get deliveries, without those that are critical or under maintenance.
-#[utoipa::path(
+#[operation(
     get,
     path = "/services/{name}/routes",
     operation_id = "getServiceRoutes",
@@ -176,7 +179,7 @@ pub(super) async fn routes(
 /// Show a service's health
 ///
 /// Each instance is checked by one node, which `checked_by` names. It is asked for the last result.
-#[utoipa::path(
+#[operation(
     get,
     path = "/services/{name}/health",
     operation_id = "getServiceHealth",
@@ -200,7 +203,7 @@ pub(super) async fn health(
 }
 
 /// List the health of all services
-#[utoipa::path(
+#[operation(
     get,
     path = "/services/health",
     operation_id = "listServiceHealth",
@@ -227,7 +230,7 @@ pub(super) async fn health_of_all(
 /// Show a service's backlog
 ///
 /// The numbers come from counters, which may lag slightly behind writes. An unregistered service can have a backlog, too.
-#[utoipa::path(
+#[operation(
     get,
     path = "/services/{name}/backlog",
     operation_id = "getServiceBacklog",

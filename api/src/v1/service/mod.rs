@@ -27,29 +27,23 @@ pub use view::{
 };
 pub use watch::{ServiceChanges, ServicesWatch};
 
-use std::sync::Arc;
+use crate::operations::operations;
 
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
-
-use crate::hub::Hub;
-
-/// The calls under `/services`.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new()
-        .routes(routes!(change::register))
-        .routes(routes!(list::list))
-        .routes(routes!(list::health_of_all))
-        .routes(routes!(watch::watch))
-        .routes(routes!(list::get, change::deregister))
-        .routes(routes!(list::routes))
-        .routes(routes!(list::health))
-        .routes(routes!(list::backlog))
-        .routes(routes!(operate::pause))
-        .routes(routes!(operate::resume))
-        .routes(routes!(operate::rotate_secret))
-        .routes(routes!(probe::test))
-        .routes(routes!(change::deregister_instance))
-        .routes(routes!(operate::maintenance))
-        .routes(routes!(heartbeat::heartbeat))
-}
+operations!(
+    change::register,
+    list::list,
+    list::health_of_all,
+    watch::watch,
+    list::get,
+    change::deregister,
+    list::routes,
+    list::health,
+    list::backlog,
+    operate::pause,
+    operate::resume,
+    operate::rotate_secret,
+    probe::test,
+    change::deregister_instance,
+    operate::maintenance,
+    heartbeat::heartbeat
+);

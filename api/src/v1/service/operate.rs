@@ -11,11 +11,15 @@ use hub_core::error::code;
 use hub_core::id::ServiceName;
 
 use super::change::{bare, change_at, fresh_secret, instance_id, mark_changed, owned};
+#[cfg(test)]
 use super::input::MaintenanceInput;
 use super::view::{SecretView, ServiceView};
-use crate::extract::{HubReason, Params, RepeatKey, if_match, read_body};
+use crate::extract::{Params, if_match, read_body};
 use crate::hub::Hub;
 use crate::json;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::{HubReason, RepeatKey};
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::end_rests;
 use crate::v1::control::{Change, Changed};
@@ -26,7 +30,7 @@ const MAX_BODY: usize = 16 << 10;
 /// Pause deliveries
 ///
 /// The hub still accepts messages for the service, and they wait. Attempts in progress are finished.
-#[utoipa::path(
+#[operation(
     put,
     path = "/services/{name}/pause",
     operation_id = "pauseService",
@@ -51,7 +55,7 @@ pub(super) async fn pause(
 /// Resume deliveries
 ///
 /// Instances that asked to be left alone get deliveries at once, too.
-#[utoipa::path(
+#[operation(
     put,
     path = "/services/{name}/resume",
     operation_id = "resumeService",
@@ -109,7 +113,7 @@ fn show(hub: &Hub, change: &Change, changed: Changed) -> Result<Response, Proble
 /// Put an instance into maintenance, or take it out
 ///
 /// An instance under maintenance gets no deliveries, whatever the checks say.
-#[utoipa::path(
+#[operation(
     put,
     path = "/services/{name}/instances/{id}/maintenance",
     operation_id = "setInstanceMaintenance",
@@ -156,7 +160,7 @@ fn read_maintenance(body: &[u8]) -> Result<bool, Problem> {
 /// Change the signing secret
 ///
 /// Deliveries are signed with the new secret at once. For another 24 hours, they are also signed with the previous ones.
-#[utoipa::path(
+#[operation(
     post,
     path = "/services/{name}/secret/rotate",
     operation_id = "rotateServiceSecret",

@@ -11,7 +11,6 @@ use hub_core::hash::StableHash;
 use hub_core::id::ServiceName;
 use hub_core::registry::Service;
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::health_view::ServiceStatus;
 use super::list::{Filter, READERS};
@@ -19,6 +18,7 @@ use super::view::ServiceView;
 use crate::events::wants_stream;
 use crate::extract::{Caller, Params};
 use crate::hub::{Hub, Part};
+use crate::operations::{ToSchema, operation};
 use crate::problem::Problem;
 use crate::v1::watch::{Query, Watched, watch as answer};
 
@@ -113,7 +113,7 @@ impl Watched for Services {
 /// text/event-stream`, each change is an event `services` with the same content. Its `id` is the index; to resume, send it as
 /// `Last-Event-ID`. With `changes=true`, later events are called `changes` and have only what has changed. When a stream resumes
 /// and something has changed, it begins with the whole list again.
-#[utoipa::path(
+#[operation(
     get,
     path = "/services/watch",
     operation_id = "watchServices",

@@ -6,7 +6,8 @@ use hub_core::id::{BranchId, ServiceName};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Outcome, Pause, Status, Transaction, TransactionId};
 use serde::Serialize;
-use utoipa::ToSchema;
+
+use crate::operations::ToSchema;
 
 /// A transaction in a list.
 #[derive(Debug, Serialize, ToSchema)]

@@ -24,26 +24,20 @@ pub use crate::branch_vote::BranchVote;
 
 pub(super) use find::{Found, find, may_send_in};
 
-use std::sync::Arc;
+use crate::operations::operations;
 
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
-
-use crate::hub::Hub;
-
-/// The calls under `/transactions`.
-pub(super) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new()
-        .routes(routes!(begin::begin, list::list))
-        .routes(routes!(operate::pause))
-        .routes(routes!(operate::resume))
-        .routes(routes!(read::get))
-        .routes(routes!(read::outcome))
-        .routes(routes!(join::enlist))
-        .routes(routes!(join::attach))
-        .routes(routes!(join::renew))
-        .routes(routes!(operate::resolve))
-        .routes(routes!(decide::prepare))
-        .routes(routes!(decide::commit))
-        .routes(routes!(decide::roll_back))
-}
+operations!(
+    begin::begin,
+    list::list,
+    operate::pause,
+    operate::resume,
+    read::get,
+    read::outcome,
+    join::enlist,
+    join::attach,
+    join::renew,
+    operate::resolve,
+    decide::prepare,
+    decide::commit,
+    decide::roll_back
+);

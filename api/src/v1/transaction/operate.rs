@@ -16,13 +16,17 @@ use hub_core::transaction::{End, MAX_TEXT_BYTES, Refused, Transaction};
 
 use super::decide::propose;
 use super::find::find;
+#[cfg(test)]
 use super::input::ResolveInput;
 use super::item::PausedView;
 use super::join::read;
 use super::view::BranchView;
-use crate::extract::{HubReason, Params, no_condition, transaction_id};
+use crate::extract::{Params, no_condition, transaction_id};
 use crate::hub::Hub;
 use crate::json::Reader;
+use crate::operations::operation;
+#[cfg(test)]
+use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::{Change, mark};
 
@@ -30,7 +34,7 @@ use crate::v1::control::{Change, mark};
 ///
 /// For one that was told the decision and did not follow it. The decision stays as it is: the hub only stops calling the
 /// participant, and shows it no more as one that needs a person. Repeating it is safe.
-#[utoipa::path(
+#[operation(
     post,
     path = "/transactions/{id}/participants/{branch}/resolve",
     operation_id = "resolveBranch",
@@ -118,7 +122,7 @@ fn note(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
 /// Pause all transactions
 ///
 /// Until they are resumed, participants are not called, and no undecided transaction times out. Decisions do not change.
-#[utoipa::path(
+#[operation(
     post,
     path = "/transactions/pause",
     operation_id = "pauseTransactions",
@@ -139,7 +143,7 @@ pub(super) async fn pause(
 /// Resume all transactions
 ///
 /// A cluster that was restored from a backup refuses this until it is resumed: `POST /cluster/resume`.
-#[utoipa::path(
+#[operation(
     post,
     path = "/transactions/resume",
     operation_id = "resumeTransactions",

@@ -3,7 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use utoipa::ToSchema;
+
+use crate::operations::ToSchema;
 
 /// A message, as its target gets it.
 #[derive(Clone, Debug, PartialEq, Deserialize, ToSchema)]
