@@ -178,7 +178,7 @@ async fn what_a_draining_node_takes_from_the_store_it_publishes() {
     hub.accept("target", 500).await;
     until("the window is full", || async { hub.metric("confirmed_total") == 100 }).await;
 
-    let mut lock = Lock::on_changes(&database).await;
+    let mut lock = Lock::on_publishing(&database).await;
     let want = Want { target: service("target"), count: 20, lease: LEASE };
     assert!(hub.queue.claim(vec![want], deadline()).await.unwrap().is_empty(), "it only registers interest");
     lock.is_waited_for().await;

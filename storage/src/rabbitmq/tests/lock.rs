@@ -9,6 +9,12 @@ const SLOW_CHANGES: &str = "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpg
      $$ BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN NULL; END $$; \
      CREATE TRIGGER wait BEFORE UPDATE ON deliveries FOR EACH STATEMENT EXECUTE FUNCTION wait()";
 
+/// The same, but only for updates that take rows to publish them.
+const SLOW_PUBLISHING: &str = "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS \
+     $$ BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN NEW; END $$; \
+     CREATE TRIGGER wait BEFORE UPDATE ON deliveries FOR EACH ROW \
+     WHEN (OLD.publish_after IS NULL AND NEW.publish_after IS NOT NULL) EXECUTE FUNCTION wait()";
+
 /// A lock that is held until [`Lock::release`].
 pub(super) struct Lock(PgConnection);
 
@@ -21,6 +27,12 @@ impl Lock {
     /// Blocks updates of `deliveries`. Call this once for each database.
     pub(super) async fn on_changes(database: &str) -> Self {
         sql(database, SLOW_CHANGES).await;
+        Self::take(database, "SELECT pg_advisory_xact_lock(7)").await
+    }
+
+    /// Blocks only the taking of parked rows. Call this once for each database.
+    pub(super) async fn on_publishing(database: &str) -> Self {
+        sql(database, SLOW_PUBLISHING).await;
         Self::take(database, "SELECT pg_advisory_xact_lock(7)").await
     }
 
