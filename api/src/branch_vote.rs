@@ -6,7 +6,7 @@ use hub_core::id::{BranchId, ServiceName};
 use hub_core::transaction::{Branch, Vote};
 use serde::Serialize;
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// One participant's vote.
 #[derive(Clone, Debug, Serialize, ToSchema)]

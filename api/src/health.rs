@@ -17,8 +17,9 @@ use serde::Serialize;
 
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
-use crate::operations::{ToSchema, operation, operations};
+use crate::operations::{operation, operations};
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 
 /// How long to wait before checking again whether the node is ready.
 const RETRY: Duration = Duration::from_secs(1);

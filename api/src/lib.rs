@@ -18,6 +18,7 @@ pub mod problem;
 mod received;
 mod request_log;
 mod router;
+mod schema;
 mod server;
 mod startup;
 mod swagger;

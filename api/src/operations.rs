@@ -2,11 +2,6 @@
 
 pub(crate) use hub_api_macros::operation;
 
-#[cfg(not(test))]
-pub(crate) use hub_api_macros::ToSchema;
-#[cfg(test)]
-pub(crate) use utoipa::ToSchema;
-
 /// Defines `routes(prefix)`, which serves these handlers, and `Operations`, which describes them.
 macro_rules! operations {
     ($($($name:ident)::+),+ $(,)?) => {

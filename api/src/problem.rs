@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 
 use crate::branch_vote::BranchVote;
 use crate::challenge::challenge;
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// The media type of problems.
 pub const PROBLEM_JSON: &str = "application/problem+json";

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// A message, as its target gets it.
 #[derive(Clone, Debug, PartialEq, Deserialize, ToSchema)]

@@ -8,7 +8,7 @@ use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
 use serde::Serialize;
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// Samples for an hour, each a minute after the one before.
 const SAMPLES: usize = 61;

@@ -17,8 +17,9 @@ use super::control::{HUB_CONSISTENCY, word};
 use super::message::read_fault;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
-use crate::operations::{ToSchema, operation, operations};
+use crate::operations::{operation, operations};
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 
 const DEFAULT_LIMIT: u32 = 50;
 const MAX_LIMIT: u32 = 500;

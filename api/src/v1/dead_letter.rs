@@ -22,10 +22,11 @@ use super::message::{MessagePage, MessageView};
 use super::message::{READERS, changeable, conflict, find, id_view, list_query, page_answer, read_fault};
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
-use crate::operations::{ToSchema, operation, operations};
+use crate::operations::{operation, operations};
 #[cfg(test)]
 use crate::parameters::{Freshness, HubReason};
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 
 operations!(list, groups::groups, get, discard, replay);
 

@@ -15,8 +15,9 @@ use serde::Serialize;
 use crate::auth::Access;
 use crate::extract::{Caller, MAX_TOKEN, Params, bearer, refuse_body, session_cookie};
 use crate::hub::Hub;
-use crate::operations::{ToSchema, operation, operations};
+use crate::operations::{operation, operations};
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 
 operations!(who, sign_in, sign_out);
 

@@ -7,7 +7,7 @@ use hub_core::time::Timestamp;
 use serde::Serialize;
 
 use super::view::{ModeView, StateView};
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// Why a breaker changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]

@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// Why to set a mode, and for how long.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

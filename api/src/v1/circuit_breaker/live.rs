@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::view::{CauseView, CountsView};
 use crate::hub::Hub;
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// How long to wait for other nodes: the call must answer promptly even while a node is down.
 const ANSWER: Duration = Duration::from_millis(500);

@@ -10,7 +10,7 @@ use hub_core::time::Timestamp;
 use serde::Serialize;
 
 use super::live::WindowView;
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// The state of a breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]

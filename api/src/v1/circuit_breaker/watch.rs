@@ -17,8 +17,9 @@ use super::read::{READERS, wanted_state};
 use super::view::{BreakerView, StateView};
 use crate::extract::{Caller, Params};
 use crate::hub::{Hub, Part};
-use crate::operations::{ToSchema, operation};
+use crate::operations::operation;
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 use crate::v1::watch::{Query, Watched, watch as answer};
 
 /// The breakers that have ever changed and match the filter, at one log index.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// Which node to drain.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

@@ -9,7 +9,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use crate::health::CheckView;
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// The cluster, as one node knows it.
 #[derive(Debug, Serialize, ToSchema)]

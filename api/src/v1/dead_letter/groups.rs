@@ -12,8 +12,9 @@ use serde::Serialize;
 
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
-use crate::operations::{ToSchema, operation};
+use crate::operations::operation;
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 use crate::v1::message::{NAME, read_fault, visible_to};
 
 /// Limit on the dead letters counted, which bounds the time an answer takes.

@@ -25,8 +25,9 @@ use crate::extract::{Caller, Media, Params, Trace, idempotency_key, read_body};
 use crate::hub::Hub;
 use crate::json;
 use crate::load::Worth;
-use crate::operations::{ToSchema, operation};
+use crate::operations::operation;
 use crate::problem::{self, Problem};
+use crate::schema::ToSchema;
 
 /// The error for an atomic batch with messages of different transactions.
 const MIXED: &str = "must belong to the same transaction, all or none of them, to be atomic";

@@ -4,7 +4,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// A message to send.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

@@ -30,8 +30,9 @@ use crate::extract::{Caller, Params, Trace, fingerprint, idempotency_key, read_b
 use crate::hub::{Hub, describe};
 use crate::json;
 use crate::load::Worth;
-use crate::operations::{ToSchema, operation};
+use crate::operations::operation;
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 use crate::v1::PREFIX;
 use crate::v1::transaction::may_send_in;
 

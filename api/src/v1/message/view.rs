@@ -15,8 +15,8 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::waiting::{WaitingFor, given_up};
 use crate::extract::Caller;
-use crate::operations::ToSchema;
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 use crate::v1::control::{HUB_CONSISTENCY, word};
 
 /// A message with its current state.

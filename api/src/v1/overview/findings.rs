@@ -13,7 +13,7 @@ use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service
 use hub_core::time::Timestamp;
 use serde::Serialize;
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 use crate::v1::message::{WaitingFor, held_open, obstacle};
 use crate::v1::service::ServiceStatus;
 

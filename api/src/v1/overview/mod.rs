@@ -20,8 +20,9 @@ use self::findings::{Finding, Seen, find, of_retries, seems_whole, sort};
 use super::control::read;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
-use crate::operations::{ToSchema, operation, operations};
+use crate::operations::{operation, operations};
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 use crate::traffic::MinuteView;
 
 /// Maximum number of findings shown.

@@ -12,7 +12,7 @@ use hub_core::time::Timestamp;
 use serde::Serialize;
 
 use super::last_checks::LastChecks;
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// Health of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// A service to register, or to update. `{"name", "url"}` is enough.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 
 use super::headers;
 use super::health_view::{HealthView, ServicePause, ServiceStatus};
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 use crate::v1::circuit_breaker::BreakerSettings;
 use crate::v1::message::AttemptView;
 

@@ -18,8 +18,9 @@ use super::view::ServiceView;
 use crate::events::wants_stream;
 use crate::extract::{Caller, Params};
 use crate::hub::{Hub, Part};
-use crate::operations::{ToSchema, operation};
+use crate::operations::operation;
 use crate::problem::Problem;
+use crate::schema::ToSchema;
 use crate::v1::watch::{Query, Watched, watch as answer};
 
 /// The services that match the filter, at one log index.

@@ -4,7 +4,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 use crate::v1::message::MessageInput;
 
 /// A transaction to begin. Participants and messages may also join later.

@@ -7,7 +7,7 @@ use hub_core::time::Timestamp;
 use hub_core::transaction::{Outcome, Pause, Status, Transaction, TransactionId};
 use serde::Serialize;
 
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 
 /// A transaction in a list.
 #[derive(Debug, Serialize, ToSchema)]

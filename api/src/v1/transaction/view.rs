@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::branch_vote::vote;
-use crate::operations::ToSchema;
+use crate::schema::ToSchema;
 use crate::v1::message::{AcceptedView, WaitingFor};
 
 /// A transaction that was begun.
