@@ -73,11 +73,20 @@ pub(super) struct Remembered {
     pub(super) told: Told,
 }
 
+/// A request id as a number, which is quicker to compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key(u128);
+
+impl From<&RequestId> for Key {
+    fn from(request: &RequestId) -> Self {
+        Self(request.0.as_u128())
+    }
+}
+
 /// Requests of the last minute of state time. An entry is never dropped sooner: a full table refuses new requests instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestTable {
-    /// By the id as a number, which is quicker to compare.
-    by_id: OrdMap<u128, Remembered>,
+    by_id: OrdMap<Key, Remembered>,
     /// Oldest first. State time never steps back, so this is the order of expiry too.
     order: Vector<RequestId>,
     capacity: usize,
@@ -113,7 +122,7 @@ impl RequestTable {
     }
 
     pub(super) fn get(&self, request: &RequestId) -> Option<&Remembered> {
-        self.by_id.get(&request.0.as_u128())
+        self.by_id.get(&Key::from(request))
     }
 
     /// Oldest first.
@@ -123,8 +132,10 @@ impl RequestTable {
 
     /// Appends a request; one that is already there stays as is.
     pub(super) fn push(&mut self, request: RequestId, remembered: Remembered) {
-        match self.by_id.insert(request.0.as_u128(), remembered) {
-            Some(first) => drop(self.by_id.insert(request.0.as_u128(), first)),
+        // Repeats are rare, and `entry` would search the map three times for every request.
+        let key = Key::from(&request);
+        match self.by_id.insert(key, remembered) {
+            Some(first) => drop(self.by_id.insert(key, first)),
             None => self.order.push_back(request),
         }
     }
@@ -134,14 +145,14 @@ impl RequestTable {
             if self.get(oldest).is_some_and(|remembered| remembered.expires_at > clock) {
                 return;
             }
-            self.by_id.remove(&oldest.0.as_u128());
+            self.by_id.remove(&Key::from(oldest));
             self.order.pop_front();
         }
     }
 
     /// Whether the queue lists each request of the map exactly once.
     pub(super) fn is_consistent(&self) -> bool {
-        let named: BTreeSet<_> = self.order.iter().map(|request| request.0.as_u128()).collect();
+        let named: BTreeSet<_> = self.order.iter().map(Key::from).collect();
         self.order.len() == self.by_id.len() && named.iter().eq(self.by_id.keys())
     }
 }

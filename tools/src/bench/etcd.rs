@@ -81,6 +81,7 @@ pub(super) async fn puts(
     rate
 }
 
+/// Boxed, so that the load is compiled and optimised here, not in the crate that awaits it.
 fn measure(clients: &mut [Client], duration: Duration) -> LocalBoxFuture<'_, Result<f64, Error>> {
     Box::pin(async move {
         ready(clients).await?;

@@ -49,6 +49,7 @@ impl Receiver {
     ///
     /// # Errors
     /// When it cannot listen.
+    // Boxed, so that it is compiled and optimised here, not in the crate that awaits it.
     pub fn start(host: IpAddr, ledger: Arc<SharedLedger>) -> LocalBoxFuture<'static, Result<Self, Error>> {
         Box::pin(Self::start_holding(host, ledger, watch::channel(false).1))
     }

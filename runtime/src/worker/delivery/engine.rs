@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::attempt::Attempter;
-use super::metrics::Metrics;
 use super::pace::{self, Pay};
 use super::parked::{Parked, earlier};
 use super::shared::{Held, Shared};
@@ -49,7 +48,6 @@ pub(super) struct Engine {
     permits: Arc<dyn SharedCache>,
     shared: Arc<Shared>,
     attempter: Arc<Attempter>,
-    metrics: Arc<Metrics>,
     attempts: TaskTracker,
     calls: FuturesUnordered<BoxFuture<'static, Done>>,
     /// Whether the queue lets this node deliver.
@@ -78,7 +76,6 @@ impl Engine {
             queue,
             permits,
             shared: Arc::clone(&attempter.shared),
-            metrics: Arc::clone(&attempter.metrics),
             attempter,
             attempts,
             calls: FuturesUnordered::new(),
@@ -103,7 +100,7 @@ impl Engine {
             let draining = drain.is_cancelled();
             self.shared.set_delivering(self.leads && !draining);
             let wait = self.pump();
-            self.metrics.slots_used.set(i64::from(self.shared.table().used()));
+            self.attempter.metrics.slots_used.set(i64::from(self.shared.table().used()));
             if draining && self.is_idle() {
                 return;
             }
@@ -135,7 +132,7 @@ impl Engine {
     fn on_signal(&mut self, signal: QueueSignal) {
         match signal {
             QueueSignal::Claimed(list) => {
-                self.metrics.claimed_at_accept(list.len());
+                self.attempter.metrics.claimed_at_accept(list.len());
                 for claimed in list {
                     let target = claimed.message.target.clone();
                     self.shared.table().arrive(&target);
@@ -203,7 +200,7 @@ impl Engine {
     fn on_claimed(&mut self, mut slots: Vec<Held>, result: Result<Vec<Claimed>, StoreError>) {
         match result {
             Ok(list) => {
-                self.metrics.claimed(list.len());
+                self.attempter.metrics.claimed(list.len());
                 self.shared.unwritten.granted(list.len(), self.shared.clock.now());
                 let served: HashSet<_> = list.iter().map(|claimed| claimed.message.target.clone()).collect();
                 for claimed in list {

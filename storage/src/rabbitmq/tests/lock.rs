@@ -4,17 +4,6 @@ use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
 use super::hub::{sql, until};
 
-/// Updates of `deliveries` wait for as long as a session holds lock 7.
-const SLOW_CHANGES: &str = "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS \
-     $$ BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN NULL; END $$; \
-     CREATE TRIGGER wait BEFORE UPDATE ON deliveries FOR EACH STATEMENT EXECUTE FUNCTION wait()";
-
-/// The same, but only for updates that take rows to publish them.
-const SLOW_PUBLISHING: &str = "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS \
-     $$ BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN NEW; END $$; \
-     CREATE TRIGGER wait BEFORE UPDATE ON deliveries FOR EACH ROW \
-     WHEN (OLD.publish_after IS NULL AND NEW.publish_after IS NOT NULL) EXECUTE FUNCTION wait()";
-
 /// A lock that is held until [`Lock::release`].
 pub(super) struct Lock(PgConnection);
 
@@ -26,13 +15,23 @@ impl Lock {
 
     /// Blocks updates of `deliveries`. Call this once for each database.
     pub(super) async fn on_changes(database: &str) -> Self {
-        sql(database, SLOW_CHANGES).await;
-        Self::take(database, "SELECT pg_advisory_xact_lock(7)").await
+        Self::on_updates(database, "FOR EACH STATEMENT").await
     }
 
     /// Blocks only the taking of parked rows. Call this once for each database.
     pub(super) async fn on_publishing(database: &str) -> Self {
-        sql(database, SLOW_PUBLISHING).await;
+        let which = "FOR EACH ROW WHEN (OLD.publish_after IS NULL AND NEW.publish_after IS NOT NULL)";
+        Self::on_updates(database, which).await
+    }
+
+    /// Makes these updates of `deliveries` wait for an advisory lock, and takes it.
+    async fn on_updates(database: &str, which: &str) -> Self {
+        let trigger = format!(
+            "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS \
+             $$ BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN NEW; END $$; \
+             CREATE TRIGGER wait BEFORE UPDATE ON deliveries {which} EXECUTE FUNCTION wait()"
+        );
+        sql(database, &trigger).await;
         Self::take(database, "SELECT pg_advisory_xact_lock(7)").await
     }
 
