@@ -230,8 +230,9 @@ pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl 
     }
 }
 
-/// Advances the test's clock, and the database's with it.
+/// Advances the test's clock, and the database's with it. The database's goes first: the store looks for expired leases once
+/// after each step of the test's clock, and must find them then.
 pub(crate) async fn advance(base: &Base, clock: &ManualClock, by: Duration) {
+    base.set_clock(clock.now().plus(by)).await;
     clock.advance(by);
-    base.set_clock(clock.now()).await;
 }

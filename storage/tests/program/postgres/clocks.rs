@@ -1,6 +1,7 @@
 //! Tests with clocks that disagree: the database's clock is wrong, or the cluster's time is ahead of the true date because the
 //! cluster was founded with a wrong clock. Durations stay right, and so do the times that the store returns.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use hub_core::port::{Clock, Consistency, DeadLetterOutcome, DeliveryQueue, Messa
 use hub_core::time::{Moment, Timestamp};
 use hub_storage::suite::ManualClock;
 
-use super::base::{Base, Node, deadline};
+use super::base::{Base, Node, deadline, until};
 use super::many::delivered;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -48,9 +49,9 @@ impl Clock for Ahead {
     }
 }
 
-/// Sets the database's clock to `off` milliseconds ahead of the true date.
-async fn set(base: &Base, clock: &Ahead, off: i64) {
-    base.set_clock(Timestamp::from_millis(clock.moment().date.as_millis() + off)).await;
+/// The time that is `off` milliseconds ahead of the true date.
+fn there(clock: &Ahead, off: i64) -> Timestamp {
+    Timestamp::from_millis(clock.moment().date.as_millis() + off)
 }
 
 /// A node and its database, whose clock is `off` milliseconds ahead of the true date.
@@ -65,14 +66,15 @@ impl Stage {
     async fn new(lead: Duration, off: i64) -> Self {
         let base = Base::with_hands().await;
         let clock = Arc::new(Ahead { lead, ..Ahead::default() });
-        set(&base, &clock, off).await;
+        base.set_clock(there(&clock, off)).await;
         let node = Node::start_with(&base.url, 1, clock.clone(), |_| {});
         Self { base, clock, node, off }
     }
 
+    /// The database's clock goes first: see [`super::base::advance`].
     async fn pass(&self, by: Duration) {
+        self.base.set_clock(there(&self.clock, self.off).plus(by)).await;
         self.clock.time.advance(by);
-        set(&self.base, &self.clock, self.off).await;
     }
 
     /// Sends a message that expires in a minute.
@@ -132,7 +134,14 @@ async fn durations_last(lead: Duration, off: i64) {
     let lost = stage.node.claim("lost", 1).await.remove(0).message.id;
 
     stage.pass(MINUTE).await;
-    assert_eq!(stage.sweep().await, 2, "those that were left and lost expire on time");
+    // The store may be ending the lost lease by itself. A sweep does not wait for that.
+    let ended = Cell::new(0);
+    until("those that were left and lost expire on time", || async {
+        let swept = stage.sweep().await;
+        ended.set(ended.get() + swept);
+        ended.get() == 2
+    })
+    .await;
     let lost = stage.get(lost).await;
     assert!(is_close(lost.attempts[0].started_at, began), "{lost:?}");
     let replayed = stage.node.store.replay(rejected, deadline()).await.unwrap();
