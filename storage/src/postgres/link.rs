@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 use super::fault::{Fault, within};
 use super::metrics::UseMetrics;
-use super::pool::{Kept, Pool};
+use super::pool::{Kept, Pool, Purpose};
 
 /// Whether this session cannot write, because of a standby, or a server, role or database that is read-only.
 const READ_ONLY: &str = "SELECT pg_is_in_recovery() OR current_setting('transaction_read_only') = 'on'";
@@ -20,8 +20,7 @@ const READ_ONLY: &str = "SELECT pg_is_in_recovery() OR current_setting('transact
 /// Gives one part of the store access to the server.
 pub(super) struct Link {
     pool: Arc<Pool>,
-    /// Whether statements give up on tables that another session has locked.
-    gives_up: bool,
+    purpose: Purpose,
     metrics: Option<UseMetrics>,
     permits: Semaphore,
     /// Why all statements are refused, if they would hang.
@@ -42,7 +41,7 @@ impl Link {
         let permits = Semaphore::new(usize::try_from(most.max(1)).unwrap_or(1));
         Self {
             pool: Arc::clone(pool),
-            gives_up: false,
+            purpose: Purpose::Work,
             metrics: None,
             permits,
             hold: watch::Sender::new(None),
@@ -52,7 +51,7 @@ impl Link {
     /// Makes statements give up on tables that another session has locked.
     #[must_use]
     pub(super) const fn and_give_up(mut self) -> Self {
-        self.gives_up = true;
+        self.purpose = Purpose::Read;
         self
     }
 
@@ -102,7 +101,7 @@ impl Link {
     /// Whether the server accepts writes, asked over an idle connection; `None` if all are in use.
     pub(super) async fn takes_writes_now(&self, deadline: Instant) -> Option<Result<bool, Fault>> {
         let permit = self.permits.try_acquire().ok()?;
-        let lease = self.lease(permit, self.gives_up, deadline).await;
+        let lease = self.lease(permit, self.purpose, deadline).await;
         let asked = match lease {
             Ok(lease) => self.takes_writes_over(lease, deadline).await,
             Err(fault) => Err(fault),
@@ -134,15 +133,15 @@ impl Link {
 
     /// Takes an idle connection, or makes one.
     pub(super) async fn acquire(&self, deadline: Instant) -> Result<Lease<'_>, Fault> {
-        self.acquire_as(self.gives_up, deadline).await
+        self.acquire_as(self.purpose, deadline).await
     }
 
-    /// Like [`Self::acquire`], but statements give up on tables that another session has locked.
-    pub(super) async fn acquire_impatient(&self, deadline: Instant) -> Result<Lease<'_>, Fault> {
-        self.acquire_as(true, deadline).await
+    /// Like [`Self::acquire`], for writing new messages. Statements give up on tables that another session has locked.
+    pub(super) async fn acquire_to_accept(&self, deadline: Instant) -> Result<Lease<'_>, Fault> {
+        self.acquire_as(Purpose::Accept, deadline).await
     }
 
-    async fn acquire_as(&self, gives_up: bool, deadline: Instant) -> Result<Lease<'_>, Fault> {
+    async fn acquire_as(&self, purpose: Purpose, deadline: Instant) -> Result<Lease<'_>, Fault> {
         if let Some(held) = self.held() {
             return Err(held);
         }
@@ -150,7 +149,7 @@ impl Link {
             Ok(permit) => permit,
             Err(_) => self.wait_for_permit(deadline).await?,
         };
-        self.lease(permit, gives_up, deadline).await
+        self.lease(permit, purpose, deadline).await
     }
 
     async fn wait_for_permit(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, Fault> {
@@ -165,10 +164,10 @@ impl Link {
     async fn lease<'a>(
         &'a self,
         permit: SemaphorePermit<'a>,
-        gives_up: bool,
+        purpose: Purpose,
         deadline: Instant,
     ) -> Result<Lease<'a>, Fault> {
-        let kept = self.pool.get(gives_up, deadline, self.metrics.as_ref()).await?;
+        let kept = self.pool.get(purpose, deadline, self.metrics.as_ref()).await?;
         Ok(Lease { link: self, kept, since: self.pool.now(), _permit: permit })
     }
 

@@ -49,6 +49,23 @@ pub(super) const GIVE_UP: &str = "SET lock_timeout = '1s'";
 /// For sessions that wait for it.
 const WAIT: &str = "SET lock_timeout = 0";
 
+/// What a connection is used for. It keeps its purpose if it can, because the server plans a statement once for each connection,
+/// which takes many times longer than running it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Writes new messages while their senders wait.
+    Accept,
+    Read,
+    Work,
+}
+
+impl Purpose {
+    /// Whether statements give up on tables that another session has locked.
+    const fn gives_up(self) -> bool {
+        !matches!(self, Self::Work)
+    }
+}
+
 /// See the module.
 pub(super) struct Pool {
     options: PgConnectOptions,
@@ -154,20 +171,19 @@ enum Turn {
 /// A connection.
 pub(super) struct Kept {
     pub(super) connection: PgConnection,
-    /// Set to [`GIVE_UP`].
-    gives_up: bool,
+    purpose: Purpose,
     made: Instant,
     used: Instant,
     _counted: Counted,
 }
 
 impl Kept {
-    async fn set(mut self, gives_up: bool, deadline: Instant) -> Result<Self, Fault> {
-        if self.gives_up != gives_up {
-            let how = if gives_up { GIVE_UP } else { WAIT };
+    async fn set(mut self, purpose: Purpose, deadline: Instant) -> Result<Self, Fault> {
+        if self.purpose.gives_up() != purpose.gives_up() {
+            let how = if purpose.gives_up() { GIVE_UP } else { WAIT };
             command(&mut self.connection, "setting up a session", deadline, how).await?;
-            self.gives_up = gives_up;
         }
+        self.purpose = purpose;
         Ok(self)
     }
 }
@@ -249,16 +265,16 @@ impl Pool {
         may
     }
 
-    /// Returns an idle connection with this setting, a new one, or the next that is returned. First come, first served.
+    /// Returns an idle connection with this purpose, a new one, or the next that is returned. First come, first served.
     pub(super) async fn get(
         &self,
-        gives_up: bool,
+        purpose: Purpose,
         deadline: Instant,
         metrics: Option<&UseMetrics>,
     ) -> Result<Kept, Fault> {
         loop {
-            let made = match self.next(gives_up, deadline).await? {
-                Turn::Idle(kept) => match kept.set(gives_up, deadline).await {
+            let made = match self.next(purpose, deadline).await? {
+                Turn::Idle(kept) => match kept.set(purpose, deadline).await {
                     Ok(kept) => return Ok(kept),
                     Err(_) => continue,
                 },
@@ -266,14 +282,14 @@ impl Pool {
             };
             if let Some(made) = made {
                 // Only a setting was sent, so nothing can have been done.
-                let set = made.set(gives_up, deadline).await;
+                let set = made.set(purpose, deadline).await;
                 return set.map_err(|fault| Fault::Unreachable(fault.to_string()));
             }
         }
     }
 
     /// Queues for an idle connection, or for the right to make one.
-    async fn next(&self, gives_up: bool, deadline: Instant) -> Result<Turn, Fault> {
+    async fn next(&self, purpose: Purpose, deadline: Instant) -> Result<Turn, Fault> {
         let busy = || {
             let all = if self.has_some() { "all connections were busy" } else { "no login ended" };
             Fault::Unreachable(format!("{all} until the deadline"))
@@ -282,7 +298,7 @@ impl Pool {
         loop {
             // From here on, no notification is missed.
             let changed = self.connections.changed.notified();
-            if let Some(kept) = self.take(gives_up) {
+            if let Some(kept) = self.take(purpose) {
                 return Ok(Turn::Idle(kept));
             }
             if self.may_connect() {
@@ -300,12 +316,12 @@ impl Pool {
         }
     }
 
-    /// Takes an idle connection: one with this setting while another may be made, otherwise any.
-    fn take(&self, gives_up: bool) -> Option<Kept> {
+    /// Takes an idle connection: one with this purpose while another may be made, otherwise any.
+    fn take(&self, purpose: Purpose) -> Option<Kept> {
         let has_room = self.connections.count.load(Ordering::Relaxed) < self.most;
         let may_make = has_room && self.may_log_in() && !self.is_full();
         let mut state = self.state();
-        match state.idle.iter().rposition(|kept| kept.gives_up == gives_up) {
+        match state.idle.iter().rposition(|kept| kept.purpose == purpose) {
             Some(at) => Some(state.idle.remove(at)),
             None if may_make => None,
             None => state.idle.pop(),
@@ -346,7 +362,7 @@ impl Pool {
             Ok(connection) => {
                 state.trouble = None;
                 let counted = Counted::new(&self.connections);
-                Ok(Some(Kept { connection, gives_up: false, made: now, used: now, _counted: counted }))
+                Ok(Some(Kept { connection, purpose: Purpose::Work, made: now, used: now, _counted: counted }))
             }
             Err(fault) => {
                 metrics.into_iter().for_each(UseMetrics::unreachable);
@@ -403,6 +419,7 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use hub_test_servers::{Kind, Place};
     use secrecy::SecretString;
     use tokio::net::TcpListener;
 
@@ -431,7 +448,7 @@ mod tests {
         let url = format!("postgres://hub@{}/hub?sslmode=disable", silent.local_addr().unwrap());
         let pool = Pool::new(setup::parse(&SecretString::from(url)).unwrap(), 20, Arc::new(RealClock));
         let deadline = pool.now() + Duration::from_millis(300);
-        let callers = (0..20).map(|_| pool.get(false, deadline, None));
+        let callers = (0..20).map(|_| pool.get(Purpose::Work, deadline, None));
         for got in futures::future::join_all(callers).await {
             assert!(matches!(got, Err(Fault::Unreachable(_))));
         }
@@ -440,6 +457,24 @@ mod tests {
             logins += 1;
         }
         assert_eq!(logins, LOGINS);
+    }
+
+    #[tokio::test]
+    async fn reads_leave_the_connection_for_new_messages_alone() {
+        let place = Place::on_shared(Kind::Postgres).await.unwrap();
+        let url = SecretString::from(place.url().to_owned());
+        let pool = Pool::new(setup::parse(&url).unwrap(), 3, Arc::new(RealClock));
+        let deadline = pool.now() + Duration::from_secs(60);
+        setup::prepare(&url, deadline).await.unwrap();
+        let used_for = async |purpose| {
+            let kept = pool.get(purpose, deadline, None).await.unwrap();
+            let made = kept.made;
+            pool.put(kept);
+            made
+        };
+        let first = used_for(Purpose::Accept).await;
+        assert_ne!(used_for(Purpose::Read).await, first);
+        assert_eq!(used_for(Purpose::Accept).await, first);
     }
 
     /// `PgBouncer` loses them, so operators set them for the user.

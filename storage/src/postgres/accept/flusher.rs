@@ -200,7 +200,7 @@ fn turn_away(inner: &Inner, fault: &Fault) {
 async fn attempt(inner: &Inner, batch: &mut Batch, repeated: bool, deadline: Instant) -> Result<(), Fault> {
     let during = "writing messages";
     let part = inner.parts.take();
-    let mut lease = inner.work.acquire_impatient(deadline).await?;
+    let mut lease = inner.work.acquire_to_accept(deadline).await?;
     let connection = lease.connection();
     let mut committed = false;
     let work = async {

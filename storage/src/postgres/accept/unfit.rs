@@ -25,7 +25,7 @@ pub(super) async fn refuse(
         HashSet::from([only.message.id.0])
     } else {
         let part = inner.parts.take();
-        let mut lease = inner.work.acquire_impatient(deadline).await?;
+        let mut lease = inner.work.acquire_to_accept(deadline).await?;
         let found = find(lease.connection(), &open, &inner.ports, part.number, deadline).await;
         let found = lease.close_transaction(found)?;
         inner.parts.put(part);
