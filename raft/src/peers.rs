@@ -12,8 +12,7 @@ use hub_core::time::{Sample, Timestamp};
 use hub_tls::Mode;
 
 use crate::network::{Lane, Transport};
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
+use crate::proto::{self as pb, HubClient};
 
 /// How often each node is asked.
 const ASK: Duration = Duration::from_millis(500);
@@ -115,11 +114,10 @@ impl Peers {
 
     /// Whether the node answered, and can vote from now on.
     async fn ask(&self, node: NodeId) -> bool {
-        let mut client = HubClient::new(self.transport.inner.channel(node, Lane::Calls));
+        let client = HubClient::new(self.transport.inner.channel(node, Lane::Calls));
         let Ok(Ok(reply)) = tokio::time::timeout(ANSWER, client.status(pb::StatusRequest {})).await else {
             return false;
         };
-        let reply = reply.into_inner();
         self.transport.rooms().heard(node, reply.disk_low);
         let votes = !reply.leaving && reply.groups.len() >= self.transport.inner.groups().len();
         let logged = reply.groups.iter().map(|group| (group.group.clone(), group.last_log_index)).collect();
@@ -146,12 +144,12 @@ impl Peers {
 
     async fn wall(&self, node: NodeId, limit: Duration) -> Option<Sample> {
         let clock: &Arc<dyn Clock> = &self.transport.inner.clock;
-        let mut client = HubClient::new(self.transport.inner.channel(node, Lane::Calls));
+        let client = HubClient::new(self.transport.inner.channel(node, Lane::Calls));
         let started = clock.instant();
         let reply =
             tokio::time::timeout(limit, client.wall_clock(pb::WallClockRequest {})).await.ok()?.ok()?;
         let trip = clock.instant().saturating_duration_since(started);
-        let wall = Timestamp::from_millis(reply.into_inner().wall_ms).plus(trip / 2);
+        let wall = Timestamp::from_millis(reply.wall_ms).plus(trip / 2);
         Some(Sample { node, wall })
     }
 }

@@ -2,27 +2,30 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use http_body_util::{BodyExt, Full, Limited};
 use hub_core::error::chain;
 use hub_tls::TrustError;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use hyper::http::uri::PathAndQuery;
 use hyper::{Request, StatusCode, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use opentelemetry_proto::tonic::collector::trace::v1::trace_service_client::TraceServiceClient;
-use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
-};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use prost::Message;
 use tonic::body::Body;
+use tonic::client::Grpc;
+use tonic::codec::{Codec, EncodeBuf, Encoder};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Status};
+use tonic_prost::ProstDecoder;
 
 use super::settings::{Options, Protocol};
 
+/// The call of OTLP over gRPC.
+const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 /// Maximum bytes read of an answer.
 const ANSWER: usize = 64 << 10;
 /// If nothing arrives for this long while a call waits, the HTTP/2 connection is pinged, and has the same time to answer. Both
@@ -77,27 +80,28 @@ impl Collector {
         Ok(Self { client, protocol, uri, headers })
     }
 
-    /// Sends spans, and returns how many of them the collector rejected.
-    pub(crate) async fn send(&self, spans: &ExportTraceServiceRequest) -> Result<u64, Failure> {
+    /// Sends an encoded request with spans, and returns how many of them the collector rejected.
+    pub(crate) async fn send(&self, spans: Bytes) -> Result<u64, Failure> {
         let answer = match self.protocol {
-            Protocol::Grpc => self.call(spans.clone()).await?,
+            Protocol::Grpc => self.call(spans).await?,
             Protocol::Http => self.post(spans).await?,
         };
         let rejected = answer.partial_success.map_or(0, |partial| partial.rejected_spans);
         Ok(u64::try_from(rejected).unwrap_or(0))
     }
 
-    async fn call(&self, spans: ExportTraceServiceRequest) -> Result<ExportTraceServiceResponse, Failure> {
-        let mut service = TraceServiceClient::with_origin(self.client.clone(), self.uri.clone());
+    async fn call(&self, spans: Bytes) -> Result<ExportTraceServiceResponse, Failure> {
+        let mut service = Grpc::with_origin(self.client.clone(), self.uri.clone());
         let metadata = MetadataMap::from_headers(self.headers.clone());
         let request = tonic::Request::from_parts(metadata, Extensions::new(), spans);
-        service.export(request).await.map(tonic::Response::into_inner).map_err(|status| refused(&status))
+        let answer = service.unary(request, PathAndQuery::from_static(EXPORT), Encoded).await;
+        answer.map(tonic::Response::into_inner).map_err(|status| refused(&status))
     }
 
-    async fn post(&self, spans: &ExportTraceServiceRequest) -> Result<ExportTraceServiceResponse, Failure> {
+    async fn post(&self, spans: Bytes) -> Result<ExportTraceServiceResponse, Failure> {
         let unheard = |reason| Failure { reason, may_pass: true };
         let mut request = Request::post(self.uri.clone())
-            .body(Body::new(Full::from(spans.encode_to_vec())))
+            .body(Body::new(Full::from(spans)))
             .map_err(|error| Failure { reason: chain(&error), may_pass: false })?;
         *request.headers_mut() = self.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
@@ -110,6 +114,34 @@ impl Collector {
         // The spans were accepted, even if the body cannot be read.
         let bytes = body.map(|body| body.to_bytes()).unwrap_or_else(|_| Bytes::new());
         Ok(ExportTraceServiceResponse::decode(bytes).unwrap_or_default())
+    }
+}
+
+/// Sends a request that is already encoded.
+struct Encoded;
+
+impl Codec for Encoded {
+    type Encode = Bytes;
+    type Decode = ExportTraceServiceResponse;
+    type Encoder = Self;
+    type Decoder = ProstDecoder<ExportTraceServiceResponse>;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self::Decoder {
+        ProstDecoder::default()
+    }
+}
+
+impl Encoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, request: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.put_slice(&request);
+        Ok(())
     }
 }
 

@@ -1,10 +1,10 @@
 //! Sends spans to the collector in batches. While the collector accepts none, a bounded number of them waits; the log says so
 //! once.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hub_core::port::IdSource;
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -13,6 +13,7 @@ use opentelemetry_proto::transform::trace::tonic::group_spans_by_resource_and_sc
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SpanData;
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -78,22 +79,16 @@ impl Options {
 
 impl Courier {
     /// Sends the spans of the node called `instance` until `stop`, and then the remaining ones, within a short time limit. Can be
-    /// called again after a panic. Boxed, so that the HTTP client is compiled in this crate, not in the one that calls it.
-    pub fn run(
-        &mut self,
-        instance: String,
-        stop: CancellationToken,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-        Box::pin(async move {
-            let late = async {
-                stop.cancelled().await;
-                sleep(LAST).await;
-            };
-            tokio::select! {
-                () = self.carry(instance, &stop) => {}
-                () = late => tracing::debug!("the last spans did not reach the collector in time"),
-            }
-        })
+    /// called again after a panic.
+    pub async fn run(&mut self, instance: String, stop: CancellationToken) {
+        let late = async {
+            stop.cancelled().await;
+            sleep(LAST).await;
+        };
+        tokio::select! {
+            () = self.carry(instance, &stop) => {}
+            () = late => tracing::debug!("the last spans did not reach the collector in time"),
+        }
     }
 
     async fn carry(&mut self, instance: String, stop: &CancellationToken) {
@@ -129,9 +124,9 @@ impl Courier {
     }
 
     /// Sends one batch, and retries while the collector may accept it later.
-    async fn deliver(&mut self, (count, spans): (u64, ExportTraceServiceRequest), stop: &CancellationToken) {
+    async fn deliver(&mut self, (count, spans): (u64, Bytes), stop: &CancellationToken) {
         loop {
-            let failure = match timeout(LIMIT, self.collector.send(&spans)).await {
+            let failure = match timeout(LIMIT, self.collector.send(spans.clone())).await {
                 Ok(Ok(rejected)) => {
                     let rejected = rejected.min(count);
                     self.sent.inc_by(count - rejected);
@@ -175,11 +170,9 @@ impl Courier {
     }
 }
 
-/// The request that carries these spans, and their number.
-fn request(
-    spans: Vec<SpanData>,
-    resource: &ResourceAttributesWithSchema,
-) -> (u64, ExportTraceServiceRequest) {
+/// The number of these spans, and the encoded request that carries them.
+fn request(spans: Vec<SpanData>, resource: &ResourceAttributesWithSchema) -> (u64, Bytes) {
     let count = u64::try_from(spans.len()).unwrap_or(u64::MAX);
-    (count, ExportTraceServiceRequest { resource_spans: group_spans_by_resource_and_scope(spans, resource) })
+    let resource_spans = group_spans_by_resource_and_scope(spans, resource);
+    (count, ExportTraceServiceRequest { resource_spans }.encode_to_vec().into())
 }

@@ -16,7 +16,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -241,8 +240,7 @@ async fn a_connection_that_has_died_in_silence_is_replaced() {
     let url = format!("http://{}", listener.local_addr().unwrap());
     let options = settings(&url).read().unwrap().unwrap();
     let collector = Collector::new(&options, None, Duration::from_millis(50)).unwrap();
-    let spans = ExportTraceServiceRequest::default();
-    let calls = async { while collector.send(&spans).await.is_err() {} };
+    let calls = async { while collector.send(Bytes::new()).await.is_err() {} };
     // Both connections stay open, and nobody reads from them.
     let accepted = async { (listener.accept().await.unwrap(), listener.accept().await.unwrap()) };
     tokio::select! {

@@ -157,8 +157,8 @@ fn what_examples_need_stays_out_of_the_program() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Dependencies that only generated code uses.
-const GENERATED: [(&str, &str); 1] = [("hub-raft", "tonic-prost")];
+/// Dependencies that only generated code uses, or that are listed only to turn on their features.
+const UNNAMED: [(&str, &str); 2] = [("hub-raft", "tonic-prost"), ("hub-api", "flate2")];
 
 #[test]
 fn every_dependency_is_named_by_its_crate() -> anyhow::Result<()> {
@@ -171,7 +171,7 @@ fn every_dependency_is_named_by_its_crate() -> anyhow::Result<()> {
             gather_words(folder.join(part).as_std_path(), &mut words)?;
         }
         let named = |name: &str| {
-            words.contains(&name.replace('-', "_")) || GENERATED.contains(&(package.name.as_str(), name))
+            words.contains(&name.replace('-', "_")) || UNNAMED.contains(&(package.name.as_str(), name))
         };
         let dependencies = package.dependencies.iter().map(|one| one.rename.as_ref().unwrap_or(&one.name));
         unused

@@ -18,8 +18,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use super::core::Core;
 use super::leadership::patience;
 use crate::network::Lane;
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
+use crate::proto::{self as pb, HubClient};
 
 /// Runs in the background, and decides whether this node may send heartbeats.
 pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>) {
@@ -63,7 +62,7 @@ impl<M: StateMachine> Core<M> {
         let me = self.transport.node().0;
         let others: BTreeSet<u64> = sets.iter().flatten().copied().filter(|voter| *voter != me).collect();
         let asked = others.into_iter().map(|voter| async move {
-            let mut client = HubClient::new(self.transport.inner.channel(NodeId(voter), Lane::Calls));
+            let client = HubClient::new(self.transport.inner.channel(NodeId(voter), Lane::Calls));
             let answer = tokio::time::timeout(limit, client.wall_clock(pb::WallClockRequest {})).await;
             matches!(answer, Ok(Ok(_))).then_some(voter)
         });

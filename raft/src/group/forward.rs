@@ -13,9 +13,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::batcher::retry_later;
 use super::core::Core;
 use super::proposal::{Outcome, Pending};
-use crate::network::{Lane, MAX_MESSAGE};
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
+use crate::network::Lane;
+use crate::proto::{self as pb, HubClient};
 
 /// Minimum timeout of a batch. Callers enforce their own deadlines.
 const SHORTEST: Duration = Duration::from_millis(50);
@@ -36,9 +35,7 @@ impl<M: StateMachine> Core<M> {
             proposals: batch.iter().map(proposal_to).collect(),
             timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
         };
-        let mut client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls))
-            .max_encoding_message_size(MAX_MESSAGE)
-            .max_decoding_message_size(MAX_MESSAGE);
+        let client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
         let answered = tokio::select! {
             answered = tokio::time::timeout(limit, client.propose(request)) => Some(answered),
             () = self.replaced(leader), if self.options.repeat_unknown => None,
@@ -49,7 +46,7 @@ impl<M: StateMachine> Core<M> {
             return;
         };
         match answered {
-            Ok(Ok(reply)) => self.take_results(batch, reply.into_inner().results),
+            Ok(Ok(reply)) => self.take_results(batch, reply.results),
             // The connection was never established.
             Ok(Err(status)) if find_cause::<tonic::ConnectError>(&status).is_some() => self.not_sent(batch),
             Ok(Err(status)) => {

@@ -13,8 +13,7 @@ use tokio::sync::{Notify, watch};
 use super::core::{Core, Group};
 use crate::config::Profile;
 use crate::network::Lane;
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
+use crate::proto::{self as pb, HubClient};
 
 /// How long a leader is reported without evidence that a majority follows it. An ordinary election takes less time.
 pub(super) const fn patience(profile: Profile) -> Duration {
@@ -137,11 +136,11 @@ impl<M: StateMachine> Core<M> {
 
     /// Asks the leader of `term` whether it still has a majority. A leader that has lost it reports no leader.
     async fn ask_leader(&self, leader: NodeId, term: u64, limit: Duration) {
-        let mut client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
+        let client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
         let Ok(Ok(reply)) = tokio::time::timeout(limit, client.status(pb::StatusRequest {})).await else {
             return;
         };
-        let groups = reply.into_inner().groups;
+        let groups = reply.groups;
         if let Some(group) = groups.iter().find(|group| *group.group == *self.options.name) {
             self.heard.answered(term, group.term != term || group.leader != 0);
         }

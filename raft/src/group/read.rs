@@ -9,8 +9,7 @@ use tokio::sync::oneshot;
 
 use super::core::Core;
 use crate::network::Lane;
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
+use crate::proto::{self as pb, HubClient};
 
 /// Time limit of one quorum check.
 const ROUND: Duration = Duration::from_secs(2);
@@ -108,14 +107,14 @@ impl<M: StateMachine> Core<M> {
     }
 
     async fn ask_there(&self, leader: NodeId) -> Result<u64, ReadError> {
-        let mut client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
+        let client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
         let request = pb::ReadIndexRequest {
             group: self.options.name.to_string(),
             timeout_ms: u32::try_from(ROUND.as_millis()).unwrap_or(u32::MAX),
         };
         let asked = tokio::time::timeout(ROUND, client.read_index(request)).await;
         let reply = asked.map_err(|_| ReadError::NoLeader)?.map_err(|_| ReadError::NoLeader)?;
-        match reply.into_inner().result {
+        match reply.result {
             Some(pb::read_index_reply::Result::LogId(id)) => Ok(id.index),
             _ => Err(ReadError::NoLeader),
         }

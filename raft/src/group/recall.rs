@@ -20,8 +20,7 @@ use super::core::Core;
 use crate::durable;
 use crate::log_store::OpenError;
 use crate::network::{Inner, Lane};
-use crate::proto::hub_client::HubClient;
-use crate::proto::{self as pb, log_id_from, log_id_to};
+use crate::proto::{self as pb, HubClient, log_id_from, log_id_to};
 use crate::type_config::{C, LogId};
 
 /// Time limit for the other nodes' answers.
@@ -166,9 +165,9 @@ pub(super) async fn ask(
     let others: BTreeSet<NodeId> =
         members.into_iter().chain(met).filter(|node| *node != transport.node).collect();
     let asked = others.into_iter().map(|node| async move {
-        let mut client = HubClient::new(transport.channel(node, Lane::Calls));
+        let client = HubClient::new(transport.channel(node, Lane::Calls));
         let request = pb::RecallRequest { group: group.to_owned() };
-        let reply = tokio::time::timeout(ANSWER, client.recall(request)).await.ok()?.ok()?.into_inner();
+        let reply = tokio::time::timeout(ANSWER, client.recall(request)).await.ok()?.ok()?;
         reply.leads.then(|| Known { acknowledged: reply.acknowledged.as_ref().map(log_id_from) })
     });
     join_all(asked).await.into_iter().flatten().max_by_key(|known| known.acknowledged)

@@ -7,8 +7,7 @@ use hub_core::port::{ClusterError, StateMachine};
 
 use super::core::{Core, Group};
 use crate::network::Lane;
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
+use crate::proto::{self as pb, HubClient};
 
 /// Time for one voter to take over before the next is tried.
 const ATTEMPT: Duration = Duration::from_secs(1);
@@ -85,13 +84,12 @@ impl<M: StateMachine> Core<M> {
             transfer_to: to.map_or(0, |to| to.0),
             timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
         };
-        let mut client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
+        let client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
         let unfinished = |why: String| ClusterError::Unfinished(why);
         let answered = tokio::time::timeout_at(deadline.into(), client.transfer_leader(request)).await;
         let reply = answered
             .map_err(|_| unfinished("the leader did not answer in time".to_owned()))?
-            .map_err(|status| unfinished(status.message().to_owned()))?
-            .into_inner();
+            .map_err(|status| unfinished(status.message().to_owned()))?;
         if reply.leader == 0 { Err(unfinished(reply.error)) } else { Ok(NodeId(reply.leader)) }
     }
 }

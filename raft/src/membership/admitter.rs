@@ -13,9 +13,8 @@ use uuid::Uuid;
 use super::join::{id_from, id_to};
 use crate::group::Group;
 use crate::network::{Admission, Lane};
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
 use crate::proto::join_refused::Reason;
+use crate::proto::{self as pb, HubClient};
 use crate::state_machine::{MemoryState, View};
 use crate::type_config::{C, NodeAddr};
 
@@ -43,6 +42,7 @@ fn refused(reason: Reason, detail: impl Into<String>) -> pb::JoinReply {
 
 #[async_trait]
 impl Admission for Admitter {
+    #[inline] // rarely used
     async fn join(&self, mut request: pb::JoinRequest) -> pb::JoinReply {
         let transport = &self.control.core.transport;
         let cluster = id_from(&request.cluster);
@@ -65,9 +65,9 @@ impl Admission for Admitter {
         };
         request.hops += 1;
         let limit = Duration::from_millis(request.timeout_ms.into()).min(LONGEST);
-        let mut client = HubClient::new(transport.inner.channel(leader, Lane::Calls));
+        let client = HubClient::new(transport.inner.channel(leader, Lane::Calls));
         match tokio::time::timeout(limit, client.join(request)).await {
-            Ok(Ok(reply)) => reply.into_inner(),
+            Ok(Ok(reply)) => reply,
             Ok(Err(status)) => refused(Reason::Unknown, status.message()),
             Err(_) => refused(Reason::Unknown, "the leader did not answer in time"),
         }

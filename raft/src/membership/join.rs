@@ -10,8 +10,7 @@ use hub_tls::Tls;
 use tonic::Status;
 
 use crate::network::{ClusterKey, HandshakeError, Refusal, joiner_channel};
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
+use crate::proto::{self as pb, HubClient};
 
 /// The information that a node sends when it asks to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,7 +136,7 @@ impl Joiner {
         let asked = tokio::time::timeout(limit, async {
             let channel = joiner_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await?;
             let reply = HubClient::new(channel).status(pb::StatusRequest {}).await;
-            Ok::<_, JoinError>(reply.map_err(|status| later(&status))?.into_inner())
+            reply.map_err(|status| later(&status))
         });
         let reply = asked.await.map_err(|_| JoinError::Later("no answer in time".to_owned()))??;
         let cluster = Some(id_from(&reply.cluster)).filter(|cluster| *cluster != 0);
@@ -152,7 +151,7 @@ impl Joiner {
             let request = pb::PromiseRequest { founder: founder.to_owned() };
             HubClient::new(channel).promise(request).await.ok()
         });
-        asked.await.ok().flatten().is_some_and(|reply| reply.into_inner().given)
+        asked.await.ok().flatten().is_some_and(|reply| reply.given)
     }
 
     /// Asks the node at `peer` for admission, or for readmission under a new address.
@@ -178,7 +177,7 @@ impl Joiner {
                 database_id: card.database_id.map(id_to).unwrap_or_default(),
             };
             let reply = HubClient::new(channel).join(request).await;
-            Ok::<_, JoinError>(reply.map_err(|status| later(&status))?.into_inner())
+            reply.map_err(|status| later(&status))
         });
         let reply = asked.await.map_err(|_| JoinError::Later("no answer in time".to_owned()))??;
         match reply.result {

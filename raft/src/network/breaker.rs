@@ -14,10 +14,9 @@ use tonic::{Code, Status};
 use super::dial::Lane;
 use super::health;
 use super::transport::Transport;
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
 use crate::proto::rest::Cause as WhyRest;
 use crate::proto::window::Verdict;
+use crate::proto::{self as pb, HubClient};
 
 /// Asks other nodes. Cheap to clone.
 #[derive(Clone)]
@@ -33,25 +32,27 @@ impl BreakerCalls {
 
 #[async_trait]
 impl BreakerNeighbours for BreakerCalls {
+    #[inline] // rarely used
     async fn window(&self, node: NodeId, service: &ServiceName, limit: Duration) -> Window {
-        let mut client = HubClient::new(self.0.inner.channel(node, Lane::Calls));
+        let client = HubClient::new(self.0.inner.channel(node, Lane::Calls));
         let call = client.see_window(pb::WindowRequest { service: service.to_string() });
         match tokio::time::timeout(limit, call).await {
-            Ok(answer) => told(answer.map(tonic::Response::into_inner)),
+            Ok(answer) => told(answer),
             Err(_) => Window::Unreachable,
         }
     }
 
+    #[inline] // rarely used
     async fn last_checks(
         &self,
         node: NodeId,
         service: &ServiceName,
         limit: Duration,
     ) -> Result<BTreeMap<InstanceId, CheckResult>, Unreported> {
-        let mut client = HubClient::new(self.0.inner.channel(node, Lane::Calls));
+        let client = HubClient::new(self.0.inner.channel(node, Lane::Calls));
         let call = client.see_checks(pb::ChecksRequest { service: service.to_string() });
         match tokio::time::timeout(limit, call).await {
-            Ok(answer) => health::told(answer.map(tonic::Response::into_inner)),
+            Ok(answer) => health::told(answer),
             Err(_) => Err(Unreported::Unreachable),
         }
     }

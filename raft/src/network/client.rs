@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::task::AtomicWaker;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryFutureExt};
 use hub_core::id::NodeId;
 use hub_core::port::AppliedMark;
 use openraft::RaftNetworkFactory;
@@ -27,13 +27,12 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tonic::{Code, Request, Status};
 
+use super::SNAPSHOT_PART;
 use super::dial::Lane;
 use super::transport::Inner;
-use super::{MAX_MESSAGE, SNAPSHOT_PART};
 use crate::metrics::GroupMetrics;
-use crate::proto::hub_client::HubClient;
 use crate::proto::raft_client::RaftClient;
-use crate::proto::{self as pb, Malformed};
+use crate::proto::{self as pb, HubClient, Malformed};
 use crate::state_machine::{CopyFile, SnapshotSource};
 use crate::type_config::{C, LeaderId, LogId, NodeAddr, Vote};
 
@@ -97,7 +96,9 @@ impl Peer {
     fn client(&self, lane: Lane) -> Client {
         // Looked up for each call, because the connection is replaced when the node's address changes.
         let channel = self.network.transport.channel(self.target, lane);
-        RaftClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
+        RaftClient::new(channel)
+            .max_decoding_message_size(pb::MAX_MESSAGE)
+            .max_encoding_message_size(pb::MAX_MESSAGE)
     }
 
     fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<C> {
@@ -332,8 +333,8 @@ impl Peer {
     /// Checks that the node answers. Writing a copy of the state may take minutes, so none is written for an absent node, no
     /// matter how often openraft retries.
     async fn answers(&self) -> Result<(), RPCError<C>> {
-        let mut client = HubClient::new(self.network.transport.channel(self.target, Lane::Calls));
-        let call = client.wall_clock(pb::WallClockRequest {});
+        let client = HubClient::new(self.network.transport.channel(self.target, Lane::Calls));
+        let call = client.wall_clock(pb::WallClockRequest {}).map_ok(tonic::Response::new);
         self.within(RPCTypes::InstallSnapshot, OPEN_STREAM, call).await.map(drop)
     }
 

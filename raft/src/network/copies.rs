@@ -10,11 +10,9 @@ use hub_core::message::Record;
 use hub_core::port::MessageCopies;
 use uuid::Uuid;
 
-use super::MAX_MESSAGE;
 use super::dial::Lane;
 use super::transport::Transport;
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
+use crate::proto::{self as pb, HubClient};
 
 /// Time limit for one node's answer.
 const ANSWER: Duration = Duration::from_secs(2);
@@ -33,17 +31,16 @@ impl CopyCalls {
 
 #[async_trait]
 impl MessageCopies for CopyCalls {
+    #[inline] // rarely used
     async fn copy(&self, id: MessageId) -> Option<Record> {
         for (node, _) in self.0.inner.places() {
             if node == self.0.node() {
                 continue;
             }
-            // As JSON text within JSON, a message can be twice as large.
-            let mut client = HubClient::new(self.0.inner.channel(node, Lane::Calls))
-                .max_decoding_message_size(MAX_MESSAGE);
+            let client = HubClient::new(self.0.inner.channel(node, Lane::Calls));
             let request = pb::CopyRequest { message: Bytes::copy_from_slice(id.0.as_bytes()) };
             let Ok(Ok(reply)) = tokio::time::timeout(ANSWER, client.copy(request)).await else { continue };
-            let found = serde_json::from_slice::<Record>(&reply.into_inner().record).ok();
+            let found = serde_json::from_slice::<Record>(&reply.record).ok();
             if let Some(record) = found.filter(|record| record.message.id == id) {
                 return Some(record);
             }

@@ -12,10 +12,9 @@ use tonic::{Code, Status};
 
 use super::dial::Lane;
 use super::transport::Transport;
-use crate::proto as pb;
 use crate::proto::check_reply::Health as Said;
 use crate::proto::heartbeat_reply::Result as Heard;
-use crate::proto::hub_client::HubClient;
+use crate::proto::{self as pb, HubClient};
 
 /// Asks other nodes. Cheap to clone.
 #[derive(Clone)]
@@ -28,7 +27,7 @@ impl HealthCalls {
         Self(transport.clone())
     }
 
-    fn client(&self, node: NodeId) -> HubClient<tonic::transport::Channel> {
+    fn client(&self, node: NodeId) -> HubClient {
         HubClient::new(self.0.inner.channel(node, Lane::Calls))
     }
 }
@@ -43,11 +42,11 @@ impl HealthNeighbours for HealthCalls {
         deadline: Instant,
     ) -> Result<(), HeartbeatError> {
         let request = pb::HeartbeatRequest { service: service.to_string(), instance: instance.to_string() };
-        let mut client = self.client(node);
+        let client = self.client(node);
         let Ok(Ok(reply)) = tokio::time::timeout_at(deadline.into(), client.heartbeat(request)).await else {
             return Err(HeartbeatError::NoLeader);
         };
-        match reply.into_inner().result() {
+        match reply.result() {
             Heard::Heard => Ok(()),
             Heard::Unknown => Err(HeartbeatError::Unknown),
             Heard::NotExpected => Err(HeartbeatError::NotExpected),
@@ -68,9 +67,9 @@ impl HealthNeighbours for HealthCalls {
             instance: instance.to_string(),
             url: url.to_owned(),
         };
-        let mut client = self.client(node);
+        let client = self.client(node);
         let reply = tokio::time::timeout(limit, client.check(request)).await.ok()?.ok()?;
-        health(reply.into_inner().health())
+        health(reply.health())
     }
 }
 

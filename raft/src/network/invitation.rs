@@ -9,8 +9,7 @@ use hub_core::id::NodeId;
 
 use super::dial::joiner_channel;
 use super::transport::Inner;
-use crate::proto as pb;
-use crate::proto::hub_client::HubClient;
+use crate::proto::{self as pb, HubClient};
 
 /// Time limit for one invitation, and the pause after it.
 const LIMIT: Duration = Duration::from_millis(500);
@@ -63,6 +62,6 @@ async fn send(inner: &Inner, node: NodeId, address: &str) -> Result<(), String> 
         node: node.0,
         nodes: nodes.collect(),
     };
-    let mut client = HubClient::new(channel.map_err(|error| error.to_string())?);
+    let client = HubClient::new(channel.map_err(|error| error.to_string())?);
     client.invite(request).await.map(drop).map_err(|status| status.to_string())
 }

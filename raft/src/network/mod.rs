@@ -31,7 +31,5 @@ pub(crate) use server::{Admission, Endpoint, Parts};
 pub(crate) use transport::Inner;
 pub use transport::{Promise, Transport, TransportOptions, Troubles};
 
-/// Maximum size of a message between nodes.
-pub(crate) const MAX_MESSAGE: usize = 32 << 20;
 /// Size of one part of a snapshot.
 pub(crate) const SNAPSHOT_PART: usize = 512 << 10;

@@ -20,9 +20,8 @@ use super::health;
 use super::incoming::Peer;
 use super::transport::Inner;
 use super::{breaker, copies};
-use crate::proto::hub_server::Hub;
 use crate::proto::raft_server::Raft;
-use crate::proto::{self as pb, Malformed};
+use crate::proto::{self as pb, Hub, Malformed};
 use crate::type_config::{C, LogId};
 
 /// Parts of a snapshot as they arrive.

@@ -27,8 +27,8 @@ use super::key::ClusterKey;
 use super::presence::{Presence, Present};
 use super::rooms::Rooms;
 use super::server::{Admission, Endpoint, Service};
-use crate::proto::hub_server::HubServer;
 use crate::proto::raft_server::RaftServer;
+use crate::proto::{HubServer, MAX_MESSAGE};
 use crate::spawn::Tasks;
 
 /// Pause after a node has refused this one.
@@ -174,8 +174,8 @@ fn serve(inner: &Arc<Inner>, listener: TcpListener) {
         .max_concurrent_streams(4_096)
         // After a freeze, a node finds many calls whose callers have given up.
         .http2_max_pending_accept_reset_streams(Some(4_096))
-        .add_service(RaftServer::new(service.clone()).max_decoding_message_size(super::MAX_MESSAGE))
-        .add_service(HubServer::new(service).max_decoding_message_size(super::MAX_MESSAGE));
+        .add_service(RaftServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE))
+        .add_service(HubServer(service));
     inner.tasks.spawn(async move {
         if let Err(error) = server.serve_with_incoming(ReceiverStream::new(incoming)).await {
             tracing::error!(%error, "the server for other nodes has failed");
