@@ -24,7 +24,10 @@ use crate::schema::ToSchema;
 /// How long to wait before checking again whether the node is ready.
 const RETRY: Duration = Duration::from_secs(1);
 
-operations!(livez, readyz, health, metrics);
+operations! {
+    frequent: [livez, readyz, health, metrics],
+    rare: [],
+}
 
 /// Is the process alive?
 ///

@@ -2,21 +2,29 @@
 
 pub(crate) use hub_api_macros::operation;
 
-/// Defines `routes(prefix)`, which serves these handlers, and `Operations`, which describes them.
+/// Defines `routes(prefix)`, which serves these handlers, and `Operations`, which describes them. `--release` optimises only the
+/// `frequent` ones: the others are compiled in the crate that creates the router.
 macro_rules! operations {
-    ($($($name:ident)::+),+ $(,)?) => {
-        // The caller decides in which crate they are compiled: see `v1::routes`.
+    (frequent: [$($($frequent:ident)::+),* $(,)?], rare: [$($($rare:ident)::+),* $(,)?] $(,)?) => {
         #[inline]
         pub(crate) fn routes(prefix: &str) -> axum::Router<std::sync::Arc<crate::hub::Hub>> {
-            axum::Router::new()$(.route(
-                &[prefix, $($name)::+::PATH].concat(),
-                axum::routing::on($($name)::+::METHOD, $($name)::+),
-            ))+
+            #[inline(never)]
+            fn frequent(_prefix: &str) -> axum::Router<std::sync::Arc<crate::hub::Hub>> {
+                axum::Router::new()$(.route(
+                    &[_prefix, $($frequent)::+::PATH].concat(),
+                    axum::routing::on($($frequent)::+::METHOD, $($frequent)::+),
+                ))*
+            }
+
+            frequent(prefix)$(.route(
+                &[prefix, $($rare)::+::PATH].concat(),
+                axum::routing::on($($rare)::+::METHOD, $($rare)::+),
+            ))*
         }
 
         #[cfg(test)]
         #[derive(utoipa::OpenApi)]
-        #[openapi(paths($($($name)::+),+))]
+        #[openapi(paths($($($frequent)::+,)* $($($rare)::+,)*))]
         pub(crate) struct Operations;
     };
 }

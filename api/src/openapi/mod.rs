@@ -60,20 +60,7 @@ fn described() -> utoipa::openapi::OpenApi {
         .build();
     let components = document.components.get_or_insert_default();
     components.add_security_scheme("token", SecurityScheme::Http(scheme));
-    let v1 = [
-        v1::message::Operations::openapi(),
-        v1::dead_letter::Operations::openapi(),
-        v1::job::Operations::openapi(),
-        v1::service::Operations::openapi(),
-        v1::circuit_breaker::Operations::openapi(),
-        v1::transaction::Operations::openapi(),
-        v1::audit::Operations::openapi(),
-        v1::cluster::Operations::openapi(),
-        v1::overview::Operations::openapi(),
-        v1::session::Operations::openapi(),
-    ];
-    let document = document.merge_from(health::Operations::openapi());
-    v1.into_iter().fold(document, |document, part| document.nest(v1::PREFIX, part))
+    v1::describe(document.merge_from(health::Operations::openapi()))
 }
 
 #[test]

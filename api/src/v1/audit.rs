@@ -25,7 +25,10 @@ const DEFAULT_LIMIT: u32 = 50;
 const MAX_LIMIT: u32 = 500;
 const TIME: &str = "a time as in 2026-11-23T08:55:00Z";
 
-operations!(list);
+operations! {
+    frequent: [],
+    rare: [list],
+}
 
 /// One action by an operator.
 #[derive(Debug, Serialize, ToSchema)]

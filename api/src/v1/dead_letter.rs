@@ -28,7 +28,10 @@ use crate::parameters::{Freshness, HubReason};
 use crate::problem::Problem;
 use crate::schema::ToSchema;
 
-operations!(list, groups::groups, get, discard, replay);
+operations! {
+    frequent: [],
+    rare: [list, groups::groups, get, discard, replay],
+}
 
 /// A dead letter that was sent again or discarded.
 #[derive(Debug, Serialize, ToSchema)]

@@ -23,27 +23,25 @@ pub(crate) use prefix::PREFIX;
 
 use crate::hub::Hub;
 
-/// All calls.
-///
-/// An inline function is compiled in the crate that calls it. So the calls for operators are compiled with the wiring of a node,
-/// which `--release` does not optimise.
-#[inline]
-pub(crate) fn routes() -> Router<Arc<Hub>> {
-    routes_for_services()
-        .merge(dead_letter::routes(PREFIX))
-        .merge(job::routes(PREFIX))
-        .merge(circuit_breaker::routes(PREFIX))
-        .merge(audit::routes(PREFIX))
-        .merge(cluster::routes(PREFIX))
-        .merge(overview::routes(PREFIX))
-        .merge(session::routes(PREFIX))
+/// Lists the areas of the API once, for both the router and the OpenAPI document.
+macro_rules! areas {
+    ($($area:ident),+) => {
+        /// All calls.
+        #[inline] // rarely used
+        pub(crate) fn routes() -> Router<Arc<Hub>> {
+            Router::new()$(.merge($area::routes(PREFIX)))+
+        }
+
+        /// Adds all calls to an OpenAPI document.
+        #[cfg(test)]
+        pub(crate) fn describe(document: utoipa::openapi::OpenApi) -> utoipa::openapi::OpenApi {
+            use utoipa::OpenApi as _;
+            document$(.nest(PREFIX, $area::Operations::openapi()))+
+        }
+    };
 }
 
-/// The calls that services make all the time.
-#[inline(never)]
-fn routes_for_services() -> Router<Arc<Hub>> {
-    message::routes(PREFIX).merge(service::routes(PREFIX)).merge(transaction::routes(PREFIX))
-}
+areas!(message, dead_letter, job, service, circuit_breaker, transaction, audit, cluster, overview, session);
 
 #[cfg(test)]
 mod tests;

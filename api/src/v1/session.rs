@@ -19,7 +19,10 @@ use crate::operations::{operation, operations};
 use crate::problem::Problem;
 use crate::schema::ToSchema;
 
-operations!(who, sign_in, sign_out);
+operations! {
+    frequent: [],
+    rare: [who, sign_in, sign_out],
+}
 
 /// Who calls, and what they may do.
 #[derive(Debug, Serialize, ToSchema)]

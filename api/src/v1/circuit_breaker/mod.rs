@@ -23,15 +23,18 @@ pub use watch::BreakersWatch;
 
 use crate::operations::operations;
 
-operations!(
-    read::list,
-    watch::watch,
-    read::get,
-    read::events,
-    operate::reset,
-    operate::force_open,
-    operate::force_close,
-    operate::observe,
-    operate::auto,
-    config::configure
-);
+operations! {
+    frequent: [],
+    rare: [
+        read::list,
+        watch::watch,
+        read::get,
+        read::events,
+        operate::reset,
+        operate::force_open,
+        operate::force_close,
+        operate::observe,
+        operate::auto,
+        config::configure,
+    ],
+}

@@ -16,14 +16,17 @@ pub use view::{
 
 use crate::operations::operations;
 
-operations!(
-    read::status,
-    read::quorum,
-    operate::drain,
-    operate::undrain,
-    operate::transfer,
-    operate::remove,
-    backup::save,
-    resume::resume,
-    upgrade::finish
-);
+operations! {
+    frequent: [],
+    rare: [
+        read::status,
+        read::quorum,
+        operate::drain,
+        operate::undrain,
+        operate::transfer,
+        operate::remove,
+        backup::save,
+        resume::resume,
+        upgrade::finish,
+    ],
+}

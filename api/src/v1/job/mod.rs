@@ -16,16 +16,19 @@ use hub_core::job::{Action, Job, JobId};
 use crate::operations::operations;
 use crate::problem::Problem;
 
-operations!(
-    operate::begin_with_letters,
-    read::list_of_letters,
-    operate::begin_with_messages,
-    read::list_of_messages,
-    read::get_of_letters,
-    operate::stop_with_letters,
-    read::get_of_messages,
-    operate::stop_with_messages
-);
+operations! {
+    frequent: [],
+    rare: [
+        operate::begin_with_letters,
+        read::list_of_letters,
+        operate::begin_with_messages,
+        read::list_of_messages,
+        read::get_of_letters,
+        operate::stop_with_letters,
+        read::get_of_messages,
+        operate::stop_with_messages,
+    ],
+}
 
 /// The messages that a job is about. Each kind has its own calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,12 +28,7 @@ pub(super) use view::{id_view, page_answer, preview_answer};
 
 use crate::operations::operations;
 
-operations!(
-    send::send,
-    read::list,
-    batch::send_batch,
-    read::get,
-    read::cancel,
-    two_phase::confirm,
-    two_phase::discard
-);
+operations! {
+    frequent: [send::send, read::list, batch::send_batch, read::get, two_phase::confirm, two_phase::discard],
+    rare: [read::cancel],
+}

@@ -34,7 +34,10 @@ const MOST_RETRIES: usize = 20;
 /// How many messages of a service are examined to find the one that was answered with 410.
 const MOST_GONE: u32 = 20;
 
-operations!(overview);
+operations! {
+    frequent: [],
+    rare: [overview],
+}
 
 /// The whole hub at a glance.
 #[derive(Debug, Serialize, ToSchema)]

@@ -29,21 +29,18 @@ pub use watch::{ServiceChanges, ServicesWatch};
 
 use crate::operations::operations;
 
-operations!(
-    change::register,
-    list::list,
-    list::health_of_all,
-    watch::watch,
-    list::get,
-    change::deregister,
-    list::routes,
-    list::health,
-    list::backlog,
-    operate::pause,
-    operate::resume,
-    operate::rotate_secret,
-    probe::test,
-    change::deregister_instance,
-    operate::maintenance,
-    heartbeat::heartbeat
-);
+operations! {
+    frequent: [change::register, list::list, watch::watch, list::get, list::routes, heartbeat::heartbeat],
+    rare: [
+        list::health_of_all,
+        change::deregister,
+        list::health,
+        list::backlog,
+        operate::pause,
+        operate::resume,
+        operate::rotate_secret,
+        probe::test,
+        change::deregister_instance,
+        operate::maintenance,
+    ],
+}

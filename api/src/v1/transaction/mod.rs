@@ -26,18 +26,17 @@ pub(super) use find::{Found, find, may_send_in};
 
 use crate::operations::operations;
 
-operations!(
-    begin::begin,
-    list::list,
-    operate::pause,
-    operate::resume,
-    read::get,
-    read::outcome,
-    join::enlist,
-    join::attach,
-    join::renew,
-    operate::resolve,
-    decide::prepare,
-    decide::commit,
-    decide::roll_back
-);
+operations! {
+    frequent: [
+        begin::begin,
+        read::get,
+        read::outcome,
+        join::enlist,
+        join::attach,
+        join::renew,
+        decide::prepare,
+        decide::commit,
+        decide::roll_back,
+    ],
+    rare: [list::list, operate::pause, operate::resume, operate::resolve],
+}
