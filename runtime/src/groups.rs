@@ -57,6 +57,7 @@ pub fn message_proposals(group: &MessageGroup) -> Arc<dyn Replicator<sqlite::Com
 
 #[async_trait]
 impl Work for Keeper<SqliteMachine> {
+    #[inline] // rarely used
     async fn run(self, _: Tokens) {
         Keeper::run(self).await;
     }

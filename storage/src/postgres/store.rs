@@ -96,6 +96,7 @@ impl MessageStore for Store {
         list::list(&self.inner, filter, after, limit, deadline).await.map_err(Fault::of_read)
     }
 
+    #[inline] // rarely used
     async fn dead_groups(
         &self,
         target: Option<&ServiceName>,
@@ -106,18 +107,22 @@ impl MessageStore for Store {
         groups::dead_groups(&self.inner, target, visible_to, most, deadline).await.map_err(Fault::of_read)
     }
 
+    #[inline] // rarely used
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
         operator::cancel(&self.inner, id, deadline).await
     }
 
+    #[inline] // rarely used
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         operator::replay(&self.inner, id, deadline).await
     }
 
+    #[inline] // rarely used
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         operator::discard(&self.inner, id, deadline).await
     }
 
+    #[inline] // rarely used
     async fn hasten(
         &self,
         target: &ServiceName,
@@ -140,6 +145,7 @@ impl MessageStore for Store {
         claim::waits(&self.inner, self.inner.soon()).await.map_err(Fault::of_read)
     }
 
+    #[inline] // rarely used
     async fn sweep(
         &self,
         registered: &(dyn for<'t> Fn(&'t ServiceName) -> bool + Send + Sync),
@@ -150,6 +156,7 @@ impl MessageStore for Store {
         sweep::sweep(&self.inner, registered, retention, limit, deadline).await
     }
 
+    #[inline] // rarely used
     async fn dead_letter_sizes(
         &self,
         before: Option<MessageId>,
@@ -158,6 +165,7 @@ impl MessageStore for Store {
         surplus::sizes(&self.inner.reads, before, limit, self.inner.soon()).await.map_err(Fault::of_read)
     }
 
+    #[inline] // rarely used
     async fn drop_dead_letters(
         &self,
         surplus: Surplus,

@@ -151,6 +151,7 @@ fn failed(fault: &Fault) -> CopyError {
 
 #[async_trait]
 impl BreakerCopies for Copies {
+    #[inline] // rarely used
     async fn write(
         &self,
         copies: Vec<BreakerCopy>,
@@ -169,6 +170,7 @@ impl BreakerCopies for Copies {
         Ok(())
     }
 
+    #[inline] // rarely used
     async fn finish(
         &self,
         kept: Option<Vec<ServiceName>>,
@@ -191,6 +193,7 @@ impl BreakerCopies for Copies {
         self.run("finish", revision, last, deadline).await.map(drop)
     }
 
+    #[inline] // rarely used
     async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, CopyError> {
         let look = self.look(&[], revision, deadline).await?;
         let own = (self.redis.generation(), revision);

@@ -190,6 +190,7 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.list(filter, after, limit).await?)
     }
 
+    #[inline] // rarely used
     async fn dead_groups(
         &self,
         target: Option<&ServiceName>,
@@ -199,6 +200,7 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.dead_groups(target, visible_to, most).await?)
     }
 
+    #[inline] // rarely used
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
         match self.inner.propose(Command::Cancel(id), deadline).await? {
             Reply::Cancelled(outcome) => Ok(outcome),
@@ -206,6 +208,7 @@ impl MessageStore for Store {
         }
     }
 
+    #[inline] // rarely used
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         match self.inner.propose(Command::Replay(id), deadline).await? {
             Reply::DeadLetter(outcome) => Ok(outcome),
@@ -213,6 +216,7 @@ impl MessageStore for Store {
         }
     }
 
+    #[inline] // rarely used
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         match self.inner.propose(Command::Discard(id), deadline).await? {
             Reply::DeadLetter(outcome) => Ok(outcome),
@@ -220,6 +224,7 @@ impl MessageStore for Store {
         }
     }
 
+    #[inline] // rarely used
     async fn hasten(
         &self,
         target: &ServiceName,
@@ -279,6 +284,7 @@ impl MessageStore for Store {
         }
     }
 
+    #[inline] // rarely used
     async fn dead_letter_sizes(
         &self,
         before: Option<MessageId>,
@@ -287,6 +293,7 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.dead_letter_sizes(before, limit).await?)
     }
 
+    #[inline] // rarely used
     async fn drop_dead_letters(
         &self,
         surplus: Surplus,
