@@ -1,6 +1,8 @@
 //! RabbitMQ restarts, closes connections, and loses messages.
 
 use std::collections::HashSet;
+use std::pin::pin;
+use std::time::Duration;
 
 use anyhow::Context;
 use hub_chaos_tests::{sizes, wait};
@@ -10,6 +12,9 @@ use crate::support::TARGETS;
 
 /// Messages that are accepted while it is down.
 const MEANWHILE: usize = 100;
+/// How often more messages are sent while they must pile up. On a busy machine, the hubs deliver a burst before `rabbitmqctl` has
+/// even started.
+const REFILL: Duration = Duration::from_secs(8);
 
 /// A virtual host that exists only on the old disk.
 const MARK: &str = "mark";
@@ -52,19 +57,23 @@ pub(crate) async fn connections_closed(stage: &mut Stage) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Lets messages pile up in the queue of the first target. Returns their ids, and how many of them no hub has fetched yet.
-async fn pile(stage: &Stage) -> anyhow::Result<(Vec<String>, usize)> {
+/// Lets messages pile up for the first target until `count` finds some in the broker. Returns their ids, and the count.
+async fn pile(
+    stage: &Stage,
+    count: impl AsyncFn(&str) -> anyhow::Result<usize>,
+) -> anyhow::Result<(Vec<String>, usize)> {
     let target = TARGETS.first().context("a target")?;
     stage.receiver.set_delay(SLOW);
-    let ids = stage.burst(target).await?;
-    let depth = wait::until("messages wait in the queue", RECOVERED, async || {
-        let depths = stage.servers.depths().await?;
-        let depth = depths.get(&format!("chaos.{target}")).copied().unwrap_or_default();
-        anyhow::ensure!(depth > 0, "{depths:?}");
-        Ok(Some(depth))
-    })
-    .await?;
-    Ok((ids, depth))
+    let mut ids = stage.burst(target).await?;
+    let mut counted = pin!(wait::until("messages wait in the broker", RECOVERED, async || {
+        Ok(Some(count(target).await?).filter(|count| *count > 0))
+    }));
+    loop {
+        match tokio::time::timeout(REFILL, &mut counted).await {
+            Ok(count) => return Ok((ids, count?)),
+            Err(_) => ids.extend(stage.burst(target).await?),
+        }
+    }
 }
 
 /// Purges all queues, as an operator can.
@@ -72,17 +81,12 @@ pub(crate) async fn purged(stage: &mut Stage) -> anyhow::Result<()> {
     stage.accepts(sizes::of_this_run().between).await?;
     // Like `purge_queue`, which does not report how many messages it removed.
     let purge = "lists:sum([N || Q <- rabbit_amqqueue:list(), {ok, N} <- [rabbit_amqqueue:purge(Q)]]).";
-    let (ids, depth, purged) = wait::until("messages are purged", RECOVERED, async || {
-        let (ids, depth) = pile(stage).await?;
-        let purged: usize = stage.servers.rabbitmqctl(&["eval", purge]).await?.parse()?;
-        // The hubs may just have fetched everything. Then try again with more messages.
-        Ok((purged > 0).then_some((ids, depth, purged)))
-    })
-    .await?;
+    let purge = async |_: &str| Ok(stage.servers.rabbitmqctl(&["eval", purge]).await?.parse()?);
+    let (ids, purged) = pile(stage, purge).await?;
     stage.receiver.set_delay(QUICK);
     stage.arrived(&ids).await?;
     stage.works().await?;
-    stage.happened(format!("RabbitMQ's queue held {depth}; {purged} were purged from all queues"));
+    stage.happened(format!("{purged} messages were purged from RabbitMQ's queues"));
     Ok(())
 }
 
@@ -90,7 +94,10 @@ pub(crate) async fn purged(stage: &mut Stage) -> anyhow::Result<()> {
 pub(crate) async fn wiped(stage: &mut Stage) -> anyhow::Result<()> {
     stage.accepts(sizes::of_this_run().between).await?;
     stage.servers.rabbitmqctl(&["add_vhost", MARK]).await?;
-    let (ids, depth) = pile(stage).await?;
+    let depth = async |target: &str| {
+        Ok(stage.servers.depths().await?.get(&format!("chaos.{target}")).copied().unwrap_or_default())
+    };
+    let (ids, depth) = pile(stage, depth).await?;
     stage.servers.rabbitmq()?.wipe().await?;
     let places = stage.servers.rabbitmqctl(&["list_vhosts"]).await?;
     anyhow::ensure!(
