@@ -1,9 +1,6 @@
-//! Tests of the domain as a whole: in the bytes of every release, against plain models, and with model checkers.
+//! Tests of the domain as a whole: in the bytes of every release, and against plain models.
 
 #![cfg(test)]
 
-mod breaker_model;
-mod cluster_model;
 mod golden;
 mod properties;
-mod transaction_model;

@@ -14,15 +14,29 @@ use machine::Mistake;
 
 use stateright::{Checker, HasDiscoveries, Model};
 
-/// Explores everything up to this many steps. Fails if a property does not hold, or if an outcome that must be possible is not
-/// reached.
-fn holds<M>(model: M, steps: usize, at_least: usize)
+/// A model with a limit on how deep the checker explores it. The limit is the same with and without a mistake: otherwise, a
+/// property could hold only because the search ends before the step that violates it.
+trait Bounded: Model + Send + Sync + 'static {
+    const DEPTH: usize;
+}
+
+impl Bounded for probes::Probes {
+    // Each further step takes several times the memory.
+    const DEPTH: usize = 8;
+}
+
+impl Bounded for votes::Votes {
+    const DEPTH: usize = 10;
+}
+
+/// Explores everything. Fails if a property does not hold, or if an outcome that must be possible is not reached.
+fn holds<M>(model: M, at_least: usize)
 where
-    M: Model + Send + Sync + 'static,
+    M: Bounded,
     M::State: Clone + std::fmt::Debug + std::hash::Hash + PartialEq + Send + Sync,
     M::Action: Clone + std::fmt::Debug + PartialEq,
 {
-    let checker = model.checker().target_max_depth(steps).spawn_bfs().join();
+    let checker = model.checker().target_max_depth(M::DEPTH).spawn_bfs().join();
     checker.assert_properties();
     let states = checker.unique_state_count();
     assert!(states >= at_least, "only {states} states: the model has become too small to prove anything");
@@ -31,23 +45,23 @@ where
 /// Explores until the property is violated.
 fn catches<M>(model: M, property: &'static str)
 where
-    M: Model + Send + Sync + 'static,
+    M: Bounded,
     M::State: Clone + std::fmt::Debug + std::hash::Hash + PartialEq + Send + Sync,
     M::Action: Clone + std::fmt::Debug + PartialEq,
 {
     let enough = HasDiscoveries::AnyOf(BTreeSet::from([property]));
-    let checker = model.checker().target_max_depth(10).finish_when(enough).spawn_bfs().join();
+    let checker = model.checker().target_max_depth(M::DEPTH).finish_when(enough).spawn_bfs().join();
     assert!(checker.discovery(property).is_some(), "{property:?} did not catch the planted mistake");
 }
 
 #[test]
 fn probes_hold() {
-    holds(probes::Probes::of(Mistake::None), 8, 1_000);
+    holds(probes::Probes::of(Mistake::None), 1_000);
 }
 
 #[test]
 fn votes_hold() {
-    holds(votes::Votes::of(Mistake::None), 10, 1_000);
+    holds(votes::Votes::of(Mistake::None), 1_000);
 }
 
 #[test]
@@ -102,7 +116,7 @@ fn a_cluster_that_does_not_hear_objections_is_caught() {
 
 #[test]
 fn votes_hold_in_an_outage() {
-    holds(votes::Votes::in_outage(Mistake::None), 8, 500);
+    holds(votes::Votes::in_outage(Mistake::None), 500);
 }
 
 #[test]

@@ -165,7 +165,12 @@ impl Model for Probes {
         let mut unused = leased.clone();
         unused.second = 6;
         unused.locals[0].granted(4);
-        vec![after(0), after(1), leased, unused]
+        // A probe is under way. From the other states, the search would end before a second one can begin.
+        let step = |world: World, step: Step| self.next_state(&world, step).unwrap();
+        let probing = step(leased.clone(), Step::Try(0));
+        let just_granted =
+            [Step::Tick(6), Step::Try(0), Step::Commit(0), Step::Try(0)].into_iter().fold(after(1), step);
+        vec![after(0), after(1), leased, unused, probing, just_granted]
     }
 
     fn actions(&self, world: &World, steps: &mut Vec<Step>) {
