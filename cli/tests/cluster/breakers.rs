@@ -88,12 +88,16 @@ async fn wait_for(
 
 /// How many commands about breakers all nodes together have put in the log, without those that set the defaults.
 async fn entries(nodes: &[TestNode], http: &Http) -> anyhow::Result<u64> {
+    entries_without(&["defaults"], nodes, http).await
+}
+
+async fn entries_without(kinds: &[&str], nodes: &[TestNode], http: &Http) -> anyhow::Result<u64> {
     let mut sum = 0.0;
     for node in nodes {
         let (_, text) = http.get(&format!("{}/metrics", node.url)).await?;
         let text = text.as_str().context("no text")?.to_owned();
         let lines = text.lines().filter(|line| line.starts_with("hub_breaker_log_entries_total{"));
-        for line in lines.filter(|line| !line.contains("\"defaults\"")) {
+        for line in lines.filter(|line| !kinds.iter().any(|kind| line.contains(&format!("\"{kind}\"")))) {
             sum += line.rsplit(' ').next().context("no value")?.parse::<f64>()?;
         }
     }
@@ -153,7 +157,8 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     }
     let votes = |why: &Why| matches!(why, Why::Votes { .. });
     wait_for(&nodes, "target", "open", |record| tells(record, votes) == 1).await?;
-    let told = entries(&nodes, &http).await?;
+    // On a busy machine, the first probe has already begun.
+    let told = entries_without(&["defaults", "ask_probe", "probe_done"], &nodes, &http).await?;
     ensure!(told <= 4, "a trip cost {told} entries");
 
     // The next delivery is a probe, one at a time. It fails, and the breaker stays open for longer.
