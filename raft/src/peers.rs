@@ -11,8 +11,8 @@ use hub_core::port::{Clock, Trouble};
 use hub_core::time::{Sample, Timestamp};
 use hub_tls::Mode;
 
-use crate::network::{Lane, Transport};
-use crate::proto::{self as pb, HubClient};
+use crate::network::Transport;
+use crate::proto as pb;
 
 /// How often each node is asked.
 const ASK: Duration = Duration::from_millis(500);
@@ -114,7 +114,7 @@ impl Peers {
 
     /// Whether the node answered, and can vote from now on.
     async fn ask(&self, node: NodeId) -> bool {
-        let client = HubClient::new(self.transport.inner.channel(node, Lane::Calls));
+        let client = self.transport.inner.calls(node);
         let Ok(Ok(reply)) = tokio::time::timeout(ANSWER, client.status(pb::StatusRequest {})).await else {
             return false;
         };
@@ -144,7 +144,7 @@ impl Peers {
 
     async fn wall(&self, node: NodeId, limit: Duration) -> Option<Sample> {
         let clock: &Arc<dyn Clock> = &self.transport.inner.clock;
-        let client = HubClient::new(self.transport.inner.channel(node, Lane::Calls));
+        let client = self.transport.inner.calls(node);
         let started = clock.instant();
         let reply =
             tokio::time::timeout(limit, client.wall_clock(pb::WallClockRequest {})).await.ok()?.ok()?;

@@ -17,8 +17,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::core::Core;
 use super::leadership::patience;
-use crate::network::Lane;
-use crate::proto::{self as pb, HubClient};
+use crate::proto as pb;
 
 /// Runs in the background, and decides whether this node may send heartbeats.
 pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>) {
@@ -62,7 +61,7 @@ impl<M: StateMachine> Core<M> {
         let me = self.transport.node().0;
         let others: BTreeSet<u64> = sets.iter().flatten().copied().filter(|voter| *voter != me).collect();
         let asked = others.into_iter().map(|voter| async move {
-            let client = HubClient::new(self.transport.inner.channel(NodeId(voter), Lane::Calls));
+            let client = self.transport.inner.calls(NodeId(voter));
             let answer = tokio::time::timeout(limit, client.wall_clock(pb::WallClockRequest {})).await;
             matches!(answer, Ok(Ok(_))).then_some(voter)
         });

@@ -13,8 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::batcher::retry_later;
 use super::core::Core;
 use super::proposal::{Outcome, Pending};
-use crate::network::Lane;
-use crate::proto::{self as pb, HubClient};
+use crate::proto as pb;
 
 /// Minimum timeout of a batch. Callers enforce their own deadlines.
 const SHORTEST: Duration = Duration::from_millis(50);
@@ -35,7 +34,7 @@ impl<M: StateMachine> Core<M> {
             proposals: batch.iter().map(proposal_to).collect(),
             timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
         };
-        let client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
+        let client = self.transport.inner.calls(leader);
         let answered = tokio::select! {
             answered = tokio::time::timeout(limit, client.propose(request)) => Some(answered),
             () = self.replaced(leader), if self.options.repeat_unknown => None,

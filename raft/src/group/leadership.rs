@@ -12,8 +12,7 @@ use tokio::sync::{Notify, watch};
 
 use super::core::{Core, Group};
 use crate::config::Profile;
-use crate::network::Lane;
-use crate::proto::{self as pb, HubClient};
+use crate::proto as pb;
 
 /// How long a leader is reported without evidence that a majority follows it. An ordinary election takes less time.
 pub(super) const fn patience(profile: Profile) -> Duration {
@@ -136,7 +135,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Asks the leader of `term` whether it still has a majority. A leader that has lost it reports no leader.
     async fn ask_leader(&self, leader: NodeId, term: u64, limit: Duration) {
-        let client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
+        let client = self.transport.inner.calls(leader);
         let Ok(Ok(reply)) = tokio::time::timeout(limit, client.status(pb::StatusRequest {})).await else {
             return;
         };

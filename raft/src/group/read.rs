@@ -8,8 +8,7 @@ use hub_core::port::{ReadError, StateMachine};
 use tokio::sync::oneshot;
 
 use super::core::Core;
-use crate::network::Lane;
-use crate::proto::{self as pb, HubClient};
+use crate::proto as pb;
 
 /// Time limit of one quorum check.
 const ROUND: Duration = Duration::from_secs(2);
@@ -107,7 +106,7 @@ impl<M: StateMachine> Core<M> {
     }
 
     async fn ask_there(&self, leader: NodeId) -> Result<u64, ReadError> {
-        let client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
+        let client = self.transport.inner.calls(leader);
         let request = pb::ReadIndexRequest {
             group: self.options.name.to_string(),
             timeout_ms: u32::try_from(ROUND.as_millis()).unwrap_or(u32::MAX),

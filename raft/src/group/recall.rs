@@ -19,8 +19,8 @@ use tonic::Status;
 use super::core::Core;
 use crate::durable;
 use crate::log_store::OpenError;
-use crate::network::{Inner, Lane};
-use crate::proto::{self as pb, HubClient, log_id_from, log_id_to};
+use crate::network::Inner;
+use crate::proto::{self as pb, log_id_from, log_id_to};
 use crate::type_config::{C, LogId};
 
 /// Time limit for the other nodes' answers.
@@ -165,7 +165,7 @@ pub(super) async fn ask(
     let others: BTreeSet<NodeId> =
         members.into_iter().chain(met).filter(|node| *node != transport.node).collect();
     let asked = others.into_iter().map(|node| async move {
-        let client = HubClient::new(transport.channel(node, Lane::Calls));
+        let client = transport.calls(node);
         let request = pb::RecallRequest { group: group.to_owned() };
         let reply = tokio::time::timeout(ANSWER, client.recall(request)).await.ok()?.ok()?;
         reply.leads.then(|| Known { acknowledged: reply.acknowledged.as_ref().map(log_id_from) })

@@ -6,8 +6,7 @@ use hub_core::id::NodeId;
 use hub_core::port::{ClusterError, StateMachine};
 
 use super::core::{Core, Group};
-use crate::network::Lane;
-use crate::proto::{self as pb, HubClient};
+use crate::proto as pb;
 
 /// Time for one voter to take over before the next is tried.
 const ATTEMPT: Duration = Duration::from_secs(1);
@@ -84,7 +83,7 @@ impl<M: StateMachine> Core<M> {
             transfer_to: to.map_or(0, |to| to.0),
             timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
         };
-        let client = HubClient::new(self.transport.inner.channel(leader, Lane::Calls));
+        let client = self.transport.inner.calls(leader);
         let unfinished = |why: String| ClusterError::Unfinished(why);
         let answered = tokio::time::timeout_at(deadline.into(), client.transfer_leader(request)).await;
         let reply = answered

@@ -12,9 +12,9 @@ use uuid::Uuid;
 
 use super::join::{id_from, id_to};
 use crate::group::Group;
-use crate::network::{Admission, Lane};
+use crate::network::Admission;
+use crate::proto as pb;
 use crate::proto::join_refused::Reason;
-use crate::proto::{self as pb, HubClient};
 use crate::state_machine::{MemoryState, View};
 use crate::type_config::{C, NodeAddr};
 
@@ -65,7 +65,7 @@ impl Admission for Admitter {
         };
         request.hops += 1;
         let limit = Duration::from_millis(request.timeout_ms.into()).min(LONGEST);
-        let client = HubClient::new(transport.inner.channel(leader, Lane::Calls));
+        let client = transport.inner.calls(leader);
         match tokio::time::timeout(limit, client.join(request)).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(status)) => refused(Reason::Unknown, status.message()),

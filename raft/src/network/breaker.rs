@@ -11,12 +11,11 @@ use hub_core::port::{BreakerNeighbours, BreakerView, CheckResult, LiveBreaker, U
 use hub_core::time::Timestamp;
 use tonic::{Code, Status};
 
-use super::dial::Lane;
 use super::health;
 use super::transport::Transport;
+use crate::proto as pb;
 use crate::proto::rest::Cause as WhyRest;
 use crate::proto::window::Verdict;
-use crate::proto::{self as pb, HubClient};
 
 /// Asks other nodes. Cheap to clone.
 #[derive(Clone)]
@@ -34,7 +33,7 @@ impl BreakerCalls {
 impl BreakerNeighbours for BreakerCalls {
     #[inline] // rarely used
     async fn window(&self, node: NodeId, service: &ServiceName, limit: Duration) -> Window {
-        let client = HubClient::new(self.0.inner.channel(node, Lane::Calls));
+        let client = self.0.inner.calls(node);
         let call = client.see_window(pb::WindowRequest { service: service.to_string() });
         match tokio::time::timeout(limit, call).await {
             Ok(answer) => told(answer),
@@ -49,7 +48,7 @@ impl BreakerNeighbours for BreakerCalls {
         service: &ServiceName,
         limit: Duration,
     ) -> Result<BTreeMap<InstanceId, CheckResult>, Unreported> {
-        let client = HubClient::new(self.0.inner.channel(node, Lane::Calls));
+        let client = self.0.inner.calls(node);
         let call = client.see_checks(pb::ChecksRequest { service: service.to_string() });
         match tokio::time::timeout(limit, call).await {
             Ok(answer) => health::told(answer),

@@ -32,7 +32,7 @@ use super::dial::Lane;
 use super::transport::Inner;
 use crate::metrics::GroupMetrics;
 use crate::proto::raft_client::RaftClient;
-use crate::proto::{self as pb, HubClient, Malformed};
+use crate::proto::{self as pb, Malformed};
 use crate::state_machine::{CopyFile, SnapshotSource};
 use crate::type_config::{C, LeaderId, LogId, NodeAddr, Vote};
 
@@ -333,7 +333,7 @@ impl Peer {
     /// Checks that the node answers. Writing a copy of the state may take minutes, so none is written for an absent node, no
     /// matter how often openraft retries.
     async fn answers(&self) -> Result<(), RPCError<C>> {
-        let client = HubClient::new(self.network.transport.channel(self.target, Lane::Calls));
+        let client = self.network.transport.calls(self.target);
         let call = client.wall_clock(pb::WallClockRequest {}).map_ok(tonic::Response::new);
         self.within(RPCTypes::InstallSnapshot, OPEN_STREAM, call).await.map(drop)
     }

@@ -10,9 +10,8 @@ use hub_core::message::Record;
 use hub_core::port::MessageCopies;
 use uuid::Uuid;
 
-use super::dial::Lane;
 use super::transport::Transport;
-use crate::proto::{self as pb, HubClient};
+use crate::proto as pb;
 
 /// Time limit for one node's answer.
 const ANSWER: Duration = Duration::from_secs(2);
@@ -37,7 +36,7 @@ impl MessageCopies for CopyCalls {
             if node == self.0.node() {
                 continue;
             }
-            let client = HubClient::new(self.0.inner.channel(node, Lane::Calls));
+            let client = self.0.inner.calls(node);
             let request = pb::CopyRequest { message: Bytes::copy_from_slice(id.0.as_bytes()) };
             let Ok(Ok(reply)) = tokio::time::timeout(ANSWER, client.copy(request)).await else { continue };
             let found = serde_json::from_slice::<Record>(&reply.record).ok();

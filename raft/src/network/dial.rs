@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Kinds of traffic. Each has its own connection, so that none waits behind another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Lane {
+pub(super) enum Lane {
     /// Entries.
     Append,
     /// Heartbeats, votes and transfers.

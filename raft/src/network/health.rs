@@ -10,11 +10,10 @@ use hub_core::registry::Health;
 use hub_core::time::Timestamp;
 use tonic::{Code, Status};
 
-use super::dial::Lane;
 use super::transport::Transport;
+use crate::proto as pb;
 use crate::proto::check_reply::Health as Said;
 use crate::proto::heartbeat_reply::Result as Heard;
-use crate::proto::{self as pb, HubClient};
 
 /// Asks other nodes. Cheap to clone.
 #[derive(Clone)]
@@ -25,10 +24,6 @@ impl HealthCalls {
     #[must_use]
     pub fn new(transport: &Transport) -> Self {
         Self(transport.clone())
-    }
-
-    fn client(&self, node: NodeId) -> HubClient {
-        HubClient::new(self.0.inner.channel(node, Lane::Calls))
     }
 }
 
@@ -42,7 +37,7 @@ impl HealthNeighbours for HealthCalls {
         deadline: Instant,
     ) -> Result<(), HeartbeatError> {
         let request = pb::HeartbeatRequest { service: service.to_string(), instance: instance.to_string() };
-        let client = self.client(node);
+        let client = self.0.inner.calls(node);
         let Ok(Ok(reply)) = tokio::time::timeout_at(deadline.into(), client.heartbeat(request)).await else {
             return Err(HeartbeatError::NoLeader);
         };
@@ -67,7 +62,7 @@ impl HealthNeighbours for HealthCalls {
             instance: instance.to_string(),
             url: url.to_owned(),
         };
-        let client = self.client(node);
+        let client = self.0.inner.calls(node);
         let reply = tokio::time::timeout(limit, client.check(request)).await.ok()?.ok()?;
         health(reply.health())
     }

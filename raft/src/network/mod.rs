@@ -21,7 +21,7 @@ mod transport;
 pub use breaker::BreakerCalls;
 pub(crate) use client::Network;
 pub use copies::CopyCalls;
-pub(crate) use dial::{Lane, joiner_channel};
+pub(crate) use dial::joiner_channel;
 pub use handshake::{HandshakeError, Refusal};
 pub use health::HealthCalls;
 pub use invitation::Invitation;

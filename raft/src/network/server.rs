@@ -176,72 +176,60 @@ impl Raft for Service {
 
 #[async_trait]
 impl Hub for Service {
-    async fn propose(
-        &self,
-        request: Request<pb::ProposeRequest>,
-    ) -> Result<Response<pb::ProposeReply>, Status> {
+    async fn propose(&self, request: Request<pb::ProposeRequest>) -> Result<pb::ProposeReply, Status> {
         Self::member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
-        Ok(Response::new(group.propose(request).await?))
+        group.propose(request).await
     }
 
-    async fn read_index(
-        &self,
-        request: Request<pb::ReadIndexRequest>,
-    ) -> Result<Response<pb::ReadIndexReply>, Status> {
+    async fn read_index(&self, request: Request<pb::ReadIndexRequest>) -> Result<pb::ReadIndexReply, Status> {
         Self::member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
-        Ok(Response::new(group.read_index(request).await?))
+        group.read_index(request).await
     }
 
-    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinReply>, Status> {
+    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<pb::JoinReply, Status> {
         let admission = self.transport.admission.get();
         let admission =
             admission.ok_or_else(|| Status::unavailable("this node does not admit other nodes yet"))?;
-        Ok(Response::new(admission.join(request.into_inner()).await))
+        Ok(admission.join(request.into_inner()).await)
     }
 
-    async fn invite(&self, request: Request<pb::InviteRequest>) -> Result<Response<pb::InviteReply>, Status> {
+    async fn invite(&self, request: Request<pb::InviteRequest>) -> Result<pb::InviteReply, Status> {
         self.transport.invited(request.into_inner().into());
-        Ok(Response::new(pb::InviteReply {}))
+        Ok(pb::InviteReply {})
     }
 
-    async fn copy(&self, request: Request<pb::CopyRequest>) -> Result<Response<pb::CopyReply>, Status> {
+    async fn copy(&self, request: Request<pb::CopyRequest>) -> Result<pb::CopyReply, Status> {
         Self::member(&request)?;
         let copies = self.transport.copies()?;
-        Ok(Response::new(copies::copied(&copies, &request.into_inner()).await))
+        Ok(copies::copied(&copies, &request.into_inner()).await)
     }
 
-    async fn promise(
-        &self,
-        request: Request<pb::PromiseRequest>,
-    ) -> Result<Response<pb::PromiseReply>, Status> {
+    async fn promise(&self, request: Request<pb::PromiseRequest>) -> Result<pb::PromiseReply, Status> {
         let given = self.transport.promise(&request.into_inner().founder);
-        Ok(Response::new(pb::PromiseReply { given }))
+        Ok(pb::PromiseReply { given })
     }
 
-    async fn recall(&self, request: Request<pb::RecallRequest>) -> Result<Response<pb::RecallReply>, Status> {
+    async fn recall(&self, request: Request<pb::RecallRequest>) -> Result<pb::RecallReply, Status> {
         Self::member(&request)?;
         let node = request.extensions().get::<Peer>().map_or(NodeId(0), |peer| peer.node);
         let group = self.transport.group(&request.into_inner().group);
         let known = group.and_then(|group| group.recall(node));
         let acknowledged = known.flatten().as_ref().map(pb::log_id_to);
-        Ok(Response::new(pb::RecallReply { acknowledged, leads: known.is_some() }))
+        Ok(pb::RecallReply { acknowledged, leads: known.is_some() })
     }
 
-    async fn wall_clock(
-        &self,
-        request: Request<pb::WallClockRequest>,
-    ) -> Result<Response<pb::WallClockReply>, Status> {
+    async fn wall_clock(&self, request: Request<pb::WallClockRequest>) -> Result<pb::WallClockReply, Status> {
         Self::member(&request)?;
-        Ok(Response::new(pb::WallClockReply { wall_ms: self.transport.clock.wall().as_millis() }))
+        Ok(pb::WallClockReply { wall_ms: self.transport.clock.wall().as_millis() })
     }
 
-    async fn status(&self, _: Request<pb::StatusRequest>) -> Result<Response<pb::StatusReply>, Status> {
+    async fn status(&self, _: Request<pb::StatusRequest>) -> Result<pb::StatusReply, Status> {
         let trouble = |Trouble { check, detail, failing }| pb::Trouble { check, detail, failing };
-        Ok(Response::new(pb::StatusReply {
+        Ok(pb::StatusReply {
             node: self.transport.node.0,
             cluster: self.transport.cluster.to_be_bytes().to_vec().into(),
             version: self.transport.version.to_string(),
@@ -250,49 +238,40 @@ impl Hub for Service {
             tls: self.transport.tls_mode().as_str().to_owned(),
             leaving: self.transport.leaving.load(Ordering::Relaxed),
             troubles: self.transport.troubles().into_iter().map(trouble).collect(),
-        }))
+        })
     }
 
     async fn transfer_leader(
         &self,
         request: Request<pb::CommandRequest>,
-    ) -> Result<Response<pb::CommandReply>, Status> {
+    ) -> Result<pb::CommandReply, Status> {
         Self::member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
-        Ok(Response::new(group.hand_over(request).await?))
+        group.hand_over(request).await
     }
 
-    async fn heartbeat(
-        &self,
-        request: Request<pb::HeartbeatRequest>,
-    ) -> Result<Response<pb::HeartbeatReply>, Status> {
+    async fn heartbeat(&self, request: Request<pb::HeartbeatRequest>) -> Result<pb::HeartbeatReply, Status> {
         Self::member(&request)?;
         let answers = self.transport.health_answers()?;
-        Ok(Response::new(health::heard(&*answers, &request.into_inner())))
+        Ok(health::heard(&*answers, &request.into_inner()))
     }
 
-    async fn check(&self, request: Request<pb::CheckRequest>) -> Result<Response<pb::CheckReply>, Status> {
+    async fn check(&self, request: Request<pb::CheckRequest>) -> Result<pb::CheckReply, Status> {
         Self::member(&request)?;
         let answers = self.transport.health_answers()?;
-        Ok(Response::new(health::checked(&*answers, &request.into_inner()).await))
+        Ok(health::checked(&*answers, &request.into_inner()).await)
     }
 
-    async fn see_window(
-        &self,
-        request: Request<pb::WindowRequest>,
-    ) -> Result<Response<pb::WindowReply>, Status> {
+    async fn see_window(&self, request: Request<pb::WindowRequest>) -> Result<pb::WindowReply, Status> {
         Self::member(&request)?;
         let breakers = self.transport.breakers()?;
-        Ok(Response::new(breaker::seen(&*breakers, &request.into_inner())))
+        Ok(breaker::seen(&*breakers, &request.into_inner()))
     }
 
-    async fn see_checks(
-        &self,
-        request: Request<pb::ChecksRequest>,
-    ) -> Result<Response<pb::ChecksReply>, Status> {
+    async fn see_checks(&self, request: Request<pb::ChecksRequest>) -> Result<pb::ChecksReply, Status> {
         Self::member(&request)?;
         let answers = self.transport.health_answers()?;
-        Ok(Response::new(health::reported(&*answers, &request.into_inner())))
+        Ok(health::reported(&*answers, &request.into_inner()))
     }
 }

@@ -28,7 +28,7 @@ use super::presence::{Presence, Present};
 use super::rooms::Rooms;
 use super::server::{Admission, Endpoint, Service};
 use crate::proto::raft_server::RaftServer;
-use crate::proto::{HubServer, MAX_MESSAGE};
+use crate::proto::{HubClient, HubServer, MAX_MESSAGE};
 use crate::spawn::Tasks;
 
 /// Pause after a node has refused this one.
@@ -309,9 +309,14 @@ impl Inner {
     }
 
     /// A connection to `node` for one kind of traffic. It is opened on first use, and reopened when it breaks.
-    pub(crate) fn channel(self: &Arc<Self>, node: NodeId, lane: Lane) -> Channel {
+    pub(super) fn channel(self: &Arc<Self>, node: NodeId, lane: Lane) -> Channel {
         let mut channels = locked(&self.channels);
         channels.entry((node, lane)).or_insert_with(|| dial::channel(Arc::downgrade(self), node)).clone()
+    }
+
+    /// A client for plain calls to a node.
+    pub(crate) fn calls(self: &Arc<Self>, node: NodeId) -> HubClient {
+        HubClient::new(self.channel(node, Lane::Calls))
     }
 
     /// Sets the handler of requests to join. Can be called only once.

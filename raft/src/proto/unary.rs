@@ -90,10 +90,10 @@ macro_rules! unary_service {
     ($name:literal, $service:ident, $client:ident, $server:ident; $($path:literal $call:ident($request:ty) -> $reply:ty;)+) => {
         #[async_trait::async_trait]
         pub(crate) trait $service: Clone + Send + Sync + 'static {
-            $(async fn $call(&self, request: tonic::Request<$request>) -> Result<tonic::Response<$reply>, tonic::Status>;)+
+            $(async fn $call(&self, request: tonic::Request<$request>) -> Result<$reply, tonic::Status>;)+
         }
 
-        pub(crate) struct $client(tonic::transport::Channel);
+        pub(crate) struct $client(pub(super) tonic::transport::Channel);
 
         impl $client {
             pub(crate) const fn new(channel: tonic::transport::Channel) -> Self {
@@ -115,7 +115,7 @@ macro_rules! unary_service {
                     let reply = match path {
                         $($path => {
                             let request = tonic::Request::from_parts(metadata, extensions, unary::decode(message)?);
-                            unary::encode(self.0.$call(request).await?.get_ref())
+                            unary::encode(&self.0.$call(request).await?)
                         })+
                         _ => return Err(tonic::Status::unimplemented(format!("this node does not know {path}"))),
                     };
@@ -146,3 +146,23 @@ macro_rules! unary_service {
 }
 
 pub(super) use unary_service;
+
+#[cfg(test)]
+mod tests {
+    use hub_core::id::NodeId;
+
+    use super::*;
+    use crate::testing::transport;
+
+    #[tokio::test]
+    async fn a_call_of_a_later_version_is_unimplemented() {
+        let ((one, _), (_two, address)) = (transport(1).await, transport(2).await);
+        one.set_address(NodeId(2), &address);
+        let client = one.inner.calls(NodeId(2));
+        assert_eq!(client.status(crate::proto::StatusRequest {}).await.unwrap().node, 2);
+        let path = format!("/{}/Later", <crate::proto::HubServer<()> as tonic::server::NamedService>::NAME);
+        let refused = call(&client.0, path.leak(), Bytes::new()).await.unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::Unimplemented);
+        assert!(refused.message().contains("does not know"), "{refused}");
+    }
+}
