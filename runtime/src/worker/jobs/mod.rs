@@ -108,7 +108,6 @@ impl Jobs {
 #[async_trait]
 impl Work for Jobs {
     /// Runs until `tokens.soft` is cancelled. The next leader continues with the page that is noted.
-    #[inline] // rarely used
     async fn run(self, tokens: Tokens) {
         tokens.soft.run_until_cancelled(self.follow()).await;
     }
