@@ -34,8 +34,8 @@ impl Options {
         let pool = Arc::new(Pool::new(options, connections, Arc::clone(&ports.clock)));
         let inner = Arc::new(Inner {
             work: Link::new(&pool, connections - reads - 1).and_show(ports.metrics.of("work")),
-            own: Link::new(&pool, 1).and_give_up(),
-            reads: Link::new(&pool, reads).and_give_up().and_show(ports.metrics.of("reads")),
+            own: Link::new(&pool, 1).for_reads(),
+            reads: Link::new(&pool, reads).for_reads().and_show(ports.metrics.of("reads")),
             writes: Writes::default(),
             unsent: Unsent::default(),
             queue: Queue::default(),

@@ -48,9 +48,9 @@ impl Link {
         }
     }
 
-    /// Makes statements give up on tables that another session has locked.
+    /// Uses the connections for reads, whose statements give up on tables that another session has locked.
     #[must_use]
-    pub(super) const fn and_give_up(mut self) -> Self {
+    pub(super) const fn for_reads(mut self) -> Self {
         self.purpose = Purpose::Read;
         self
     }
