@@ -1,15 +1,9 @@
 //! The servers that store a cluster's messages.
 
-use std::collections::HashMap;
-use std::time::Duration;
-
 use anyhow::Context;
 use hub_test_servers::{Kind, Place, Server};
 
-use crate::{sizes, wait};
-
-/// Time limit until a command has taken effect on a server.
-const DONE: Duration = Duration::from_secs(120);
+use crate::sizes;
 
 /// Which servers to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,16 +78,6 @@ impl Servers {
         self.postgres.sql("SELECT pg_postmaster_start_time()").await
     }
 
-    /// When RabbitMQ was started.
-    ///
-    /// # Errors
-    /// It does not answer.
-    pub async fn rabbitmq_started(&self) -> anyhow::Result<String> {
-        let milliseconds = "erlang:convert_time_unit(erlang:system_info(start_time) + erlang:time_offset(), \
-                            native, millisecond).";
-        self.rabbitmqctl(&["eval", milliseconds]).await
-    }
-
     /// The id of the current run of Redis.
     ///
     /// # Errors
@@ -102,32 +86,6 @@ impl Servers {
         let info = self.redis()?.redis(&["INFO", "server"]).await?;
         let run = info.lines().find_map(|line| line.trim().strip_prefix("run_id:"));
         Ok(run.context("INFO names no run")?.to_owned())
-    }
-
-    /// Runs `rabbitmqctl` and returns the bare rows. A server that accepts connections may need a moment before it accepts
-    /// commands.
-    ///
-    /// # Errors
-    /// The command is still refused at the end.
-    pub async fn rabbitmqctl(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        let command = [&["rabbitmqctl", "-s"], arguments].concat();
-        wait::until(&format!("{command:?}"), DONE, async || {
-            Ok(Some(self.rabbitmq()?.exec(&command).await?.trim().to_owned()))
-        })
-        .await
-    }
-
-    /// The number of messages in each queue of RabbitMQ that are not delivered to a hub yet.
-    ///
-    /// # Errors
-    /// It does not answer.
-    pub async fn depths(&self) -> anyhow::Result<HashMap<String, usize>> {
-        let rows = self.rabbitmqctl(&["list_queues", "name", "messages_ready"]).await?;
-        let row = |row: &str| {
-            let (name, depth) = row.split_once('\t').context("a name and a number")?;
-            Ok((name.to_owned(), depth.trim().parse()?))
-        };
-        rows.lines().map(row).collect()
     }
 }
 

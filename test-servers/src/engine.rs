@@ -11,16 +11,26 @@ use testcontainers::bollard::query_parameters::{
     KillContainerOptionsBuilder, ListContainersOptionsBuilder, LogsOptionsBuilder,
 };
 use testcontainers::core::client::docker_client_instance;
+use tokio::sync::OnceCell;
 
 /// The Docker engine.
 pub(crate) struct Engine(Docker);
 
 impl Engine {
+    /// The engine's client for this process. Asked for its version, the engine starts two programs, so it is asked only once.
+    ///
+    /// # Errors
+    /// No engine answers.
+    pub(crate) async fn get() -> anyhow::Result<&'static Self> {
+        static ENGINE: OnceCell<Engine> = OnceCell::const_new();
+        ENGINE.get_or_try_init(Self::connect).await
+    }
+
     /// Connects with the newest version of the API that both sides know.
     ///
     /// # Errors
     /// No engine answers.
-    pub(crate) async fn connect() -> anyhow::Result<Self> {
+    async fn connect() -> anyhow::Result<Self> {
         let client = docker_client_instance().await?.negotiate_version().await;
         Ok(Self(client.context("no Docker engine answers: run `deploy/servers images`")?))
     }

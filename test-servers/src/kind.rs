@@ -3,6 +3,9 @@
 /// User, password and database of every test server. They listen only on loopback.
 pub(crate) const LOGIN: &str = "message_hub";
 
+/// The name of RabbitMQ's node. RabbitMQ stores its data under it, so it must not depend on the container's name.
+pub(crate) const NODE: &str = "rabbit@localhost";
+
 /// The kind of server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -56,13 +59,10 @@ impl Kind {
             Self::Postgres => {
                 &[("POSTGRES_USER", LOGIN), ("POSTGRES_PASSWORD", LOGIN), ("POSTGRES_DB", LOGIN)]
             }
-            // RabbitMQ stores its data under this name, so it must not depend on the container's.
             Self::RabbitMq => &[
-                ("RABBITMQ_NODENAME", "rabbit@localhost"),
+                ("RABBITMQ_NODENAME", NODE),
                 ("RABBITMQ_DEFAULT_USER", LOGIN),
                 ("RABBITMQ_DEFAULT_PASS", LOGIN),
-                // Otherwise the idle threads of each `rabbitmqctl` spin.
-                ("RABBITMQ_CTL_ERL_ARGS", "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none"),
             ],
             Self::Redis => &[],
         }

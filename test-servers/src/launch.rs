@@ -159,7 +159,7 @@ pub(crate) async fn wait_until_ready(kind: Kind, port: u16, container: &str) -> 
         }
     };
     if tokio::time::timeout(READY, ready).await.is_err() {
-        let words = Engine::connect().await?.log_tail(container).await;
+        let words = Engine::get().await?.log_tail(container).await;
         anyhow::bail!("{} accepts no connections after {READY:?}; its last output: {words}", kind.name());
     }
     Ok(())

@@ -4,6 +4,7 @@
 //! server that all tests of a run share, which costs much less. Tests need not clean up: a container is removed when its
 //! handle is dropped, and at the latest a second after its process has ended for any reason.
 
+mod broker;
 mod closed;
 mod engine;
 mod kind;
@@ -17,6 +18,7 @@ mod shared;
 /// image; those of 14 and 16 must be pulled.
 pub const POSTGRES_VERSION: &str = "HUB_TEST_POSTGRES";
 
+pub use broker::{BrokerAdmin, Queue};
 pub use closed::Closed;
 pub use kind::Kind;
 pub use server::Server;

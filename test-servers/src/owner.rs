@@ -102,7 +102,7 @@ mod tests {
         std::mem::forget(started);
 
         owner.remove_after()?;
-        let engine = Engine::connect().await?;
+        let engine = Engine::get().await?;
         assert!(engine.exists(&id).await?, "while its owner lives it stays");
         process.kill().await?;
         tokio::time::timeout(std::time::Duration::from_secs(60), async {

@@ -7,7 +7,7 @@ use crate::engine::Engine;
 use crate::kind::{self, LOGIN};
 use crate::launch::{self, Launch, Started};
 use crate::owner::Owner;
-use crate::{Kind, probe};
+use crate::{BrokerAdmin, Kind, probe};
 
 /// Maximum number of attempts to freeze a server that writes to its disk all the time.
 const ATTEMPTS: u32 = 1_000;
@@ -68,7 +68,7 @@ impl Server {
     /// # Errors
     /// It is not running.
     pub async fn kill(&self) -> anyhow::Result<()> {
-        Engine::connect().await?.kill(self.id()).await
+        Engine::get().await?.kill(self.id()).await
     }
 
     /// Starts it after [`Server::stop`] or [`Server::kill`], with its existing data, and waits until it accepts connections.
@@ -125,12 +125,12 @@ impl Server {
         self.start().await
     }
 
-    /// Runs a command inside its container and returns its output, for example `rabbitmqctl close_all_connections bye`.
+    /// Runs a command inside its container and returns its output.
     ///
     /// # Errors
     /// It is not running, or the command did not exit with 0; the error contains the output.
     pub async fn exec(&self, command: &[&str]) -> anyhow::Result<String> {
-        Engine::connect().await?.exec(self.id(), command).await
+        Engine::get().await?.exec(self.id(), command).await
     }
 
     /// PostgreSQL: runs SQL as the superuser in the database `message_hub`, and returns the bare rows.
@@ -139,6 +139,11 @@ impl Server {
     /// As [`Server::exec`].
     pub async fn sql(&self, sql: &str) -> anyhow::Result<String> {
         Ok(self.exec(&kind::psql(LOGIN, sql)).await?.trim_end().to_owned())
+    }
+
+    /// RabbitMQ: administers the virtual host `/`.
+    pub fn admin(&self) -> BrokerAdmin<'_> {
+        BrokerAdmin::new(self.id(), "/")
     }
 
     /// Redis: runs a command in database 0 and returns its output.

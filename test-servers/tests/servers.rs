@@ -8,7 +8,7 @@ use hub_test_servers::{Kind, Place, Server};
 async fn put(kind: Kind, server: &Server) -> anyhow::Result<()> {
     match kind {
         Kind::Postgres => server.sql("CREATE TABLE kept (n int); INSERT INTO kept VALUES (7)").await?,
-        Kind::RabbitMq => server.exec(&["rabbitmqctl", "-q", "add_vhost", "kept"]).await?,
+        Kind::RabbitMq => return server.admin().add_virtual_host("kept").await,
         Kind::Redis => {
             server.redis(&["SET", "kept", "7"]).await?;
             // Until it is on disk.
@@ -21,7 +21,7 @@ async fn put(kind: Kind, server: &Server) -> anyhow::Result<()> {
 async fn is_there(kind: Kind, server: &Server) -> anyhow::Result<bool> {
     let seen = match kind {
         Kind::Postgres => server.sql("SELECT count(*) FROM pg_tables WHERE tablename = 'kept'").await?,
-        Kind::RabbitMq => server.exec(&["rabbitmqctl", "-q", "list_vhosts"]).await?,
+        Kind::RabbitMq => server.admin().virtual_hosts().await?.join("\n"),
         Kind::Redis => server.redis(&["EXISTS", "kept"]).await?,
     };
     Ok(seen.lines().any(|line| line == "1" || line == "kept"))
@@ -82,6 +82,14 @@ async fn arguments_reach_the_program() -> anyhow::Result<()> {
     let server = Server::launch_with(Kind::Postgres, &["-c", "max_connections=23"]).await?;
     assert_eq!(server.sql("SHOW max_connections").await?, "23");
     assert!(server.sql("SELECT nonsense").await.is_err(), "a command that fails is an error");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_call_that_the_broker_refuses_is_an_error() -> anyhow::Result<()> {
+    let place = Place::on_shared(Kind::RabbitMq).await?;
+    assert!(place.admin().permit("nobody", [".*"; 3]).await.is_err(), "it throws");
+    assert!(place.admin().limit("nonsense").await.is_err(), "it returns an error");
     Ok(())
 }
 

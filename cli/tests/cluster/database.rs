@@ -284,8 +284,8 @@ async fn a_broker_carries_what_the_database_keeps() -> anyhow::Result<()> {
         let id = http.send(&node.url, "target", number).await?;
         http.delivered(&node.url, &id).await?;
     }
-    let queues = broker.exec(&["rabbitmqctl", "-q", "list_queues", "name", "type"]).await?;
-    ensure!(queues.contains("shop.target\tquorum"), "{queues}");
+    let queues = broker.admin().queues().await?;
+    ensure!(queues.iter().any(|queue| queue.name == "shop.target" && queue.kind == "quorum"), "{queues:?}");
 
     // Without the broker messages are taken; they are delivered when it is back.
     broker.kill().await?;

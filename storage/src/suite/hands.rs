@@ -13,6 +13,11 @@ pub const HANDS: &str = "CREATE TABLE hands (at timestamptz NOT NULL); \
      INSERT INTO hands VALUES (hub_time(1800000000000)); \
      CREATE OR REPLACE FUNCTION hub_now() RETURNS timestamptz LANGUAGE sql STABLE AS 'SELECT at FROM hands'";
 
+/// Replaces the partitions of such a database with those that a node creates at its time. In a template, this saves most of the
+/// time that a test needs for each copy.
+pub const PARTITIONS: &str = "SELECT hub_drop_partitions(now() + interval '1 year'); \
+     SELECT hub_make_partitions(hub_now(), hub_now() + interval '7 days')";
+
 /// Moves the database's clock with the stage's, over this connection.
 #[must_use]
 pub fn turn_hands(connection: PgConnection) -> Moved {

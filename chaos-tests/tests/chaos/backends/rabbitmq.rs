@@ -12,8 +12,7 @@ use crate::support::TARGETS;
 
 /// Messages that are accepted while it is down.
 const MEANWHILE: usize = 100;
-/// How often more messages are sent while they must pile up. On a busy machine, the hubs deliver a burst before `rabbitmqctl` has
-/// even started.
+/// How often more messages are sent while they must pile up, in case the hubs have already taken the earlier ones.
 const REFILL: Duration = Duration::from_secs(8);
 
 /// A virtual host that exists only on the old disk.
@@ -22,11 +21,11 @@ const MARK: &str = "mark";
 /// Stops it, and starts it again. Messages are accepted meanwhile.
 pub(crate) async fn restarted(stage: &mut Stage) -> anyhow::Result<()> {
     stage.accepts(sizes::of_this_run().between).await?;
-    let before = stage.servers.rabbitmq_started().await?;
+    let before = stage.servers.rabbitmq()?.admin().started().await?;
     stage.servers.rabbitmq()?.stop().await?;
     stage.accepts(MEANWHILE).await?;
     stage.servers.rabbitmq()?.start().await?;
-    let after = stage.servers.rabbitmq_started().await?;
+    let after = stage.servers.rabbitmq()?.admin().started().await?;
     anyhow::ensure!(before != after, "RabbitMQ has been running since {before}: it was not restarted");
     stage.works().await?;
     stage.happened(format!("RabbitMQ was restarted: it started at {before}, and again at {after}"));
@@ -34,8 +33,7 @@ pub(crate) async fn restarted(stage: &mut Stage) -> anyhow::Result<()> {
 }
 
 async fn connections(stage: &Stage) -> anyhow::Result<HashSet<String>> {
-    let rows = stage.servers.rabbitmqctl(&["list_connections", "pid"]).await?;
-    Ok(rows.lines().map(|row| row.trim().to_owned()).collect())
+    Ok(stage.servers.rabbitmq()?.admin().connections().await?.into_iter().collect())
 }
 
 /// Closes all connections, as an operator can.
@@ -44,7 +42,7 @@ pub(crate) async fn connections_closed(stage: &mut Stage) -> anyhow::Result<()> 
     let hubs = stage.cluster.nodes.len();
     let before = connections(stage).await?;
     anyhow::ensure!(before.len() >= hubs, "only {} connections", before.len());
-    stage.servers.rabbitmqctl(&["close_all_connections", "bye"]).await?;
+    stage.servers.rabbitmq()?.admin().close_connections().await?;
     let after = wait::until("all connections are new", RECOVERED, async || {
         let now = connections(stage).await?;
         let all = now.len() >= hubs && now.is_disjoint(&before);
@@ -57,7 +55,7 @@ pub(crate) async fn connections_closed(stage: &mut Stage) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Lets messages pile up for the first target until `count` finds some in the broker. Returns their ids, and the count.
+/// Lets messages pile up for the first target until `count` finds some in its queue. Returns their ids, and the count.
 async fn pile(
     stage: &Stage,
     count: impl AsyncFn(&str) -> anyhow::Result<usize>,
@@ -65,8 +63,11 @@ async fn pile(
     let target = TARGETS.first().context("a target")?;
     stage.receiver.set_delay(SLOW);
     let mut ids = stage.burst(target).await?;
+    let queue = format!("chaos.{target}");
     let mut counted = pin!(wait::until("messages wait in the broker", RECOVERED, async || {
-        Ok(Some(count(target).await?).filter(|count| *count > 0))
+        let count = count(&queue).await?;
+        anyhow::ensure!(count > 0, "{:?}", stage.servers.rabbitmq()?.admin().queues().await?);
+        Ok(Some(count))
     }));
     loop {
         match tokio::time::timeout(REFILL, &mut counted).await {
@@ -76,34 +77,30 @@ async fn pile(
     }
 }
 
-/// Purges all queues, as an operator can.
+/// Purges a queue, as an operator can.
 pub(crate) async fn purged(stage: &mut Stage) -> anyhow::Result<()> {
     stage.accepts(sizes::of_this_run().between).await?;
-    // Like `purge_queue`, which does not report how many messages it removed.
-    let purge = "lists:sum([N || Q <- rabbit_amqqueue:list(), {ok, N} <- [rabbit_amqqueue:purge(Q)]]).";
-    let purge = async |_: &str| Ok(stage.servers.rabbitmqctl(&["eval", purge]).await?.parse()?);
-    let (ids, purged) = pile(stage, purge).await?;
+    let admin = stage.servers.rabbitmq()?.admin();
+    let (ids, purged) = pile(stage, async |queue| admin.purge(queue).await).await?;
     stage.receiver.set_delay(QUICK);
     stage.arrived(&ids).await?;
     stage.works().await?;
-    stage.happened(format!("{purged} messages were purged from RabbitMQ's queues"));
+    stage.happened(format!("{purged} messages were purged from a queue of RabbitMQ"));
     Ok(())
 }
 
 /// Wipes its disk.
 pub(crate) async fn wiped(stage: &mut Stage) -> anyhow::Result<()> {
     stage.accepts(sizes::of_this_run().between).await?;
-    stage.servers.rabbitmqctl(&["add_vhost", MARK]).await?;
-    let depth = async |target: &str| {
-        Ok(stage.servers.depths().await?.get(&format!("chaos.{target}")).copied().unwrap_or_default())
+    let admin = stage.servers.rabbitmq()?.admin();
+    admin.add_virtual_host(MARK).await?;
+    let depth = async |name: &str| {
+        Ok(admin.queues().await?.iter().find(|queue| queue.name == name).map_or(0, |queue| queue.ready))
     };
     let (ids, depth) = pile(stage, depth).await?;
     stage.servers.rabbitmq()?.wipe().await?;
-    let places = stage.servers.rabbitmqctl(&["list_vhosts"]).await?;
-    anyhow::ensure!(
-        !places.lines().any(|place| place.trim() == MARK),
-        "this is still the old disk: {places}"
-    );
+    let places = admin.virtual_hosts().await?;
+    anyhow::ensure!(places == ["/"], "this is still the old disk: {places:?}");
     stage.receiver.set_delay(QUICK);
     stage.arrived(&ids).await?;
     stage.works().await?;

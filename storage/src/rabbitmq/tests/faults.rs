@@ -7,9 +7,7 @@ use lapin::options::{QueueDeclareOptions, QueueDeleteOptions};
 use lapin::types::FieldTable;
 use secrecy::SecretString;
 
-use super::hub::{
-    Hub, LEASE, broker, database, deadline, number, options, rabbitmqctl, service, until, virtual_host,
-};
+use super::hub::{Hub, LEASE, broker, database, deadline, number, options, service, until, virtual_host};
 use super::lock::Lock;
 use crate::rabbitmq::admin::Admin;
 use crate::rabbitmq::{Error, Kind, Options, Prefix, connection};
@@ -124,7 +122,7 @@ async fn connections_closed_by_the_broker_come_back_and_lose_nothing() {
     for round in 1..=3 {
         ids.extend(hub.accept("target", 400).await);
         let before = hub.metric("connections_total");
-        rabbitmqctl(&broker, "close_all_connections", &["bye"]).await;
+        broker.admin().close_connections().await.unwrap();
         ids.extend(hub.accept("target", 400).await);
         until("connected anew", || async { hub.metric("connections_total") > before }).await;
         println!("round {round}: {} of {} delivered", hub.delivered().len(), ids.len());
@@ -158,7 +156,7 @@ async fn what_a_full_queue_refused_is_parked_though_the_connection_ends() {
     })
     .await;
     let refused = all - two.metric("confirmed_total");
-    rabbitmqctl(&broker, "close_all_connections", &["bye"]).await;
+    broker.admin().close_connections().await.unwrap();
     until("connected anew", || async { two.metric("connections_total") == 2 }).await;
     lock.release().await;
     let parked = "SELECT count(*) FROM deliveries WHERE publish_after IS NULL";
@@ -251,7 +249,7 @@ async fn a_broker_without_memory_pauses_publishing_and_not_accepting() {
     hub.deliver(20);
     let mut ids = hub.accept("target", 20).await;
     hub.has_delivered(&ids).await;
-    server.exec(&["rabbitmqctl", "set_vm_memory_high_watermark", "0"]).await.unwrap();
+    server.admin().limit_memory(0.0).await.unwrap();
     // The broker reports this only to publishers.
     ids.extend(hub.accept("target", 5).await);
     until("blocked", || async { hub.metric("blocked") == 1 }).await;
@@ -261,7 +259,7 @@ async fn a_broker_without_memory_pauses_publishing_and_not_accepting() {
     assert!(number(&database, waiting).await >= 300, "accepted and not delivered");
     assert_eq!(hub.metric("confirmed_total"), confirmed, "nothing is taken");
     assert!(hub.queue.due().await.is_ok_and(|(due, _)| due == [service("target")]));
-    server.exec(&["rabbitmqctl", "set_vm_memory_high_watermark", "0.6"]).await.unwrap();
+    server.admin().limit_memory(0.6).await.unwrap();
     hub.has_delivered(&ids).await;
     hub.end().await;
 }

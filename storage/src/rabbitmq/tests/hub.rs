@@ -50,12 +50,6 @@ pub(super) async fn virtual_host() -> String {
     broker().await.url().to_owned()
 }
 
-/// Runs `rabbitmqctl` for this virtual host.
-pub(super) async fn rabbitmqctl(broker: &Place, command: &str, arguments: &[&str]) {
-    let command = [&["rabbitmqctl", "-q", command, "-p", broker.name()], arguments].concat();
-    broker.exec(&command).await.unwrap();
-}
-
 pub(super) async fn number(database: &str, query: &str) -> i64 {
     let mut connection = PgConnection::connect(database).await.unwrap();
     sqlx::query(AssertSqlSafe(query)).fetch_one(&mut connection).await.unwrap().get(0)

@@ -4,7 +4,7 @@ use hub_core::id::RequestId;
 use hub_test_servers::{Kind as Engine, Server};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::hub::{Hub, broker, database, options, rabbitmqctl, service, until, virtual_host};
+use super::hub::{Hub, broker, database, options, service, until, virtual_host};
 use crate::rabbitmq::admin::Admin;
 use crate::rabbitmq::{Error, Standing};
 
@@ -27,7 +27,7 @@ async fn a_limit_of_the_virtual_host_is_named_and_concerns_the_queues_beyond_it(
     let settings = options(broker.url());
     let mut admin = Admin::connect(settings.clone()).await.unwrap();
     admin.set_up(&service("first")).await.unwrap();
-    rabbitmqctl(&broker, "set_vhost_limits", &["{\"max-queues\": 2}"]).await;
+    broker.admin().limit("{\"max-queues\": 2}").await.unwrap();
     let error = admin.set_up(&service("second")).await.unwrap_err();
     assert!(matches!(error, Error::Limit(_)) && !error.is_lasting(), "{error:?}");
     admin.close().await;
@@ -39,13 +39,13 @@ async fn a_limit_of_the_virtual_host_is_named_and_concerns_the_queues_beyond_it(
     let mut ids = hub.accept("first", 5).await;
     hub.has_delivered(&ids).await;
     is_told(&hub, "queue limit").await;
-    rabbitmqctl(&broker, "clear_vhost_limits", &[]).await;
+    broker.admin().clear_limits().await.unwrap();
     ids.extend(waiting);
     hub.has_delivered(&ids).await;
     works(&hub).await;
     hub.end().await;
 
-    rabbitmqctl(&broker, "set_vhost_limits", &["{\"max-connections\": 0}"]).await;
+    broker.admin().limit("{\"max-connections\": 0}").await.unwrap();
     let error = Admin::connect(settings).await.err().unwrap();
     assert!(matches!(error, Error::Limit(_)) && !error.is_lasting(), "{error:?}");
 }
@@ -55,9 +55,9 @@ async fn a_right_that_is_taken_away_is_named() {
     let (database, broker) = (database().await, broker().await);
     // Users belong to the whole broker.
     let poor = format!("poor_{}", broker.name());
-    broker.exec(&["rabbitmqctl", "-q", "add_user", &poor, "poor"]).await.unwrap();
-    let all = [poor.as_str(), ".*", ".*", ".*"];
-    rabbitmqctl(&broker, "set_permissions", &all).await;
+    broker.admin().add_user(&poor, "poor").await.unwrap();
+    let all = [".*"; 3];
+    broker.admin().permit(&poor, all).await.unwrap();
     let login = format!("{poor}:poor@");
     let mut hub =
         Hub::start(1, &database, options(&broker.url().replace("message_hub:message_hub@", &login)));
@@ -66,12 +66,12 @@ async fn a_right_that_is_taken_away_is_named() {
     let mut ids = hub.accept("target", 5).await;
     hub.has_delivered(&ids).await;
     works(&hub).await;
-    rabbitmqctl(&broker, "set_permissions", &[&poor, ".*", "^$", ".*"]).await;
+    broker.admin().permit(&poor, [".*", "^$", ".*"]).await.unwrap();
     // The broker checks the rights again on a new connection.
-    rabbitmqctl(&broker, "close_all_connections", &["bye"]).await;
+    broker.admin().close_connections().await.unwrap();
     ids.extend(hub.accept("target", 5).await);
     is_told(&hub, "ACCESS_REFUSED").await;
-    rabbitmqctl(&broker, "set_permissions", &all).await;
+    broker.admin().permit(&poor, all).await.unwrap();
     hub.has_delivered(&ids).await;
     works(&hub).await;
     hub.end().await;
@@ -85,8 +85,8 @@ async fn a_queue_that_does_not_answer_is_named_and_holds_up_no_other() {
     let mut hub = Hub::start(1, &database, options(&server.url()));
     hub.is_connected().await;
     let leader = async |does: &str| {
-        let call = format!("sys:{does}('%2F_message-hub.silent').");
-        server.exec(&["rabbitmqctl", "-q", "eval", &call]).await.unwrap();
+        let call = format!("ok = sys:{does}('%2F_message-hub.silent')");
+        server.admin().eval(&call).await.unwrap();
     };
     let waiting = hub.accept("silent", 5).await;
     until("its queue is there", async || hub.metric("confirmed_total") == 5).await;
@@ -117,7 +117,7 @@ async fn a_policy_that_drops_messages_is_found() {
     let mark = |number| RequestId(uuid::Uuid::from_u128(number));
     assert_eq!(admin.try_keeping(mark(1)).await.unwrap(), (200, 200));
     for (number, policy) in [(2, r#"{"message-ttl": 100}"#), (3, r#"{"max-length": 50}"#)] {
-        rabbitmqctl(&broker, "set_policy", &["drops", "^message-hub", policy]).await;
+        broker.admin().set_policy("^message-hub", "all", policy).await.unwrap();
         let (left, all) = admin.try_keeping(mark(number)).await.unwrap();
         assert!(left <= 50 && all == 200, "{policy}: {left} of {all}");
     }
@@ -129,16 +129,14 @@ async fn only_policies_for_the_hubs_type_of_queue_count() {
     let broker = broker().await;
     let admin = Admin::connect(options(broker.url())).await.unwrap();
     for (number, kind, left) in [(1, "classic_queues", 200), (2, "quorum_queues", 50)] {
-        let policy = ["--apply-to", kind, "drops", "^message-hub", r#"{"max-length": 50}"#];
-        rabbitmqctl(&broker, "set_policy", &policy).await;
+        broker.admin().set_policy("^message-hub", kind, r#"{"max-length": 50}"#).await.unwrap();
         let mark = RequestId(uuid::Uuid::from_u128(number));
         assert_eq!(admin.try_keeping(mark).await.unwrap(), (left, 200), "{kind}");
     }
     let vhost = format!("-p '{}' ", broker.name());
     assert!(admin.policies_command().contains(&vhost), "{}", admin.policies_command());
     admin.close().await;
-    let queues = broker.exec(&["rabbitmqctl", "-q", "list_queues", "-p", broker.name(), "name"]).await;
-    assert!(!queues.unwrap().contains("trial"), "a queue is left");
+    assert_eq!(broker.admin().queues().await.unwrap(), [], "a queue is left");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
