@@ -10,14 +10,17 @@ use hub_storage::redis::Copies;
 use hub_storage::suite::ManualClock;
 use hub_storage::suite::copying::{Case, Found, Kept, cases, copy};
 use hub_test_servers::{Kind, Place, Server};
-use redis::AsyncCommands;
 use redis::aio::{MultiplexedConnection, PubSub};
+use redis::{AsyncCommands, AsyncConnectionConfig};
 use serde_json::Value;
 
 use super::support::{Cluster, patient, shares, stands_alone, until};
 
 async fn connect(url: &str) -> MultiplexedConnection {
-    redis::Client::open(url).unwrap().get_multiplexed_async_connection().await.unwrap()
+    // By default, the client waits half a second for an answer, which is too short on a busy machine.
+    let limit = Some(Duration::from_secs(60));
+    let config = AsyncConnectionConfig::new().set_connection_timeout(limit).set_response_timeout(limit);
+    redis::Client::open(url).unwrap().get_multiplexed_async_connection_with_config(&config).await.unwrap()
 }
 
 async fn values(url: &str, hash: &str) -> Vec<(String, Value)> {
