@@ -113,8 +113,11 @@ impl<'a> BrokerAdmin<'a> {
 
     /// The queues.
     pub async fn queues(&self) -> anyhow::Result<Vec<Queue>> {
-        let print = r#"[io:format("~s ~s ~w~n", [element(4, Name), Type, Ready])
-            || [{_, Name}, {_, Type}, {_, Ready}] <- rabbit_amqqueue:info_all(Host, [name, type, messages_ready])]"#;
+        let print = r#"lists:foreach(
+            fun([{name, Name}, {type, Type}, {messages_ready, Ready}]) ->
+                io:format("~s ~s ~w~n", [element(4, Name), Type, Ready])
+            end,
+            rabbit_amqqueue:info_all(Host, [name, type, messages_ready]))"#;
         let queue = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
             [name, kind, ready] => Ok(Queue { name: name.into(), kind: kind.into(), ready: ready.parse()? }),
             _ => anyhow::bail!("not a queue: {line}"),

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use axum::Router;
@@ -115,6 +115,8 @@ async fn attempts(http: &Http, url: &str, id: &str) -> anyhow::Result<usize> {
 }
 
 const SETTINGS: &[(&str, &str)] = &[("breakers.timeout", "2s"), ("breakers.threshold", "3")];
+/// That timeout.
+const OPEN_FOR: Duration = Duration::from_secs(2);
 
 async fn postgres() -> anyhow::Result<String> {
     Ok(Place::on_shared(Kind::Postgres).await?.url().to_owned())
@@ -150,15 +152,19 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     ensure!(entries(&nodes, &http).await? == 0, "deliveries cost entries");
 
     target.well.store(false, Ordering::SeqCst);
-    let healthy = target.calls();
+    #[expect(clippy::disallowed_methods, reason = "the nodes run in real time")]
+    let (healthy, since) = (target.calls(), Instant::now());
     let mut ids = Vec::new();
     for number in 0..30 {
         ids.push(http.send(&nodes[number % 3].url, "target", number).await?);
     }
     let votes = |why: &Why| matches!(why, Why::Votes { .. });
     wait_for(&nodes, "target", "open", |record| tells(record, votes) == 1).await?;
-    // On a busy machine, the first probe has already begun.
-    let told = entries_without(&["defaults", "ask_probe", "probe_done"], &nodes, &http).await?;
+    let mut told = entries(&nodes, &http).await?;
+    // On a busy machine, it may already be time for the first probe.
+    if since.elapsed() >= OPEN_FOR {
+        told = entries_without(&["defaults", "ask_probe", "probe_done"], &nodes, &http).await?;
+    }
     ensure!(told <= 4, "a trip cost {told} entries");
 
     // The next delivery is a probe, one at a time. It fails, and the breaker stays open for longer.

@@ -46,7 +46,7 @@ mod row;
 mod scratch;
 mod service;
 mod settle;
-mod setup;
+pub(crate) mod setup;
 mod signals;
 mod store;
 mod surplus;

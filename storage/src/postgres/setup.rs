@@ -18,10 +18,10 @@ pub(super) const OLDEST: i32 = 130_000;
 pub(super) const GOOD: i32 = 150_000;
 
 /// Partitions are created for this many days ahead.
-pub(super) const DAYS_AHEAD: i32 = 7;
+pub(crate) const DAYS_AHEAD: i32 = 7;
 
 /// Creates the partitions of today and the coming days.
-pub(super) const MAKE_AHEAD: &str =
+pub(crate) const MAKE_AHEAD: &str =
     "SELECT hub_make_partitions(hub_now(), hub_now() + $1 * interval '1 day')";
 
 /// Whether the partitions of coming days can be created: by a function that runs with its owner's rights, or because the user has

@@ -3,20 +3,27 @@
 use std::sync::Arc;
 
 use hub_core::time::Timestamp;
-use sqlx::PgConnection;
+use sqlx::{Connection, PgConnection};
 use tokio::sync::Mutex;
 
 use super::{Moved, Moving};
+use crate::postgres::setup::{DAYS_AHEAD, MAKE_AHEAD};
 
 /// Gives a migrated database such a clock. It shows the same time as a new [`ManualClock`](super::ManualClock).
 pub const HANDS: &str = "CREATE TABLE hands (at timestamptz NOT NULL); \
      INSERT INTO hands VALUES (hub_time(1800000000000)); \
      CREATE OR REPLACE FUNCTION hub_now() RETURNS timestamptz LANGUAGE sql STABLE AS 'SELECT at FROM hands'";
 
-/// Replaces the partitions of such a database with those that a node creates at its time. In a template, this saves most of the
-/// time that a test needs for each copy.
-pub const PARTITIONS: &str = "SELECT hub_drop_partitions(now() + interval '1 year'); \
-     SELECT hub_make_partitions(hub_now(), hub_now() + interval '7 days')";
+/// Replaces the partitions of such a database with those that a node creates at its time. Do this in a template, so that no node
+/// has to do it in each copy.
+///
+/// # Errors
+/// The database refuses.
+pub async fn make_partitions(mut connection: PgConnection) -> sqlx::Result<()> {
+    sqlx::query("SELECT hub_drop_partitions(now() + interval '1 year')").execute(&mut connection).await?;
+    sqlx::query(MAKE_AHEAD).bind(DAYS_AHEAD).execute(&mut connection).await?;
+    connection.close().await
+}
 
 /// Moves the database's clock with the stage's, over this connection.
 #[must_use]

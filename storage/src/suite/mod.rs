@@ -30,7 +30,7 @@ use hub_core::port::{AuditLog, BacklogLimits, DeliveryQueue, MessageStore, Store
 use hub_core::time::Timestamp;
 
 pub use archiving::ended;
-pub use hands::{HANDS, PARTITIONS, turn_hands};
+pub use hands::{HANDS, make_partitions, turn_hands};
 pub use kit::{Ids, ManualClock, RealClock, TestSlots, plain_message};
 pub use local::{LocalReplicator, store_ports};
 

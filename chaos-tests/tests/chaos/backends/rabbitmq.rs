@@ -65,9 +65,7 @@ async fn pile(
     let mut ids = stage.burst(target).await?;
     let queue = format!("chaos.{target}");
     let mut counted = pin!(wait::until("messages wait in the broker", RECOVERED, async || {
-        let count = count(&queue).await?;
-        anyhow::ensure!(count > 0, "{:?}", stage.servers.rabbitmq()?.admin().queues().await?);
-        Ok(Some(count))
+        Ok(Some(count(&queue).await?).filter(|count| *count > 0))
     }));
     loop {
         match tokio::time::timeout(REFILL, &mut counted).await {

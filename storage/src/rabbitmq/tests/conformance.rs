@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use super::hub::{Hub, copy_of, database, options, sql, virtual_host};
 use crate::rabbitmq::broker::Shared;
 use crate::rabbitmq::{Prefix, Queue};
-use crate::suite::{self, BACKLOG, HANDS, ManualClock, PARTITIONS, Stage, turn_hands};
+use crate::suite::{self, BACKLOG, HANDS, ManualClock, Stage, make_partitions, turn_hands};
 
 const CLAIMABLE: &str = "SELECT count(*) FROM deliveries WHERE target = $1 AND owner IS NULL AND due <= hub_now() \
      AND (expires_at IS NULL OR expires_at > hub_now())";
@@ -104,7 +104,7 @@ async fn on_fresh_stage(number: usize, tables: &str, broker: &str, case: &suite:
 async fn rabbitmq_before_postgres_passes_every_case() {
     let (tables, broker) = (database().await, virtual_host().await);
     sql(&tables, HANDS).await;
-    sql(&tables, PARTITIONS).await;
+    make_partitions(PgConnection::connect(&tables).await.unwrap()).await.unwrap();
     let cases = suite::cases();
     let runs = cases.iter().enumerate().map(|(number, case)| on_fresh_stage(number, &tables, &broker, case));
     stream::iter(runs).buffer_unordered(suite::AT_A_TIME).collect::<()>().await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use hub_core::port::Clock;
-use hub_storage::suite::{self, BACKLOG, ManualClock, PARTITIONS, Stage, turn_hands};
+use hub_storage::suite::{self, BACKLOG, ManualClock, Stage, make_partitions, turn_hands};
 
 use super::base::{Base, Node};
 
@@ -35,7 +35,7 @@ async fn on_fresh_stage(number: usize, tables: &Base, case: &suite::Case) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgres_passes_every_case() {
     let (tables, cases) = (Base::with_hands().await, suite::cases());
-    tables.sql(PARTITIONS).await;
+    make_partitions(tables.connect().await).await.unwrap();
     let runs = cases.iter().enumerate().map(|(number, case)| on_fresh_stage(number, &tables, case));
     stream::iter(runs).buffer_unordered(suite::AT_A_TIME).collect::<()>().await;
     println!("{} cases of the message store on PostgreSQL", cases.len());
