@@ -55,9 +55,15 @@ def await_true(
         time.sleep(0.2)
 
 
+def owner_label() -> str:
+    """Names this process, so that `deploy/servers sweep` removes a container if the process is killed."""
+    fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
+    return f"message-hub.owner={os.getpid()}:{fields[19]}"
+
+
 def container(*arguments: str | Path) -> str:
     """Starts a container; returns its id."""
-    return run("docker", "run", "-d", *arguments).strip()
+    return run("docker", "run", "-d", "--label", owner_label(), *arguments).strip()
 
 
 @contextmanager

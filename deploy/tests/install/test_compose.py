@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
-from support import deliver_through, documented, gateway, run
+from support import deliver_through, documented, gateway, owner_label, run
 
 NODES = ["node-1", "node-2", "node-3"]
 
@@ -35,7 +35,8 @@ class Project:
             name: {"image": f"message-hub/{name}"} for name in ("postgres:17", "rabbitmq:4", "redis:8")
         }
         services = nodes | {name.split(":")[0]: service for name, service in backends.items()}
-        text = yaml.safe_dump({"services": services})
+        owned = {name: {**service, "labels": [owner_label()]} for name, service in services.items()}
+        text = yaml.safe_dump({"services": owned})
         # The tag replaces the list of ports; without it, this one would be added.
         text = text.replace("PORTS: own", "ports: !override ['127.0.0.1::8200']")
         (self.folder / "compose.override.yaml").write_text(text)
