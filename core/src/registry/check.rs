@@ -2,6 +2,7 @@
 //! may depend on configuration, locale or the version of a library.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use super::url::is_plain_path;
@@ -96,15 +97,15 @@ pub fn is_short_text(text: &str) -> bool {
     (1..=100).contains(&text.chars().count()) && !text.chars().any(char::is_control)
 }
 
-fn range<T: PartialOrd + std::fmt::Display>(
+fn range<T: PartialOrd + Display>(
     bad: &mut Vec<FieldError>,
-    pointer: &str,
+    pointer: impl Display,
     value: T,
     min: T,
     max: T,
 ) {
     if value < min || value > max {
-        bad.push(FieldError::invalid(pointer, format!("must be {min} to {max}")));
+        bad.push(FieldError::invalid(pointer.to_string(), format!("must be {min} to {max}")));
     }
 }
 
@@ -146,7 +147,7 @@ fn check_instances(bad: &mut Vec<FieldError>, registration: &Registration) {
         if let Err(error) = url.parse::<TargetUrl>() {
             bad.push(FieldError::invalid(format!("/instances/{position}/url"), error.to_string()));
         }
-        range(bad, &format!("/instances/{position}/weight"), *weight, 1, 1_000);
+        range(bad, format_args!("/instances/{position}/weight"), *weight, 1, 1_000);
     }
 }
 

@@ -157,10 +157,12 @@ pub(crate) fn is_plain_path(path: &str) -> bool {
         return true;
     }
     let Some(rest) = path.strip_prefix('/') else { return false };
-    rest.split('/').all(|segment| {
-        let lower = segment.to_ascii_lowercase().replace("%2e", ".");
-        lower != "." && lower != ".." && is_plain_segment(segment.as_bytes())
-    })
+    rest.split('/').all(|segment| !is_dots(segment) && is_plain_segment(segment.as_bytes()))
+}
+
+/// Whether a segment is `.` or `..`, however it is written.
+fn is_dots(segment: &str) -> bool {
+    [".", "..", "%2e", ".%2e", "%2e.", "%2e%2e"].iter().any(|dots| segment.eq_ignore_ascii_case(dots))
 }
 
 fn is_plain_segment(mut bytes: &[u8]) -> bool {
@@ -224,6 +226,9 @@ mod tests {
             ("http://a/b c", UrlError::Path),
             ("http://a/../b", UrlError::Path),
             ("http://a/%2E%2e/b", UrlError::Path),
+            ("http://a/%2e/b", UrlError::Path),
+            ("http://a/.%2E/b", UrlError::Path),
+            ("http://a/%2e./b", UrlError::Path),
             ("http://a/%zz", UrlError::Path),
             ("http://a/\\b", UrlError::Path),
         ] {
