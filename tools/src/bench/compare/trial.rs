@@ -110,10 +110,12 @@ fn one_node(messages: SubjectOptions, options: &CompareOptions) -> Vec<Trial> {
         content_bytes: CONTENT_BYTES,
         quiet: QUIET,
     };
+    let batches = of(Subject::Batch(100));
     vec![
         steady("one node, messages", messages, &[Delivered, Bytes]),
         steady("one node, 200 messages a second", SubjectOptions { rate: Some(200.0), ..messages }, &[Bytes]),
-        steady("one node, messages in batches of 100", of(Subject::Batch(100)), &[Rate, Delivered]),
+        steady("one node, messages in batches of 100", batches, &[Rate, Delivered]),
+        steady("one node, batches without deliveries", SubjectOptions { deliver: false, ..batches }, &[Rate]),
         steady("one node, each message read back", of(Subject::ReadBack), &[Rate]),
         Trial::new("one node, a backlog", 1, Work::Backlog(backlog), &[RateKept, PageP95, Delivered]),
         Trial::new("one node, idle", 1, Work::Idle(options.duration), &[Memory, Processor]),
