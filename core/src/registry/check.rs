@@ -233,7 +233,7 @@ fn check_statuses(bad: &mut Vec<FieldError>, pointer: &str, statuses: &[u16], hi
         return;
     }
     for (position, status) in statuses.iter().enumerate() {
-        range(bad, &format!("{pointer}/{position}"), *status, 300, highest);
+        range(bad, format_args!("{pointer}/{position}"), *status, 300, highest);
     }
 }
 
