@@ -41,6 +41,8 @@ pub struct Sizes {
     pub again: Duration,
     /// How long a stopping node still takes requests (`node.drain_delay`).
     pub drain_delay: &'static str,
+    /// The Raft profile, as a setting, for tests that are not about elections. Rare heartbeats leave the processors to others.
+    pub calm_profile: &'static str,
     /// Messages accepted before each fault.
     pub between: usize,
     /// Messages sent at once before the queue is emptied: more than all hubs take from a queue at a time.
@@ -94,6 +96,7 @@ const SHORT: Sizes = Sizes {
     idle_pace: Duration::from_secs(3),
     again: Duration::from_millis(200),
     drain_delay: "0s",
+    calm_profile: "raft.profile=wan",
     between: 40,
     burst: 2_000,
     beside_held: 300,
@@ -131,6 +134,7 @@ const LONG: Sizes = Sizes {
     idle_pace: Duration::ZERO,
     again: Duration::from_millis(50),
     drain_delay: "1s",
+    calm_profile: "raft.profile=default",
     between: 5_000,
     burst: 10_000,
     beside_held: 60_000,

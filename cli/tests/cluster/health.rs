@@ -10,7 +10,9 @@ use hub_core::id::NodeId;
 use hub_core::registry::checker_of;
 use hyper::Method;
 
-use crate::support::{Http, Receiver, TestNode, leader, stop_all, three, three_with, until, voters};
+use crate::support::{
+    Http, Receiver, TestNode, USUAL_TIMING, leader, stop_all, three, three_with, until, voters,
+};
 use crate::tls;
 
 /// What the node says of the instance `id`.
@@ -92,7 +94,7 @@ async fn beat(http: &Http, node: &TestNode, id: &str) -> anyhow::Result<StatusCo
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_at_any_node_keep_an_instance_in_and_outlive_the_leader() -> anyhow::Result<()> {
     let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let mut nodes = three(folder.path(), &http).await?;
+    let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
     let closed = Closed::hold()?;
     let url = format!("http://{}", closed.address()?);
     let body = json!({

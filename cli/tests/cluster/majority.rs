@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use crate::support::{Http, Receiver, TestNode, leader, three, until, voters};
+use crate::support::{Http, Receiver, TestNode, USUAL_TIMING, leader, three_with, until, voters};
 
 /// Far less than the ten seconds that a write may wait, or the thirty of a drain; generous for a busy machine.
 const SOON: Duration = Duration::from_secs(5);
@@ -53,9 +53,9 @@ async fn take_leader(http: &Http, nodes: &mut Vec<TestNode>) -> anyhow::Result<T
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_of_a_leader_without_a_majority_is_not_ready_until_there_is_one() -> anyhow::Result<()> {
     let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
-    let mut nodes = three(folder.path(), &http).await?;
+    let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
     let join = nodes[0].raft.clone();
-    nodes.push(TestNode::start(&folder.path().join("4"), &[("raft.join", &join)]).await?);
+    nodes.push(TestNode::start(&folder.path().join("4"), &[("raft.join", &join), USUAL_TIMING]).await?);
     for node in &nodes {
         node.ready(&http).await?;
         voters(&http, &node.url, 4).await?;
@@ -82,7 +82,7 @@ async fn a_follower_of_a_leader_without_a_majority_is_not_ready_until_there_is_o
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_majority_ends_at_once_whatever_it_has_begun() -> anyhow::Result<()> {
     let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let mut nodes = three(folder.path(), &http).await?;
+    let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
     // A target that never answers: a drain would wait for it.
     let silent = TcpListener::bind("127.0.0.1:0").await?;
     let service = json!({"name": "target", "url": format!("http://{}", silent.local_addr()?)});

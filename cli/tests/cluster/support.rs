@@ -67,6 +67,8 @@ pub(crate) fn configuration(folder: &Path, settings: &[(String, String)]) -> any
         ("rest.listen", "127.0.0.1:0".to_owned()),
         ("raft.listen", "127.0.0.1:0".to_owned()),
         ("raft.cluster_key", "a cluster key that is long enough for a test".to_owned()),
+        // Rare heartbeats leave the processors to other tests. See also `USUAL_TIMING`.
+        ("raft.profile", "wan".to_owned()),
         ("auth.enabled", "false".to_owned()),
         // The machine's disk may be rather full.
         ("messages.min_free_percent", "0".to_owned()),
@@ -77,6 +79,9 @@ pub(crate) fn configuration(folder: &Path, settings: &[(String, String)]) -> any
     let flags = flags.map(|(path, value)| (path, Raw::Text(value), "test".to_owned())).collect();
     Ok(config::load(&Inputs { file: Some(empty), flags, ..Inputs::default() })?.config)
 }
+
+/// The setting for a test that depends on how soon nodes miss each other.
+pub(crate) const USUAL_TIMING: (&str, &str) = ("raft.profile", "default");
 
 /// `("raft.join", "…")` and so on.
 pub(crate) fn settings(pairs: &[(&str, &str)]) -> Vec<(String, String)> {

@@ -79,7 +79,7 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
     (folder / "message-hub").symlink_to(program)
     log = folder / "dev.log"
     with log.open("w") as out:
-        flags = ["--data", "data", "--rate", "5"]
+        flags = ["--data", "data", "--rate", "5", "--raft-profile", "wan"]
         dev = subprocess.Popen([program, "dev", *flags], stdout=out, stderr=out, cwd=folder)
         try:
             await_true("`dev` says what to try", lambda: "Ctrl-C" in log.read_text() or bool(dev.poll()))

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import pytest
 
 from backends import servers
-from hub import ROOT, Node, Service, cluster, command, load, nowhere, until
+from hub import CALM, ROOT, Node, Service, cluster, command, load, nowhere, until
 from prometheus import Prometheus, watching
 
 
@@ -37,6 +37,7 @@ def scene(stack: ExitStack, factory: pytest.TempPathFactory, name: str, environm
         # So that probes are seen, too.
         "CIRCUIT_BREAKER_TIMEOUT": "1s",
         "MESSAGE_HUB_LIMITS__CALLER_PER_SECOND": "10000",
+        **CALM,
         **environment,
     }
     nodes = stack.enter_context(cluster(folder, [environment] * 3))

@@ -127,6 +127,10 @@ class Node:
             self.process = None
 
 
+# Rare heartbeats leave the processors to other tests.
+CALM = {"MESSAGE_HUB_RAFT__PROFILE": "wan"}
+
+
 @contextmanager
 def cluster(folder: Path, environments: list[dict[str, str]]) -> Iterator[list[Node]]:
     """A node for each of these environments, in one cluster, all of them ready."""
@@ -218,7 +222,7 @@ class Sender:
 
 
 @contextmanager
-def load(nodes: list[Node], targets: list[str], pause: float = 0.05) -> Iterator[None]:
+def load(nodes: list[Node], targets: list[str], pause: float = 0.1) -> Iterator[None]:
     """One sender for each node, until the end."""
     over = threading.Event()
 

@@ -18,7 +18,7 @@ from playwright.sync_api import Browser, expect
 
 from conftest import register
 from console import PAGES, Visitor, chromium, opened
-from hub import PROGRAM, Node, Service, cluster, command, nowhere, until
+from hub import CALM, PROGRAM, Node, Service, cluster, command, nowhere, until
 
 NASTY = '=1+1<script>document.title="taken"</script>"\'>&amp;{{ 7*7 }}\u202eabc'
 SCOPES = (
@@ -55,7 +55,8 @@ def browser(launched: Browser) -> Iterator[Browser]:
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
     """A cluster of its own: what these tests break is not to disturb others."""
-    with cluster(tmp_path_factory.mktemp("console"), [{"CIRCUIT_BREAKER_TIMEOUT": "10m"}] * 3) as found:
+    environment = {"CIRCUIT_BREAKER_TIMEOUT": "10m", **CALM}
+    with cluster(tmp_path_factory.mktemp("console"), [environment] * 3) as found:
         yield found
 
 

@@ -70,7 +70,8 @@ impl Stage {
 
     /// The same, on running servers.
     pub(crate) async fn on(folder: &Folder, servers: Servers, settings: &[&str]) -> anyhow::Result<Self> {
-        let cluster = Cluster::start_with(folder, 3, settings, &servers.environment()).await?;
+        let settings = [&[sizes::of_this_run().calm_profile], settings].concat();
+        let cluster = Cluster::start_with(folder, 3, &settings, &servers.environment()).await?;
         let receiver = receiver(&cluster, QUICK).await?;
         let ledger = Arc::new(Ledger::default());
         Ok(Self { cluster, servers, receiver, ledger, load: None, faults: Vec::new() })

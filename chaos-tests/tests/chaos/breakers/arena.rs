@@ -14,7 +14,7 @@ use hub_chaos_tests::ledger::{Balance, Ledger, Promise};
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::receiver::Receiver;
 use hub_chaos_tests::servers::{Backends, Mix};
-use hub_chaos_tests::wait;
+use hub_chaos_tests::{sizes, wait};
 use hyper::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -58,15 +58,30 @@ impl Arena {
         Box::pin(Self::with(folder, store, Receiver::start(Duration::ZERO).await?)).await
     }
 
-    /// The same, with this receiver as the target that fails.
+    /// The same, for a test in which no node fails.
+    pub(super) async fn calm(folder: &Folder, store: Store) -> anyhow::Result<Self> {
+        let settings = [sizes::of_this_run().calm_profile];
+        Box::pin(Self::launch(folder, store, Receiver::start(Duration::ZERO).await?, &settings)).await
+    }
+
+    /// Like [`Self::start`], with this receiver as the target that fails.
     pub(super) async fn with(folder: &Folder, store: Store, sick: Receiver) -> anyhow::Result<Self> {
+        Self::launch(folder, store, sick, &[]).await
+    }
+
+    async fn launch(
+        folder: &Folder,
+        store: Store,
+        sick: Receiver,
+        settings: &[&str],
+    ) -> anyhow::Result<Self> {
         let servers = match store {
             Store::Embedded => None,
             Store::Postgres => Some(Backends::find(Mix::Postgres).await?),
             Store::PostgresAndRabbitMq => Some(Backends::find(Mix::Everything).await?),
         };
         let environment = servers.as_ref().map(Backends::environment).unwrap_or_default();
-        let cluster = Cluster::start_with(folder, 3, &[], &environment).await?;
+        let cluster = Cluster::start_with(folder, 3, settings, &environment).await?;
         let (well, ledger) = (Receiver::start(Duration::ZERO).await?, Arc::new(Ledger::default()));
         let arena = Self { cluster, servers, sick, well, ledger, load: None };
         arena.register(SICK, &arena.sick.url()).await?;

@@ -9,7 +9,7 @@ use super::arena::{Arena, SICK, Store};
 #[test]
 fn what_makes_no_sense_is_refused_with_a_code_at_every_node() -> anyhow::Result<()> {
     scenario::run_beside("breakers-bad-input", async |folder| {
-        let arena = Box::pin(Arena::start(folder, Store::Embedded)).await?;
+        let arena = Box::pin(Arena::calm(folder, Store::Embedded)).await?;
         let before = arena.breaker(0, SICK).await?;
         let breaker = format!("circuit-breakers/{SICK}");
         let reason = json!({ "reason": "a test" });

@@ -44,7 +44,7 @@ async fn at_rest(arena: &Arena) -> anyhow::Result<(u64, u64)> {
 #[test]
 fn trips_cost_little_and_deliveries_and_open_breakers_nothing() -> anyhow::Result<()> {
     scenario::run_beside("breakers-entries", async |folder| {
-        let mut arena = Box::pin(Arena::start(folder, Store::Postgres)).await?;
+        let mut arena = Box::pin(Arena::calm(folder, Store::Postgres)).await?;
         // Long enough that no probe is due before the trip has been counted.
         let settings = json!({ "reset_timeout_s": 5, "max_open_s": 5 });
         let path = format!("circuit-breakers/{SICK}/config");

@@ -47,7 +47,7 @@ fn of_this_run(short: &'static [Illness]) -> &'static [Illness] {
 }
 
 async fn outages(folder: &Folder, store: Store, illnesses: &[Illness]) -> anyhow::Result<()> {
-    let mut arena = Arena::start(folder, store).await?;
+    let mut arena = Arena::calm(folder, store).await?;
     arena.send(arena.nodes())?;
     let first = arena.posts(arena.nodes(), SICK, 5).await?;
     arena.taken(&arena.sick, &first).await?;
