@@ -25,7 +25,8 @@ PAGES = ("", "/messages", "/dead-letters", "/services", "/breakers", "/transacti
 @contextmanager
 def chromium() -> Iterator[Browser]:
     """The browser that CHROMIUM names, or one on the path. The headless shell is the faster one."""
-    program = os.environ.get("CHROMIUM") or shutil.which("chromium-headless-shell") or shutil.which("chromium")
+    installed = shutil.which("chromium-headless-shell") or shutil.which("chromium")
+    program = os.environ.get("CHROMIUM") or installed
     assert program, "install chromium, or name it in CHROMIUM"
     with sync_playwright() as play:
         browser = play.chromium.launch(executable_path=program, args=list(QUIET))
