@@ -162,14 +162,10 @@ impl Envelope {
 
 /// Encodes a frozen struct with `bincode` 2, variable-length integers.
 pub fn encode_body<T: Serialize>(body: &T) -> Bytes {
-    let mut bytes = Vec::with_capacity(USUAL_BODY);
     // Writing to memory fails only for types that bincode cannot write at all; the golden tests write every one of ours.
-    let written = bincode::serde::encode_into_std_write(body, &mut bytes, bincode::config::standard());
-    written.map(|_| Bytes::from(bytes)).unwrap_or_default()
+    bincode::serde::encode_to_vec(body, bincode::config::standard()).map(Bytes::from).unwrap_or_default()
 }
 
-/// Enough bytes for most bodies, so that their buffer does not have to grow.
-const USUAL_BODY: usize = 256;
 /// Most bytes that one body may claim to hold: a false length must not make the node reserve all memory.
 const BODY_LIMIT: usize = 64 << 20;
 

@@ -11,7 +11,7 @@ use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{
     CheckKind, Health, HealthCheck, Instance, MAX_INSTANCES, MAX_SERVICES, Secret, Service, TargetUrl,
-    UrlError, check_registration, check_secret,
+    check_registration, check_secret,
 };
 use crate::time::Timestamp;
 use crate::transaction;
@@ -114,20 +114,18 @@ fn updated(old: &Service, registration: &Registration, clock: Timestamp) -> Resu
         message_types: registration.message_types.clone(),
         metadata: registration.metadata.clone(),
         tags: registration.tags.clone(),
-        name: old.name.clone(),
-        instances: old.instances.clone(),
-        pause: old.pause.clone(),
-        secrets: old.secrets.clone(),
-        ..*old
+        ..old.clone()
     };
     pauses::come_back(&mut service);
     for (id, url, weight) in &registration.instances {
+        let url = url
+            .parse::<TargetUrl>()
+            .map_err(|error| refuse(FieldError::invalid("/instances", error.to_string())))?
+            .to_string();
         let old = service.instances.get(id);
-        // A stored URL is normalised already.
-        let url = if old.is_some_and(|old| old.url == *url) { Arc::clone(url) } else { normalised(url)? };
-        let instance = match old.filter(|old| old.url == url) {
+        let instance = match old.filter(|old| *old.url == *url) {
             Some(old) => Instance { weight: *weight, ..again(old, &service.health_check, clock) },
-            None => placed(old, id, url, *weight, clock),
+            None => placed(old, id, url.into(), *weight, clock),
         };
         if service.instances.get(id) != Some(&instance) {
             service.instances.insert(id.clone(), instance);
@@ -141,11 +139,6 @@ fn updated(old: &Service, registration: &Registration, clock: Timestamp) -> Resu
         forget_health(&mut service, clock);
     }
     Ok(service)
-}
-
-fn normalised(url: &str) -> Result<Arc<str>, Refusal> {
-    let invalid = |error: UrlError| refuse(FieldError::invalid("/instances", error.to_string()));
-    Ok(url.parse::<TargetUrl>().map_err(invalid)?.to_string().into())
 }
 
 /// A new instance, or one that moved, starts as passing, even if it has checks: a wrong guess costs a retry, while waiting for

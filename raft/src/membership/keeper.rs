@@ -20,9 +20,9 @@ use crate::network::{Refusal, Transport};
 use crate::state_machine::View;
 use crate::type_config::{LeaderId, Membership, Metrics, NodeAddr};
 
-/// How often the leader checks the membership while neither members nor leader change.
+/// How often the leader checks the membership.
 const LOOK: Duration = Duration::from_millis(200);
-/// The pause between two looks at the state. Under load, it changes hundreds of times a second.
+/// The pause after a check. Under load, the state changes hundreds of times a second.
 const BREATH: Duration = Duration::from_millis(20);
 /// Time limit for one change.
 const CHANGE: Duration = Duration::from_secs(10);
@@ -123,30 +123,13 @@ impl<M: StateMachine> Keeper<M> {
     /// Runs forever.
     pub async fn run(mut self) {
         loop {
-            let (members, control) = (self.view.view().members, self.leader_and_membership());
             self.look().await;
-            let changed = async {
-                loop {
-                    tokio::time::sleep(BREATH).await;
-                    if !self.view.changed().await {
-                        return false;
-                    }
-                    if !self.view.view().members.ptr_eq(&members) || self.leader_and_membership() != control {
-                        return true;
-                    }
-                }
-            };
-            if tokio::time::timeout(BREATH + LOOK, changed).await == Ok(false) {
-                return;
+            tokio::time::sleep(BREATH).await;
+            tokio::select! {
+                alive = self.view.changed() => if !alive { return },
+                () = tokio::time::sleep(LOOK) => {}
             }
         }
-    }
-
-    /// The leader of `control`, and the index of the entry that last changed its membership.
-    fn leader_and_membership(&self) -> (Option<u64>, Option<u64>) {
-        let metrics = self.control.core.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        (metrics.current_leader, metrics.membership_config.log_id().map(|id| id.index))
     }
 
     async fn look(&mut self) {
