@@ -15,6 +15,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+from owner import owner_label
+
 ROOT = Path(__file__).resolve().parents[3]
 KEY = "a secret key that is long enough for a test"
 SCOPES = "cluster:admin,services:register,services:read,messages:send,messages:read"
@@ -55,15 +57,14 @@ def await_true(
         time.sleep(0.2)
 
 
-def owner_label() -> str:
-    """Names this process, so that `deploy/servers sweep` removes a container if the process is killed."""
-    fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
-    return f"message-hub.owner={os.getpid()}:{fields[19]}"
-
-
 def container(*arguments: str | Path) -> str:
     """Starts a container; returns its id."""
     return run("docker", "run", "-d", "--label", owner_label(), *arguments).strip()
+
+
+def in_container(*arguments: str | Path, expect: int = 0) -> str:
+    """Runs a container to its end and removes it; returns what it prints."""
+    return run("docker", "run", "--rm", "--label", owner_label(), *arguments, expect=expect)
 
 
 @contextmanager

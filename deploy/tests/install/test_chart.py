@@ -27,6 +27,7 @@ from support import (
     documented,
     gateway,
     hub,
+    in_container,
     passes,
     removed_after,
     run,
@@ -218,7 +219,7 @@ def test_the_pods_form_a_cluster(image: str) -> None:
             alias = host.removeprefix("--raft-advertise=").removesuffix(":8300")
             volumes.append(run("docker", "volume", "create").strip())
             own = ("--user", "0", "--entrypoint", "sh", "-v", f"{volumes[-1]}:/data:nocopy")
-            run("docker", "run", "--rm", *own, image, "-c", "chown 0:65532 /data && chmod 2775 /data")
+            in_container(*own, image, "-c", "chown 0:65532 /data && chmod 2775 /data")
             given = [f"--env={name}={value}" for name, value in {**env, "SECRET_KEY": KEY}.items()]
             place = ("--network", networks[0], "--network-alias", alias, "-p", "127.0.0.1::8200")
             nodes.append(
@@ -250,7 +251,7 @@ def test_a_backup_is_restored_into_the_first_pod(image: str, tmp_path: Path) -> 
 
         volumes.append(run("docker", "volume", "create").strip())
         place = ("-v", f"{volumes[0]}:/data", "--entrypoint", entrypoint)
-        assert run("docker", "run", "--rm", "-e", "POD_NAME=hub-1", *place, image, *arguments) == ""
+        assert in_container("-e", "POD_NAME=hub-1", *place, image, *arguments) == ""
         pods.append(container(*CONFINED, "-e", "POD_NAME=hub-0", *place, image, *arguments))
         command = documented("On Kubernetes", "backup")[1]
         restore = re.search(r"-c restore -- (.*?) < hub.backup$", command.replace("\\\n", ""), re.M)

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 import yaml
 
-from support import deliver_through, documented, gateway, owner_label, run
+from owner import owner_label
+from support import deliver_through, documented, gateway, run
 
 NODES = ["node-1", "node-2", "node-3"]
 

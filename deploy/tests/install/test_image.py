@@ -15,6 +15,7 @@ from support import (
     container,
     deliver_through,
     gateway,
+    in_container,
     removed_after,
     run,
     token,
@@ -49,8 +50,8 @@ def test_a_confined_container_delivers_and_keeps_its_messages(image: str) -> Non
 def test_any_user_may_run_it_on_a_volume_of_its_own(image: str) -> None:
     with removed_after("volume") as volumes, removed_after("container") as nodes:
         volumes.append(run("docker", "volume", "create").strip())
-        as_root = ("--rm", "--user", "0", "--entrypoint", "chown", "-v", f"{volumes[0]}:/data:nocopy")
-        run("docker", "run", *as_root, image, "1234:1234", "/data")
+        as_root = ("--user", "0", "--entrypoint", "chown", "-v", f"{volumes[0]}:/data:nocopy")
+        in_container(*as_root, image, "1234:1234", "/data")
         nodes.append(start(image, f"{volumes[0]}:/data:nocopy", "--user", "1234:1234"))
         await_true("it is healthy", lambda: state(nodes[0], "Health.Status") == "healthy")
 
@@ -60,7 +61,7 @@ def test_it_says_what_it_is(image: str) -> None:
     version = manifest["workspace"]["package"]["version"]
     config = json.loads(run("docker", "image", "inspect", image))[0]["Config"]
     assert config["Labels"]["org.opencontainers.image.version"] == version
-    assert run("docker", "run", "--rm", image, "--version") == f"message-hub {version}\n"
+    assert in_container(image, "--version") == f"message-hub {version}\n"
     assert config["User"] == "65532:65532"
     assert list(config["Volumes"]) == ["/data"]
     # What builds the image compiles with the version that the project asks for.
@@ -71,6 +72,6 @@ def test_it_says_what_it_is(image: str) -> None:
 
 
 def test_a_node_without_a_key_says_what_to_do(image: str) -> None:
-    said = run("docker", "run", "--rm", *CONFINED, image, expect=2)
+    said = in_container(*CONFINED, image, expect=2)
     assert "HUB-2002" in said
     assert "openssl rand" in said

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from support import KEY, ROOT, SCOPES, documented, hub, run
+from support import KEY, ROOT, SCOPES, documented, hub, in_container, run
 
 MACHINE = Path(__file__).parent / "machine"
 
@@ -49,7 +49,7 @@ def test_its_life_on_a_machine(packages: Path, base: str) -> None:
     name = f"message-hub-machine:{uuid.uuid4().hex[:12]}"
     run("docker", "build", "-q", "-t", name, "--network", "host", "--build-arg", f"BASE={base}", MACHINE)
     try:
-        said = run("docker", "run", "--rm", "-v", f"{packages}:/test:ro", name)
+        said = in_container("-v", f"{packages}:/test:ro", name)
     finally:
         run("docker", "rmi", name)
     assert said.rstrip().endswith("exit code 0"), said

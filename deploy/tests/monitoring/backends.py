@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
 from hub import until
+from owner import owner_label
 
 WORD = "message_hub"
 
@@ -18,12 +17,6 @@ def docker(*words: str) -> str:
     done = subprocess.run(["docker", *words], capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"docker {words[0]}: {done.stderr}"
     return done.stdout.strip()
-
-
-def owner() -> str:
-    """This process, so that `deploy/servers sweep` removes the containers should it be killed."""
-    fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
-    return f"{os.getpid()}:{fields[19]}"
 
 
 def answers(container: str, *command: str) -> bool:
@@ -49,7 +42,7 @@ def servers() -> Iterator[dict[str, str]]:
     started: list[str] = []
 
     def start(port: int, *words: str) -> str:
-        label = f"message-hub.owner={owner()}"
+        label = owner_label()
         started.append(docker("run", "-d", "--rm", "--label", label, "-p", f"127.0.0.1::{port}", *words))
         return docker("port", started[-1], str(port)).splitlines()[0]
 
