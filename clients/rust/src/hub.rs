@@ -29,6 +29,9 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
+/// How long an unused connection is kept. The pool may open a spare one, on which a node answers 408 after ten seconds.
+const IDLE: Duration = Duration::from_secs(5);
+
 /// Which nodes to call, and with which token.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -158,7 +161,9 @@ impl Options {
             .https_or_http()
             .enable_http1()
             .wrap_connector(http);
-        let connector = hyper_util::client::legacy::Client::builder(TokioExecutor::new()).build(https);
+        let connector = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
+            .pool_idle_timeout(IDLE)
+            .build(https);
         let (urls, timeout) = (self.urls, self.timeout);
         Ok(Client { urls, authorization, timeout, connector, tell: None, repeats: Repeats::UntilTimeout })
     }
