@@ -1,6 +1,7 @@
 //! A target that fails and comes back, on three nodes: its breaker opens on all of them, its messages wait without using up
 //! attempts, probes close it, and all of this takes few log entries.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -114,9 +115,15 @@ async fn attempts(http: &Http, url: &str, id: &str) -> anyhow::Result<usize> {
     Ok(message["attempts"].as_array().map_or(0, Vec::len))
 }
 
-const SETTINGS: &[(&str, &str)] = &[("breakers.timeout", "2s"), ("breakers.threshold", "3")];
-/// That timeout.
+/// How long a breaker stays open at first.
 const OPEN_FOR: Duration = Duration::from_secs(2);
+
+/// Three nodes whose breakers open and probe soon.
+async fn three_on(store: &[(&str, &str)], folder: &Path, http: &Http) -> anyhow::Result<Vec<TestNode>> {
+    let timeout = format!("{}s", OPEN_FOR.as_secs());
+    let breakers = [("breakers.timeout", timeout.as_str()), ("breakers.threshold", "3")];
+    three_with(folder, http, &[&breakers, store].concat()).await
+}
 
 async fn postgres() -> anyhow::Result<String> {
     Ok(Place::on_shared(Kind::Postgres).await?.url().to_owned())
@@ -141,7 +148,7 @@ async fn the_same_with_a_broker() -> anyhow::Result<()> {
 
 async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     let (folder, http, target) = (tempfile::tempdir()?, Http::new(), Moody::start(true).await?);
-    let mut nodes = three_with(folder.path(), &http, &[SETTINGS, store].concat()).await?;
+    let mut nodes = three_on(store, folder.path(), &http).await?;
     register(&http, &nodes[0].url, "target", &target).await?;
     for node in &nodes {
         known(&http, node, "target").await?;
@@ -195,7 +202,7 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_breaker_with_nothing_to_deliver_costs_no_entries() -> anyhow::Result<()> {
     let (folder, http, target) = (tempfile::tempdir()?, Http::new(), Moody::start(false).await?);
-    let mut nodes = three_with(folder.path(), &http, SETTINGS).await?;
+    let mut nodes = three_on(&[], folder.path(), &http).await?;
     register(&http, &nodes[0].url, "target", &target).await?;
     let id = http.send(&nodes[0].url, "target", 0).await?;
     let open = |record: &Record| matches!(record.phase, Phase::Open { .. });
@@ -238,7 +245,7 @@ async fn without_a_majority_an_open_breaker_stays_open_and_the_node_tries_by_its
     let (folder, http, target) = (tempfile::tempdir()?, Http::new(), Moody::start(false).await?);
     let url = postgres().await?;
     let store = [("postgres.url", url.as_str())];
-    let mut nodes = three_with(folder.path(), &http, &[SETTINGS, &store].concat()).await?;
+    let mut nodes = three_on(&store, folder.path(), &http).await?;
     register(&http, &nodes[0].url, "target", &target).await?;
     let mut ids = Vec::new();
     for node in &nodes {

@@ -10,7 +10,8 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::support::{
-    DEADLINE, Http, Receiver, TestNode, configuration, refused, settings, stop_all, three_with, until,
+    DEADLINE, Http, Receiver, TestNode, USUAL_TIMING, configuration, refused, settings, stop_all, three_with,
+    until,
 };
 use crate::tls;
 
@@ -68,7 +69,7 @@ async fn every_node_takes_and_delivers() -> anyhow::Result<()> {
 async fn without_a_majority_the_last_node_takes_and_delivers_also_after_a_restart() -> anyhow::Result<()> {
     let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
     let url = place().await?;
-    let settings = [("postgres.url", url.as_str()), ("rest.request_timeout", "10s")];
+    let settings = [("postgres.url", url.as_str()), ("rest.request_timeout", "10s"), USUAL_TIMING];
     let mut nodes = three_with(folder.path(), &http, &settings).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     // The node that stays need not have led; it must have heard that the registration is committed.

@@ -14,12 +14,15 @@ use hyper::{Method, StatusCode};
 use serde_json::json;
 use sqlx::{Connection, SqliteConnection};
 
-use crate::support::{DEADLINE, Http, Receiver, TestNode, lone, refused, stop_all, three, until, voters};
+use crate::support::{
+    DEADLINE, Http, Receiver, TestNode, USUAL_TIMING, lone, refused, stop_all, three, three_with, until,
+    voters,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_survivor_of_a_lost_majority_goes_on_alone_and_the_others_stay_out() -> anyhow::Result<()> {
     let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
-    let mut nodes = three(folder.path(), &http).await?;
+    let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     let id = http.send(&nodes[1].url, "target", 1).await?;
     for node in &nodes {

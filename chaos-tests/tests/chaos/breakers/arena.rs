@@ -55,7 +55,7 @@ pub(super) struct Arena {
 impl Arena {
     /// Starts three nodes and two healthy targets, which all nodes know.
     pub(super) async fn start(folder: &Folder, store: Store) -> anyhow::Result<Self> {
-        Box::pin(Self::with(folder, store, Receiver::start(Duration::ZERO).await?)).await
+        Box::pin(Self::launch(folder, store, Receiver::start(Duration::ZERO).await?, &[])).await
     }
 
     /// The same, for a test in which no node fails.
@@ -64,12 +64,8 @@ impl Arena {
         Box::pin(Self::launch(folder, store, Receiver::start(Duration::ZERO).await?, &settings)).await
     }
 
-    /// Like [`Self::start`], with this receiver as the target that fails.
-    pub(super) async fn with(folder: &Folder, store: Store, sick: Receiver) -> anyhow::Result<Self> {
-        Self::launch(folder, store, sick, &[]).await
-    }
-
-    async fn launch(
+    /// Like [`Self::start`], with this receiver as the target that fails, and these settings.
+    pub(super) async fn launch(
         folder: &Folder,
         store: Store,
         sick: Receiver,

@@ -31,7 +31,7 @@ fn a_node_whose_way_is_cut_holds_no_messages_back() -> anyhow::Result<()> {
 async fn cut(folder: &Folder, store: Store) -> anyhow::Result<()> {
     // This receiver closes the connection after each call, so that none outlives the cut.
     let receiver = Receiver::that_hangs_up(Duration::ZERO).await?;
-    let mut arena = Box::pin(Arena::with(folder, store, receiver)).await?;
+    let mut arena = Box::pin(Arena::launch(folder, store, receiver, &[])).await?;
     arena.send(arena.nodes())?;
     let id = arena.cluster.view(CUT).await?.node_id;
     delivers(&arena, id).await?;
