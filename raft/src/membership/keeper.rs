@@ -20,9 +20,9 @@ use crate::network::{Refusal, Transport};
 use crate::state_machine::View;
 use crate::type_config::{LeaderId, Membership, Metrics, NodeAddr};
 
-/// How often the leader checks the membership.
+/// How often the membership is checked while neither members nor leader change.
 const LOOK: Duration = Duration::from_millis(200);
-/// The pause after a check. Under load, the state changes hundreds of times a second.
+/// The pause after a check.
 const BREATH: Duration = Duration::from_millis(20);
 /// Time limit for one change.
 const CHANGE: Duration = Duration::from_secs(10);
@@ -122,11 +122,16 @@ impl KeeperOptions {
 impl<M: StateMachine> Keeper<M> {
     /// Runs forever.
     pub async fn run(mut self) {
+        let (mut states, mut servers) = (self.view.follow(), self.control.core.raft.server_metrics());
         loop {
+            let members = self.view.view().members;
             self.look().await;
             tokio::time::sleep(BREATH).await;
+            // Under load, the rest of the state changes hundreds of times a second.
+            let changed = async { states.wait_for(|now| !now.members.ptr_eq(&members)).await.is_ok() };
             tokio::select! {
-                alive = self.view.changed() => if !alive { return },
+                alive = changed => if !alive { return },
+                Ok(()) = servers.changed() => {}
                 () = tokio::time::sleep(LOOK) => {}
             }
         }

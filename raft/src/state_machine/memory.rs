@@ -108,12 +108,6 @@ impl<M: MemoryMachine> View<M> {
         self.states.clone()
     }
 
-    /// Waits until something has been applied since this handle was created, or since the last call. `false` if the machine
-    /// is gone.
-    pub async fn changed(&mut self) -> bool {
-        self.published.changed().await.is_ok()
-    }
-
     /// Waits until `index` has been applied. `None` if the deadline passes or the machine is gone first.
     pub async fn wait_for(&self, index: u64, deadline: Instant) -> Option<M::View> {
         let mut published = self.published.clone();
