@@ -45,6 +45,8 @@ impl Work for Dispatcher {
             abort: abort.clone(),
             batch: self.options.settle_batch,
             in_flight: self.options.settles_in_flight,
+            interval: self.options.settle_interval,
+            eager: self.options.settle_eagerly,
         };
         let pauser = Pauser {
             shared: Arc::clone(&self.shared),

@@ -1,6 +1,7 @@
 //! Settings of delivery, and how its parts are created.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hub_core::control::{Command, Reply};
 use hub_core::current::Current;
@@ -26,14 +27,27 @@ pub struct Options {
     pub settle_batch: usize,
     /// Maximum number of such steps in progress; default 4.
     pub settles_in_flight: usize,
+    /// The time from the start of one such step to the next, unless half a batch is waiting. No sender waits for these writes,
+    /// so they should leave the store to new messages. Default 20 ms.
+    pub settle_interval: Duration,
+    /// Whether a step also starts when no other is in progress. A broker needs that: it sends further messages only when
+    /// earlier ones are settled. Default `false`.
+    pub settle_eagerly: bool,
     /// Number of targets with their own label in metrics; the others share `(others)`. Default 100.
     pub labelled_targets: usize,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        let max_retries = 12.into();
-        Self { slots: 1_024, max_retries, settle_batch: 500, settles_in_flight: 4, labelled_targets: 100 }
+        Self {
+            slots: 1_024,
+            max_retries: 12.into(),
+            settle_batch: 500,
+            settles_in_flight: 4,
+            settle_interval: Duration::from_millis(20),
+            settle_eagerly: false,
+            labelled_targets: 100,
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Writes the results of attempts. Those that arrive during one write are written together.
+//! Writes the results of attempts. Those that arrive close together are written together.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,6 @@ use tokio_util::sync::CancellationToken;
 use super::metrics::Metrics;
 use super::shared::Shared;
 
-/// If a write takes longer than this, another one begins with the results that are waiting.
-const PATIENCE: Duration = Duration::from_millis(20);
 /// Time limit for one try.
 const TRY: Duration = Duration::from_secs(5);
 /// Time limit for the only try once the node stops waiting.
@@ -31,6 +29,8 @@ pub(super) struct Settler {
     pub(super) abort: CancellationToken,
     pub(super) batch: usize,
     pub(super) in_flight: usize,
+    pub(super) interval: Duration,
+    pub(super) eager: bool,
 }
 
 /// A batch that has failed and is being written again, until this is dropped.
@@ -57,13 +57,14 @@ impl Settler {
         let batch = self.batch.max(1);
         let mut writing = FuturesUnordered::new();
         let mut gathered = Vec::new();
-        let mut patience = std::pin::pin!(tokio::time::sleep(PATIENCE));
+        let mut next = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             // A few large writes have a higher throughput than many small ones.
-            let is_time = writing.is_empty() || gathered.len() * 2 >= batch || patience.is_elapsed();
+            let is_time =
+                next.is_elapsed() || gathered.len() * 2 >= batch || (self.eager && writing.is_empty());
             if is_time && !gathered.is_empty() && writing.len() < self.in_flight.max(1) {
                 writing.push(self.settle(std::mem::take(&mut gathered)));
-                patience.set(tokio::time::sleep(PATIENCE));
+                next.set(tokio::time::sleep(self.interval));
             }
             let room = batch - gathered.len();
             tokio::select! {
@@ -71,7 +72,7 @@ impl Settler {
                 count = ends.recv_many(&mut gathered, room), if room > 0 => if count == 0 {
                     break;
                 },
-                () = patience.as_mut(), if !gathered.is_empty() && !patience.is_elapsed() => {}
+                () = next.as_mut(), if !gathered.is_empty() && !next.is_elapsed() => {}
             }
         }
         if !gathered.is_empty() {

@@ -10,6 +10,7 @@ mod odd;
 mod pacing;
 mod queue;
 mod recovery;
+mod settling;
 mod stop;
 mod store;
 mod target;

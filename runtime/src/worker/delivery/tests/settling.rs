@@ -1,0 +1,37 @@
+//! When the results of attempts are written.
+
+use super::target::{Answer, Target};
+use super::*;
+
+/// Delivers a message and waits for its result to be written. The interval that begins with this write outlasts the test.
+async fn after_a_write(options: Options) -> (Bench, Target) {
+    let target = Target::start(|_| Answer::Status(200)).await;
+    let bench = Bench::start(Options { settle_interval: Duration::from_secs(3_600), ..options }).await;
+    bench.register(service("combat", &[&target.url]));
+    bench.wait_status(bench.send(bench.message("combat")), Status::Delivered).await;
+    (bench, target)
+}
+
+#[tokio::test]
+async fn results_wait_until_half_a_batch_is_there_or_the_node_stops() {
+    let (bench, target) = after_a_write(Options { settle_batch: 6, ..Options::default() }).await;
+    let mut ids = Vec::new();
+    for count in 2..=4 {
+        ids.push(bench.send(bench.message("combat")));
+        target.wait_for(count).await;
+    }
+    bench.wait_status(ids[0], Status::Delivered).await;
+    bench.send(bench.message("combat"));
+    target.wait_for(5).await;
+    let queue = Arc::clone(&bench.queue);
+    bench.finish().await;
+    assert_eq!(queue.settles(), [1, 3, 1]);
+}
+
+#[tokio::test]
+async fn an_eager_settler_waits_only_for_its_last_write() {
+    let (bench, _target) = after_a_write(Options { settle_eagerly: true, ..Options::default() }).await;
+    bench.wait_status(bench.send(bench.message("combat")), Status::Delivered).await;
+    assert_eq!(bench.queue.settles(), [1, 1]);
+    bench.finish().await;
+}
