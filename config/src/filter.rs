@@ -1,7 +1,7 @@
 //! Which log lines are written.
 
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::filter::{Directive, ParseError};
 
 /// Libraries that log too much at `info`. An error of `lapin` is a lost connection, and one of `openraft` is a stop or a
 /// change of leader: the hub itself logs what an operator must know about both.
@@ -14,7 +14,14 @@ const QUIET: &str = "openraft=off,h2=warn,hyper=warn,tonic=warn,tower=warn,sqlx=
 /// # Errors
 /// The text is not a valid filter.
 pub fn filter(level: &str) -> Result<EnvFilter, ParseError> {
-    EnvFilter::builder().parse(format!("info,{QUIET},{level}"))
+    let directives: Vec<String> = level.split(',').map(at_most_debug).collect();
+    EnvFilter::builder().parse(format!("info,{QUIET},{}", directives.join(",")))
+}
+
+/// The program is built without lines at `trace`. A filter that asked for them would print advice for programmers into the log.
+fn at_most_debug(directive: &str) -> String {
+    let whole = directive.parse::<Directive>().map(|parsed| parsed.to_string()).unwrap_or_default();
+    whole.strip_suffix("trace").map_or_else(|| directive.to_owned(), |rest| format!("{rest}debug"))
 }
 
 #[cfg(test)]
@@ -26,6 +33,20 @@ mod tests {
         let filter = |level| filter(level).unwrap().to_string();
         assert!(filter("info").contains("lapin=off"));
         assert!(!filter("info,lapin=error").contains("lapin=off"));
+    }
+
+    #[test]
+    fn trace_shows_what_debug_shows() {
+        let filter = |level| filter(level).unwrap().to_string();
+        for (asked, same) in [
+            ("trace", "debug"),
+            ("warn,h2=TRACE", "warn,h2=debug"),
+            ("hub_raft", "hub_raft=debug"),
+            ("[request{id=1}]=5", "[request{id=1}]=debug"),
+        ] {
+            assert_eq!(filter(asked), filter(same));
+        }
+        assert!(filter("hub_trace=warn").contains("hub_trace=warn"));
     }
 
     #[test]
