@@ -6,15 +6,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
 use hub_core::error::{chain, code};
-use hub_core::written;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, IF_MATCH, RETRY_AFTER};
 use hyper::{HeaderMap, Method, Request};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
-use secrecy::{ExposeSecret, SecretString};
 use url::Url;
 
+use super::options::Connector;
 use super::{Answer, Call, Error, Problem, source};
 
 /// Largest answer that is read, in bytes. A page of 500 large messages fits.
@@ -28,25 +24,6 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The shortest pause before the nodes are asked again. It doubles each time, up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-
-/// How long an unused connection is kept. The pool may open a spare one, on which a node answers 408 after ten seconds.
-const IDLE: Duration = Duration::from_secs(5);
-
-/// Which nodes to call, and with which token.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Base URLs of nodes, in the order in which they are tried.
-    pub urls: Vec<Url>,
-    /// Bearer token.
-    pub token: Option<SecretString>,
-    /// Timeout for the whole call, over all nodes and repeats. The hub remembers the keys of most changes for only a minute
-    /// (those of messages and transactions for longer), so a longer timeout can carry out such a change twice.
-    pub timeout: Duration,
-    /// Authorities (PEM) to trust for the nodes' certificates, besides the public ones.
-    pub authorities: Option<Vec<u8>>,
-}
-
-pub(super) type Connector = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 /// A client of the hub. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -127,48 +104,6 @@ impl Open {
     }
 }
 
-impl Options {
-    /// Builds the client.
-    ///
-    /// # Errors
-    /// When an address or the token cannot be used.
-    pub fn build(mut self) -> Result<Client, Error> {
-        for url in &mut self.urls {
-            // The hub takes a token. A user and a password are never sent, and must not be in errors.
-            let _unless_unfit = url.set_username("").and_then(|()| url.set_password(None));
-            let fits = matches!(url.scheme(), "http" | "https") && url.host_str().is_some();
-            if !fits || url.cannot_be_a_base() || url.query().is_some() {
-                let reason = "must be http://host:port or https://host:port".to_owned();
-                return Err(Error::Address { url: url.to_string(), reason });
-            }
-        }
-        let token = self.token.as_ref().map(|token| written::token(token.expose_secret()));
-        let authorization = match token.transpose().map_err(Error::Token)?.filter(|token| !token.is_empty()) {
-            Some(token) => {
-                let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-                    .map_err(|error| Error::Request { source: error.into() })?;
-                value.set_sensitive(true);
-                Some(value)
-            }
-            None => None,
-        };
-        let mut http = HttpConnector::new();
-        http.enforce_http(false);
-        http.set_nodelay(true);
-        http.set_connect_timeout(Some(Duration::from_secs(3)));
-        let https = HttpsConnectorBuilder::new()
-            .with_tls_config(hub_tls::trust(self.authorities.as_deref())?)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(http);
-        let connector = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(IDLE)
-            .build(https);
-        let (urls, timeout) = (self.urls, self.timeout);
-        Ok(Client { urls, authorization, timeout, connector, tell: None, repeats: Repeats::UntilTimeout })
-    }
-}
-
 /// Whether a refusal may pass while the client waits. A limit of the hub that names no wait, such as a full registry, does not.
 fn may_pass(problem: &Problem) -> bool {
     let limited = problem.status == 429 && (problem.retry_after_ms.is_some() || problem.code.is_empty());
@@ -201,6 +136,15 @@ fn retry_after_ms(headers: &HeaderMap) -> Option<u64> {
 }
 
 impl Client {
+    pub(super) fn new(
+        urls: Vec<Url>,
+        authorization: Option<HeaderValue>,
+        timeout: Duration,
+        connector: Connector,
+    ) -> Self {
+        Self { urls, authorization, timeout, connector, tell: None, repeats: Repeats::UntilTimeout }
+    }
+
     /// The base URLs of its nodes.
     #[must_use]
     pub fn urls(&self) -> &[Url] {
@@ -432,6 +376,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::*;
+    use crate::Options;
 
     fn client(urls: Vec<Url>) -> Result<Client, Error> {
         Options { urls, token: None, timeout: Duration::MAX, authorities: None }.build()
@@ -627,13 +572,5 @@ mod tests {
             assert!(matches!(written, Err(Error::Refused(_))), "{written:?}");
         }
         assert_eq!(TOLD.take(), [""; 0]);
-    }
-
-    #[test]
-    fn a_password_is_not_repeated() {
-        let built = |url: &str| client(vec![url.parse().unwrap()]);
-        assert_eq!(built("http://me:hunter2@hub:8200").unwrap().urls()[0].as_str(), "http://hub:8200/");
-        let error = built("http://me:hunter2@hub:8200/?x").unwrap_err().to_string();
-        assert!(error.contains("hub:8200") && !error.contains("hunter2"), "{error}");
     }
 }

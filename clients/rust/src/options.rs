@@ -1,0 +1,96 @@
+//! Builds a client: checks its addresses and its token, and sets up its connections.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hub_core::written;
+use hyper::header::HeaderValue;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use secrecy::{ExposeSecret, SecretString};
+use url::Url;
+
+use super::{Client, Error};
+
+/// How long an unused connection is kept. The pool may open a spare one, on which a node answers 408 after ten seconds.
+const IDLE: Duration = Duration::from_secs(5);
+
+/// Which nodes to call, and with which token.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Base URLs of nodes, in the order in which they are tried.
+    pub urls: Vec<Url>,
+    /// Bearer token.
+    pub token: Option<SecretString>,
+    /// Timeout for the whole call, over all nodes and repeats. The hub remembers the keys of most changes for only a minute
+    /// (those of messages and transactions for longer), so a longer timeout can carry out such a change twice.
+    pub timeout: Duration,
+    /// Authorities (PEM) to trust for the nodes' certificates, besides the public ones.
+    pub authorities: Option<Vec<u8>>,
+}
+
+pub(super) type Connector = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+
+impl Options {
+    /// Builds the client.
+    ///
+    /// # Errors
+    /// When an address or the token cannot be used.
+    pub fn build(mut self) -> Result<Client, Error> {
+        for url in &mut self.urls {
+            // The hub takes a token. A user and a password are never sent, and must not be in errors.
+            let _unless_unfit = url.set_username("").and_then(|()| url.set_password(None));
+            let fits = matches!(url.scheme(), "http" | "https") && url.host_str().is_some();
+            if !fits || url.cannot_be_a_base() || url.query().is_some() {
+                let reason = "must be http://host:port or https://host:port".to_owned();
+                return Err(Error::Address { url: url.to_string(), reason });
+            }
+        }
+        let token = self.token.as_ref().map(|token| written::token(token.expose_secret()));
+        let authorization = match token.transpose().map_err(Error::Token)?.filter(|token| !token.is_empty()) {
+            Some(token) => {
+                let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
+                    .map_err(|error| Error::Request { source: error.into() })?;
+                value.set_sensitive(true);
+                Some(value)
+            }
+            None => None,
+        };
+        let mut http = HttpConnector::new();
+        http.enforce_http(false);
+        http.set_nodelay(true);
+        http.set_connect_timeout(Some(Duration::from_secs(3)));
+        let https = HttpsConnectorBuilder::new()
+            .with_tls_config(hub_tls::trust(self.authorities.as_deref())?)
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(http);
+        let connector = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
+            .pool_idle_timeout(IDLE)
+            .build(https);
+        Ok(Client::new(self.urls, authorization, self.timeout, connector))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_not_repeated() {
+        let built = |url: &str| {
+            Options {
+                urls: vec![url.parse().unwrap()],
+                token: None,
+                timeout: Duration::MAX,
+                authorities: None,
+            }
+            .build()
+        };
+        assert_eq!(built("http://me:hunter2@hub:8200").unwrap().urls()[0].as_str(), "http://hub:8200/");
+        let error = built("http://me:hunter2@hub:8200/?x").unwrap_err().to_string();
+        assert!(error.contains("hub:8200") && !error.contains("hunter2"), "{error}");
+    }
+}
