@@ -118,7 +118,8 @@ impl Node {
         let ports = store_ports(Arc::new(messages.clone()), reader, feed, world.clock.clone());
         let (service, store) = options.build(ports);
         let stop = CancellationToken::new();
-        let keeper = KeeperOptions::default().build(&transport, &control, Some(&messages), &view);
+        let keeper =
+            KeeperOptions::default().build(&transport, &control, Some(&messages), &view, view.follow());
         let tasks = vec![spawn(service.run(stop.clone())), spawn(keeper.run())];
         Self { card, transport, control, messages, store, tasks, stop }
     }

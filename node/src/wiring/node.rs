@@ -340,7 +340,8 @@ fn keep_members(base: &Base, transport: &Transport, groups: &Groups, identity: &
         remove_dead_after: base.settings.part(|now| now.raft.remove_dead_after),
         database_id: Arc::clone(&base.database_id),
     };
-    let keeper = options.build(transport, &groups.control, groups.messages.group.as_ref(), &groups.view);
+    let messages = groups.messages.group.as_ref();
+    let keeper = options.build(transport, &groups.control, messages, &groups.view, groups.cluster.clone());
     base.tasks.work(kind("membership"), keeper);
 }
 

@@ -11,6 +11,7 @@ use hub_core::membership::voters::{Change, Facts, Places, Steady, next, supersed
 use hub_core::port::{Replicator, StateMachine, Submitted};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Instant as _};
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::admitter::{Admitter, ControlGroup};
@@ -62,6 +63,8 @@ pub struct Keeper<M: StateMachine> {
     control: ControlGroup,
     messages: Option<Group<M>>,
     view: View<Machine>,
+    /// Wakes at least when the members change.
+    members: watch::Receiver<State>,
     /// The nodes that are caught up in `control` and in `messages`.
     steady: [Steady; 2],
     /// The nodes that the leader of `control` has not heard from.
@@ -88,7 +91,7 @@ struct Nodes {
 }
 
 impl KeeperOptions {
-    /// Starts admitting nodes. The caller must run the returned keeper.
+    /// Starts admitting nodes. The caller must run the returned keeper, which checks the membership whenever `members` wakes.
     #[must_use]
     pub fn build<M: StateMachine>(
         self,
@@ -96,6 +99,7 @@ impl KeeperOptions {
         control: &ControlGroup,
         messages: Option<&Group<M>>,
         view: &View<Machine>,
+        members: watch::Receiver<State>,
     ) -> Keeper<M> {
         let admitter = Admitter {
             control: control.clone(),
@@ -112,6 +116,7 @@ impl KeeperOptions {
             control: control.clone(),
             messages: messages.cloned(),
             view: view.clone(),
+            members,
             steady: Default::default(),
             silence: Silence::default(),
             leads: None,
@@ -122,15 +127,12 @@ impl KeeperOptions {
 impl<M: StateMachine> Keeper<M> {
     /// Runs forever.
     pub async fn run(mut self) {
-        let (mut states, mut servers) = (self.view.follow(), self.control.core.raft.server_metrics());
+        let mut servers = self.control.core.raft.server_metrics();
         loop {
-            let members = self.view.view().members;
             self.look().await;
             tokio::time::sleep(BREATH).await;
-            // Under load, the rest of the state changes hundreds of times a second.
-            let changed = async { states.wait_for(|now| !now.members.ptr_eq(&members)).await.is_ok() };
             tokio::select! {
-                alive = changed => if !alive { return },
+                changed = self.members.changed() => if changed.is_err() { return },
                 Ok(()) = servers.changed() => {}
                 () = tokio::time::sleep(LOOK) => {}
             }
@@ -398,7 +400,7 @@ mod tests {
             last = id;
         }
         let keeper: Keeper<MemoryState<Toy>> =
-            KeeperOptions::default().build(&transport, &control, None, &view);
+            KeeperOptions::default().build(&transport, &control, None, &view, view.follow());
         let term = control.leadership().term;
         for (term, left) in [(term - 1, 2), (term, 1)] {
             keeper.remove(term, last, "it has been silent for too long").await;
