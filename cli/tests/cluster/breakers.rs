@@ -17,7 +17,7 @@ use hub_test_servers::{Kind, Place};
 use hyper::{Method, StatusCode};
 use serde_json::json;
 
-use crate::support::{Http, TestNode, serving, stop_all, three_with, until};
+use crate::support::{Http, TestNode, USUAL_TIMING, serving, stop_all, three_with, until};
 
 /// A target that answers 500 until it is well. It counts its calls.
 struct Moody {
@@ -119,10 +119,10 @@ async fn attempts(http: &Http, url: &str, id: &str) -> anyhow::Result<usize> {
 const OPEN_FOR: Duration = Duration::from_secs(2);
 
 /// Three nodes whose breakers open and probe soon.
-async fn three_on(store: &[(&str, &str)], folder: &Path, http: &Http) -> anyhow::Result<Vec<TestNode>> {
+async fn three_on(settings: &[(&str, &str)], folder: &Path, http: &Http) -> anyhow::Result<Vec<TestNode>> {
     let timeout = format!("{}s", OPEN_FOR.as_secs());
     let breakers = [("breakers.timeout", timeout.as_str()), ("breakers.threshold", "3")];
-    three_with(folder, http, &[&breakers, store].concat()).await
+    three_with(folder, http, &[&breakers, settings].concat()).await
 }
 
 async fn postgres() -> anyhow::Result<String> {
@@ -244,8 +244,8 @@ async fn an_open_breaker_with_nothing_to_deliver_costs_no_entries() -> anyhow::R
 async fn without_a_majority_an_open_breaker_stays_open_and_the_node_tries_by_itself() -> anyhow::Result<()> {
     let (folder, http, target) = (tempfile::tempdir()?, Http::new(), Moody::start(false).await?);
     let url = postgres().await?;
-    let store = [("postgres.url", url.as_str())];
-    let mut nodes = three_on(&store, folder.path(), &http).await?;
+    let settings = [("postgres.url", url.as_str()), USUAL_TIMING];
+    let mut nodes = three_on(&settings, folder.path(), &http).await?;
     register(&http, &nodes[0].url, "target", &target).await?;
     let mut ids = Vec::new();
     for node in &nodes {
