@@ -86,6 +86,10 @@ impl DeliveryQueue for DrainedQueue {
     fn leave(&self, target: &ServiceName) {
         self.inner.leave(target);
     }
+
+    fn waits_for_results(&self) -> bool {
+        self.inner.waits_for_results()
+    }
 }
 
 #[cfg(test)]
@@ -117,6 +121,16 @@ mod tests {
         async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
             Ok((Vec::new(), None))
         }
+        fn waits_for_results(&self) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn it_waits_for_results_if_the_queue_behind_it_does() {
+        let told = Told(Mutex::new(mpsc::unbounded_channel().1));
+        let queue = DrainedQueue::new(Arc::new(told), NodeId(1), watch::channel(State::default()).1);
+        assert!(queue.waits_for_results());
     }
 
     async fn next(queue: &DrainedQueue) -> QueueSignal {

@@ -83,6 +83,12 @@ pub trait DeliveryQueue: Send + Sync + 'static {
     /// Notes that this node will claim nothing for this target for a while: messages that were prefetched for it go back, so
     /// that other nodes can take them. Queues that prefetch nothing have nothing to do.
     fn leave(&self, _target: &ServiceName) {}
+
+    /// Whether further messages arrive only when earlier ones are settled, as with a broker's prefetch. If so, settle without
+    /// delay.
+    fn waits_for_results(&self) -> bool {
+        false
+    }
 }
 
 /// Free delivery slots, which the store asks for when a message is accepted.

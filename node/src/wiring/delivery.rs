@@ -79,8 +79,7 @@ pub struct Health {
 pub fn start(base: &Base, handle: &delivery::Handle, ports: Ports) -> Result<Health, CodedError> {
     let outbound = outbound(base, Arc::new(ports.targets.clone()))?;
     let max_retries = base.settings.part(|now| now.delivery.max_retries);
-    let settle_eagerly = base.config.rabbitmq.url.is_some();
-    let dispatcher = delivery::Options { max_retries, settle_eagerly, ..Default::default() }
+    let dispatcher = delivery::Options { max_retries, ..Default::default() }
         .build(
             handle,
             delivery::Ports {

@@ -148,4 +148,8 @@ impl DeliveryQueue for Queue {
     fn leave(&self, target: &ServiceName) {
         self.shared.shelves.leave(target);
     }
+
+    fn waits_for_results(&self) -> bool {
+        true
+    }
 }

@@ -146,6 +146,7 @@ pub fn cases() -> Vec<Case> {
         accepting::bounds_the_backlog_in_age,
         accepting::hands_over_what_found_a_slot,
         settling::claims_by_priority_then_due,
+        settling::only_a_broker_waits_for_results,
         settling::lets_none_wait_for_ever,
         settling::waits_for_the_due_time,
         settling::delivers_once,

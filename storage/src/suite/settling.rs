@@ -216,3 +216,8 @@ pub(super) async fn counts(stage: &Stage) -> Verdict {
     ensure_eq!(stage.backlog("unknown").await?, hub_core::port::Backlog::default(), "an unknown target");
     Ok(())
 }
+
+pub(super) async fn only_a_broker_waits_for_results(stage: &Stage) -> Verdict {
+    ensure_eq!(stage.queue.waits_for_results(), stage.has_broker, "waits for results");
+    Ok(())
+}

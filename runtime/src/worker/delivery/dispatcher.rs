@@ -46,7 +46,6 @@ impl Work for Dispatcher {
             batch: self.options.settle_batch,
             in_flight: self.options.settles_in_flight,
             interval: self.options.settle_interval,
-            eager: self.options.settle_eagerly,
         };
         let pauser = Pauser {
             shared: Arc::clone(&self.shared),

@@ -28,11 +28,9 @@ pub struct Options {
     /// Maximum number of such steps in progress; default 4.
     pub settles_in_flight: usize,
     /// The time from the start of one such step to the next, unless half a batch is waiting. No sender waits for these writes,
-    /// so they should leave the store to new messages. Default 20 ms.
+    /// so they should leave the store to new messages. If the queue waits for results, a step also starts whenever no other is
+    /// in progress. Default 20 ms.
     pub settle_interval: Duration,
-    /// Whether a step also starts when no other is in progress. A broker needs that: it sends further messages only when
-    /// earlier ones are settled. Default `false`.
-    pub settle_eagerly: bool,
     /// Number of targets with their own label in metrics; the others share `(others)`. Default 100.
     pub labelled_targets: usize,
 }
@@ -45,7 +43,6 @@ impl Default for Options {
             settle_batch: 500,
             settles_in_flight: 4,
             settle_interval: Duration::from_millis(20),
-            settle_eagerly: false,
             labelled_targets: 100,
         }
     }

@@ -30,7 +30,6 @@ pub(super) struct Settler {
     pub(super) batch: usize,
     pub(super) in_flight: usize,
     pub(super) interval: Duration,
-    pub(super) eager: bool,
 }
 
 /// A batch that has failed and is being written again, until this is dropped.
@@ -60,8 +59,8 @@ impl Settler {
         let mut next = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             // A few large writes have a higher throughput than many small ones.
-            let is_time =
-                next.is_elapsed() || gathered.len() * 2 >= batch || (self.eager && writing.is_empty());
+            let is_awaited = writing.is_empty() && self.queue.waits_for_results();
+            let is_time = next.is_elapsed() || gathered.len() * 2 >= batch || is_awaited;
             if is_time && !gathered.is_empty() && writing.len() < self.in_flight.max(1) {
                 writing.push(self.settle(std::mem::take(&mut gathered)));
                 next.set(tokio::time::sleep(self.interval));

@@ -65,6 +65,10 @@ impl DeliveryQueue for Patient {
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
         self.queue.due().await
     }
+
+    fn waits_for_results(&self) -> bool {
+        self.queue.waits_for_results()
+    }
 }
 
 async fn on_fresh_stage(number: usize, tables: &str, broker: &str, case: &suite::Case) {

@@ -52,6 +52,8 @@ pub(super) struct FakeQueue {
     pub(super) refuse_claims: AtomicU32,
     /// Like a real store, it first ends claims whose leases have expired when it is asked for others.
     pub(super) ends_leases: AtomicBool,
+    /// Like a broker, it waits for results.
+    pub(super) prefetches: AtomicBool,
     /// How often retries were made due.
     turns: watch::Sender<u32>,
 }
@@ -70,6 +72,7 @@ impl FakeQueue {
             panics: AtomicBool::new(false),
             refuse_claims: AtomicU32::new(0),
             ends_leases: AtomicBool::new(false),
+            prefetches: AtomicBool::new(false),
             turns: watch::Sender::new(0),
         })
     }
@@ -291,6 +294,10 @@ impl DeliveryQueue for FakeQueue {
 
     fn leave(&self, target: &ServiceName) {
         self.state.lock().unwrap().left.push(target.clone());
+    }
+
+    fn waits_for_results(&self) -> bool {
+        self.prefetches.load(Ordering::SeqCst)
     }
 }
 

@@ -29,8 +29,9 @@ async fn results_wait_until_half_a_batch_is_there_or_the_node_stops() {
 }
 
 #[tokio::test]
-async fn an_eager_settler_waits_only_for_its_last_write() {
-    let (bench, _target) = after_a_write(Options { settle_eagerly: true, ..Options::default() }).await;
+async fn results_that_the_queue_waits_for_are_written_at_once() {
+    let (bench, _target) = after_a_write(Options::default()).await;
+    bench.queue.prefetches.store(true, Ordering::SeqCst);
     bench.wait_status(bench.send(bench.message("combat")), Status::Delivered).await;
     assert_eq!(bench.queue.settles(), [1, 1]);
     bench.finish().await;
