@@ -38,7 +38,9 @@ pub use message_store::{
 };
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};
 pub use shared_cache::{CacheError, SharedCache, can_be_shared};
-pub use state_machine::{AppliedMark, Entry, MemoryMachine, SnapshotFile, StateMachine, StateMachineError};
+pub use state_machine::{
+    AppliedMark, Checkpoint, Entry, MemoryMachine, SnapshotFile, StateMachine, StateMachineError,
+};
 pub use tracer::{Span, SpanKind, Tracer, Value};
 pub use transaction_copies::TransactionCopies;
 pub use transactions::{Held, HoldEnd, TransactionNews, TransactionStore, Until};

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 
 use bytes::Bytes;
 
@@ -60,6 +61,10 @@ pub enum StateMachineError {
     Corrupt(String),
 }
 
+/// The rest of a checkpoint that has begun. It returns how far the state survives a power loss: the log may be purged up to
+/// there. `None` if the machine cannot promise anything new at the moment.
+pub type Checkpoint = Pin<Box<dyn Future<Output = Result<Option<AppliedMark>, StateMachineError>> + Send>>;
+
 /// A deterministic machine over a replicated log. It is driven by one task, in order.
 pub trait StateMachine: Send + 'static {
     /// The commands that can be proposed to it.
@@ -78,8 +83,14 @@ pub trait StateMachine: Send + 'static {
         mark: AppliedMark,
     ) -> impl Future<Output = Result<Vec<Vec<Self::Reply>>, StateMachineError>> + Send;
 
-    /// Makes applied entries survive a power loss, and returns how far: the log may be purged up to there.
-    fn checkpoint(&mut self) -> impl Future<Output = Result<AppliedMark, StateMachineError>> + Send;
+    /// Begins to make the applied entries survive a power loss. No entry is applied during this call, so leave all waiting for
+    /// the disk to the returned future.
+    fn begin_checkpoint(&mut self) -> impl Future<Output = Result<Checkpoint, StateMachineError>> + Send;
+
+    /// Begins a [`Checkpoint`] and waits for its end.
+    fn checkpoint(&mut self) -> impl Future<Output = Result<Option<AppliedMark>, StateMachineError>> + Send {
+        async { self.begin_checkpoint().await?.await }
+    }
 
     /// Writes a whole copy of the state into `dir`, for a node that is too far behind to catch up from the log. The future
     /// borrows nothing: entries may be applied while the copy is written, and the copy's mark says what it holds.

@@ -150,7 +150,7 @@ async fn settle<M: StateMachine>(machine: &mut M, node: NodeId) -> Result<(), Co
             .because(error)
     })?;
     machine.apply(Vec::new(), mark.clone()).await.map_err(unusable)?;
-    if machine.checkpoint().await.map_err(unusable)? == mark {
+    if machine.checkpoint().await.map_err(unusable)? == Some(mark) {
         return Ok(());
     }
     Err(CodedError::new(code::INTERNAL, "the restored state is not durable"))

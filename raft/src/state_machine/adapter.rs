@@ -1,33 +1,29 @@
 //! Lets openraft drive a core `StateMachine`. Entries are decoded and applied in batches as they arrive. A routine snapshot
-//! is only the machine's own checkpoint; a copy is made when a follower needs one. No entry is applied while a checkpoint
-//! begins, so a machine defers what it can.
-//!
-//! openraft sees every machine through one interface, which takes and returns bytes. So the consensus layer is compiled once,
-//! instead of once for each type of machine.
+//! is only the machine's own checkpoint; a copy is made when a follower needs one.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt};
-use hub_core::codec::{CodecError, Reply, decode_batch};
+use hub_core::codec::CodecError;
 use hub_core::error::code;
-use hub_core::port::{AppliedMark, Entry, SnapshotFile, StateMachine, StateMachineError};
-use hub_core::time::Timestamp;
-use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
+use hub_core::port::{AppliedMark, SnapshotFile, StateMachineError};
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
 use prost::Message;
 use tokio::sync::watch;
 
+use super::checkpoint::{Begun, Kept};
 use super::copy::{CopyFile, Export, SnapshotSource, clean_folder};
-use super::deferred::{Work, split};
+use super::encoded::{Answered, ApplyError, EncodedEntry, EncodedMachine};
 use crate::failure::FirstFault;
 use crate::log_store::payload_bytes;
 use crate::metrics::GroupMetrics;
 use crate::proto::{self as pb, state_from, state_to};
-use crate::type_config::{self, C, EntryBytes, LogId, Payload, Replies, SnapshotMeta, StoredMembership};
+use crate::type_config::{self, C, EntryBytes, LogId, Payload, SnapshotMeta, StoredMembership};
 
 /// Maximum size of one call of the machine's `apply`. A single larger entry is applied alone.
 const BATCH_COMMANDS: usize = 1_000;
@@ -67,9 +63,7 @@ pub(crate) struct Adapter {
     parts: AdapterParts,
     applied: watch::Sender<Option<LogId>>,
     membership: StoredMembership,
-    /// The last checkpoint that has begun.
-    checkpoint: SnapshotMeta,
-    copy: Option<(SnapshotMeta, Export)>,
+    kept: Kept,
 }
 
 impl Adapter {
@@ -81,12 +75,12 @@ impl Adapter {
         clean_folder(&parts.copies)?;
         let (applied, membership) = read_mark(&machine.applied())?;
         // Only entries known to be durable may be purged from the log.
-        let mark = machine.checkpoint().await.map_err(|error| parts.failed(error))?;
-        let checkpoint = meta_of(&mark)?;
+        let kept = Kept::default();
+        Begun::new(machine.begin_checkpoint().await, kept.clone(), parts.fault.clone()).finish().await?;
         let (applied, watch) = watch::channel(applied);
         let machine = Exclusive(Mutex::new(machine));
         parts.tell(&membership);
-        Ok((Self { machine, parts, applied, membership, checkpoint, copy: None }, watch))
+        Ok((Self { machine, parts, applied, membership, kept }, watch))
     }
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<C>>) -> Result<(), io::Error> {
@@ -131,24 +125,12 @@ impl Adapter {
         self.machine.get().close()
     }
 
-    async fn begin_checkpoint(&mut self) -> Result<Begun, io::Error> {
-        let (mark, deferred) = split(self.machine.get().checkpoint()).await;
-        self.checkpoint = meta_of(&mark.map_err(|error| self.parts.failed(error))?)?;
-        // An older copy is now useless, because the log may soon be purged beyond it.
-        self.copy.take_if(|(meta, _)| meta.last_log_id < self.checkpoint.last_log_id);
-        Ok(Begun { meta: self.checkpoint.clone(), deferred })
-    }
-
     /// A copy at least as new as the last applied entry or the last checkpoint, so that the log reaches back to it. It is
     /// written while something waits for it, and entries continue to be applied meanwhile.
     fn make_copy(&mut self) -> (SnapshotMeta, Export) {
         let apart = self.parts.copy_apart.swap(false, Ordering::AcqRel);
-        if !apart
-            && let Some((meta, copy)) = &self.copy
-            && meta.last_log_id >= self.checkpoint.last_log_id
-            && !matches!(copy.peek(), Some(Err(_)))
-        {
-            return (meta.clone(), copy.clone());
+        if !apart && let Some(copy) = self.kept.copy() {
+            return copy;
         }
         let meta =
             SnapshotMeta { last_log_id: *self.applied.borrow(), last_membership: self.membership.clone() };
@@ -156,7 +138,7 @@ impl Adapter {
         let export = async move { Ok(Arc::new(CopyFile { file: export.await.map_err(Arc::new)? })) };
         let copy = (meta, export.boxed().shared());
         if !apart {
-            self.copy = Some(copy.clone());
+            self.kept.keep(copy.clone());
         }
         copy
     }
@@ -193,7 +175,7 @@ impl AdapterParts {
     }
 }
 
-fn failed(fault: &FirstFault, error: StateMachineError) -> io::Error {
+pub(super) fn failed(fault: &FirstFault, error: StateMachineError) -> io::Error {
     fault.note_machine(&error);
     io::Error::other(error)
 }
@@ -208,7 +190,7 @@ pub(crate) fn read_mark(mark: &AppliedMark) -> Result<(Option<LogId>, StoredMemb
     state_from(&state).map_err(|error| invalid(&error))
 }
 
-fn meta_of(mark: &AppliedMark) -> Result<SnapshotMeta, io::Error> {
+pub(super) fn meta_of(mark: &AppliedMark) -> Result<SnapshotMeta, io::Error> {
     let (last_log_id, last_membership) = read_mark(mark)?;
     Ok(SnapshotMeta { last_log_id, last_membership })
 }
@@ -221,7 +203,7 @@ pub(crate) fn mark_of(meta: &SnapshotMeta) -> AppliedMark {
 
 impl RaftStateMachine<C> for Adapter {
     type SnapshotData = SnapshotSource;
-    type SnapshotBuilder = Checkpoint;
+    type SnapshotBuilder = Begun;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         Ok((*self.applied.borrow(), self.membership.clone()))
@@ -257,9 +239,8 @@ impl RaftStateMachine<C> for Adapter {
         }
     }
 
-    async fn get_snapshot_builder(&mut self) -> Checkpoint {
-        let begun = Mutex::new(Some(self.begin_checkpoint().await));
-        Checkpoint { begun, fault: self.parts.fault.clone() }
+    async fn get_snapshot_builder(&mut self) -> Begun {
+        Begun::new(self.machine.get().begin_checkpoint().await, self.kept.clone(), self.parts.fault.clone())
     }
 
     async fn install_snapshot(
@@ -277,8 +258,7 @@ impl RaftStateMachine<C> for Adapter {
         installed.map_err(|error| self.parts.failed(error))?;
         self.membership = meta.last_membership.clone();
         self.parts.tell(&self.membership);
-        self.checkpoint = meta.clone();
-        self.copy = None;
+        self.kept.reach(meta.clone());
         self.applied.send_replace(meta.last_log_id);
         self.parts.metrics.snapshots_installed.inc();
         Ok(())
@@ -297,171 +277,8 @@ impl RaftStateMachine<C> for Adapter {
             let (meta, copy) = self.make_copy();
             return Ok(Some(Snapshot { meta, snapshot: SnapshotSource::Export(copy) }));
         }
-        if self.checkpoint.last_log_id.is_none() {
-            return Ok(None);
-        }
-        Ok(Some(Snapshot { meta: self.checkpoint.clone(), snapshot: SnapshotSource::Mark }))
-    }
-}
-
-/// A checkpoint that has begun, and the work that is left.
-struct Begun {
-    meta: SnapshotMeta,
-    deferred: Option<Work>,
-}
-
-/// Finishes a checkpoint while entries are applied, and then tells openraft how far the log may be purged.
-pub(crate) struct Checkpoint {
-    /// The mutex lets openraft share this between threads, although the work is not `Sync`.
-    begun: Mutex<Option<Result<Begun, io::Error>>>,
-    fault: FirstFault,
-}
-
-impl RaftSnapshotBuilder<C> for Checkpoint {
-    type SnapshotData = SnapshotSource;
-
-    async fn build_snapshot(
-        &mut self,
-    ) -> Result<
-        Snapshot<crate::type_config::LeaderId, u64, crate::type_config::NodeAddr, SnapshotSource>,
-        io::Error,
-    > {
-        let begun = self.begun.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        let Begun { meta, deferred } =
-            begun.ok_or_else(|| io::Error::other("a checkpoint can be reported only once"))??;
-        if let Some(work) = deferred {
-            work.await.map_err(|error| failed(&self.fault, error))?;
-        }
-        Ok(Snapshot { meta, snapshot: SnapshotSource::Mark })
-    }
-}
-
-/// One committed log entry.
-pub(crate) struct EncodedEntry {
-    pub(crate) index: u64,
-    pub(crate) term: u64,
-    /// The output of `encode_batch`; `None` for an entry of the consensus layer itself.
-    pub(crate) commands: Option<Bytes>,
-    /// Whether a caller waits for the replies.
-    pub(crate) wanted: bool,
-}
-
-/// The results of a batch of entries.
-pub(crate) struct Answered {
-    /// The replies to each entry; empty if no caller waits for them.
-    pub(crate) replies: Vec<Replies>,
-    /// Commands that were skipped as ignorable.
-    pub(crate) skipped: u64,
-}
-
-/// Why entries could not be applied.
-pub(crate) enum ApplyError {
-    /// An entry is unreadable.
-    Unreadable { index: u64, error: CodecError },
-    /// The machine failed.
-    Failed(StateMachineError),
-    /// The machine broke its contract.
-    Miscounted(&'static str),
-}
-
-/// The `StateMachine` port without its type parameters.
-pub(crate) trait EncodedMachine: Send {
-    fn applied(&self) -> AppliedMark;
-    fn apply(
-        &mut self,
-        entries: Vec<EncodedEntry>,
-        mark: AppliedMark,
-    ) -> BoxFuture<'_, Result<Answered, ApplyError>>;
-    fn checkpoint(&mut self) -> BoxFuture<'_, Result<AppliedMark, StateMachineError>>;
-    fn export(&mut self, dir: &Path) -> BoxFuture<'static, Result<SnapshotFile, StateMachineError>>;
-    fn install(&mut self, file: SnapshotFile) -> BoxFuture<'_, Result<(), StateMachineError>>;
-    fn close(&mut self) -> BoxFuture<'_, Result<(), StateMachineError>>;
-}
-
-/// Decodes commands for `M` and encodes its replies.
-pub(crate) struct Encoded<M>(pub(crate) M);
-
-/// Decodes an entry for the machine. The flags mark the commands that were skipped.
-fn decode<M: StateMachine>(entry: EncodedEntry) -> Result<(Entry<M::Command>, Vec<bool>), ApplyError> {
-    let EncodedEntry { index, term, commands, .. } = entry;
-    let Some(bytes) = commands else {
-        return Ok((Entry { index, term, now: Timestamp::EPOCH, commands: Vec::new() }, Vec::new()));
-    };
-    let batch = decode_batch::<M::Command>(bytes).map_err(|error| ApplyError::Unreadable { index, error })?;
-    let skipped = batch.commands.iter().map(Option::is_none).collect();
-    let commands = batch.commands.into_iter().flatten().collect();
-    Ok((Entry { index, term, now: batch.now, commands }, skipped))
-}
-
-/// Inserts the replies to skipped commands at their original positions.
-fn weave<R: Reply>(skipped: &[bool], replies: Vec<R>) -> Replies {
-    let mut replies = replies.into_iter();
-    skipped
-        .iter()
-        .filter_map(|skipped| if *skipped { Some(R::skipped()) } else { replies.next() })
-        .map(|reply| Bytes::from(reply.encode()))
-        .collect()
-}
-
-impl<M: StateMachine> Encoded<M> {
-    async fn apply_all(
-        &mut self,
-        encoded: Vec<EncodedEntry>,
-        mark: AppliedMark,
-    ) -> Result<Answered, ApplyError> {
-        let mut entries = Vec::with_capacity(encoded.len());
-        let mut wanted = Vec::with_capacity(encoded.len());
-        for entry in encoded {
-            let is_wanted = entry.wanted;
-            let (entry, skipped) = decode::<M>(entry)?;
-            wanted.push((entry.commands.len(), skipped, is_wanted));
-            entries.push(entry);
-        }
-        let answers = self.0.apply(entries, mark).await.map_err(ApplyError::Failed)?;
-        if answers.len() != wanted.len() {
-            let text = "state machine returned the wrong number of entries";
-            return Err(ApplyError::Miscounted(text));
-        }
-        let mut answered = Answered { replies: Vec::with_capacity(answers.len()), skipped: 0 };
-        for ((commands, skipped, is_wanted), replies) in wanted.into_iter().zip(answers) {
-            if replies.len() != commands {
-                let text = "state machine returned the wrong number of replies";
-                return Err(ApplyError::Miscounted(text));
-            }
-            answered.skipped += skipped.iter().filter(|skipped| **skipped).count() as u64;
-            answered.replies.push(if is_wanted { weave(&skipped, replies) } else { Replies::new() });
-        }
-        Ok(answered)
-    }
-}
-
-impl<M: StateMachine> EncodedMachine for Encoded<M> {
-    fn applied(&self) -> AppliedMark {
-        self.0.applied()
-    }
-
-    fn apply(
-        &mut self,
-        entries: Vec<EncodedEntry>,
-        mark: AppliedMark,
-    ) -> BoxFuture<'_, Result<Answered, ApplyError>> {
-        self.apply_all(entries, mark).boxed()
-    }
-
-    fn checkpoint(&mut self) -> BoxFuture<'_, Result<AppliedMark, StateMachineError>> {
-        self.0.checkpoint().boxed()
-    }
-
-    fn export(&mut self, dir: &Path) -> BoxFuture<'static, Result<SnapshotFile, StateMachineError>> {
-        self.0.export(dir).boxed()
-    }
-
-    fn install(&mut self, file: SnapshotFile) -> BoxFuture<'_, Result<(), StateMachineError>> {
-        self.0.install(file).boxed()
-    }
-
-    fn close(&mut self) -> BoxFuture<'_, Result<(), StateMachineError>> {
-        self.0.close().boxed()
+        let meta = self.kept.checkpoint();
+        Ok(meta.last_log_id.is_some().then_some(Snapshot { meta, snapshot: SnapshotSource::Mark }))
     }
 }
 
@@ -469,12 +286,14 @@ impl<M: StateMachine> EncodedMachine for Encoded<M> {
 mod tests {
     use hub_core::codec::encode_batch;
     use hub_core::id::RequestId;
-    use hub_core::port::Submitted;
+    use hub_core::port::{StateMachine, Submitted};
+    use hub_core::time::Timestamp;
+    use openraft::storage::RaftSnapshotBuilder;
     use prometheus::Registry;
     use uuid::Uuid;
 
     use super::*;
-    use crate::state_machine::MemoryOptions;
+    use crate::state_machine::{Encoded, MemoryOptions};
     use crate::toy::{Set, Toy};
     use crate::type_config::log_id;
 

@@ -9,10 +9,11 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use hub_core::port::{AppliedMark, Entry, MemoryMachine, SnapshotFile, StateMachine, StateMachineError};
+use hub_core::port::{
+    AppliedMark, Checkpoint, Entry, MemoryMachine, SnapshotFile, StateMachine, StateMachineError,
+};
 use tokio::sync::{Mutex, watch};
 
-use super::deferred::defer;
 use super::files;
 use crate::durable;
 use crate::log_store::OpenError;
@@ -165,20 +166,19 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
         Ok(replies)
     }
 
-    async fn checkpoint(&mut self) -> Result<AppliedMark, StateMachineError> {
+    async fn begin_checkpoint(&mut self) -> Result<Checkpoint, StateMachineError> {
         let mut saved = Arc::clone(&self.saved).lock_owned().await;
         let is_newest = saved.as_ref().is_some_and(|saved| saved.index == self.mark.index);
         if is_newest || self.is_closed || self.mark.opaque.is_empty() {
-            return Ok(saved.clone().unwrap_or_default());
+            return Ok(std::future::ready(Ok(saved.clone())).boxed());
         }
         let (dir, mark, machine) = (Arc::clone(&self.dir), self.mark.clone(), self.machine.clone());
         let write = blocking("checkpoint", move || {
             durable::write_durably(&dir, FILE, &files::encode(&mark, &machine.encode()))?;
             *saved = Some(mark);
-            Ok(())
+            Ok(saved.clone())
         });
-        defer(write.boxed()).await?;
-        Ok(self.mark.clone())
+        Ok(write.boxed())
     }
 
     fn export(

@@ -2,12 +2,14 @@
 
 mod adapter;
 mod alone;
+mod checkpoint;
 mod copy;
-mod deferred;
+mod encoded;
 mod files;
 mod memory;
 
-pub(crate) use adapter::{Adapter, AdapterParts, Applied, Encoded, mark_of, read_mark};
+pub(crate) use adapter::{Adapter, AdapterParts, Applied, mark_of, read_mark};
 pub use alone::alone;
 pub(crate) use copy::{CopyFile, Export, Incoming, SnapshotSource};
+pub(crate) use encoded::Encoded;
 pub use memory::{MemoryOptions, MemoryState, View};

@@ -51,7 +51,7 @@ pub(super) fn options(path: &Path) -> SqliteConnectOptions {
         .disable_statement_logging()
 }
 
-/// Options of connections that write, or write back.
+/// Options of connections that write.
 pub(super) fn writer_options(path: &Path) -> SqliteConnectOptions {
     options(path)
         .page_size(PAGE as u32)

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use hub_core::port::{AppliedMark, Entry, SnapshotFile, StateMachine, StateMachineError};
+use hub_core::port::{AppliedMark, Checkpoint, Entry, SnapshotFile, StateMachine, StateMachineError};
 use sqlx::Connection;
 
 use super::command::{Command, Reply};
@@ -31,8 +31,6 @@ pub struct SqliteMachine {
     writer: Writer,
     folder: Folder,
     mark: AppliedMark,
-    /// The state known to be synced to the database file.
-    durable: AppliedMark,
     feed: Arc<Feed>,
     reader: Reader,
 }
@@ -47,7 +45,7 @@ impl Options {
             let mark = writer.pause().await?.mark().clone();
             let link = Some((writer.clone(), spare, damaged));
             let reader = Reader::open(&folder.database(), self.readers.max(1), link);
-            Ok(SqliteMachine { writer, folder, mark, durable: AppliedMark::default(), feed, reader })
+            Ok(SqliteMachine { writer, folder, mark, feed, reader })
         })
     }
 }
@@ -65,16 +63,6 @@ impl SqliteMachine {
         &self.writer
     }
 
-    fn write_back(&self) -> BoxFuture<'_, Result<bool, Fault>> {
-        Box::pin(async move {
-            let mut paused = self.writer.pause().await?;
-            paused.begin_step()?;
-            let complete = paused.write_back(&self.folder.database()).await?;
-            paused.end_step();
-            Ok(complete)
-        })
-    }
-
     /// Replaces the database with a copy. A bad copy changes nothing.
     fn replace(&mut self, copy: SnapshotFile) -> BoxFuture<'_, Result<(), Fault>> {
         Box::pin(async move {
@@ -88,7 +76,7 @@ impl SqliteMachine {
             let old = paused.switch(&path).await?;
             self.reader.switch(&path).await;
             old.close().await.map_err(Fault::sql("closing the replaced database"))?;
-            (self.mark, self.durable) = (paused.mark().clone(), AppliedMark::default());
+            self.mark = paused.mark().clone();
             self.folder.clean()?;
             paused.end_step();
             Ok(())
@@ -123,12 +111,9 @@ impl StateMachine for SqliteMachine {
         Ok(replies)
     }
 
-    async fn checkpoint(&mut self) -> Result<AppliedMark, StateMachineError> {
+    async fn begin_checkpoint(&mut self) -> Result<Checkpoint, StateMachineError> {
         self.intact()?;
-        if self.write_back().await? {
-            self.durable = self.mark.clone();
-        }
-        Ok(self.durable.clone())
+        Ok(self.writer.begin_checkpoint().await?)
     }
 
     fn export(
@@ -148,6 +133,6 @@ impl StateMachine for SqliteMachine {
     }
 
     async fn close(&mut self) -> Result<(), StateMachineError> {
-        Ok(self.writer.show().await?)
+        Ok(self.writer.close().await?)
     }
 }

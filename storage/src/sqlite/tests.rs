@@ -239,8 +239,9 @@ async fn a_checkpoint_is_in_the_database_file_itself() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     apply(&mut machine, 1..=20).await;
-    assert_eq!(machine.checkpoint().await.unwrap(), mark(20));
+    let checkpoint = machine.begin_checkpoint().await.unwrap();
     apply(&mut machine, 21..=30).await;
+    assert_eq!(checkpoint.await.unwrap(), Some(mark(20)));
     // Without its write-ahead log, as a power loss may leave it.
     let bare = tempfile::tempdir().unwrap();
     for name in ["current", "messages-0.db"] {
@@ -256,16 +257,16 @@ async fn a_checkpoint_does_not_promise_what_a_reader_holds_back() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     apply(&mut machine, 1..=5).await;
-    assert_eq!(machine.checkpoint().await.unwrap(), mark(5));
+    assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(5)));
     apply(&mut machine, 6..=8).await;
     let options = super::database::options(&folder.path().join("messages-0.db"));
     let mut reader = <sqlx::SqliteConnection as sqlx::Connection>::connect_with(&options).await.unwrap();
     sqlx::query("BEGIN").execute(&mut reader).await.unwrap();
     sqlx::query("SELECT count(*) FROM messages").fetch_one(&mut reader).await.unwrap();
     apply(&mut machine, 9..=12).await;
-    assert_eq!(machine.checkpoint().await.unwrap(), mark(5));
+    assert_eq!(machine.checkpoint().await.unwrap(), None);
     sqlx::query("COMMIT").execute(&mut reader).await.unwrap();
-    assert_eq!(machine.checkpoint().await.unwrap(), mark(12));
+    assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(12)));
 }
 
 #[tokio::test]
@@ -282,7 +283,9 @@ async fn a_copy_is_made_while_entries_are_applied_and_taken_in_whole() {
     apply(&mut other, 1..=3).await;
     let reader = other.reader();
     let held = copy.mark.clone();
+    let checkpoint = other.begin_checkpoint().await.unwrap();
     other.install(copy).await.unwrap();
+    assert_eq!(checkpoint.await.unwrap(), Some(mark(3)), "it ends before its file is removed");
     assert_eq!(other.applied(), held);
     assert!(reader.record(id(50)).await.unwrap().is_some(), "a reader from before reads the new state");
     apply(&mut other, held.index + 1..=70).await;
@@ -383,7 +386,7 @@ async fn emptied(folder: &Path) -> (SqliteMachine, u64) {
         entry
     };
     machine.apply((1..=40).map(large).collect(), mark(40)).await.unwrap();
-    assert!(machine.checkpoint().await.unwrap().index == 40);
+    assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(40)));
     let full = size(folder);
     assert!(full > 40 << 20);
     let gone = sqlx::query("DELETE FROM messages")

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use sqlx::{ConnectOptions, Row, SqliteConnection};
+use tokio::sync::oneshot;
+use tokio_util::task::TaskTracker;
 
 use super::database;
 use super::fault::Fault;
@@ -19,6 +21,8 @@ const COMMITS: usize = 20;
 const COMMANDS: usize = 1_000;
 /// A write-ahead log with this many pages counts as long.
 const LONG: i64 = 8_000;
+
+const DURING: &str = "writing back to the database file";
 
 /// The result of a pass over the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +75,21 @@ impl WriteBack {
         }
     }
 
+    /// Begins a pass after the one in progress, and syncs the database file. Returns whether everything committed before this
+    /// call is then durable in that file; a reader of an old state can prevent that. Commits may go on meanwhile.
+    pub(super) fn sync(&mut self, tasks: &TaskTracker) -> impl Future<Output = Result<bool, Fault>> + use<> {
+        let (database, before, idle) = (self.database.clone(), self.running.take(), self.idle.take());
+        let (tell, told) = oneshot::channel();
+        let task = tasks.spawn(async move {
+            let done = run_and_sync(database, before, idle).await;
+            let _unless_gone =
+                tell.send(done.as_ref().map(|(_, pass)| pass.complete()).map_err(Fault::again));
+            done
+        });
+        self.running = Some(async { task.await.map_err(ended_early)? }.boxed());
+        async { told.await.map_err(ended_early)? }
+    }
+
     /// Waits for the pass in progress, because two at a time would interfere with each other.
     pub(super) async fn settle(&mut self) -> Result<(), Fault> {
         if let Some(running) = self.running.as_mut() {
@@ -92,7 +111,8 @@ async fn run(database: PathBuf, idle: Option<SqliteConnection>) -> Result<(Sqlit
     let mut connection = match idle {
         Some(connection) => connection,
         None => {
-            let opened = database::writer_options(&database).connect().await;
+            // The writer's options would wait for its open transaction, which may last as long as no entry comes.
+            let opened = database::options(&database).connect().await;
             opened.map_err(Fault::sql("opening the database again"))?
         }
     };
@@ -100,12 +120,33 @@ async fn run(database: PathBuf, idle: Option<SqliteConnection>) -> Result<(Sqlit
     Ok((connection, pass))
 }
 
+async fn run_and_sync(
+    database: PathBuf,
+    before: Option<Running>,
+    mut idle: Option<SqliteConnection>,
+) -> Result<(SqliteConnection, Pass), Fault> {
+    if let Some(before) = before {
+        idle = Some(before.await?.0);
+    }
+    let (connection, pass) = run(database.clone(), idle).await?;
+    // SQLite does not sync the file if a commit has made the log longer during the pass.
+    if pass.complete() {
+        let synced = tokio::task::spawn_blocking(move || std::fs::File::open(database)?.sync_all());
+        synced.await.map_err(ended_early)?.map_err(Fault::file(DURING))?;
+    }
+    Ok((connection, pass))
+}
+
+fn ended_early(error: impl std::error::Error + Send + Sync + 'static) -> Fault {
+    Fault::File { during: DURING, source: std::io::Error::other(error) }
+}
+
 /// Copies as much of the write-ahead log as no reader still needs. Syncs first the log, then the file.
 pub(super) async fn pass(connection: &mut SqliteConnection) -> Result<Pass, Fault> {
     let row = sqlx::query("PRAGMA wal_checkpoint(PASSIVE)")
         .fetch_one(connection)
         .await
-        .map_err(Fault::sql("writing back to the database file"))?;
+        .map_err(Fault::sql(DURING))?;
     let column = |at: usize| row.try_get::<i64, _>(at).map_err(Fault::column("wal_checkpoint"));
     Ok(Pass { busy: column(0)? != 0, pages: column(1)?, copied: column(2)? })
 }
@@ -158,6 +199,35 @@ mod tests {
         }
         assert!(long);
         assert!(pass(&mut writer).await.unwrap().complete());
+    }
+
+    #[tokio::test]
+    async fn a_sync_waits_for_the_pass_in_progress_and_commits_wait_for_neither() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("messages.db");
+        let mut writer = with_table(&path).await;
+        let mut beside = WriteBack::new(&path);
+        let (release, released) = oneshot::channel();
+        let slow = run(path.clone(), None);
+        beside.running = Some(released.then(|_| slow).boxed());
+        let mut synced = Box::pin(beside.sync(&TaskTracker::new()));
+        for _ in 0..=COMMITS {
+            insert(&mut writer).await;
+            beside.committed(1).unwrap();
+        }
+        assert!((&mut synced).now_or_never().is_none());
+        release.send(()).unwrap();
+        assert!(synced.await.unwrap());
+        beside.settle().await.unwrap();
+        assert!(beside.idle.is_some(), "the connection serves the next pass");
+    }
+
+    #[tokio::test]
+    async fn a_sync_that_fails_also_fails_the_writer() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut beside = WriteBack::new(&folder.path().join("missing").join("messages.db"));
+        assert!(beside.sync(&TaskTracker::new()).await.is_err());
+        assert!(beside.settle().await.is_err());
     }
 
     #[tokio::test]

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use hub_core::codec::Command as _;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Line, Record};
-use hub_core::port::{AppliedMark, Entry};
+use hub_core::port::{AppliedMark, Checkpoint, Entry};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -283,6 +283,20 @@ impl Writer {
         write_back::pass(connection).await.map(drop)
     }
 
+    /// Commits, and begins to write everything to the database file. Entries are applied again before that has ended.
+    pub(super) fn begin_checkpoint(&self) -> BoxFuture<'_, Result<Checkpoint, Fault>> {
+        Box::pin(async move {
+            let mut paused = self.pause().await?;
+            let (synced, mark) = (paused.write_back.sync(&self.steps), paused.mark.clone());
+            Ok(Box::pin(async move { Ok(synced.await?.then_some(mark)) }) as Checkpoint)
+        })
+    }
+
+    /// Commits, and waits until nothing writes to the database file any more.
+    pub(super) fn close(&self) -> BoxFuture<'_, Result<(), Fault>> {
+        Box::pin(async move { self.pause().await?.write_back.settle().await })
+    }
+
     /// Commits the open transaction, and lets none begin while the result exists.
     pub(super) async fn pause(&self) -> Result<Paused, Fault> {
         finish(self.start(Arc::clone(&self.state).lock_owned().await, Step::Commit)).await
@@ -399,23 +413,6 @@ impl State {
             write_back::pass(&mut self.connection).await?;
         }
         self.space.committed(&mut self.connection, self.ledger.clock).await
-    }
-
-    /// Writes everything committed to the database file, and syncs it. Returns `false` if a reader of an old state prevented
-    /// part of that.
-    pub(super) async fn write_back(&mut self, path: &Path) -> Result<bool, Fault> {
-        self.write_back.settle().await?;
-        if !write_back::pass(&mut self.connection).await?.complete() {
-            return Ok(false);
-        }
-        let during = "writing back to the database file";
-        let path = path.to_owned();
-        let synced = tokio::task::spawn_blocking(move || std::fs::File::open(path)?.sync_all());
-        synced
-            .await
-            .map_err(|error| Fault::File { during, source: std::io::Error::other(error) })?
-            .map_err(Fault::file(during))?;
-        Ok(true)
     }
 
     /// Switches to another database; returns the connection to the old one.

@@ -526,7 +526,7 @@ async fn large_database(folder: &std::path::Path) -> (sqlx::SqliteConnection, st
         let mark = AppliedMark { index: number, opaque: vec![1].into() };
         machine.apply(vec![Entry { index: number, term: 1, now, commands }], mark).await.unwrap();
     }
-    assert_eq!(machine.checkpoint().await.unwrap().index, 36);
+    assert_eq!(machine.checkpoint().await.unwrap().unwrap().index, 36);
     drop(machine);
     let database = folder.join("db").join("messages-0.db");
     let options = sqlx::sqlite::SqliteConnectOptions::new().filename(&database);

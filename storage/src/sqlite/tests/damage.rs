@@ -23,7 +23,7 @@ async fn a_flipped_byte_is_noticed_or_harmless() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     apply(&mut machine, 1..=40).await;
-    assert_eq!(machine.checkpoint().await.unwrap(), mark(40));
+    assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(40)));
     let wanted = found(&machine, 1..=40).await.unwrap();
     close(machine).await;
     let whole = std::fs::read(folder.path().join("messages-0.db")).unwrap();

@@ -1,0 +1,116 @@
+//! Finishes checkpoints while entries are applied, and remembers the newest one.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use hub_core::port::{Checkpoint, StateMachineError};
+use openraft::storage::{RaftSnapshotBuilder, Snapshot};
+
+use super::adapter::{failed, meta_of};
+use super::copy::{Export, SnapshotSource};
+use crate::failure::FirstFault;
+use crate::type_config::{C, LeaderId, NodeAddr, SnapshotMeta};
+
+/// The newest checkpoint, and a copy for followers that is at least as new. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Kept(Arc<Mutex<Newest>>);
+
+#[derive(Default)]
+struct Newest {
+    checkpoint: SnapshotMeta,
+    copy: Option<(SnapshotMeta, Export)>,
+}
+
+impl Kept {
+    fn newest(&self) -> MutexGuard<'_, Newest> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn checkpoint(&self) -> SnapshotMeta {
+        self.newest().checkpoint.clone()
+    }
+
+    /// Notes that the state is durable up to `meta`. An older copy is now useless, because the log may soon be purged beyond it.
+    pub(super) fn reach(&self, meta: SnapshotMeta) {
+        let mut newest = self.newest();
+        // A copy of the leader's state may have been installed while the checkpoint was written.
+        if meta.last_log_id > newest.checkpoint.last_log_id {
+            newest.copy.take_if(|(copy, _)| copy.last_log_id < meta.last_log_id);
+            newest.checkpoint = meta;
+        }
+    }
+
+    /// The copy, unless writing it has failed.
+    pub(super) fn copy(&self) -> Option<(SnapshotMeta, Export)> {
+        self.newest().copy.clone().filter(|(_, export)| !matches!(export.peek(), Some(Err(_))))
+    }
+
+    /// Keeps a copy of all that is applied.
+    pub(super) fn keep(&self, copy: (SnapshotMeta, Export)) {
+        self.newest().copy = Some(copy);
+    }
+}
+
+/// A checkpoint that has begun. When it ends, it tells openraft how far the log may be purged.
+pub(crate) struct Begun {
+    /// The mutex lets openraft share this between threads, although the future is not `Sync`.
+    rest: Mutex<Option<io::Result<Checkpoint>>>,
+    kept: Kept,
+    fault: FirstFault,
+}
+
+impl Begun {
+    pub(super) fn new(rest: Result<Checkpoint, StateMachineError>, kept: Kept, fault: FirstFault) -> Self {
+        Self { rest: Mutex::new(Some(rest.map_err(|error| failed(&fault, error)))), kept, fault }
+    }
+
+    pub(super) async fn finish(&mut self) -> io::Result<()> {
+        let rest = self.rest.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let rest = rest.ok_or_else(|| io::Error::other("a checkpoint can be reported only once"))??;
+        if let Some(mark) = rest.await.map_err(|error| failed(&self.fault, error))? {
+            self.kept.reach(meta_of(&mark)?);
+        }
+        Ok(())
+    }
+}
+
+impl RaftSnapshotBuilder<C> for Begun {
+    type SnapshotData = SnapshotSource;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot<LeaderId, u64, NodeAddr, SnapshotSource>> {
+        self.finish().await?;
+        Ok(Snapshot { meta: self.kept.checkpoint(), snapshot: SnapshotSource::Mark })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::state_machine::mark_of;
+    use crate::type_config::log_id;
+
+    fn meta(index: u64) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: Some(log_id(1, 1, index)), ..SnapshotMeta::default() }
+    }
+
+    /// What openraft learns from a checkpoint that ends at this index, or without a promise.
+    async fn reported(kept: &Kept, index: Option<u64>) -> SnapshotMeta {
+        let rest = std::future::ready(Ok(index.map(|index| mark_of(&meta(index))))).boxed();
+        Begun::new(Ok(rest), kept.clone(), FirstFault::default()).build_snapshot().await.unwrap().meta
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_never_goes_back_and_only_a_newer_one_ends_the_copy() {
+        let kept = Kept::default();
+        assert_eq!(reported(&kept, None).await.last_log_id, None);
+        kept.keep((meta(5), std::future::pending().boxed().shared()));
+        for index in [Some(5), None, Some(4)] {
+            assert_eq!(reported(&kept, index).await, meta(5));
+            assert!(kept.copy().is_some());
+        }
+        assert_eq!(reported(&kept, Some(6)).await, meta(6));
+        assert!(kept.copy().is_none());
+    }
+}
