@@ -81,11 +81,12 @@ impl NewMessage {
         self.deliver_at.unwrap_or(self.created_at)
     }
 
-    /// Whether an attempt may begin right now: the message is not held, it is due, and it is neither expired nor too old.
+    /// Whether an attempt may begin right now: the message is not held, it is due, and it is neither expired nor too old. If it
+    /// was due when it was accepted, it stays due, even if the clock of the accepting node is ahead.
     #[must_use]
     pub fn may_start(&self, now: Timestamp) -> bool {
         let is_over = self.expires_at.is_some_and(|end| end <= now) || self.too_old_at <= now;
-        self.hold.is_none() && !is_over && self.due_at() <= now
+        self.hold.is_none() && !is_over && self.due_at() <= now.max(self.created_at)
     }
 
     /// The transaction that decides about it.

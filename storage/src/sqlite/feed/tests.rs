@@ -106,6 +106,18 @@ fn unused(feed: &Feed) -> Vec<(MessageId, u64)> {
 }
 
 #[test]
+fn a_message_from_a_node_whose_clock_is_ahead_waits_only_if_it_is_scheduled() {
+    let (feed, _slots) = led(1);
+    let [ahead, later] = [NOW + 1, NOW + 2].map(Timestamp::from_millis);
+    for (number, deliver_at, is_claimed) in [(1, None, true), (2, Some(ahead), true), (3, Some(later), false)]
+    {
+        let mut item = item(number);
+        (item.message.created_at, item.message.deliver_at) = (ahead, deliver_at);
+        assert_eq!(item_of(&stamped(&feed, 1, item)).claim.is_some(), is_claimed, "{deliver_at:?}");
+    }
+}
+
+#[test]
 fn a_stamp_is_the_leaders_own_and_needs_a_slot() {
     let (feed, slots) = led(1);
     for number in 0..SLOTS as u8 {
