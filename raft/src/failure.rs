@@ -36,6 +36,12 @@ impl FirstFault {
         });
     }
 
+    /// Notes the error, and converts it for openraft.
+    pub(crate) fn machine_failed(&self, error: StateMachineError) -> io::Error {
+        self.note_machine(&error);
+        io::Error::other(error)
+    }
+
     pub(crate) fn code(&self) -> Option<Code> {
         self.0.get().copied()
     }

@@ -19,10 +19,11 @@ use tokio::sync::watch;
 use super::checkpoint::{Begun, Kept};
 use super::copy::{CopyFile, Export, SnapshotSource, clean_folder};
 use super::encoded::{Answered, ApplyError, EncodedEntry, EncodedMachine};
+use super::mark::{mark_of, read_mark};
 use crate::failure::FirstFault;
 use crate::log_store::payload_bytes;
 use crate::metrics::GroupMetrics;
-use crate::proto::{self as pb, state_from, state_to};
+use crate::proto::state_to;
 use crate::type_config::{self, C, EntryBytes, LogId, Payload, SnapshotMeta, StoredMembership};
 
 /// Maximum size of one call of the machine's `apply`. A single larger entry is applied alone.
@@ -164,7 +165,7 @@ impl AdapterParts {
     }
 
     fn failed(&self, error: StateMachineError) -> io::Error {
-        failed(&self.fault, error)
+        self.fault.machine_failed(error)
     }
 
     fn unreadable(&self, index: u64, error: &CodecError) -> io::Error {
@@ -173,32 +174,6 @@ impl AdapterParts {
         let text = format!("log entry {index} cannot be applied: {error}");
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
-}
-
-pub(super) fn failed(fault: &FirstFault, error: StateMachineError) -> io::Error {
-    fault.note_machine(&error);
-    io::Error::other(error)
-}
-
-pub(crate) fn read_mark(mark: &AppliedMark) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-    if mark.opaque.is_empty() {
-        return Ok((None, StoredMembership::default()));
-    }
-    let invalid =
-        |error: &dyn std::error::Error| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
-    let state = pb::AppliedState::decode(mark.opaque.clone()).map_err(|error| invalid(&error))?;
-    state_from(&state).map_err(|error| invalid(&error))
-}
-
-pub(super) fn meta_of(mark: &AppliedMark) -> Result<SnapshotMeta, io::Error> {
-    let (last_log_id, last_membership) = read_mark(mark)?;
-    Ok(SnapshotMeta { last_log_id, last_membership })
-}
-
-/// The mark of a snapshot received with `meta`.
-pub(crate) fn mark_of(meta: &SnapshotMeta) -> AppliedMark {
-    let opaque = Bytes::from(state_to(meta.last_log_id.as_ref(), &meta.last_membership).encode_to_vec());
-    AppliedMark { index: meta.last_log_id.as_ref().map_or(0, LogId::index), opaque }
 }
 
 impl RaftStateMachine<C> for Adapter {

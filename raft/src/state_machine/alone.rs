@@ -6,7 +6,7 @@ use std::io;
 use hub_core::id::NodeId;
 use hub_core::port::AppliedMark;
 
-use super::adapter::{mark_of, read_mark};
+use super::mark::{mark_of, read_mark};
 use crate::type_config::{Membership, NodeAddr, SnapshotMeta, StoredMembership};
 
 /// The same mark in a group whose only member is `node`, so that a node that opens the state does not call the old members.

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hub_core::port::{Checkpoint, StateMachineError};
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
 
-use super::adapter::{failed, meta_of};
 use super::copy::{Export, SnapshotSource};
+use super::mark::meta_of;
 use crate::failure::FirstFault;
 use crate::type_config::{C, LeaderId, NodeAddr, SnapshotMeta};
 
@@ -61,13 +61,13 @@ pub(crate) struct Begun {
 
 impl Begun {
     pub(super) fn new(rest: Result<Checkpoint, StateMachineError>, kept: Kept, fault: FirstFault) -> Self {
-        Self { rest: Mutex::new(Some(rest.map_err(|error| failed(&fault, error)))), kept, fault }
+        Self { rest: Mutex::new(Some(rest.map_err(|error| fault.machine_failed(error)))), kept, fault }
     }
 
     pub(super) async fn finish(&mut self) -> io::Result<()> {
         let rest = self.rest.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         let rest = rest.ok_or_else(|| io::Error::other("a checkpoint can be reported only once"))??;
-        if let Some(mark) = rest.await.map_err(|error| failed(&self.fault, error))? {
+        if let Some(mark) = rest.await.map_err(|error| self.fault.machine_failed(error))? {
             self.kept.reach(meta_of(&mark)?);
         }
         Ok(())
