@@ -252,6 +252,33 @@ async fn a_checkpoint_is_in_the_database_file_itself() {
     assert_eq!(found(&old, 1..=40).await.unwrap().len(), 20);
 }
 
+/// Whether this process holds a lock on the file. Opening the file to ask would release it.
+fn is_locked(file: &Path) -> bool {
+    let file = file.canonicalize().unwrap();
+    std::fs::read_dir("/proc/self/fd").unwrap().map(Result::unwrap).any(|descriptor| {
+        let about = Path::new("/proc/self/fdinfo").join(descriptor.file_name());
+        std::fs::read_link(descriptor.path()).is_ok_and(|target| target == file)
+            && std::fs::read_to_string(about).is_ok_and(|text| text.contains("POSIX"))
+    })
+}
+
+/// Without the lock, another program that reads the database takes itself for the only user, and deletes the write-ahead log.
+#[tokio::test]
+async fn the_database_stays_locked_through_checkpoints_and_copies() {
+    let (folder, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut machine = open(folder.path()).await.unwrap();
+    for (name, index) in [("messages-0.db", 1), ("messages-1.db", 2)] {
+        let database = folder.path().join(name);
+        apply(&mut machine, index..=index).await;
+        assert!(is_locked(&database), "{name}");
+        assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(index)));
+        assert!(is_locked(&database), "{name} after a checkpoint");
+        let copy = machine.export(dir.path()).await.unwrap();
+        assert!(is_locked(&database), "{name} after a copy");
+        machine.install(copy).await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn a_checkpoint_does_not_promise_what_a_reader_holds_back() {
     let folder = tempfile::tempdir().unwrap();

@@ -4,7 +4,9 @@
 //! restart only when everything is copied. So when the log has grown long, the writer copies the short remainder itself,
 //! between two transactions.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -47,6 +49,8 @@ type Running = BoxFuture<'static, Result<(SqliteConnection, Pass), Fault>>;
 /// Runs passes alongside the writer.
 pub(super) struct WriteBack {
     database: PathBuf,
+    /// The database file, to sync it. It stays open: closing any descriptor of a file releases all of SQLite's locks on it.
+    file: Arc<File>,
     idle: Option<SqliteConnection>,
     running: Option<Running>,
     commits: usize,
@@ -54,8 +58,9 @@ pub(super) struct WriteBack {
 }
 
 impl WriteBack {
-    pub(super) fn new(database: &Path) -> Self {
-        Self { database: database.to_owned(), idle: None, running: None, commits: 0, commands: 0 }
+    pub(super) fn open(database: &Path) -> Result<Self, Fault> {
+        let file = Arc::new(File::open(database).map_err(Fault::file("opening the database file"))?);
+        Ok(Self { database: database.to_owned(), file, idle: None, running: None, commits: 0, commands: 0 })
     }
 
     /// Must be called after each commit, with its number of commands. Begins a pass when one is due. Returns `true` if the
@@ -78,10 +83,11 @@ impl WriteBack {
     /// Begins a pass after the one in progress, and syncs the database file. Returns whether everything committed before this
     /// call is then durable in that file; a reader of an old state can prevent that. Commits may go on meanwhile.
     pub(super) fn sync(&mut self, tasks: &TaskTracker) -> impl Future<Output = Result<bool, Fault>> + use<> {
-        let (database, before, idle) = (self.database.clone(), self.running.take(), self.idle.take());
+        let (database, file) = (self.database.clone(), Arc::clone(&self.file));
+        let (before, idle) = (self.running.take(), self.idle.take());
         let (tell, told) = oneshot::channel();
         let task = tasks.spawn(async move {
-            let done = run_and_sync(database, before, idle).await;
+            let done = run_and_sync(database, file, before, idle).await;
             let _unless_gone =
                 tell.send(done.as_ref().map(|(_, pass)| pass.complete()).map_err(Fault::again));
             done
@@ -122,16 +128,17 @@ async fn run(database: PathBuf, idle: Option<SqliteConnection>) -> Result<(Sqlit
 
 async fn run_and_sync(
     database: PathBuf,
+    file: Arc<File>,
     before: Option<Running>,
     mut idle: Option<SqliteConnection>,
 ) -> Result<(SqliteConnection, Pass), Fault> {
     if let Some(before) = before {
         idle = Some(before.await?.0);
     }
-    let (connection, pass) = run(database.clone(), idle).await?;
+    let (connection, pass) = run(database, idle).await?;
     // SQLite does not sync the file if a commit has made the log longer during the pass.
     if pass.complete() {
-        let synced = tokio::task::spawn_blocking(move || std::fs::File::open(database)?.sync_all());
+        let synced = tokio::task::spawn_blocking(move || file.sync_all());
         synced.await.map_err(ended_early)?.map_err(Fault::file(DURING))?;
     }
     Ok((connection, pass))
@@ -161,6 +168,10 @@ mod tests {
         connection
     }
 
+    fn of_a_deleted_file() -> WriteBack {
+        WriteBack::open(tempfile::NamedTempFile::new().unwrap().path()).unwrap()
+    }
+
     async fn insert(connection: &mut SqliteConnection) {
         let insert = sqlx::query("INSERT INTO t VALUES (hex(randomblob(2000)))");
         insert.execute(connection).await.unwrap();
@@ -171,7 +182,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("messages.db");
         let mut writer = with_table(&path).await;
-        let mut beside = WriteBack::new(&path);
+        let mut beside = WriteBack::open(&path).unwrap();
         for _ in 1..COMMITS {
             insert(&mut writer).await;
             beside.committed(1).unwrap();
@@ -191,7 +202,7 @@ mod tests {
         let path = folder.path().join("messages.db");
         let mut writer = with_table(&path).await;
         sqlx::query("INSERT INTO t VALUES (zeroblob(40000000))").execute(&mut writer).await.unwrap();
-        let mut beside = WriteBack::new(&path);
+        let mut beside = WriteBack::open(&path).unwrap();
         let mut long = beside.committed(COMMANDS).unwrap();
         while !long && beside.idle.is_none() {
             insert(&mut writer).await;
@@ -206,7 +217,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("messages.db");
         let mut writer = with_table(&path).await;
-        let mut beside = WriteBack::new(&path);
+        let mut beside = WriteBack::open(&path).unwrap();
         let (release, released) = oneshot::channel();
         let slow = run(path.clone(), None);
         beside.running = Some(released.then(|_| slow).boxed());
@@ -224,16 +235,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_sync_that_fails_also_fails_the_writer() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut beside = WriteBack::new(&folder.path().join("missing").join("messages.db"));
+        let mut beside = of_a_deleted_file();
         assert!(beside.sync(&TaskTracker::new()).await.is_err());
         assert!(beside.settle().await.is_err());
     }
 
     #[tokio::test]
     async fn a_second_connection_that_fails_is_not_passed_over() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut beside = WriteBack::new(&folder.path().join("missing").join("messages.db"));
+        let mut beside = of_a_deleted_file();
         // Its thread determines how soon it fails.
         let failed = match beside.committed(COMMANDS) {
             Ok(long) => {

@@ -134,7 +134,7 @@ impl Writer {
             ledger,
             set: WorkingSet::default(),
             open: None,
-            write_back: WriteBack::new(path),
+            write_back: WriteBack::open(path)?,
             space,
             progress: Arc::clone(&progress),
             uncertain: false,
@@ -418,7 +418,7 @@ impl State {
     /// Switches to another database; returns the connection to the old one.
     pub(super) async fn switch(&mut self, path: &Path) -> Result<SqliteConnection, Fault> {
         self.write_back.settle().await?;
-        self.write_back = WriteBack::new(path);
+        self.write_back = WriteBack::open(path)?;
         let mut connection = database::open_writer(path).await?;
         (self.mark, self.ledger) = database::read_state(&mut connection).await?;
         recount(&mut connection, &mut self.ledger).await?;
