@@ -24,6 +24,11 @@ static RECORDS: Bulk = Bulk::new(
     ")",
 );
 
+/// Selects the columns for [`read_message`] from the row itself. Through an index, the id would be that of the index.
+pub(super) const BY_NUMBER: &str = "SELECT m.id, m.sender_service, m.target_service, m.message_type, m.content, m.metadata, \
+     m.priority, m.created_at, m.expires_at, m.max_retries, m.traceparent, m.checksum \
+     FROM messages m NOT INDEXED WHERE m.seq = ?";
+
 const ATTEMPTS: &str = "SELECT a.number, a.node, a.started_at, a.duration_ms, a.outcome, a.http_status, \
      a.instance, a.error_class, a.response FROM attempts a WHERE a.id = ? ORDER BY a.number";
 
@@ -103,6 +108,16 @@ pub(super) async fn with_attempts(
 
 /// Reads the sender's part of a message and its checksum from twelve columns that start at `at`, in the order of [`RECORDS`].
 pub(super) fn read_message(found: &SqliteRow, at: usize) -> Result<Message, Fault> {
+    let (message, stored) = read_unchecked(found, at)?;
+    if i64::from(checksum(&message)) == stored {
+        Ok(message)
+    } else {
+        Err(Fault::Corrupt(format!("message {} does not match its checksum", message.id)))
+    }
+}
+
+/// The same, but returns the stored checksum instead of comparing it.
+pub(super) fn read_unchecked(found: &SqliteRow, at: usize) -> Result<(Message, i64), Fault> {
     let message = Message {
         id: row::message_id(row::get(found, at, "id")?)?,
         sender: row::service(found, at + 1, "sender_service")?,
@@ -116,11 +131,7 @@ pub(super) fn read_message(found: &SqliteRow, at: usize) -> Result<Message, Faul
         max_retries: row::get(found, at + 9, "max_retries")?,
         traceparent: row::text(found, at + 10, "traceparent")?,
     };
-    if i64::from(checksum(&message)) == row::get::<i64>(found, at + 11, "checksum")? {
-        Ok(message)
-    } else {
-        Err(Fault::Corrupt(format!("message {} does not match its checksum", message.id)))
-    }
+    Ok((message, row::get(found, at + 11, "checksum")?))
 }
 
 pub(super) fn checksum(message: &Message) -> u32 {

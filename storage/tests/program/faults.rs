@@ -196,14 +196,18 @@ impl Stage {
 
     /// Damages the content of a message in the database, the first one being number 1.
     async fn damage(&self, number: i64) {
+        self.overwrite(number, "damaged").await;
+    }
+
+    async fn overwrite(&self, number: i64, content: &str) {
         // Reading more than one message ends the open transaction, which locks the database.
         self.store.backlog(&target()).await.unwrap();
         let database = self.folder.path().join("db").join("messages-0.db");
         let options = sqlx::sqlite::SqliteConnectOptions::new().filename(database);
         let mut connection =
             <sqlx::SqliteConnection as sqlx::Connection>::connect_with(&options).await.unwrap();
-        let damage = sqlx::query("UPDATE messages SET content = 'damaged' WHERE seq = ?").bind(number);
-        assert_eq!(damage.execute(&mut connection).await.unwrap().rows_affected(), 1);
+        let update = sqlx::query("UPDATE messages SET content = ? WHERE seq = ?").bind(content).bind(number);
+        assert_eq!(update.execute(&mut connection).await.unwrap().rows_affected(), 1);
     }
 
     async fn claim(&self) -> Result<Vec<hub_core::port::Claimed>, StoreError> {
@@ -445,16 +449,16 @@ async fn a_damaged_message_does_not_hold_up_the_others() {
     .await;
 }
 
-/// Another node, which answers once it has an intact copy.
+/// Another node, which answers once the test has said what.
 #[derive(Default)]
-struct Other(Mutex<Option<Record>>);
+struct Other(Mutex<Option<Option<Record>>>);
 
 #[async_trait]
 impl MessageCopies for Other {
     async fn copy(&self, _: MessageId) -> Option<Record> {
         loop {
-            let copy = self.0.lock().unwrap().clone();
-            if copy.is_some() {
+            let answer = self.0.lock().unwrap().clone();
+            if let Some(copy) = answer {
                 return copy;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -464,13 +468,25 @@ impl MessageCopies for Other {
 
 #[tokio::test]
 async fn a_damaged_message_is_delivered_as_soon_as_it_is_repaired() {
+    delivered_after_repair(true).await;
+}
+
+#[tokio::test]
+async fn a_message_that_is_intact_again_needs_no_copy() {
+    delivered_after_repair(false).await;
+}
+
+async fn delivered_after_repair(by_copy: bool) {
     let other = Arc::<Other>::default();
     on_stage_beside(other.clone(), tempfile::tempdir().unwrap(), NO_LIMIT, |stage| async move {
         let id = stage.accept(1).await;
         let whole = stage.store.get(id, Consistency::Stale, stage.deadline()).await.unwrap();
         stage.damage(1).await;
         assert!(stage.claim().await.unwrap().is_empty());
-        *other.0.lock().unwrap() = whole;
+        if !by_copy {
+            stage.overwrite(1, &stage.message(1).content).await;
+        }
+        *other.0.lock().unwrap() = Some(whole.filter(|_| by_copy));
         let claimed = async {
             loop {
                 let claimed = stage.claim().await.unwrap();

@@ -7,15 +7,12 @@ use sqlx::Sqlite;
 
 use super::Reader;
 use crate::sqlite::fault::Fault;
-use crate::sqlite::record::read_message;
+use crate::sqlite::record::{BY_NUMBER, read_message};
 use crate::sqlite::row::{Open, open_columns};
 
 /// Pause between two steps, so that other reads can proceed.
 pub(super) const REST: Duration = Duration::from_millis(20);
 
-const MESSAGE: &str = "SELECT m.id, m.sender_service, m.target_service, m.message_type, m.content, m.metadata, \
-     m.priority, m.created_at, m.expires_at, m.max_retries, m.traceparent, m.checksum \
-     FROM messages m NOT INDEXED WHERE m.seq = ?";
 const OPEN: &str = concat!("SELECT ", open_columns!(), " FROM deliveries d NOT INDEXED WHERE d.seq = ?");
 
 /// The indexes of one table.
@@ -172,12 +169,12 @@ static TABLES: [Table; 4] = [
     Table { indexes: &DELIVERIES, step: None, row: Some(OPEN) },
     Table { indexes: &HELD, step: None, row: None },
     Table { indexes: &ARCHIVE, step: step!("archive"), row: None },
-    Table { indexes: &MESSAGES, step: step!("messages"), row: Some(MESSAGE) },
+    Table { indexes: &MESSAGES, step: step!("messages"), row: Some(BY_NUMBER) },
 ];
 
 impl Reader {
-    /// Finds indexes that lack entries of intact rows. A damaged row is only logged, because its entry may be correct. Like
-    /// [`Self::look_through`], forces no commits.
+    /// Finds indexes that lack entries of intact rows. The entry of a damaged row may be correct, so it does not count. Like
+    /// [`Self::look_through`], forces no commits, unless it restores an id.
     pub(in crate::sqlite) async fn lacking_indexes(&self) -> Result<Vec<&'static Index>, Fault> {
         let mut lacking = Vec::new();
         for table in &TABLES {
@@ -243,6 +240,10 @@ impl Reader {
             match read {
                 Ok(()) => return Ok(true),
                 Err(error) => tracing::error!(%error, "a row of the message database is damaged"),
+            }
+            if query == BY_NUMBER {
+                // Before an index is rebuilt with the wrong id, and hides the message.
+                self.restore_id(*number).await?;
             }
         }
         Ok(false)

@@ -4,6 +4,7 @@ mod audit;
 mod count;
 mod groups;
 mod holding;
+mod ids;
 mod indexes;
 mod inspect;
 mod keys;

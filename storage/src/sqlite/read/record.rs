@@ -1,5 +1,6 @@
 //! Reads messages for display, and checks all for damage.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -50,10 +51,10 @@ impl Reader {
             if step.is_empty() {
                 return Ok(());
             }
-            let (mut ids, mut bytes) = (Vec::<MessageId>::with_capacity(step.len()), 0);
+            let (mut numbers, mut bytes) = (BTreeMap::new(), 0);
             for found in &step {
                 after = row::get(found, 1, "seq")?;
-                ids.extend(id_of(found, 0));
+                numbers.extend(id_of(found, 0).map(|id| (id, after)));
                 bytes += row::get::<Option<i64>>(found, 2, "size")?.unwrap_or_default().unsigned_abs();
                 if bytes >= STEP_BYTES {
                     break;
@@ -61,8 +62,15 @@ impl Reader {
             }
             let mut connection = self.pool().acquire().await.map_err(Fault::sql(during))?;
             // Damage is recorded where it is found.
-            records(&mut connection, &ids, self.damaged()).await?;
+            let ids: Vec<MessageId> = numbers.keys().copied().collect();
+            let (whole, _) = records(&mut connection, &ids, self.damaged()).await?;
             drop(connection);
+            for record in whole {
+                numbers.remove(&record.message.id);
+            }
+            for number in numbers.into_values() {
+                self.restore_id(number).await?;
+            }
             tokio::time::sleep(REST + PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX)).await;
         }
     }

@@ -37,8 +37,13 @@ impl Reader {
             write(&mut connection, copy).await?;
         }
         drop(paused);
-        self.record(copy.message.id).await?;
-        self.damaged().mended(copy.message.id);
+        self.recheck(copy.message.id).await
+    }
+
+    /// Fails if the message is still damaged. Otherwise, it no longer counts as damaged.
+    pub(in crate::sqlite) async fn recheck(&self, id: MessageId) -> Result<(), Fault> {
+        self.record(id).await?;
+        self.damaged().mended(id);
         Ok(())
     }
 }

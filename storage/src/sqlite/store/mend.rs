@@ -48,14 +48,19 @@ pub(super) async fn run(inner: &Inner, stop: &CancellationToken) {
 }
 
 async fn mend_message(inner: &Inner, id: MessageId) {
-    let Some(copy) = inner.ports.copies.copy(id).await else { return };
-    match inner.ports.reader.replace(&copy).await {
-        Ok(()) => {
-            tracing::info!(%id, "replaced the damaged copy with that of another node");
-            inner.resume(id, inner.ports.clock.instant() + RESUME).await;
-        }
-        Err(error) => tracing::warn!(%id, %error, "cannot replace the damaged copy"),
+    let reader = &inner.ports.reader;
+    match inner.ports.copies.copy(id).await {
+        Some(copy) => match reader.replace(&copy).await {
+            Ok(()) => tracing::info!(%id, "replaced the damaged copy with that of another node"),
+            Err(error) => return tracing::warn!(%id, %error, "cannot replace the damaged copy"),
+        },
+        // Its id may have been restored, or the message deleted.
+        None => match reader.recheck(id).await {
+            Ok(()) => tracing::info!(%id, "this node no longer has a damaged copy of the message"),
+            Err(error) => return tracing::debug!(%id, %error, "no other node has sent a copy"),
+        },
     }
+    inner.resume(id, inner.ports.clock.instant() + RESUME).await;
 }
 
 async fn mend(reader: &Reader) -> Result<(), Fault> {

@@ -15,6 +15,7 @@ use crate::copy::Done;
 use crate::sqlite::command::{ClaimDue, Command, Ended, Given, Reply};
 use crate::sqlite::fault::Fault;
 use crate::sqlite::folder::Folder;
+use crate::sqlite::read::Reader;
 use crate::sqlite::recount::recount;
 use crate::sqlite::{Repaired, SqliteMachine, Walk, database, record, repair};
 
@@ -100,7 +101,11 @@ async fn a_damaged_key_still_leads_to_its_message() {
 
 /// Changes a database that no machine uses.
 async fn change(folder: &Path, text: &str) {
-    let options = crate::sqlite::database::options(&Folder::open(folder).unwrap().database());
+    change_file(&Folder::open(folder).unwrap().database(), text).await;
+}
+
+async fn change_file(database: &Path, text: &str) {
+    let options = crate::sqlite::database::options(database);
     let mut connection = <sqlx::SqliteConnection as sqlx::Connection>::connect_with(&options).await.unwrap();
     sqlx::raw_sql(sqlx::AssertSqlSafe(text.to_owned())).execute(&mut connection).await.unwrap();
     <sqlx::SqliteConnection as sqlx::Connection>::close(connection).await.unwrap();
@@ -187,7 +192,7 @@ async fn an_index_that_lost_its_entries_is_found_and_made_again() {
     let database = Folder::open(folder.path()).unwrap().database();
     for index in ["messages_id", "deliveries_due"] {
         empty_index(&database, index).await;
-        let reader = crate::sqlite::read::Reader::open(&database, 1, None);
+        let reader = Reader::open(&database, 1, None);
         assert_eq!(reader.record(id(5)).await.unwrap().is_none(), index == "messages_id", "{index}");
         let lacking = reader.lacking_indexes().await.unwrap();
         let names: Vec<_> = lacking.iter().map(|index| index.name).collect();
@@ -216,7 +221,7 @@ async fn indexes_of_held_messages_and_ended_transactions_are_made_again_too() {
     let database = Folder::open(folder.path()).unwrap().database();
     for index in ["held_end", "archive_age", "sqlite_autoindex_archive_1"] {
         empty_index(&database, index).await;
-        let reader = crate::sqlite::read::Reader::open(&database, 1, None);
+        let reader = Reader::open(&database, 1, None);
         let lacking = reader.lacking_indexes().await.unwrap();
         assert_eq!(lacking.iter().map(|index| index.name).collect::<Vec<_>>(), [index]);
         reader.rebuild(lacking[0]).await.unwrap();
@@ -233,7 +238,7 @@ async fn the_index_of_keys_is_made_again_with_the_right_times() {
     let database = Folder::open(folder.path()).unwrap().database();
     change(folder.path(), "UPDATE idempotency SET stored_at = 5").await;
     empty_index(&database, "idempotency_age").await;
-    let reader = crate::sqlite::read::Reader::open(&database, 1, None);
+    let reader = Reader::open(&database, 1, None);
     reader.mend_keys().await.unwrap();
     let options = crate::sqlite::database::options(&database);
     let mut connection = <sqlx::SqliteConnection as sqlx::Connection>::connect_with(&options).await.unwrap();
@@ -375,6 +380,7 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
         assert_eq!(flipped.rows_affected(), 1, "{damage}");
         reader.look_through().await.unwrap();
         assert_eq!(reader.damaged().some().await, [id(3)], "found before anyone reads it: {damage}");
+        assert!(reader.recheck(id(3)).await.is_err() && !reader.damaged().is_empty(), "{damage}");
         assert_eq!(listed().await, 4, "{damage}");
         assert!(
             matches!(reader.record(id(3)).await, Err(Fault::Corrupt(_))),
@@ -393,6 +399,51 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
     let later = Record { status: Status::Expired, ..whole.clone() };
     reader.replace(&later).await.unwrap();
     assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), whole, "its end follows the log");
+}
+
+/// Five messages, of which the row of the third has a flipped bit in its id. The indexes have the true id.
+async fn with_flipped_id(folder: &Path, byte: usize) -> (Reader, Record) {
+    let machine = five(folder).await;
+    let whole = machine.reader().record(id(3)).await.unwrap().unwrap();
+    let copy = folder.join("flipped");
+    let vacuum = sqlx::query("VACUUM INTO ?").bind(copy.to_str().unwrap().to_owned());
+    vacuum.execute(machine.writer().pause().await.unwrap().connection()).await.unwrap();
+    let mut bytes = std::fs::read(&copy).unwrap();
+    let row = [id(3).0.as_bytes().as_slice(), b"sendertarget"].concat();
+    let at = bytes.windows(row.len()).position(|window| window == row).unwrap();
+    bytes[at + byte] ^= 0x20;
+    std::fs::write(&copy, bytes).unwrap();
+    (Reader::open(&copy, 1, None), whole)
+}
+
+#[tokio::test]
+async fn a_flipped_id_is_restored_before_an_index_takes_it_over() {
+    for byte in [0, 7, 15] {
+        let folder = tempfile::tempdir().unwrap();
+        let (reader, whole) = with_flipped_id(folder.path(), byte).await;
+        assert!(reader.lacking_indexes().await.unwrap().is_empty());
+        assert_eq!(reader.damaged().all(), [id(3)], "byte {byte}");
+        change_file(&folder.path().join("flipped"), "REINDEX messages").await;
+        assert_eq!(reader.record(id(3)).await.unwrap(), Some(whole), "byte {byte}");
+    }
+}
+
+#[tokio::test]
+async fn a_flipped_id_that_indexes_have_taken_over_is_restored_too() {
+    for rebuild in ["REINDEX messages", "REINDEX messages_id"] {
+        let folder = tempfile::tempdir().unwrap();
+        let (reader, whole) = with_flipped_id(folder.path(), 7).await;
+        change_file(&folder.path().join("flipped"), rebuild).await;
+        assert_eq!(reader.record(id(3)).await.unwrap(), None, "{rebuild}");
+        reader.look_through().await.unwrap();
+        assert_eq!(reader.record(id(3)).await.unwrap(), Some(whole), "{rebuild}");
+        assert_eq!(reader.damaged().all(), [id(3)], "{rebuild}");
+        reader.recheck(id(3)).await.unwrap();
+        assert!(
+            reader.lacking_indexes().await.unwrap().is_empty() && reader.damaged().is_empty(),
+            "{rebuild}"
+        );
+    }
 }
 
 #[tokio::test]
@@ -414,10 +465,10 @@ async fn a_message_that_its_index_has_otherwise_is_replaced_too() {
     let folder = tempfile::tempdir().unwrap();
     close(five(folder.path()).await).await;
     let database = Folder::open(folder.path()).unwrap().database();
-    let reader = crate::sqlite::read::Reader::open(&database, 1, None);
+    let reader = Reader::open(&database, 1, None);
     let whole = reader.record(id(3)).await.unwrap().unwrap();
     empty_index(&database, "messages_target").await;
-    let reader = crate::sqlite::read::Reader::open(&database, 1, None);
+    let reader = Reader::open(&database, 1, None);
     reader.damaged().found(id(3), &Fault::Corrupt("a flipped bit".to_owned()));
     reader.replace(&whole).await.unwrap();
     assert!(reader.damaged().is_empty());
