@@ -140,7 +140,8 @@ impl Shared {
 
     /// Sends a message until it is accepted.
     async fn send(&self, number: usize, key: &str, body: &Value) -> Option<String> {
-        let answer = self.answered(number, Method::POST, "/api/v1/messages", Some(key), Some(body)).await;
+        let (answer, _) =
+            self.answered(number, Method::POST, "/api/v1/messages", Some(key), Some(body)).await;
         match answer.text("id") {
             Ok(id) if answer.is_success() => Some(id.to_owned()),
             _ => {
@@ -153,7 +154,7 @@ impl Shared {
 
     /// Cancels a message; `None` if the answer leaves both outcomes open.
     async fn cancel(&self, number: usize, id: &str) -> Option<Promise> {
-        let answer =
+        let (answer, repeated) =
             self.answered(number, Method::DELETE, &format!("/api/v1/messages/{id}"), None, None).await;
         let state = answer.body.get("message_status").and_then(Value::as_str).unwrap_or_default();
         match answer.status {
@@ -167,6 +168,8 @@ impl Shared {
             },
             // An earlier request, whose answer was lost, has cancelled it.
             409 if state == "cancelled" => None,
+            // An earlier one may still be running, and cancel it if the claim is released unused.
+            409 if state == "delivering" && repeated => None,
             409 => Some(Promise::Arrives),
             _ => {
                 self.ledger.unexpected(format!("DELETE: {answer:?}"));
@@ -175,7 +178,8 @@ impl Shared {
         }
     }
 
-    /// Repeats the request, at one node after another, until there is an answer other than "try again".
+    /// Repeats the request, at one node after another, until there is an answer other than "try again". Also returns whether it
+    /// was repeated.
     async fn answered(
         &self,
         number: usize,
@@ -183,7 +187,7 @@ impl Shared {
         path: &str,
         key: Option<&str>,
         body: Option<&Value>,
-    ) -> Answer {
+    ) -> (Answer, bool) {
         let mut node = number;
         loop {
             let url = self.urls.get(node % self.urls.len().max(1)).map_or("", String::as_str);
@@ -192,7 +196,7 @@ impl Shared {
                 self.client.call(method.clone(), &format!("{url}{path}"), key, body).await
             };
             match answer {
-                Ok(answer) if !asks_to_repeat(&answer) => return answer,
+                Ok(answer) if !asks_to_repeat(&answer) => return (answer, node != number),
                 _ => {
                     self.ledger.repeated();
                     node += 1;

@@ -16,7 +16,7 @@ where
     run_in(Folder::new(name, Share::All)?, name, test)
 }
 
-/// The same, alongside other tests that mostly wait. `.ci/nextest.toml` lists them, too.
+/// The same, but in a short run alongside other tests that mostly wait. `.ci/nextest.toml` lists them, too.
 ///
 /// # Errors
 /// The test fails, or takes too long.
@@ -24,18 +24,8 @@ pub fn run_beside<F>(name: &str, test: F) -> anyhow::Result<()>
 where
     F: AsyncFnOnce(&Folder) -> anyhow::Result<()>,
 {
-    run_in(Folder::new(name, Share::Some)?, name, test)
-}
-
-/// Alongside other tests in a short run, where the test mostly waits. In a long one, it has the machine to itself.
-///
-/// # Errors
-/// The test fails, or takes too long.
-pub fn run_beside_if_short<F>(name: &str, test: F) -> anyhow::Result<()>
-where
-    F: AsyncFnOnce(&Folder) -> anyhow::Result<()>,
-{
-    if sizes::of_this_run().heavy { run(name, test) } else { run_beside(name, test) }
+    let share = if sizes::of_this_run().heavy { Share::All } else { Share::Some };
+    run_in(Folder::new(name, share)?, name, test)
 }
 
 fn run_in<F>(folder: Folder, name: &str, test: F) -> anyhow::Result<()>

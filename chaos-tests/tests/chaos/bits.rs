@@ -44,7 +44,7 @@ impl Chance {
 
 #[test]
 fn flipped_bits_show_nothing_wrong_and_lose_nothing() -> anyhow::Result<()> {
-    scenario::run_beside_if_short("bits", async |folder| {
+    scenario::run_beside("bits", async |folder| {
         let mut cluster = Cluster::start(folder, 3, &[]).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());

@@ -50,7 +50,7 @@ fn every_promise_is_kept_on_a_full_disk() -> anyhow::Result<()> {
 
 #[test]
 fn every_promise_is_kept_on_all_three_servers() -> anyhow::Result<()> {
-    scenario::run_beside_if_short("servers-faults", async |folder| {
+    scenario::run_beside("servers-faults", async |folder| {
         let mut stage = Stage::start_with(folder, Mix::Everything, &[redis::LIMIT]).await?;
         let sizes = sizes::of_this_run();
         stage.send()?;

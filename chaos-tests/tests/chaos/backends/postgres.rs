@@ -102,9 +102,10 @@ async fn none_is_ready(stage: &Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How many warnings and errors all hubs have logged.
+/// How many warnings and errors all hubs have logged. Audit records do not count: the log must have each that the store refuses.
 fn told(stage: &Stage) -> anyhow::Result<usize> {
-    stage.cluster.nodes.iter().map(|node| Ok(complaints(&node.log()?).len())).sum()
+    let count = |log: &str| complaints(log).iter().filter(|line| !line.contains("hub_api::audit")).count();
+    stage.cluster.nodes.iter().map(|node| Ok(count(&node.log()?))).sum()
 }
 
 /// Makes it read-only for a while, like a server that became a standby.
