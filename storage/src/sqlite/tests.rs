@@ -262,7 +262,7 @@ fn is_locked(file: &Path) -> bool {
     })
 }
 
-/// Without the lock, another program that reads the database takes itself for the only user, and deletes the write-ahead log.
+/// Without the lock, another program that reads the database assumes that it is alone, and deletes the write-ahead log.
 #[tokio::test]
 async fn the_database_stays_locked_through_checkpoints_and_copies() {
     let (folder, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

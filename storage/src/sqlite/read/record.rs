@@ -61,8 +61,8 @@ impl Reader {
                 }
             }
             let mut connection = self.pool().acquire().await.map_err(Fault::sql(during))?;
-            // Damage is recorded where it is found.
             let ids: Vec<MessageId> = numbers.keys().copied().collect();
+            // Damage is recorded where it is found.
             let (whole, _) = records(&mut connection, &ids, self.damaged()).await?;
             drop(connection);
             for record in whole {
