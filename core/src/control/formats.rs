@@ -15,13 +15,15 @@ pub enum Formats {
     V0_1,
     /// Version 0.2 and later.
     V0_2,
+    /// Version 0.3 and later.
+    V0_3,
 }
 
 impl Formats {
     /// The formats of this version.
-    pub const NEWEST: Self = Self::V0_2;
+    pub const NEWEST: Self = Self::V0_3;
 
-    const ALL: [Self; 2] = [Self::V0_1, Self::V0_2];
+    const ALL: [Self; 3] = [Self::V0_1, Self::V0_2, Self::V0_3];
 
     /// The first version of the hub that can read them.
     #[must_use]
@@ -29,6 +31,7 @@ impl Formats {
         match self {
             Self::V0_1 => "0.1.0",
             Self::V0_2 => "0.2.0",
+            Self::V0_3 => "0.3.0",
         }
     }
 
@@ -75,7 +78,11 @@ pub(super) fn finish(state: &mut State, formats: Formats) -> Result<Told, Refusa
         return Ok(Told::Done);
     }
     if old.is_empty() {
-        (state.formats, state.upgraded_at) = (formats, Some(state.clock));
+        // Dead letters get their grace period once, when the cluster begins to delete them.
+        if state.formats == Formats::V0_1 {
+            state.upgraded_at = Some(state.clock);
+        }
+        state.formats = formats;
         return Ok(Told::Done);
     }
     let (nodes, since) =
@@ -97,8 +104,9 @@ mod tests {
             ("0.1.9", Formats::V0_1),
             ("0.2.0", Formats::V0_2),
             ("0.2.1-rc.1+7", Formats::V0_2),
-            ("0.10.0", Formats::V0_2),
-            ("1.0.0", Formats::V0_2),
+            ("0.3.0", Formats::V0_3),
+            ("0.10.0", Formats::V0_3),
+            ("1.0.0", Formats::V0_3),
             ("", Formats::V0_1),
             ("main", Formats::V0_1),
         ] {

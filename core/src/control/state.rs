@@ -40,7 +40,7 @@ pub struct State {
     pub jobs: Jobs,
     /// The formats that are written: every node has to be able to read them.
     pub formats: Formats,
-    /// When an operator finished the last upgrade, if the cluster began with an older version.
+    /// When an operator finished the upgrade from 0.1, if the cluster began with that version.
     #[serde(default)]
     pub upgraded_at: Option<Timestamp>,
     /// The clusters whose state this one was restored from, the oldest first: it answers for their transactions.
