@@ -169,6 +169,13 @@ pub struct Check {
     pub detail: String,
 }
 
+impl Check {
+    /// The name of the check of the certificate that a node presents to other nodes.
+    pub const RAFT_CERTIFICATE: &'static str = "raft_certificate";
+    /// The name of the check of the certificate that a node presents to clients.
+    pub const REST_CERTIFICATE: &'static str = "rest_certificate";
+}
+
 /// A check that does not succeed, as a node reports it to others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
