@@ -85,6 +85,12 @@ impl Peers {
         self.heard().get(&node).map(|heard| heard.tls)
     }
 
+    /// Why the latest connection to a node failed, if the node runs but the TLS handshake failed.
+    #[must_use]
+    pub fn tls_failure(&self, node: NodeId) -> Option<String> {
+        self.transport.inner.tls_failure(node)
+    }
+
     /// What is wrong with another node, as last reported.
     #[must_use]
     pub fn troubles(&self, node: NodeId) -> Vec<Trouble> {

@@ -6,6 +6,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
@@ -31,8 +32,18 @@ pub enum Purpose {
 pub(super) struct Configs {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Option<Arc<ClientConfig>>,
-    /// Why others refuse the certificate now, as far as this node can tell.
-    pub(super) refusal: Option<String>,
+    /// The certificate, and the intermediate ones.
+    pub(super) chain: Vec<CertificateDer<'static>>,
+    /// The authorities that must have issued a peer's certificate.
+    pub(super) authorities: Vec<CertificateDer<'static>>,
+    verifiers: Verifiers,
+}
+
+/// Verify the port's own certificate as others do.
+#[derive(Debug)]
+enum Verifiers {
+    Clients(Arc<CryptoProvider>),
+    Peers { as_client: Arc<dyn ClientCertVerifier>, as_server: Arc<OfAuthority> },
 }
 
 fn unfit(error: &Error) -> Cause {
@@ -53,16 +64,28 @@ impl Configs {
         let provider = Arc::new(aws_lc_rs::default_provider());
         match purpose {
             Purpose::Clients => {
-                let refusal = refusal_of_clients(&provider, &chain);
-                let server =
-                    of_clients(provider, chain, key).map_err(|error| files.key_error(unfit(&error)))?;
-                Ok(Self { server: Arc::new(server), client: None, refusal })
+                let server = of_clients(Arc::clone(&provider), chain.clone(), key);
+                let server = Arc::new(server.map_err(|error| files.key_error(unfit(&error)))?);
+                let verifiers = Verifiers::Clients(provider);
+                Ok(Self { server, client: None, chain, authorities: Vec::new(), verifiers })
             }
             Purpose::Peers => {
                 let named = certificates(contents.authorities(files)?);
-                let roots = store(named.map_err(|error| files.authorities_error(error))?)
-                    .map_err(|error| files.authorities_error(unfit(&error)))?;
-                of_peers(&provider, roots, chain, key).map_err(|error| files.key_error(unfit(&error)))
+                let named = named.map_err(|error| files.authorities_error(error))?;
+                let roots = store(named.clone()).map_err(|error| files.authorities_error(unfit(&error)))?;
+                of_peers(&provider, named, roots, chain, key).map_err(|error| files.key_error(unfit(&error)))
+            }
+        }
+    }
+
+    /// Why others refuse the certificate at this time, as far as this node can tell.
+    pub(super) fn refusal(&self, now: UnixTime) -> Option<String> {
+        match &self.verifiers {
+            Verifiers::Clients(provider) => refusal_of_clients(provider, &self.chain, now),
+            Verifiers::Peers { as_client, as_server } => {
+                let (own, intermediates) = self.chain.split_first()?;
+                let refused = as_client.verify_client_cert(own, intermediates, now).err();
+                refused.or_else(|| as_server.verify(own, intermediates, now).err()).as_ref().map(refusal)
             }
         }
     }
@@ -90,11 +113,14 @@ fn refusal(error: &Error) -> String {
 }
 
 /// Checks the dates and the purpose, since this node does not know whom its clients trust.
-fn refusal_of_clients(provider: &CryptoProvider, chain: &[CertificateDer<'_>]) -> Option<String> {
+fn refusal_of_clients(
+    provider: &CryptoProvider,
+    chain: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> Option<String> {
     let (own, intermediates) = chain.split_first()?;
     let algorithms = provider.signature_verification_algorithms.all;
     let (certificate, nobody) = (ParsedCertificate::try_from(own).ok()?, RootCertStore::empty());
-    let now = UnixTime::now();
     match verify_server_cert_signed_by_trust_anchor(&certificate, &nobody, intermediates, now, algorithms) {
         Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) | Ok(()) => None,
         Err(Error::InvalidCertificate(
@@ -109,6 +135,7 @@ fn refusal_of_clients(provider: &CryptoProvider, chain: &[CertificateDer<'_>]) -
 /// each must present its certificate.
 fn of_peers(
     provider: &Arc<CryptoProvider>,
+    authorities: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -116,10 +143,7 @@ fn of_peers(
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider));
     let verifier = verifier.build().map_err(|error| Error::General(error.to_string()))?;
     let nodes = Arc::new(OfAuthority { roots, provider: Arc::clone(provider) });
-    let refused = chain.split_first().and_then(|(own, intermediates)| {
-        let as_client = verifier.verify_client_cert(own, intermediates, UnixTime::now()).err();
-        as_client.or_else(|| nodes.verify(own, intermediates, UnixTime::now()).err())
-    });
+    let verifiers = Verifiers::Peers { as_client: Arc::clone(&verifier), as_server: Arc::clone(&nodes) };
     let mut server = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
@@ -129,11 +153,10 @@ fn of_peers(
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(nodes)
-        .with_client_auth_cert(chain, key)?;
+        .with_client_auth_cert(chain.clone(), key)?;
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
-    let refusal = refused.as_ref().map(refusal);
-    Ok(Configs { server: Arc::new(server), client: Some(Arc::new(client)), refusal })
+    Ok(Configs { server: Arc::new(server), client: Some(Arc::new(client)), chain, authorities, verifiers })
 }
 
 /// Accepts every certificate of an authority, whatever its name: nodes move, and prove their identity with the cluster's key.

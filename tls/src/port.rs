@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -34,6 +34,8 @@ struct Seen {
     contents: Contents,
     /// How many reads in a row have found them unusable.
     failures: u32,
+    /// Why they are unusable, once that was reported.
+    error: Option<String>,
 }
 
 /// Which failure in a row is reported. At the first, perhaps only one of the files has been replaced so far.
@@ -47,7 +49,7 @@ impl Tls {
     pub fn open(mode: Mode, purpose: Purpose, files: Files) -> Result<Self, FileError> {
         let contents = files.read();
         let configs = ArcSwap::from_pointee(Configs::new(purpose, &files, &contents)?);
-        let seen = Mutex::new(Seen { contents, failures: 0 });
+        let seen = Mutex::new(Seen { contents, failures: 0, error: None });
         Ok(Self { mode, certified: Some(Certified { purpose, files, seen, configs }) })
     }
 
@@ -57,12 +59,37 @@ impl Tls {
         self.mode
     }
 
-    /// Why others refuse the certificate that was read last: it has expired, for example.
+    /// Why others now refuse the certificate in use: it has expired, for example.
     #[must_use]
     pub fn refusal(&self) -> Option<FileError> {
+        self.refusal_at(UnixTime::now())
+    }
+
+    fn refusal_at(&self, now: UnixTime) -> Option<FileError> {
         let Certified { files, configs, .. } = self.certified.as_ref()?;
-        let reason = configs.load().refusal.clone()?;
+        let reason = configs.load().refusal(now)?;
         Some(files.certificate_error(Cause::Unfit(reason)))
+    }
+
+    /// The certificate in use, and the intermediate ones. The file may hold others.
+    #[must_use]
+    pub fn chain(&self) -> Vec<CertificateDer<'static>> {
+        self.certified.as_ref().map(|certified| certified.configs.load().chain.clone()).unwrap_or_default()
+    }
+
+    /// The authorities in use. The file may hold others.
+    #[must_use]
+    pub fn authorities(&self) -> Vec<CertificateDer<'static>> {
+        self.certified
+            .as_ref()
+            .map(|certified| certified.configs.load().authorities.clone())
+            .unwrap_or_default()
+    }
+
+    /// Why the changed files are not in use, from the time when [`Self::refresh`] has reported it. Begins with the setting.
+    #[must_use]
+    pub fn unused_files(&self) -> Option<String> {
+        self.certified.as_ref()?.seen.lock().unwrap_or_else(PoisonError::into_inner).error.clone()
     }
 
     /// Rereads the files, and uses them for new connections if they changed, are valid, and others accept the certificate.
@@ -79,13 +106,17 @@ impl Tls {
         if !is_new && seen.failures == 0 {
             return None;
         }
-        let fresh = Configs::new(*purpose, files, &now).and_then(|fresh| match fresh.refusal {
-            Some(reason) => Err(files.certificate_error(Cause::Unfit(reason))),
-            None => Ok(fresh),
-        });
+        let fresh =
+            Configs::new(*purpose, files, &now).and_then(|fresh| match fresh.refusal(UnixTime::now()) {
+                Some(reason) => Err(files.certificate_error(Cause::Unfit(reason))),
+                None => Ok(fresh),
+            });
         let before = if is_new { 0 } else { seen.failures };
         let failures = if fresh.is_err() { before.saturating_add(1) } else { 0 };
-        *seen = Seen { contents: now, failures };
+        let is_reported = failures >= REPORTED || seen.error.is_some();
+        let error =
+            fresh.as_ref().err().filter(|_| is_reported).map(|error| format!("{}: {error}", error.setting));
+        *seen = Seen { contents: now, failures, error };
         drop(seen);
         match fresh {
             Ok(fresh) => {

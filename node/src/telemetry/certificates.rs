@@ -1,9 +1,9 @@
-//! When the certificates of this node expire, read from their files.
+//! When the certificates that this node uses expire. Their files may already hold others.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
-use std::time::SystemTime;
+use std::sync::{Arc, Mutex, PoisonError};
 
+use hub_tls::Tls;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
@@ -11,15 +11,12 @@ use simple_asn1::ASN1Block;
 
 use crate::config::Config;
 
-/// The configured files with certificates, each with its setting.
-pub(super) fn configured(config: &Config) -> Vec<(&'static str, PathBuf)> {
-    let (raft, rest, tracing) = (&config.raft_tls, &config.rest_tls, &config.tracing);
+/// The files with authorities that a node reads only at its start, each with its setting.
+fn read_at_start(config: &Config) -> Vec<(&'static str, PathBuf)> {
+    let tracing = &config.tracing;
     // Without a collector, the tracing settings may be meant for other programs.
     let collector = matches!(tracing.settings().read(), Ok(Some(_)));
     let files = [
-        ("raft.tls.cert_file", &raft.cert_file),
-        ("raft.tls.ca_file", &raft.ca_file),
-        ("rest.tls.cert_file", &rest.cert_file),
         ("delivery.ca_file", &config.delivery.ca_file),
         ("rabbitmq.ca_file", &config.rabbitmq.ca_file),
         ("redis.ca_file", &config.redis.ca_file),
@@ -28,33 +25,16 @@ pub(super) fn configured(config: &Config) -> Vec<(&'static str, PathBuf)> {
     files.into_iter().filter_map(|(setting, path)| Some((setting, path.clone()?))).collect()
 }
 
-/// A file, and the certificates in it.
-struct CertificateFile {
-    setting: &'static str,
-    path: PathBuf,
-    /// When the file had last been modified when it was read.
-    read_at: Option<SystemTime>,
-    /// When each certificate expires, in seconds since 1970.
-    ends: Vec<i64>,
+/// When each certificate expires, in seconds since 1970, if that can be read.
+type Ends = Vec<Option<i64>>;
+
+fn ends_of(certificates: &[impl AsRef<[u8]>]) -> Ends {
+    certificates.iter().map(|found| end_of(found.as_ref())).collect()
 }
 
-impl CertificateFile {
-    /// Reads the file if it has changed. While it cannot be read, the last known times stay.
-    fn refresh(&mut self) {
-        let changed = std::fs::metadata(&self.path).and_then(|found| found.modified()).ok();
-        if changed.is_none() || changed == self.read_at {
-            return;
-        }
-        if let Some(ends) = ends(&self.path) {
-            self.ends = ends;
-            self.read_at = changed;
-        }
-    }
-}
-
-fn ends(path: &Path) -> Option<Vec<i64>> {
-    let certificates = hub_tls::certificates(&std::fs::read(path).ok()?).ok()?;
-    certificates.iter().map(|found| end_of(found)).collect()
+/// `None` if the file cannot be used, which the part that needs it reports.
+fn ends_in(path: &Path) -> Option<Ends> {
+    Some(ends_of(&hub_tls::certificates(&std::fs::read(path).ok()?).ok()?))
 }
 
 /// The end of a certificate's validity (RFC 5280): the second of the only two times in its first part.
@@ -83,15 +63,20 @@ fn time(block: &ASN1Block) -> Option<i64> {
     }
 }
 
-/// Exports the expiry times. Checks the files whenever metrics are collected.
+/// Exports the expiry times. Asks the ports whenever metrics are collected.
 pub(super) struct Certificates {
-    files: Mutex<Vec<CertificateFile>>,
+    raft: Arc<Tls>,
+    rest: Arc<Tls>,
+    /// Those that stay in use until the node restarts, by setting.
+    fixed: Vec<(&'static str, Ends)>,
     ends: IntGaugeVec,
+    /// One reader at a time.
+    reading: Mutex<()>,
 }
 
 impl Certificates {
-    /// For the files that these settings name.
-    pub(super) fn new(files: Vec<(&'static str, PathBuf)>) -> Result<Self, prometheus::Error> {
+    /// For the two ports, and the authorities that the settings name.
+    pub(super) fn new(config: &Config, raft: Arc<Tls>, rest: Arc<Tls>) -> Result<Self, prometheus::Error> {
         let ends = IntGaugeVec::new(
             Opts::new(
                 "hub_certificate_expiry_timestamp_seconds",
@@ -99,8 +84,9 @@ impl Certificates {
             ),
             &["setting", "number"],
         )?;
-        let file = |(setting, path)| CertificateFile { setting, path, read_at: None, ends: Vec::new() };
-        Ok(Self { files: Mutex::new(files.into_iter().map(file).collect()), ends })
+        let files = read_at_start(config).into_iter();
+        let fixed = files.filter_map(|(setting, path)| Some((setting, ends_in(&path)?))).collect();
+        Ok(Self { raft, rest, fixed, ends, reading: Mutex::default() })
     }
 }
 
@@ -110,12 +96,18 @@ impl Collector for Certificates {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
         self.ends.reset();
-        for file in files.iter_mut() {
-            file.refresh();
-            for (number, end) in (1..).zip(&file.ends) {
-                self.ends.with_label_values(&[file.setting, &u32::to_string(&number)]).set(*end);
+        let ports = [
+            ("raft.tls.cert_file", ends_of(&self.raft.chain())),
+            ("raft.tls.ca_file", ends_of(&self.raft.authorities())),
+            ("rest.tls.cert_file", ends_of(&self.rest.chain())),
+        ];
+        for (setting, ends) in ports.iter().chain(&self.fixed) {
+            for (number, end) in (1_u32..).zip(ends) {
+                if let Some(end) = end {
+                    self.ends.with_label_values(&[*setting, number.to_string().as_str()]).set(*end);
+                }
             }
         }
         self.ends.collect()
@@ -124,6 +116,7 @@ impl Collector for Certificates {
 
 #[cfg(test)]
 mod tests {
+    use hub_tls::{Files, Mode, Purpose};
     use prometheus::Registry;
 
     use super::*;
@@ -148,40 +141,69 @@ DSZSxhsCIGb/4kwPBBv3yS4YicZ+pCavZR8NbhccVxbirS+swXJX
     const SOON_END: i64 = 2_113_087_702;
     const LATE_END: i64 = 4_949_038_261;
 
-    #[test]
-    fn the_authorities_of_a_trace_collector_count_where_there_is_one() {
+    fn defaults() -> Config {
         let empty = tempfile::NamedTempFile::new().unwrap();
-        let inputs = Inputs { file: Some(empty.path().into()), ..Inputs::default() };
-        let mut config = load(&inputs).unwrap().config;
-        config.tracing.ca_file = Some("/authorities.pem".into());
-        assert!(configured(&config).is_empty());
-        config.tracing.endpoint = Some("https://collector:4317".to_owned());
-        assert_eq!(configured(&config), [("tracing.ca_file", PathBuf::from("/authorities.pem"))]);
+        load(&Inputs { file: Some(empty.path().into()), ..Inputs::default() }).unwrap().config
+    }
+
+    fn registered(config: &Config, rest: Arc<Tls>) -> Registry {
+        let registry = Registry::new();
+        registry.register(Box::new(Certificates::new(config, Arc::default(), rest).unwrap())).unwrap();
+        registry
+    }
+
+    fn shown(registry: &Registry) -> Vec<String> {
+        let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
+        text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
+    }
+
+    fn line(setting: &str, number: u8, end: i64) -> String {
+        format!("hub_certificate_expiry_timestamp_seconds{{number=\"{number}\",setting=\"{setting}\"}} {end}")
     }
 
     #[test]
-    fn every_certificate_of_a_file_is_shown_as_the_file_is_now() {
+    fn the_authorities_of_a_trace_collector_count_where_there_is_one() {
+        let mut config = defaults();
+        config.tracing.ca_file = Some("/authorities.pem".into());
+        assert!(read_at_start(&config).is_empty());
+        config.tracing.endpoint = Some("https://collector:4317".to_owned());
+        assert_eq!(read_at_start(&config), [("tracing.ca_file", PathBuf::from("/authorities.pem"))]);
+    }
+
+    #[test]
+    fn authorities_that_need_a_restart_are_shown_as_they_were_at_the_start() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("authorities.pem");
         std::fs::write(&path, format!("{LATE}{SOON}")).unwrap();
-        let files = vec![("delivery.ca_file", path.clone())];
-        let registry = Registry::new();
-        registry.register(Box::new(Certificates::new(files).unwrap())).unwrap();
-        let shown = || {
-            let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
-            let lines = text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned);
-            lines.collect::<Vec<_>>()
-        };
-        let line = |number: u8, end: i64| {
-            format!(
-                "hub_certificate_expiry_timestamp_seconds{{number=\"{number}\",setting=\"delivery.ca_file\"}} {end}"
-            )
-        };
-        assert_eq!(shown(), [line(1, LATE_END), line(2, SOON_END)]);
+        let mut config = defaults();
+        config.delivery.ca_file = Some(path.clone());
+        let registry = registered(&config, Arc::default());
+        std::fs::write(&path, LATE).unwrap();
+        let expected = [line("delivery.ca_file", 1, LATE_END), line("delivery.ca_file", 2, SOON_END)];
+        assert_eq!(shown(&registry), expected);
+    }
 
-        std::fs::remove_file(&path).unwrap();
-        assert_eq!(shown().len(), 2, "what was known stays");
-        std::fs::write(&path, SOON).unwrap();
-        assert_eq!(shown(), [line(1, SOON_END)]);
+    #[test]
+    fn a_port_shows_the_certificate_in_use_and_not_one_that_lacks_its_key() {
+        let folder = tempfile::tempdir().unwrap();
+        let certificate = folder.path().join("node.pem");
+        let key = folder.path().join("node.key");
+        let own = include_str!("../../../cli/tests/fixtures/tls/server.pem");
+        std::fs::write(&certificate, own).unwrap();
+        std::fs::write(&key, include_str!("../../../cli/tests/fixtures/tls/server.key")).unwrap();
+        let files = Files { certificate: certificate.clone(), key, authorities: None };
+        let port = Arc::new(Tls::open(Mode::Require, Purpose::Clients, files).unwrap());
+        let registry = registered(&defaults(), Arc::clone(&port));
+        let in_use = shown(&registry);
+        assert_eq!(in_use.len(), 1);
+
+        std::fs::write(&certificate, SOON).unwrap();
+        port.refresh();
+        assert!(matches!(port.refresh(), Some(Err(_))));
+        assert_eq!(shown(&registry), in_use);
+
+        std::fs::write(&certificate, format!("{own}\n{SOON}")).unwrap();
+        assert!(matches!(port.refresh(), Some(Ok(()))));
+        assert_eq!(shown(&registry).last(), Some(&line("rest.tls.cert_file", 2, SOON_END)));
     }
 }

@@ -1,13 +1,14 @@
 //! Metrics of the process: memory, CPU, descriptors, threads, network, and which build it is.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use hub_tls::Tls;
 use prometheus::core::{Collector, Desc};
 use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
 
-use super::certificates::{Certificates, configured};
+use super::certificates::Certificates;
 use super::disk::Disk;
 use crate::settings::Settings;
 
@@ -31,11 +32,16 @@ pub fn register(registry: &Registry) -> Result<(), prometheus::Error> {
 ///
 /// # Errors
 /// A name is taken.
-pub fn register_files(registry: &Registry, settings: &Settings) -> Result<(), prometheus::Error> {
+pub fn register_files(
+    registry: &Registry,
+    settings: &Settings,
+    raft: Arc<Tls>,
+    rest: Arc<Tls>,
+) -> Result<(), prometheus::Error> {
     let config = settings.now();
     let disk = Disk::new(config.node.data.clone(), settings.part(|now| now.messages.disk_limit()))?;
     registry.register(Box::new(disk))?;
-    registry.register(Box::new(Certificates::new(configured(&config))?))
+    registry.register(Box::new(Certificates::new(&config, raft, rest)?))
 }
 
 /// Bytes over the network interfaces of this process's network namespace, read whenever metrics are collected.

@@ -48,13 +48,19 @@ impl Base {
     pub fn new(settings: Settings, clock: HubClock) -> Result<Self, CodedError> {
         let registry = Registry::new();
         telemetry::register(&registry).map_err(metrics)?;
-        telemetry::register_files(&registry, &settings).map_err(metrics)?;
         registry.register(Box::new(settings.awaiting())).map_err(metrics)?;
         let clock = Arc::new(clock);
         let tasks = Tasks::new(Arc::clone(&clock) as Arc<dyn Clock>, &registry).map_err(metrics)?;
         let config = settings.now();
         let encryption = Encryption::open(&config)?;
         encryption.follow(&tasks);
+        telemetry::register_files(
+            &registry,
+            &settings,
+            Arc::clone(&encryption.raft),
+            Arc::clone(&encryption.rest),
+        )
+        .map_err(metrics)?;
         let (ids, database_id) = (Arc::new(Ids::new()), Arc::default());
         let tracer = None;
         Ok(Self { config, settings, registry, clock, ids, tasks, database_id, encryption, tracer })

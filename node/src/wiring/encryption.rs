@@ -1,12 +1,14 @@
-//! The certificates of this node's two ports, reloaded when their files change.
+//! The certificates of this node's two ports, reloaded when their files change, and the checks of them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::current::Current;
 use hub_core::error::code;
+use hub_core::port::{Check, CheckStatus};
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_tls::{FileError, Files, Mode, Purpose, Tls};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::coded::CodedError;
 use crate::config::Config;
@@ -28,6 +30,8 @@ pub struct Encryption {
     pub raft: Arc<Tls>,
     /// For clients.
     pub rest: Arc<Tls>,
+    /// What was wrong when the files were last checked.
+    checks: Current<Vec<Check>>,
 }
 
 impl Encryption {
@@ -40,14 +44,49 @@ impl Encryption {
         Ok(Self {
             raft: port("raft.tls", raft.mode, Purpose::Peers, raft.files())?,
             rest: port("rest.tls", rest.mode, Purpose::Clients, rest.files())?,
+            checks: Vec::new().into(),
         })
     }
 
-    /// Starts reloading files that change.
+    /// A check for each problem with the certificates. None fails: open connections still work.
+    #[must_use]
+    pub fn checks(&self) -> Vec<Check> {
+        Vec::clone(&self.checks.get())
+    }
+
+    /// Verifies the certificates in use, and logs when others begin to refuse one.
+    fn update_checks(&self) {
+        let raft = refused(Check::RAFT_CERTIFICATE, &self.raft, "other nodes");
+        let rest = refused(Check::REST_CERTIFICATE, &self.rest, "clients");
+        let mut checks: Vec<Check> = raft.into_iter().chain(rest).collect();
+        let before = self.checks.get();
+        for check in checks.iter().filter(|check| !before.contains(check)) {
+            error!("{}", check.detail);
+        }
+        checks.extend(self.unused_files());
+        self.checks.set(checks);
+    }
+
+    fn unused_files(&self) -> Option<Check> {
+        let errors: Vec<String> = [("raft.tls", &self.raft), ("rest.tls", &self.rest)]
+            .into_iter()
+            .filter_map(|(section, port)| port.unused_files().map(|error| format!("{section}.{error}")))
+            .collect();
+        let detail =
+            format!("the old certificates stay in use until you correct the files: {}", errors.join("; "));
+        (!errors.is_empty()).then_some(Check {
+            name: "certificate_files",
+            status: CheckStatus::Degraded,
+            detail,
+        })
+    }
+
+    /// Starts reloading files that change, and checking the certificates.
     pub fn follow(&self, tasks: &Tasks) {
         if self.raft.mode() == Mode::Off && self.rest.mode() == Mode::Off {
             return;
         }
+        self.update_checks();
         let ports = self.clone();
         tasks.restarting(KIND, move |_| {
             let ports = ports.clone();
@@ -56,6 +95,7 @@ impl Encryption {
                     tokio::time::sleep(LOOK).await;
                     look("raft.tls", &ports.raft);
                     look("rest.tls", &ports.rest);
+                    ports.update_checks();
                 }
             }
         });
@@ -67,6 +107,16 @@ fn port(section: &str, mode: Mode, purpose: Purpose, files: Option<Files>) -> Re
     let unfit =
         |error: FileError| CodedError::new(code::CONFIG, format!("{section}.{}: {error}", error.setting));
     Tls::open(mode, purpose, files).map(Arc::new).map_err(unfit)
+}
+
+/// The check of a port whose certificate `others` refuse.
+fn refused(name: &'static str, port: &Tls, others: &str) -> Option<Check> {
+    let FileError { path, cause, .. } = port.refusal()?;
+    let path = path.display();
+    let detail = format!(
+        "{others} refuse this node's certificate, so no new connection works: {cause}; replace {path} and its key, without a restart"
+    );
+    Some(Check { name, status: CheckStatus::Degraded, detail })
 }
 
 fn look(section: &str, port: &Tls) {

@@ -45,6 +45,10 @@ impl control_port::Peers for Known {
         self.0.tls(node).map(Mode::as_str)
     }
 
+    fn tls_failure(&self, node: NodeId) -> Option<String> {
+        self.0.tls_failure(node)
+    }
+
     fn troubles(&self, node: NodeId) -> Vec<Trouble> {
         self.0.troubles(node)
     }

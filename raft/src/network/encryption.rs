@@ -20,16 +20,22 @@ const LATELY: Duration = Duration::from_secs(60);
 pub(super) struct Encryption {
     pub(super) tls: Arc<Tls>,
     plain: Mutex<HashMap<NodeId, Instant>>,
+    /// The nodes with which the latest TLS handshake failed, and why.
+    failures: Mutex<HashMap<NodeId, String>>,
     untold: Repeats<NodeId>,
 }
 
 impl Encryption {
     pub(super) fn new(tls: Arc<Tls>) -> Self {
-        Self { tls, plain: Mutex::default(), untold: Repeats::default() }
+        Self { tls, plain: Mutex::default(), failures: Mutex::default(), untold: Repeats::default() }
     }
 
     fn plain(&self) -> MutexGuard<'_, HashMap<NodeId, Instant>> {
         self.plain.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn failures(&self) -> MutexGuard<'_, HashMap<NodeId, String>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether a node recently spoke only plain text.
@@ -39,6 +45,7 @@ impl Encryption {
 
     /// Records a successful handshake with a node.
     pub(super) fn met(&self, node: NodeId, spoken: Spoken, now: Instant) {
+        self.failures().remove(&node);
         if self.tls.mode() != Mode::Allow {
             return;
         }
@@ -61,6 +68,10 @@ impl Encryption {
     /// Records a failed connection to a node, which may come back with other settings.
     pub(super) fn missed(&self, node: NodeId, error: &HandshakeError, now: Instant) {
         self.plain().remove(&node);
+        match error {
+            HandshakeError::Tls(reason) => self.failures().insert(node, reason.clone()),
+            _ => self.failures().remove(&node),
+        };
         if !matches!(error, HandshakeError::Tls(_) | HandshakeError::NoTls) {
             return;
         }
@@ -75,6 +86,11 @@ impl Inner {
     /// This node's mode of encryption between nodes.
     pub(crate) fn tls_mode(&self) -> Mode {
         self.encryption.tls.mode()
+    }
+
+    /// Why the latest connection to a node failed, if the node runs but the TLS handshake failed.
+    pub(crate) fn tls_failure(&self, node: NodeId) -> Option<String> {
+        self.encryption.failures().get(&node).cloned()
     }
 
     /// Records another node's mode. If it could only speak plain text before, reconnects, so that future traffic is

@@ -48,6 +48,9 @@ pub trait Peers: Send + Sync + 'static {
     /// How a node, including this one, treats encryption between nodes, as last reported.
     fn tls(&self, node: NodeId) -> Option<&'static str>;
 
+    /// Why the latest connection to a node failed, if the node runs but the TLS handshake failed.
+    fn tls_failure(&self, node: NodeId) -> Option<String>;
+
     /// What is wrong with another node, as last reported.
     fn troubles(&self, node: NodeId) -> Vec<Trouble>;
 }
@@ -73,7 +76,7 @@ pub struct Parts {
     pub clock: Arc<HubClock>,
     /// Request ids.
     pub ids: Arc<dyn IdSource>,
-    /// The checks of the message store.
+    /// The checks of the message store, and of the other parts beside the groups.
     pub store: StoreChecks,
     /// Why this node accepts no writes, if another cluster has claimed its place.
     pub claimed: watch::Receiver<Option<Arc<str>>>,
@@ -104,8 +107,10 @@ impl ControlPort {
         let (status, live) = (led.steered.status(), self.parts.peers.live());
         let others = status.voters.iter().filter(|voter| **voter != self.parts.node);
         let lost = led.steered.has_lost_majority();
+        let silent: Vec<NodeId> = others.filter(|voter| !live.contains(voter)).copied().collect();
         GroupFacts {
-            silent: others.filter(|voter| !live.contains(voter)).copied().collect(),
+            tls_failure: silent.iter().find_map(|node| Some((*node, self.parts.peers.tls_failure(*node)?))),
+            silent,
             votes: status.voters.contains(&self.parts.node),
             lost,
             newest: lost.then(|| self.newest(&live)),
@@ -184,6 +189,7 @@ impl ControlPort {
         let mut status = self.status_of(&live);
         if let Some(own) = status.nodes.iter_mut().find(|node| node.id == me) {
             own.live = !self.stopping.load(Ordering::Acquire);
+            own.troubles = self.readiness().troubles();
         }
         status
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hub_core::id::NodeId;
-use hub_core::port::{ClusterStatus, QuorumCheck};
+use hub_core::port::{Check, ClusterStatus, NodeStatus, QuorumCheck};
 
 /// Voters of one group.
 struct Votes {
@@ -11,7 +11,7 @@ struct Votes {
     all: usize,
     /// Live voters.
     live: usize,
-    /// Live voters without the node.
+    /// Live voters without the node, and without those that cannot open a new connection.
     left: usize,
 }
 
@@ -36,18 +36,25 @@ pub fn removal(status: &ClusterStatus, node: NodeId) -> Option<QuorumCheck> {
     })
 }
 
+/// Whether the others refuse the node's certificate. It still answers on open connections, but an election may need new ones.
+fn is_refused(node: &NodeStatus) -> bool {
+    node.live && node.troubles.iter().any(|trouble| trouble.check == Check::RAFT_CERTIFICATE)
+}
+
 /// Evaluates the votes of each group in which the node votes.
 fn judge(status: &ClusterStatus, node: NodeId, rule: impl Fn(Votes) -> QuorumCheck) -> Option<QuorumCheck> {
     status.nodes.iter().find(|known| known.id == node)?;
     let live: BTreeSet<NodeId> =
         status.nodes.iter().filter(|known| known.live).map(|known| known.id).collect();
+    let refused: BTreeSet<NodeId> =
+        status.nodes.iter().filter(|known| is_refused(known)).map(|known| known.id).collect();
     let checks: Vec<QuorumCheck> = status
         .groups()
         .map(|(group, state)| {
             let voters = &state.voters;
             let check = if voters.is_empty() || voters.contains(&node) {
                 let live = voters.iter().filter(|voter| live.contains(voter));
-                let left = live.clone().filter(|voter| **voter != node).count();
+                let left = live.clone().filter(|voter| **voter != node && !refused.contains(voter)).count();
                 rule(Votes { all: voters.len(), live: live.count(), left })
             } else {
                 QuorumCheck { safe: true, reason: format!("node {node} does not vote") }
@@ -56,14 +63,16 @@ fn judge(status: &ClusterStatus, node: NodeId, rule: impl Fn(Votes) -> QuorumChe
         })
         .collect();
     let safe = checks.iter().all(|check| check.safe);
-    let reasons: Vec<String> = checks.into_iter().map(|check| check.reason).collect();
+    let certificates =
+        refused.iter().map(|id| format!("node {id} cannot connect again until its certificate is replaced"));
+    let reasons: Vec<String> = checks.into_iter().map(|check| check.reason).chain(certificates).collect();
     Some(QuorumCheck { safe, reason: reasons.join("; ") })
 }
 
 #[cfg(test)]
 mod tests {
     use hub_core::control::Formats;
-    use hub_core::port::{GroupStatus, NodeStatus, Role};
+    use hub_core::port::{GroupStatus, Role, Trouble};
 
     use super::*;
 
@@ -132,5 +141,20 @@ mod tests {
         let status = status(&[1], &[1, 2], &[2]);
         assert!(without(&status, NodeId(2)).unwrap().safe);
         assert!(without(&status, NodeId(3)).is_none());
+    }
+
+    #[test]
+    fn a_voter_whose_certificate_is_refused_does_not_count() {
+        for (refused, safe) in [(&[1, 2, 3][..], false), (&[3], false), (&[2], true)] {
+            let mut status = status(&[1, 2, 3], &[1, 2, 3], &[]);
+            for node in status.nodes.iter_mut().filter(|node| refused.contains(&node.id.0)) {
+                let check = Check::RAFT_CERTIFICATE.to_owned();
+                node.troubles.push(Trouble { check, detail: String::new(), failing: false });
+            }
+            for check in [without(&status, NodeId(2)).unwrap(), removal(&status, NodeId(2)).unwrap()] {
+                assert_eq!(check.safe, safe, "{refused:?}: {}", check.reason);
+                assert!(check.reason.ends_with("until its certificate is replaced"), "{}", check.reason);
+            }
+        }
     }
 }

@@ -30,6 +30,8 @@ pub struct GroupFacts {
     pub votes: bool,
     /// The voters that do not answer this node.
     pub silent: Vec<NodeId>,
+    /// One of them that runs, but with which the TLS handshake fails, and why.
+    pub tls_failure: Option<(NodeId, String)>,
     /// If no leader has a majority: of the nodes that answer, the one with the newest data.
     pub newest: Option<NodeId>,
 }
@@ -94,6 +96,13 @@ fn without_majority(facts: &GroupFacts) -> String {
     let since = facts.leaderless.unwrap_or_default().as_secs();
     let silent: Vec<String> = facts.silent.iter().map(ToString::to_string).collect();
     let (silent, all) = (silent.join(", "), facts.status.voters.len());
+    // That node is not gone, so a recovery would only lose data.
+    if let Some((node, reason)) = &facts.tls_failure {
+        return format!(
+            "no majority of {all} voters for {since} s: node {node} runs, but {reason}; correct the certificates of raft.tls on all \
+             nodes, which needs no restart"
+        );
+    }
     let cause = match facts.silent.len() {
         0 => return format!("no leader has had a majority for {since} s; see `message-hub cluster status`"),
         1 => format!(
@@ -219,6 +228,7 @@ mod tests {
             lost: false,
             votes: true,
             silent: Vec::new(),
+            tls_failure: None,
             newest: None,
         }
     }
@@ -288,5 +298,15 @@ mod tests {
         };
         assert!(silent(&[3, 4]).contains("nodes 3, 4 do not answer"), "{}", silent(&[3, 4]));
         assert!(silent(&[]).contains("no leader has had a majority"), "{}", silent(&[]));
+    }
+
+    #[test]
+    fn no_recovery_is_advised_while_a_node_runs_but_a_certificate_is_refused() {
+        let gone = GroupFacts { silent: vec![NodeId(2), NodeId(3)], newest: Some(NodeId(1)), ..group() };
+        assert!(without_majority(&gone).contains("cluster recover"));
+        let tls_failure = Some((NodeId(3), "the peer's certificate has expired".to_owned()));
+        let advice = without_majority(&GroupFacts { tls_failure, ..gone });
+        assert!(advice.contains("node 3 runs, but the peer's certificate has expired"), "{advice}");
+        assert!(!advice.contains("recover"), "{advice}");
     }
 }

@@ -153,6 +153,10 @@ impl Peers for Live {
         None
     }
 
+    fn tls_failure(&self, _: NodeId) -> Option<String> {
+        None
+    }
+
     fn troubles(&self, _: NodeId) -> Vec<Trouble> {
         Vec::new()
     }

@@ -1,6 +1,7 @@
 //! Real connections on loopback: who is accepted, plain text and TLS on one port, and files that change.
 
 use std::path::Path;
+use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -169,6 +170,40 @@ fn a_certificate_that_others_refuse_does_not_replace_a_good_one() {
         authority.issue(folder.path());
         port.refresh().unwrap().unwrap();
     }
+}
+
+#[test]
+fn a_certificate_that_expires_while_it_is_in_use_is_refused_from_then_on() {
+    let year = |year: u64| UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
+    for purpose in [Purpose::Peers, Purpose::Clients] {
+        let folder = tempfile::tempdir().unwrap();
+        let files = Authority::new()
+            .issue_with(folder.path(), |params| params.not_after = rcgen::date_time_ymd(3000, 1, 1));
+        let port = Tls::open(Mode::Require, purpose, files).unwrap();
+        assert!(port.refusal_at(year(2990)).is_none());
+        assert!(port.refusal_at(year(3010)).unwrap().to_string().ends_with("it has expired"));
+    }
+}
+
+#[test]
+fn a_certificate_without_its_key_is_not_in_use_until_the_key_follows() {
+    let folder = tempfile::tempdir().unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
+    let files = authority.issue(folder.path());
+    let renewed = authority.issue(elsewhere.path());
+    let port = Tls::open(Mode::Require, Purpose::Peers, files.clone()).unwrap();
+    let old = port.chain();
+    std::fs::copy(&renewed.certificate, &files.certificate).unwrap();
+    assert!(port.refresh().is_none() && port.unused_files().is_none(), "the key may be on its way");
+    for _ in 0..3 {
+        port.refresh();
+        assert!(port.unused_files().unwrap().starts_with("key_file: "));
+        assert_eq!(port.chain(), old);
+    }
+    std::fs::copy(&renewed.key, &files.key).unwrap();
+    port.refresh().unwrap().unwrap();
+    assert!(port.unused_files().is_none() && port.chain() != old);
 }
 
 #[test]

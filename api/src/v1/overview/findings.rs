@@ -8,7 +8,7 @@ use hub_core::breaker::{Mode, Record};
 use hub_core::control::State;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message;
-use hub_core::port::{Backlog, ClusterStatus, NodeStatus, Readiness, Trouble};
+use hub_core::port::{Backlog, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service};
 use hub_core::time::Timestamp;
 use serde::Serialize;
@@ -179,8 +179,8 @@ fn of_cluster(seen: &Seen<'_>) -> Vec<Finding> {
         };
         found.push(Finding { node: Some(id), ..finding });
     }
-    found.extend(of_few(seen));
     let own = seen.readiness.troubles();
+    found.extend(of_few(seen, &own));
     for node in seen.cluster.nodes.iter().filter(|node| node.live) {
         let troubles = if node.id == seen.cluster.node_id { &own } else { &node.troubles };
         found.extend(troubles.iter().filter_map(|trouble| of_check(node, trouble)));
@@ -195,13 +195,16 @@ fn of_cluster(seen: &Seen<'_>) -> Vec<Finding> {
 }
 
 /// What threatens the cluster although all its nodes seem to answer: one has just stopped, or only one or two are left.
-fn of_few(seen: &Seen<'_>) -> Option<Finding> {
+fn of_few(seen: &Seen<'_>, own: &[Trouble]) -> Option<Finding> {
     let (nodes, voters) = (&seen.cluster.nodes, &seen.cluster.control.voters);
     if nodes.iter().any(|node| !node.live) {
         return None;
     }
+    // A refused certificate makes the cluster fragile, too, and has a finding of its own.
+    let mut troubles = nodes.iter().flat_map(|node| &node.troubles).chain(own);
+    let is_explained = troubles.any(|trouble| trouble.check == Check::RAFT_CERTIFICATE);
     let (severity, explanation) = match (nodes.as_slice(), voters.len()) {
-        (_, 3..) if seen.is_fragile => {
+        (_, 3..) if seen.is_fragile && !is_explained => {
             let explanation = "a node has stopped answering, and the cluster cannot lose another one";
             (Severity::Critical, explanation.to_owned())
         }
@@ -235,7 +238,8 @@ fn of_check(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
     if ["control", "messages", "drain", "restore"].contains(&trouble.check.as_str()) {
         return None;
     }
-    let severity = if trouble.failing { Severity::Critical } else { Severity::Warning };
+    let is_refused = [Check::RAFT_CERTIFICATE, Check::REST_CERTIFICATE].contains(&trouble.check.as_str());
+    let severity = if trouble.failing || is_refused { Severity::Critical } else { Severity::Warning };
     let explanation = format!("node {}: {}: {}", node.id, trouble.check, trouble.detail);
     let finding =
         Finding::new("node_check", severity, explanation, &format!("health --url {}", node.rest_url));
@@ -445,6 +449,21 @@ mod tests {
         assert_eq!(severity(&state, &[1, 6], false), Some(("node_away", Severity::Warning)));
         assert_eq!(severity(&state, &[1, 6, 8], false), None);
         assert_eq!(severity(&state, &[1, 6, 8], true), Some(("node_away", Severity::Critical)));
+    }
+
+    #[test]
+    fn a_refused_certificate_is_critical_and_is_not_taken_for_a_node_that_has_stopped() {
+        let mut cluster = cluster(&[1, 2, 3]);
+        let check = Check::RAFT_CERTIFICATE.to_owned();
+        cluster.nodes[2].troubles.push(Trouble {
+            check,
+            detail: "it has expired".to_owned(),
+            failing: false,
+        });
+        let found = found(&with_stock(CheckKind::None, Vec::new()), &cluster, true, 0);
+        let found: Vec<_> =
+            found.iter().map(|finding| (finding.kind, finding.severity, finding.node)).collect();
+        assert_eq!(found, [("node_check", Severity::Critical, Some(3))]);
     }
 
     #[test]
