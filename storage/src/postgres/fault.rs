@@ -106,6 +106,12 @@ impl Fault {
         self.code().is_some_and(|code| code.starts_with("22") || code.starts_with("54"))
     }
 
+    /// The server refuses a row: one of its values, a constraint or a trigger. It may take the statement without that row.
+    pub(super) fn is_of_a_row(&self) -> bool {
+        self.is_of_the_data()
+            || self.code().is_some_and(|code| code.starts_with("23") || code.starts_with("P0"))
+    }
+
     /// The partition for the row's day is missing.
     pub(super) fn is_missing_partition(&self) -> bool {
         matches!(self, Self::Refused { code, reason, .. } if code == "23514" && reason.contains("partition"))

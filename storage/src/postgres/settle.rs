@@ -198,7 +198,7 @@ async fn settle_chunk(
     let mut unknown = false;
     if !ends.is_empty() {
         let query = |part, letters| end_query(&ends, part, letters);
-        let rows = repeat(inner, DURING, deadline, &mut unknown, query).await?;
+        let rows = write_results(inner, deadline, &mut unknown, query).await?;
         for found in &rows {
             done.insert((row::get(found, 0)?, row::get(found, 1)?));
             let target: ServiceName = row::service(found, 2)?;
@@ -209,9 +209,9 @@ async fn settle_chunk(
     if !waits.is_empty() {
         let now = inner.ports.clock.now();
         let query = |part, letters| give_back_query(&waits, None, part, letters, now);
-        let rows = repeat(inner, DURING, deadline, &mut unknown, query).await.map_err(|error| {
-            // The final states were written, so the whole cannot be reported as certainly not done.
-            if ends.is_empty() { error } else { StoreError::Unknown(error.to_string()) }
+        let rows = write_results(inner, deadline, &mut unknown, query).await.map_err(|error| {
+            // If final states were written, the whole cannot be reported as certainly not done.
+            if done.is_empty() { error } else { StoreError::Unknown(error.to_string()) }
         })?;
         for found in &rows {
             done.insert((row::get(found, 0)?, row::get(found, 1)?));
@@ -225,6 +225,23 @@ async fn settle_chunk(
         }
     }
     Ok(settlements.iter().map(|settlement| done.contains(&name(settlement))).collect())
+}
+
+/// Runs a statement that writes results. Only the refusal of a row is final: a result stays valid while an operator grants a
+/// missing right, for example.
+async fn write_results<'q>(
+    inner: &Inner,
+    deadline: Instant,
+    unknown: &mut bool,
+    query: impl Fn(i64, Letters) -> Query<'q, Postgres, PgArguments> + Send,
+) -> Result<Vec<PgRow>, StoreError> {
+    run_repeating(inner, DURING, deadline, unknown, query).await.map_err(|fault| match fault {
+        _ if *unknown => StoreError::Unknown(fault.to_string()),
+        Fault::Refused { .. } => {
+            StoreError::Unavailable { reason: fault.to_string(), retryable: !fault.is_of_a_row() }
+        }
+        fault => fault.into(),
+    })
 }
 
 /// Releases claims that will not be used.
@@ -255,6 +272,21 @@ pub(super) async fn repeat<'q>(
     unknown: &mut bool,
     query: impl Fn(i64, Letters) -> Query<'q, Postgres, PgArguments> + Send,
 ) -> Result<Vec<PgRow>, StoreError> {
+    let error = match run_repeating(inner, during, deadline, unknown, query).await {
+        Ok(rows) => return Ok(rows),
+        Err(fault) => StoreError::from(fault),
+    };
+    Err(if *unknown { StoreError::Unknown(error.to_string()) } else { error })
+}
+
+/// Like [`repeat`], but returns the last failure as it is.
+async fn run_repeating<'q>(
+    inner: &Inner,
+    during: &'static str,
+    deadline: Instant,
+    unknown: &mut bool,
+    query: impl Fn(i64, Letters) -> Query<'q, Postgres, PgArguments> + Send,
+) -> Result<Vec<PgRow>, Fault> {
     let mut letters = Letters::All;
     loop {
         let part = inner.parts.take();
@@ -274,8 +306,7 @@ pub(super) async fn repeat<'q>(
         let again = fault.is_collision() || *unknown;
         let pause = Duration::from_millis(PAUSE_MS / 2 + inner.ports.ids.below(PAUSE_MS));
         if !again || inner.ports.clock.instant() + pause >= deadline {
-            let error = StoreError::from(fault);
-            return Err(if *unknown { StoreError::Unknown(error.to_string()) } else { error });
+            return Err(fault);
         }
         tokio::time::sleep(pause).await;
     }

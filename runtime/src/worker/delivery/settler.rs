@@ -17,6 +17,8 @@ use super::shared::Shared;
 const TRY: Duration = Duration::from_secs(5);
 /// Time limit for the only try once the node stops waiting.
 const LAST_TRY: Duration = Duration::from_secs(2);
+/// A batch that fails for this long is reported. An election or a new connection takes less time.
+const REPORT_AFTER: Duration = Duration::from_secs(10);
 /// The longest pause between tries.
 const LONGEST_PAUSE_MS: u64 = 1_000;
 
@@ -80,27 +82,42 @@ impl Settler {
         while writing.next().await.is_some() {}
     }
 
-    /// Writes one batch. Retries until the store takes it, even after the leases have expired: a store that was away has not
-    /// ended the claims meanwhile.
-    async fn settle(&self, mut batch: Vec<Settlement>) {
+    async fn settle(&self, batch: Vec<Settlement>) {
         self.metrics.settle_batch.observe(batch.len() as f64);
+        self.write(batch, false).await;
+    }
+
+    /// Writes one batch. Retries until the store takes it, even after the leases have expired: a store that was away has not
+    /// ended the claims meanwhile. A batch that the store refuses is split, so that one result does not hold up the others.
+    /// `repeated`: an earlier try may have written some of them.
+    async fn write(&self, mut batch: Vec<Settlement>, mut repeated: bool) {
+        let started = self.shared.clock.instant();
         let mut pause_ms = 20;
-        let mut repeated = false;
+        let mut reported = false;
         let mut failing = None;
         loop {
             let last = self.abort.is_cancelled();
             let deadline = self.shared.clock.instant() + if last { LAST_TRY } else { TRY };
             let error = match self.queue.settle(batch.clone(), deadline).await {
                 Ok(results) => return self.settled(&batch, &results, repeated),
-                Err(StoreError::TooLarge { .. }) if batch.len() > 1 => {
-                    let rest = batch.split_off(batch.len() / 2);
-                    Box::pin(self.settle(rest)).await;
-                    continue;
-                }
                 Err(error) => error,
             };
-            if last || matches!(error, StoreError::TooLarge { .. } | StoreError::Corrupt(_)) {
+            let is_too_large = matches!(error, StoreError::TooLarge { .. });
+            let is_refused = matches!(error, StoreError::Unavailable { retryable: false, .. });
+            if batch.len() > 1 && (is_too_large || (is_refused && !last)) {
+                let rest = batch.split_off(batch.len() / 2);
+                Box::pin(self.write(rest, repeated)).await;
+                continue;
+            }
+            let is_final = is_too_large || matches!(error, StoreError::Corrupt(_));
+            let is_lasting = self.shared.clock.instant().saturating_duration_since(started) >= REPORT_AFTER;
+            let is_one_of_few = (is_final || is_refused || is_lasting) && self.record_refusal(&batch, &error);
+            // If the store refuses the results of many messages, claims must wait, or all of them would arrive again and again.
+            if last || is_final || (is_refused && is_one_of_few) {
                 return self.lost(&batch, &error);
+            }
+            if is_lasting && !std::mem::replace(&mut reported, true) {
+                tracing::warn!(count = batch.len(), %error, "results of attempts cannot be written; this node keeps trying");
             }
             repeated |= matches!(error, StoreError::Unknown(_));
             failing.get_or_insert_with(|| Failing::start(&self.shared));
@@ -117,6 +134,12 @@ impl Settler {
         }
     }
 
+    /// Shows the error under the first message of the batch. Returns whether the store refuses the results of only a few messages.
+    fn record_refusal(&self, batch: &[Settlement], error: &StoreError) -> bool {
+        let now = self.shared.clock.now();
+        batch.first().is_some_and(|first| self.shared.unwritten.refused(&first.claim, error, now))
+    }
+
     async fn pause(&self, ms: u64) {
         let pause = Duration::from_millis(ms / 2 + self.ids.below(ms / 2 + 1));
         tokio::select! {
@@ -127,6 +150,7 @@ impl Settler {
 
     fn settled(&self, batch: &[Settlement], results: &[bool], repeated: bool) {
         self.shared.written(batch);
+        self.shared.unwritten.taken(batch);
         for (settlement, took_effect) in batch.iter().zip(results) {
             if !took_effect {
                 // After an unknown outcome, "no effect" may mean that the first try had one.
@@ -144,12 +168,11 @@ impl Settler {
     }
 
     fn lost(&self, results: &[Settlement], error: &StoreError) {
-        if results.is_empty() {
-            return;
-        }
+        let Some(first) = results.first() else { return };
         self.shared.written(results);
         let count = results.len();
         self.metrics.lost_settles.inc_by(count as u64);
-        tracing::warn!(count, %error, "results of attempts could not be written; the messages will be attempted again");
+        let id = first.claim.message;
+        tracing::warn!(count, %id, %error, "results of attempts could not be written; the messages will be attempted again");
     }
 }

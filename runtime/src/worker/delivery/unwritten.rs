@@ -4,11 +4,18 @@
 //! claim first makes the store end all expired leases. Messages whose results are still waiting would then be delivered again,
 //! although this node knows that they have arrived.
 
+mod refused;
+
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use hub_core::delivery::{Claim, Settlement};
+use hub_core::port::{Check, StoreError};
 use hub_core::time::Timestamp;
+
+use self::refused::Refused;
+use super::Handle;
 
 /// While writes fail, this node starts no more attempts once this many results are waiting. They take about 20 MB.
 const MOST: usize = 10_000;
@@ -45,6 +52,7 @@ struct State {
     granting: Option<Timestamp>,
     /// The store has ended all leases that had expired by then.
     lapsed: Timestamp,
+    refused: Refused,
 }
 
 impl State {
@@ -122,6 +130,19 @@ impl Unwritten {
         self.state().lapsed
     }
 
+    /// Records why the store has not taken the result under this claim. Returns whether it refuses those of only a few messages.
+    pub(super) fn refused(&self, claim: &Claim, error: &StoreError, now: Timestamp) -> bool {
+        self.state().refused.record(claim, error.to_string(), now)
+    }
+
+    /// The store has taken these results.
+    pub(super) fn taken(&self, results: &[Settlement]) {
+        let mut state = self.state();
+        for result in results {
+            state.refused.clear(result.claim.message);
+        }
+    }
+
     /// Whether no further attempt may start, because too many results wait.
     pub(super) fn is_full(&self) -> bool {
         self.state().is_full()
@@ -145,6 +166,16 @@ impl Unwritten {
         }
         state.granting = None;
         Some(left)
+    }
+}
+
+impl Handle {
+    /// The check that names messages whose results the store does not take; `None` if there are none.
+    #[must_use]
+    pub fn results_check(&self) -> Option<Check> {
+        let shared = self.shared();
+        let now = shared.clock.now();
+        shared.unwritten.state().refused.check(now)
     }
 }
 
