@@ -16,6 +16,7 @@ use hub_storage::sqlite::DiskLimit;
 use secrecy::SecretString;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt;
+use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use uuid::Uuid;
@@ -28,6 +29,8 @@ const RATE: u64 = 64 << 20;
 const AHEAD: usize = 4;
 /// Interval of empty pieces, which show that the node is still copying the messages.
 const ALIVE: Duration = Duration::from_secs(5);
+/// A backup ends if its reader takes no piece for this long. Until then, it blocks other backups, and its copy fills the disk.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The sources of a backup.
 pub struct Parts {
@@ -118,8 +121,8 @@ impl Backups for Source {
         let header = Header { holds, database, ..header };
         let (out, pieces) = mpsc::channel(AHEAD);
         let clock = Arc::clone(&self.parts.clock);
-        let work = alone(send(header, control, messages, Outlet { next: clock.instant(), clock, out }));
-        Ok(Box::new(Pieces { pieces, _work: work, _place: place }))
+        let outlet = Outlet { _place: place, next: clock.instant(), clock, out, timeout: READ_TIMEOUT };
+        Ok(Box::new(Pieces { pieces, _work: alone(send(header, control, messages, outlet)) }))
     }
 }
 
@@ -127,7 +130,6 @@ impl Backups for Source {
 struct Pieces {
     pieces: mpsc::Receiver<Bytes>,
     _work: JoinSet<()>,
-    _place: OwnedSemaphorePermit,
 }
 
 #[async_trait]
@@ -141,6 +143,8 @@ impl Backup for Pieces {
 enum Stop {
     /// The reader has gone.
     Gone,
+    /// The reader is still connected, but takes nothing.
+    Stalled,
     Failed(String),
 }
 
@@ -170,6 +174,13 @@ async fn send(header: Header, control: Copy, messages: Option<Written>, mut outl
             tracing::info!("a backup's client disconnected");
             return;
         }
+        Err(Stop::Stalled) => {
+            tracing::warn!(
+                seconds = outlet.timeout.as_secs(),
+                "a backup was cancelled: its client stopped reading"
+            );
+            return;
+        }
         Err(Stop::Failed(reason)) => {
             tracing::warn!(%reason, "a backup could not be finished");
             encoder.fail(&reason)
@@ -181,10 +192,14 @@ async fn send(header: Header, control: Copy, messages: Option<Written>, mut outl
 
 /// Where pieces go, no faster than [`RATE`].
 struct Outlet {
+    /// Keeps other backups out. It is released before `out` closes, so a reader that has seen the end can begin the next one.
+    _place: OwnedSemaphorePermit,
     out: mpsc::Sender<Bytes>,
     clock: Arc<dyn Clock>,
     /// No piece is sent before this time.
     next: Instant,
+    /// How long a piece waits for the reader.
+    timeout: Duration,
 }
 
 impl Outlet {
@@ -192,7 +207,10 @@ impl Outlet {
         tokio::time::sleep_until(self.next.into()).await;
         let takes = Duration::from_micros(piece.len() as u64 * 1_000_000 / RATE);
         self.next = self.next.max(self.clock.instant()) + takes;
-        self.out.send(piece).await.map_err(|_| Stop::Gone)
+        self.out.send_timeout(piece, self.timeout).await.map_err(|error| match error {
+            SendTimeoutError::Closed(_) => Stop::Gone,
+            SendTimeoutError::Timeout(_) => Stop::Stalled,
+        })
     }
 
     /// Waits for a copy. Meanwhile, shows the reader that the work continues.
@@ -239,4 +257,26 @@ impl Outlet {
 fn size_of(folder: &Path) -> std::io::Result<u64> {
     let sizes = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.metadata()?.len()));
     sizes.sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use hub_node_runtime::clock::HubClock;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reader_that_takes_nothing_ends_the_backup_and_frees_its_place() {
+        let place = Arc::new(Semaphore::new(1));
+        let clock = Arc::new(HubClock::default());
+        let (out, _reader) = mpsc::channel(1);
+        let permit = Arc::clone(&place).try_acquire_owned().unwrap();
+        let timeout = Duration::from_millis(1);
+        let mut outlet = Outlet { _place: permit, next: clock.instant(), clock, out, timeout };
+        assert!(outlet.give(Bytes::new()).await.is_ok());
+        assert!(matches!(outlet.give(Bytes::new()).await, Err(Stop::Stalled)));
+        assert_eq!(place.available_permits(), 0);
+        drop(outlet);
+        assert_eq!(place.available_permits(), 1, "the reader is still connected");
+    }
 }
