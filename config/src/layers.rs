@@ -83,13 +83,15 @@ fn put(values: &mut Values, problems: &mut Vec<Problem>, path: String, raw: Raw,
     values.insert(path, Effective { raw, source });
 }
 
-/// Reads the configuration file. It may be missing unless it was named explicitly.
-pub(super) fn file(path: &Path, named: bool, values: &mut Values, problems: &mut Vec<Problem>) {
-    let mut refuse =
-        |detail| problems.push(Problem::new(path.display().to_string(), Source::Default, detail));
+/// Reads the configuration file. It may be missing unless it was named explicitly. Returns whether it has any text.
+pub(super) fn file(path: &Path, named: bool, values: &mut Values, problems: &mut Vec<Problem>) -> bool {
+    let mut refuse = |detail| {
+        problems.push(Problem::new(path.display().to_string(), Source::Default, detail));
+        false
+    };
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound && !named => return,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && !named => return false,
         Err(error) => return refuse(format!("cannot be read: {error}")),
     };
     let text = match written::text(&bytes) {
@@ -123,6 +125,7 @@ pub(super) fn file(path: &Path, named: bool, values: &mut Values, problems: &mut
     }
     // The parser takes a value without quotes for a number or a date, which would be one more problem.
     values.retain(|_, found| !bare.contains(&found.source));
+    !text.trim().is_empty()
 }
 
 /// The key of a line that is wrong only because its value has no quotes.

@@ -73,6 +73,8 @@ pub struct Loaded {
     pub origins: BTreeMap<String, Effective>,
     /// Settings that may not do what was intended.
     pub doubts: Vec<Problem>,
+    /// Whether there is a file with any text in it, if only a comment.
+    pub file_has_text: bool,
 }
 
 /// Reads all layers and checks them.
@@ -82,14 +84,14 @@ pub struct Loaded {
 pub fn load(inputs: &Inputs) -> Result<Loaded, ConfigErrors> {
     let (mut found, mut values) = (Found::default(), BTreeMap::new());
     let home = inputs.env.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.as_str());
-    match &inputs.file {
+    let file_has_text = match &inputs.file {
         Some(path) => {
             let meant = path.to_str().and_then(|text| meant(text, home).ok());
             let path = meant.map_or_else(|| path.clone(), |(path, _)| path.into());
-            layers::file(&path, true, &mut values, &mut found.problems);
+            layers::file(&path, true, &mut values, &mut found.problems)
         }
         None => layers::file(Path::new(DEFAULT_FILE), false, &mut values, &mut found.problems),
-    }
+    };
     layers::environment(inputs, &mut values, &mut found);
     layers::flags(&inputs.flags, &mut values, &mut found.problems);
     layers::secret_files(home, &mut values, &mut found.problems);
@@ -101,7 +103,7 @@ pub fn load(inputs: &Inputs) -> Result<Loaded, ConfigErrors> {
     if let Some(config) = config {
         check::check(&config, &values, &mut problems, &mut doubts);
         if problems.is_empty() {
-            return Ok(Loaded { config, origins: values, doubts });
+            return Ok(Loaded { config, origins: values, doubts, file_has_text });
         }
     }
     Err(ConfigErrors(problems))

@@ -14,6 +14,8 @@ use crate::settings::{Changes, Settings};
 pub(crate) struct Reloads {
     inputs: Inputs,
     hangup: Signal,
+    /// Whether the settings in effect were read from a file with any text in it.
+    file_had_text: bool,
 }
 
 impl Reloads {
@@ -21,8 +23,8 @@ impl Reloads {
     ///
     /// # Errors
     /// The system refused.
-    pub(crate) fn catch(inputs: Inputs) -> io::Result<Self> {
-        Ok(Self { inputs, hangup: signal(SignalKind::hangup())? })
+    pub(crate) fn catch(inputs: Inputs, file_had_text: bool) -> io::Result<Self> {
+        Ok(Self { inputs, hangup: signal(SignalKind::hangup())?, file_had_text })
     }
 
     /// Updates `settings` at each signal.
@@ -34,7 +36,14 @@ impl Reloads {
             let inputs = self.inputs.clone();
             // A disk that hangs must not delay a signal that ends the node.
             match tokio::task::spawn_blocking(move || config::load(&inputs)).await {
-                Ok(Ok(newer)) => tell(&settings.take_over(&newer.config), &newer),
+                // An editor may be in the middle of saving it, and the defaults could delete messages.
+                Ok(Ok(newer)) if self.file_had_text && !newer.file_has_text => warn!(
+                    "no setting was changed: the settings file is empty or missing; to go back to the defaults, leave a comment in it"
+                ),
+                Ok(Ok(newer)) => {
+                    self.file_had_text = newer.file_has_text;
+                    tell(&settings.take_over(&newer.config), &newer);
+                }
                 Ok(Err(mistakes)) => refuse(&mistakes),
                 Err(error) => warn!(error = %chain(&error), "the settings could not be read again"),
             }

@@ -21,7 +21,7 @@ use crate::wiring::{Node, succession};
 /// # Errors
 /// It did not start, or could not go on.
 pub fn run(inputs: Inputs, loaded: Loaded, rejoin: bool) -> Result<(), CodedError> {
-    let Loaded { config, doubts, .. } = loaded;
+    let Loaded { config, doubts, file_has_text, .. } = loaded;
     let level = telemetry::init(&config.log)
         .map_err(|error| CodedError::new(code::CONFIG, "logging cannot be set up").because(error))?;
     open_files::raise();
@@ -33,16 +33,22 @@ pub fn run(inputs: Inputs, loaded: Loaded, rejoin: bool) -> Result<(), CodedErro
         .thread_name("hub")
         .build()
         .map_err(|error| CodedError::new(code::IO, "the runtime cannot be started").because(error))?;
-    let outcome = runtime.block_on(serve(inputs, config, Arc::new(level), rejoin));
+    let outcome = runtime.block_on(serve(inputs, file_has_text, config, Arc::new(level), rejoin));
     // A thread that still blocks (on a disk that hangs) must not keep the process alive.
     runtime.shutdown_background();
     outcome
 }
 
-async fn serve(inputs: Inputs, config: Config, level: Arc<Level>, rejoin: bool) -> Result<(), CodedError> {
+async fn serve(
+    inputs: Inputs,
+    file_has_text: bool,
+    config: Config,
+    level: Arc<Level>,
+    rejoin: bool,
+) -> Result<(), CodedError> {
     let uncaught = |error| CodedError::new(code::IO, "signals cannot be caught").because(error);
     let mut signals = Signals::catch().map_err(uncaught)?;
-    let mut reloads = Reloads::catch(inputs).map_err(uncaught)?;
+    let mut reloads = Reloads::catch(inputs, file_has_text).map_err(uncaught)?;
     if rejoin {
         succession::check(&config)?;
     }
