@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hub_core::access::Scope;
 use hub_core::breaker::Refused;
 use hub_core::control::Refusal;
 use hub_core::error::{FieldError, code};
@@ -127,6 +128,10 @@ impl From<Refusal> for Problem {
             Refusal::TooManyJobs => {
                 let detail = format!("{MAX_RUNNING} jobs run: wait until one ends, or stop one");
                 Self::new(code::TOO_MANY_JOBS, detail).retry_after(RETRY_SLOW)
+            }
+            Refusal::OperatorDecision => {
+                let detail = "this would undo an operator's decision, which needs the scope cluster:admin";
+                Self::new(code::SCOPE, detail).needs(Scope::ClusterAdmin)
             }
             Refusal::IdentityTaken | Refusal::Breaker(_) => {
                 tracing::error!("an API request was refused as if it came from a node");

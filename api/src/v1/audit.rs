@@ -76,7 +76,8 @@ pub struct AuditPage {
 /// Newest first: who, what, when, and why. The list may lag slightly. Every change of a circuit breaker is recorded, even if
 /// a node fails meanwhile. Every other action has two records: `ACTION.asked` for the request, then `ACTION` if it succeeded
 /// or `ACTION.refused` if not. If neither follows, the outcome is unknown. While the message store does not answer, operators
-/// can still act, but only the node's log records it.
+/// can still act, but only the node's log records it. What a service does for itself is listed only if it concerns an
+/// operator's decision.
 #[operation(
     get,
     path = "/audit",

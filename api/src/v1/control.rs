@@ -200,34 +200,6 @@ impl Change {
         done
     }
 
-    /// Like [`Self::audited`], for actions on a service or its instances. Actions by the service itself are not recorded, because
-    /// services are not operators.
-    pub(crate) async fn audited_service<T>(
-        &self,
-        hub: &Hub,
-        action: &'static str,
-        (service, instance): (&ServiceName, Option<&str>),
-        work: impl Future<Output = Result<T, Problem>>,
-    ) -> Result<T, Problem> {
-        let target = match instance {
-            Some(instance) => self.names(format!("{service}/{instance}")),
-            None => self.names(service),
-        };
-        if self.caller.0.is(service) { work.await } else { self.audited(hub, action, target, work).await }
-    }
-
-    /// Proposes a command about a service, or about an instance of it, for an operator.
-    pub(crate) async fn propose_audited(
-        &self,
-        hub: &Hub,
-        action: &'static str,
-        of: (&ServiceName, Option<&str>),
-        command: Command,
-    ) -> Result<Changed, Problem> {
-        let work = async { self.propose(hub, command, hub.deadline()).await };
-        self.audited_service(hub, action, of, work).await
-    }
-
     fn record(&self, hub: &Hub, action: Arc<str>, target: Arc<str>) -> audit::Record {
         let now = hub.clock.now();
         let (actor, reason) = (self.actor(), self.reason.clone());

@@ -443,7 +443,7 @@ async fn what_operators_did_is_written_down() {
     let pause = Call::put("/api/v1/services/stock/pause").admin().header("hub-reason", "a test");
     rig.call(pause).await.expect(200);
     // Actions by the service itself are not recorded.
-    let own = Call::put("/api/v1/services/stock/resume").token(&token("stock", &[Scope::ServicesRegister]));
+    let own = Call::put("/api/v1/services/stock/pause").token(&token("stock", &[Scope::ServicesRegister]));
     rig.call(own).await.expect(200);
     rig.call(Call::post("/api/v1/cluster/drain").admin().json(&json!({"node_id": 3}))).await.expect(200);
     let audit = |query: &str| rig.call(Call::get(&format!("/api/v1/audit{query}")).admin());

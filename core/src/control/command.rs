@@ -262,6 +262,26 @@ pub enum Command {
         /// The change.
         change: ServiceChange,
     },
+    /// A change that a service asks for itself. Replies as the change does, or with `Refused(OperatorDecision)` if it would end
+    /// an operator's pause or maintenance. Needs [`Formats::V0_3`].
+    OwnChange {
+        /// The service.
+        service: ServiceName,
+        /// If set, it must be at one of these revisions.
+        revisions: Option<Vec<u64>>,
+        /// The change. A pause bears the service's name, whoever it names.
+        change: ServiceChange,
+    },
+    /// Like `Deregister`, for a service that removes itself: operators' decisions apply again when it registers. Needs
+    /// [`Formats::V0_3`].
+    OwnDeregister {
+        /// The service.
+        service: ServiceName,
+        /// Remove it even if it takes part in open transactions.
+        force: bool,
+        /// If set, it must be at this revision.
+        revision: Option<u64>,
+    },
     /// A command about circuit breakers.
     Breaker(BreakerCommand),
     /// A command about transactions.

@@ -6,7 +6,8 @@ use uuid::Uuid;
 use super::requests::{Remembered, RequestTable, Told, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
-    Command, Formats, Refusal, Reply, State, breakers, formats, jobs, members, pauses, services, transactions,
+    Command, Formats, Refusal, Reply, State, breakers, decisions, formats, jobs, members, pauses, services,
+    transactions,
 };
 use crate::codec::CodecError;
 use crate::id::RequestId;
@@ -77,12 +78,12 @@ impl Machine {
             Command::Remove { node } => members::remove(state, *node),
             Command::SetDraining { node, draining } => members::set_draining(state, *node, *draining),
             Command::Register(registration) => services::register(state, index, registration),
-            Command::Deregister { service, force } => services::deregister(state, service, *force),
+            Command::Deregister { service, force } => decisions::deregister(state, service, *force),
             Command::DeregisterAt { service, force, revision } => {
-                services::deregister_at(state, service, *force, *revision)
+                decisions::deregister_at(state, service, *force, *revision)
             }
             Command::DeregisterInstance { service, instance } => {
-                services::deregister_instance(state, index, service, instance)
+                decisions::deregister_instance(state, index, service, instance)
             }
             Command::SetPaused { service, paused } => pauses::set(state, index, service, *paused),
             Command::Pause { service, by, comment } => {
@@ -90,7 +91,7 @@ impl Machine {
             }
             Command::Gone(gone) => Ok(pauses::gone(state, index, gone)),
             Command::SetMaintenance { service, instance, maintenance } => {
-                services::set_maintenance(state, index, service, instance, *maintenance)
+                decisions::set_maintenance(state, index, service, instance, *maintenance)
             }
             Command::SetHealth(changes) => services::set_health(state, index, changes),
             Command::RemoveExpired(expired) => services::remove_expired(state, index, expired),
@@ -100,6 +101,12 @@ impl Machine {
             Command::ChangeAt { service, revisions, change } => {
                 services::check_revision(state, service, revisions)
                     .map(|()| self.perform(cx, request, &change.clone().of(service.clone())))
+            }
+            Command::OwnChange { service, revisions, change } => {
+                decisions::own_change(state, index, service, revisions.as_deref(), change)
+            }
+            Command::OwnDeregister { service, force, revision } => {
+                decisions::own_deregister(state, service, *force, *revision)
             }
             Command::Breaker(command) => breakers::perform(state, command),
             Command::Transaction(command) => transactions::perform(state, cx, request, command),

@@ -60,6 +60,9 @@ pub enum Refusal {
     /// Too many bulk jobs run.
     #[error("too many jobs run")]
     TooManyJobs,
+    /// A service asked to end what an operator has decided.
+    #[error("an operator has decided otherwise")]
+    OperatorDecision,
 }
 
 impl Refusal {

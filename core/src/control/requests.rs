@@ -174,6 +174,10 @@ pub(super) fn fingerprint(command: &Command) -> u64 {
             let change = ServiceChange::RotateSecret { secret: "".into() };
             Command::ChangeAt { service: service.clone(), revisions: revisions.clone(), change }.encode()
         }
+        Command::OwnChange { service, revisions, change: ServiceChange::RotateSecret { .. } } => {
+            let change = ServiceChange::RotateSecret { secret: "".into() };
+            Command::OwnChange { service: service.clone(), revisions: revisions.clone(), change }.encode()
+        }
         Command::Job(JobCommand::Begin(order)) => {
             let order = Order { given_at: Timestamp::EPOCH, ..(**order).clone() };
             Command::Job(JobCommand::Begin(Box::new(order))).encode()

@@ -6,7 +6,9 @@ use std::time::Duration;
 use imbl::OrdMap;
 
 use super::requests::Told;
-use super::{Expired, Formats, HealthChange, Refusal, Registration, State, breakers, pauses, revivals};
+use super::{
+    Expired, Formats, HealthChange, Refusal, Registration, State, breakers, decisions, pauses, revivals,
+};
 use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{
@@ -64,7 +66,8 @@ pub(super) fn register(state: &mut State, index: u64, registration: &Registratio
         return Err(Refusal::Revision { current });
     }
     if let Some(old) = old {
-        let new = updated(&old, registration, state.clock)?;
+        let mut new = updated(&old, registration, state.clock)?;
+        decisions::reapply(state, &mut new);
         put(state, index, &old, new);
         revivals::revive(state, name);
         return Ok(shown(name.clone(), false, None));
@@ -74,6 +77,7 @@ pub(super) fn register(state: &mut State, index: u64, registration: &Registratio
     }
     let mut service = updated(&empty(registration, state.clock), registration, state.clock)?;
     service.revision = index;
+    decisions::reapply(state, &mut service);
     let secret = registration.fresh_secret.clone();
     state.services.insert(name.clone(), Arc::new(service));
     revivals::revive(state, name);
@@ -190,7 +194,7 @@ fn forget_health(service: &mut Service, clock: Timestamp) {
     }
 }
 
-/// `Deregister`.
+/// Removes a service with its breaker.
 pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> Result<Told, Refusal> {
     let open = if force { 0 } else { state.transactions.open_branches(name) };
     if open > 0 && state.services.contains_key(name) {
@@ -201,26 +205,13 @@ pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> 
     state.services.remove(name).map(|_| Told::Done).ok_or(Refusal::NoService)
 }
 
-/// `DeregisterAt`.
-pub(super) fn deregister_at(
-    state: &mut State,
-    name: &ServiceName,
-    force: bool,
-    revision: u64,
-) -> Result<Told, Refusal> {
-    match find(state, name)?.revision {
-        current if current == revision => deregister(state, name, force),
-        current => Err(Refusal::Revision { current }),
-    }
-}
-
 /// `ChangeAt`: refuses the change if the service is at another revision.
 pub(super) fn check_revision(state: &State, name: &ServiceName, revisions: &[u64]) -> Result<(), Refusal> {
     let current = find(state, name)?.revision;
     if revisions.contains(&current) { Ok(()) } else { Err(Refusal::Revision { current }) }
 }
 
-/// `DeregisterInstance`.
+/// Removes an instance.
 pub(super) fn deregister_instance(
     state: &mut State,
     index: u64,
@@ -234,7 +225,7 @@ pub(super) fn deregister_instance(
     Ok(Told::Done)
 }
 
-/// `SetMaintenance`.
+/// Puts an instance into maintenance, or takes it out.
 pub(super) fn set_maintenance(
     state: &mut State,
     index: u64,

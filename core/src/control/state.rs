@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
-use super::{Formats, Member, Revivals, Standstill};
+use super::{Decisions, Formats, Member, Revivals, Standstill};
 use crate::breaker::{Config, Record};
 use crate::id::{NodeId, ServiceName};
 use crate::job::Jobs;
@@ -33,6 +33,9 @@ pub struct State {
     pub breakers: OrdMap<ServiceName, Arc<Record>>,
     /// The settings of breakers without their own.
     pub breaker_defaults: Config,
+    /// Operators' decisions that services cannot undo.
+    #[serde(default)]
+    pub decisions: OrdMap<ServiceName, Decisions>,
     /// The transactions that are open, and those that ended recently.
     pub transactions: Transactions,
     /// The bulk jobs that run, and the last ones that ended.

@@ -2,7 +2,7 @@
 
 use super::ensure::ensure;
 use super::{breaker, transactions};
-use crate::control::{Machine, State};
+use crate::control::{Decisions, Machine, State};
 use crate::registry::{CheckKind, Health, MAX_INSTANCES, MAX_SERVICES, Service, TargetUrl};
 
 /// Checks the whole state and the request table. Goes through everything.
@@ -30,7 +30,21 @@ pub fn control(machine: &Machine) -> Result<(), String> {
         ensure(own, || format!("{name}: settings are out of range"))?;
         breaker(record, state.clock).map_err(|problem| format!("{name}: {problem}"))?;
     }
+    for (name, held) in &state.decisions {
+        decisions(state.services.get(name).map(|service| &**service), held)
+            .map_err(|problem| format!("{name}: {problem}"))?;
+    }
     transactions(&state.transactions, |id| state.has_issued(id), state.clock)
+}
+
+fn decisions(service: Option<&Service>, decisions: &Decisions) -> Result<(), String> {
+    ensure(*decisions != Decisions::default(), || "has an entry without a decision".into())?;
+    let Some(service) = service else { return Ok(()) };
+    ensure(decisions.pause.is_none() && decisions.breaker.is_none(), || {
+        "is registered, but a decision waits for its registration".into()
+    })?;
+    let mut instances = decisions.maintenance.iter().filter_map(|id| service.instances.get(id));
+    ensure(instances.all(|instance| instance.maintenance), || "has left an operator's maintenance".into())
 }
 
 fn service(state: &State, service: &Service) -> Result<(), String> {

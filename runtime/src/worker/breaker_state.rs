@@ -101,7 +101,9 @@ impl BreakerState {
                 self.standing.with_label_values(&[label]).set(number(record.state()));
             }
             // Changes before this node's first look were counted by the nodes that saw them.
-            if before.is_some() {
+            if let Some(before) = &before {
+                // A service that registers anew may get its earlier record back.
+                let old = old.or_else(|| before.decisions.get(service)?.breaker.as_ref());
                 self.count(service, old.map_or(0, |old| old.epoch), record);
             }
         }

@@ -84,7 +84,8 @@ pub(crate) async fn end_rests(hub: &Hub, change: &Change, service: &ServiceName)
     if !is_free || resting(hub, service).await.instances.is_empty() {
         return Ok(());
     }
-    let order = Order { actor: change.actor(), reason: Some("resumed".into()), if_epoch: None };
+    // An operator may have set a mode since this node looked, and the reset must not end it.
+    let order = Order { actor: change.actor(), reason: Some("resumed".into()), if_epoch: Some(record.epoch) };
     let command = BreakerCommand::Order { service: service.clone(), order, change: BreakerChange::Reset };
     submit(hub, hub.ids.request_id(), Command::Breaker(command), hub.deadline()).await??;
     Ok(())

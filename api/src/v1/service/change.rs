@@ -10,12 +10,13 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, Refusal, Registration, Reply, ServiceChange};
+use hub_core::control::{Command, Formats, Registration, Reply, ServiceChange};
 use hub_core::error::{FieldError, code};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::port::Consistency;
 use hub_core::registry::{CheckKind, MAX_INSTANCES, MAX_SERVICES, Service};
 
+use super::command::ServiceRequest;
 use super::headers;
 use super::heartbeat::registered_again;
 #[cfg(test)]
@@ -29,7 +30,7 @@ use crate::operations::operation;
 use crate::parameters::{HubReason, RepeatKey};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
-use crate::v1::control::{Change, Changed, mark, no_service, submit, tag};
+use crate::v1::control::{Change, Changed, mark, submit, tag};
 use crate::v1::message::read_fault;
 
 /// Largest registration, in bytes: enough for a thousand instances with long URLs.
@@ -94,10 +95,10 @@ pub(super) async fn register(
         change.audit();
         Ok(again)
     };
-    // Record only calls with a reason: those come from people. Services register whenever they start.
-    let changed = match change.reason {
-        Some(_) => change.audited_service(&hub, "service.register", (&name, None), work).await,
-        None => work.await,
+    let changed = if is_audited(&hub, &change, &name) {
+        change.audited(&hub, "service.register", &name, work).await
+    } else {
+        work.await
     };
     let changed = changed.map_err(|problem| with_limit(&hub, &name, problem))?;
     let index = changed.index;
@@ -114,6 +115,14 @@ pub(super) async fn register(
         response.headers_mut().insert(LOCATION, place);
     }
     Ok(response)
+}
+
+/// Whether the audit log records a registration. Services register whenever they start, so it records only calls with a reason,
+/// which come from people, and the return of a service that an operator's decision waits for.
+fn is_audited(hub: &Hub, change: &Change, name: &ServiceName) -> bool {
+    let state = hub.view.now();
+    let returns = !state.services.contains_key(name) && state.has_operator_decision(name);
+    returns || (change.reason.is_some() && !change.caller.0.is(name))
 }
 
 /// Whether this is the answer to an earlier call with the same key, and the service or one of its instances was removed since.
@@ -252,6 +261,9 @@ pub(super) fn fresh_secret(hub: &Hub) -> Arc<str> {
 /// Its messages wait until it registers again, or become dead letters. With `drain=true`, the hub first waits for its backlog
 /// to empty, for at most a minute. A service in transactions that have not ended is not removed, unless `force=true`. Its
 /// branches are then stuck until it registers again or they are resolved by hand.
+///
+/// If a service removes itself, an operator's pause, maintenance and breaker settings apply again when it registers. A removal
+/// with the scope `cluster:admin` ends them.
 #[operation(
     delete,
     path = "/services/{name}",
@@ -283,57 +295,9 @@ pub(super) async fn deregister(
     if drain {
         drained(&hub, &service, hub.long_deadline()).await?;
     }
-    let command = removal(&hub, &service, force, expected.as_ref()).await?;
-    let changed = change.propose_audited(&hub, "service.remove", (&service, None), command).await?;
+    let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
+    let changed = request.remove(force).await?;
     Ok(removed(&hub, changed.index))
-}
-
-/// The command that removes the service, if it is at an expected revision.
-async fn removal(
-    hub: &Hub,
-    service: &ServiceName,
-    force: bool,
-    expected: Option<&Expected>,
-) -> Result<Command, Problem> {
-    let plain = Command::Deregister { service: service.clone(), force };
-    let current = hub.view.now().services.get(service).map(|service| service.revision);
-    let Some(revision) = expected.and_then(|expected| expected.pick(current)) else { return Ok(plain) };
-    if hub.writes(Formats::V0_2, hub.deadline()).await? {
-        return Ok(Command::DeregisterAt { service: service.clone(), force, revision });
-    }
-    check_revision(hub, service, expected).await?;
-    Ok(plain)
-}
-
-/// The command that makes the change, if the service is at an expected revision. The state machine checks that, so it makes only
-/// one of two changes for the same revision, and answers a repeat like the first request.
-pub(super) async fn change_at(
-    hub: &Hub,
-    service: &ServiceName,
-    expected: Option<Expected>,
-    change: ServiceChange,
-) -> Result<Command, Problem> {
-    if let Some(Expected::OneOf(revisions)) = &expected
-        && hub.writes(Formats::V0_2, hub.deadline()).await?
-    {
-        return Ok(Command::ChangeAt { service: service.clone(), revisions: revisions.clone(), change });
-    }
-    check_revision(hub, service, expected.as_ref()).await?;
-    Ok(change.of(service.clone()))
-}
-
-/// Checks that the service is at an expected revision. Used only until the upgrade is finished, because older nodes know no
-/// command that names a revision. A change at the same moment may go unnoticed, and a repeat is refused: the first request has
-/// changed the revision.
-async fn check_revision(
-    hub: &Hub,
-    service: &ServiceName,
-    expected: Option<&Expected>,
-) -> Result<(), Problem> {
-    let Some(Expected::OneOf(revisions)) = expected else { return Ok(()) };
-    let state = hub.read_control(true, hub.deadline()).await?;
-    let current = state.services.get(service).ok_or_else(|| no_service(service))?.revision;
-    if revisions.contains(&current) { Ok(()) } else { Err(Refusal::Revision { current }.into()) }
 }
 
 /// Reads `If-Match`, and refuses a query and a body, for changes of a service that need only a path.
@@ -374,6 +338,9 @@ async fn drained(hub: &Hub, service: &ServiceName, deadline: Instant) -> Result<
 }
 
 /// Remove an instance
+///
+/// If a service removes an instance that an operator put into maintenance, the instance is under maintenance again when it
+/// registers.
 #[operation(
     delete,
     path = "/services/{name}/instances/{id}",
@@ -398,9 +365,8 @@ pub(super) async fn deregister_instance(
     let service = owned(&change, &name)?;
     let expected = bare(&hub, &change, params, body).await?;
     let removal = ServiceChange::DeregisterInstance { instance: instance_id(&id)? };
-    let command = change_at(&hub, &service, expected, removal).await?;
-    let of = (&service, Some(id.as_str()));
-    let changed = change.propose_audited(&hub, "service.remove_instance", of, command).await?;
+    let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
+    let changed = request.apply("service.remove_instance", removal).await?;
     Ok(removed(&hub, changed.index))
 }
 

@@ -1,6 +1,7 @@
 //! Services: registering, reading, operating.
 
 mod change;
+mod command;
 mod headers;
 mod health_view;
 mod heartbeat;

@@ -10,7 +10,8 @@ use hub_core::control::{Formats, ServiceChange};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 
-use super::change::{bare, change_at, fresh_secret, instance_id, mark_changed, owned};
+use super::change::{bare, fresh_secret, instance_id, mark_changed, owned};
+use super::command::ServiceRequest;
 #[cfg(test)]
 use super::input::MaintenanceInput;
 use super::view::{SecretView, ServiceView};
@@ -54,7 +55,8 @@ pub(super) async fn pause(
 
 /// Resume deliveries
 ///
-/// Instances that asked to be left alone get deliveries at once, too.
+/// Instances that asked to be left alone get deliveries at once, too. Ending an operator's pause needs the scope
+/// `cluster:admin`.
 #[operation(
     put,
     path = "/services/{name}/resume",
@@ -92,9 +94,9 @@ async fn set_paused(
     } else {
         ServiceChange::SetPaused { paused }
     };
-    let command = change_at(hub, &service, expected, pause).await?;
+    let request = ServiceRequest { hub, change, service: &service, expected };
     let action = if paused { "service.pause" } else { "service.resume" };
-    let changed = change.propose_audited(hub, action, (&service, None), command).await?;
+    let changed = request.apply(action, pause).await?;
     if !paused && let Err(problem) = end_rests(hub, change, &service).await {
         // The service is resumed, and the pauses of single instances end by themselves.
         tracing::warn!(%service, reason = problem.reason(), "its paused instances get no deliveries yet");
@@ -112,7 +114,8 @@ fn show(hub: &Hub, change: &Change, changed: Changed) -> Result<Response, Proble
 
 /// Put an instance into maintenance, or take it out
 ///
-/// An instance under maintenance gets no deliveries, whatever the checks say.
+/// An instance under maintenance gets no deliveries, whatever the checks say. Ending a maintenance that an operator began needs
+/// the scope `cluster:admin`.
 #[operation(
     put,
     path = "/services/{name}/instances/{id}/maintenance",
@@ -141,9 +144,9 @@ pub(super) async fn maintenance(
     let maintenance = read_maintenance(&body.bytes)?;
     let instance = instance_id(&id)?;
     let wanted = ServiceChange::SetMaintenance { instance, maintenance };
-    let command = change_at(&hub, &service, expected, wanted).await?;
+    let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
     let action = if maintenance { "service.maintenance" } else { "service.maintenance_end" };
-    let changed = change.propose_audited(&hub, action, (&service, Some(&id)), command).await?;
+    let changed = request.apply(action, wanted).await?;
     show(&hub, &change, changed)
 }
 
@@ -183,8 +186,8 @@ pub(super) async fn rotate_secret(
     let service = owned(&change, &name)?;
     let expected = bare(&hub, &change, params, body).await?;
     let rotation = ServiceChange::RotateSecret { secret: fresh_secret(&hub) };
-    let command = change_at(&hub, &service, expected, rotation).await?;
-    let changed = change.propose_audited(&hub, "service.rotate_secret", (&service, None), command).await;
+    let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
+    let changed = request.apply("service.rotate_secret", rotation).await;
     let changed = changed.map_err(|problem| too_often(&hub, &service, problem))?;
     let index = changed.index;
     let (service, _, secret) = changed.service()?;

@@ -8,8 +8,8 @@ use super::frozen::frozen;
 use super::shared::HealthV1;
 use super::{
     KIND_ADMIT, KIND_CHANGE_AT, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE, KIND_FINISH_UPGRADE, KIND_FOUND,
-    KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SET_DRAINING, KIND_SET_HEALTH,
-    KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
+    KIND_OWN_CHANGE, KIND_OWN_DEREGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET,
+    KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
 };
 use super::{breaker_command, job, registration, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
@@ -143,6 +143,20 @@ struct ChangeAtV1 {
     change: ServiceChangeV1,
 }
 
+#[derive(Serialize, Deserialize)]
+struct OwnChangeV1 {
+    service: ServiceName,
+    revisions: Option<Vec<u64>>,
+    change: ServiceChangeV1,
+}
+
+#[derive(Serialize, Deserialize)]
+struct OwnDeregisterV1 {
+    service: ServiceName,
+    force: bool,
+    revision: Option<u64>,
+}
+
 /// Reads a command of a later version than 1; `None` if it is not one of these.
 fn later(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
     let body = &envelope.body;
@@ -233,6 +247,14 @@ fn about_services(kind: Kind, body: &[u8]) -> Result<Option<Command>, CodecError
             let ChangeAtV1 { service, revisions, change } = decode_body(body)?;
             Command::ChangeAt { service, revisions, change: change.into() }
         }
+        KIND_OWN_CHANGE => {
+            let OwnChangeV1 { service, revisions, change } = decode_body(body)?;
+            Command::OwnChange { service, revisions, change: change.into() }
+        }
+        KIND_OWN_DEREGISTER => {
+            let OwnDeregisterV1 { service, force, revision } = decode_body(body)?;
+            Command::OwnDeregister { service, force, revision }
+        }
         _ => return Ok(None),
     }))
 }
@@ -248,6 +270,19 @@ fn deregister(service: &ServiceName, force: bool) -> Envelope {
 fn change_at(service: &ServiceName, revisions: &[u64], change: &ServiceChange) -> Envelope {
     let (service, revisions) = (service.clone(), revisions.to_vec());
     Envelope::required(KIND_CHANGE_AT, 1, &ChangeAtV1 { service, revisions, change: change.clone().into() })
+}
+
+fn own_change(service: &ServiceName, revisions: Option<Vec<u64>>, change: &ServiceChange) -> Envelope {
+    let body = OwnChangeV1 { service: service.clone(), revisions, change: change.clone().into() };
+    Envelope::required(KIND_OWN_CHANGE, 1, &body)
+}
+
+fn own_deregister(service: &ServiceName, force: bool, revision: Option<u64>) -> Envelope {
+    Envelope::required(KIND_OWN_DEREGISTER, 1, &OwnDeregisterV1 { service: service.clone(), force, revision })
+}
+
+fn deregister_at(service: &ServiceName, force: bool, revision: u64) -> Envelope {
+    Envelope::required(KIND_DEREGISTER, 3, &DeregisterV3 { service: service.clone(), force, revision })
 }
 
 impl codec::Command for Command {
@@ -271,10 +306,7 @@ impl codec::Command for Command {
             }
             Self::Register(registration) => registration::encode(registration),
             Self::Deregister { service, force } => deregister(service, *force),
-            Self::DeregisterAt { service, force, revision } => {
-                let body = DeregisterV3 { service: service.clone(), force: *force, revision: *revision };
-                Envelope::required(KIND_DEREGISTER, 3, &body)
-            }
+            Self::DeregisterAt { service, force, revision } => deregister_at(service, *force, *revision),
             Self::DeregisterInstance { service, instance } => {
                 let body = DeregisterInstanceV1 { service: service.clone(), instance: instance.clone() };
                 Envelope::required(KIND_DEREGISTER_INSTANCE, 1, &body)
@@ -306,6 +338,8 @@ impl codec::Command for Command {
                 Envelope::required(KIND_ROTATE_SECRET, 1, &body)
             }
             Self::ChangeAt { service, revisions, change } => change_at(service, revisions, change),
+            Self::OwnChange { service, revisions, change } => own_change(service, revisions.clone(), change),
+            Self::OwnDeregister { service, force, revision } => own_deregister(service, *force, *revision),
             Self::Breaker(command) => breaker_command::encode(command),
             Self::Transaction(command) => transaction_command::encode(command),
             Self::Job(command) => job::encode(command),
@@ -382,6 +416,7 @@ impl codec::Command for Command {
             Self::Job(command) => job::size_hint(command),
             Self::Gone(gone) => 256 + gone.url.len(),
             Self::ChangeAt { revisions, .. } => 512 + 9 * revisions.len(),
+            Self::OwnChange { revisions, .. } => 512 + 9 * revisions.as_ref().map_or(0, Vec::len),
             _ => 256,
         }
     }

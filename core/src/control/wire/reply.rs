@@ -33,6 +33,7 @@ pub(super) enum RefusalV1 {
     Transaction(TransactionRefusedV1),
     NoJob,
     TooManyJobs,
+    OperatorDecision,
 }
 
 impl From<&Refusal> for RefusalV1 {
@@ -53,6 +54,7 @@ impl From<&Refusal> for RefusalV1 {
             Refusal::Transaction(refused) => Self::Transaction(refused.clone().into()),
             Refusal::NoJob => Self::NoJob,
             Refusal::TooManyJobs => Self::TooManyJobs,
+            Refusal::OperatorDecision => Self::OperatorDecision,
         }
     }
 }
@@ -73,6 +75,7 @@ impl From<RefusalV1> for Refusal {
             RefusalV1::Transaction(refused) => Self::Transaction(refused.into()),
             RefusalV1::NoJob => Self::NoJob,
             RefusalV1::TooManyJobs => Self::TooManyJobs,
+            RefusalV1::OperatorDecision => Self::OperatorDecision,
         }
     }
 }

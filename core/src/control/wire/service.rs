@@ -208,7 +208,7 @@ enum PauseCauseV1 {
 }
 
 #[derive(Serialize, Deserialize)]
-struct PauseV1 {
+pub(super) struct PauseV1 {
     cause: PauseCauseV1,
     by: Arc<str>,
     comment: Option<Arc<str>>,

@@ -15,15 +15,15 @@ use super::service;
 use super::shared::MemberV1;
 use super::transaction::{PauseV1, read_transaction, transaction_part};
 use super::{
-    KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER,
-    KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_SERVICE,
-    KIND_SNAPSHOT_STANDSTILL, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_JOB,
+    KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS,
+    KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_STANDSTILL, KIND_SNAPSHOT_TRANSACTION,
 };
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
 use crate::control::requests::{Remembered, RequestTable, Told};
-use crate::control::{Formats, Member, Standstill, State};
-use crate::id::{NodeId, RequestId, ServiceName};
+use crate::control::{Decisions, Formats, Member, Standstill, State};
+use crate::id::{InstanceId, NodeId, RequestId, ServiceName};
 use crate::job::JobId;
 use crate::time::Timestamp;
 use crate::transaction::TransactionId;
@@ -61,6 +61,34 @@ struct HeaderV3 {
 struct BreakerV1 {
     service: ServiceName,
     record: RecordV1,
+}
+
+#[derive(Serialize, Deserialize)]
+struct DecisionsV1 {
+    service: ServiceName,
+    maintenance: Vec<InstanceId>,
+    pause: Option<service::PauseV1>,
+    breaker: Option<RecordV1>,
+}
+
+impl DecisionsV1 {
+    fn new(service: &ServiceName, decisions: &Decisions) -> Self {
+        Self {
+            service: service.clone(),
+            maintenance: decisions.maintenance.iter().cloned().collect(),
+            pause: decisions.pause.clone().map(Into::into),
+            breaker: decisions.breaker.as_deref().map(RecordV1::from),
+        }
+    }
+
+    fn into_entry(self) -> (ServiceName, Decisions) {
+        let decisions = Decisions {
+            maintenance: self.maintenance.into_iter().collect(),
+            pause: self.pause.map(Into::into),
+            breaker: self.breaker.map(|record| Arc::new(record.into())),
+        };
+        (self.service, decisions)
+    }
 }
 
 /// A version that cannot read this must not take part, because it would call targets.
@@ -180,6 +208,10 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
         let body = BreakerV1 { service: service.clone(), record: RecordV1::from(&**record) };
         Envelope::required(KIND_SNAPSHOT_BREAKER, 1, &body).write(nil, &mut out);
     }
+    for (service, decisions) in &state.decisions {
+        let body = DecisionsV1::new(service, decisions);
+        Envelope::required(KIND_SNAPSHOT_DECISIONS, 1, &body).write(nil, &mut out);
+    }
     for transaction in state.transactions.all().values() {
         transaction_part(transaction).write(nil, &mut out);
     }
@@ -298,6 +330,10 @@ fn take_part(state: &mut State, requests: &mut RequestTable, envelope: &Envelope
         (KIND_SNAPSHOT_BREAKER, 1) => {
             let BreakerV1 { service, record } = decode_body(&envelope.body)?;
             state.breakers.insert(service, Arc::new(Record::from(record)));
+        }
+        (KIND_SNAPSHOT_DECISIONS, 1) => {
+            let (service, decisions) = decode_body::<DecisionsV1>(&envelope.body)?.into_entry();
+            state.decisions.insert(service, decisions);
         }
         (KIND_SNAPSHOT_REQUESTS, 1) => {
             for part in decode_body::<RequestsV1>(&envelope.body)?.requests {

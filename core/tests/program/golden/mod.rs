@@ -3,6 +3,7 @@
 //!
 //! `HUB_WRITE_GOLDEN=1` writes missing files, and never changes an existing one.
 
+mod decisions;
 mod jobs;
 mod transaction;
 mod wishes;
@@ -470,6 +471,7 @@ fn golden(name: &str, make: impl FnOnce() -> Vec<u8>) -> Bytes {
 #[test]
 fn commands_of_every_release_are_read() {
     let all = commands().into_iter().chain(breaker_commands()).chain(transaction::commands());
+    let all = all.chain(decisions::commands());
     for (name, expected) in all.chain(wishes::commands()).chain(wishes::guarded()).chain(jobs::commands()) {
         let make = || {
             let mut out = BytesMut::new();
@@ -487,7 +489,7 @@ fn commands_of_every_release_are_read() {
 #[test]
 fn replies_of_every_release_are_read() {
     let all = replies().into_iter().chain(breaker_replies()).chain(transaction::replies());
-    for (name, expected) in all.chain(wishes::replies()).chain(jobs::replies()) {
+    for (name, expected) in all.chain(wishes::replies()).chain(jobs::replies()).chain(decisions::replies()) {
         let bytes = golden(name, || expected.encode());
         assert_eq!(Reply::decode(&bytes).unwrap(), expected, "{name}");
     }

@@ -1,0 +1,202 @@
+//! Operators' decisions about services: a pause, an instance under maintenance, the mode and settings of a breaker.
+//!
+//! A service cannot end them, and they apply again if it removes itself or an instance and registers anew. What a service asks
+//! for itself comes as `OwnChange` or `OwnDeregister`; all other commands have an operator's authority.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::requests::Told;
+use super::services::{self, refuse, shown};
+use super::{Formats, Refusal, ServiceChange, State, pauses};
+use crate::breaker::{Mode, Record};
+use crate::error::FieldError;
+use crate::id::{InstanceId, ServiceName};
+use crate::registry::{Pause, PauseCause, Service};
+
+/// The decisions about one service that its registration does not show. Recorded from [`Formats::V0_3`] on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decisions {
+    /// The instances that an operator put into maintenance, registered or not.
+    pub maintenance: BTreeSet<InstanceId>,
+    /// An operator's pause, while the service is not registered.
+    pub pause: Option<Pause>,
+    /// The breaker with an operator's mode or settings, while the service is not registered.
+    pub breaker: Option<Arc<Record>>,
+}
+
+impl State {
+    /// The pause of a registered service, if an operator asked for it. A service's own pause bears its name.
+    #[must_use]
+    pub fn operator_pause(&self, name: &ServiceName) -> Option<&Pause> {
+        let pause = self.services.get(name)?.pause.as_ref()?;
+        (pause.cause == PauseCause::Asked && *pause.by != *name.as_str()).then_some(pause)
+    }
+
+    /// Whether an operator put the instance into maintenance.
+    #[must_use]
+    pub fn has_operator_maintenance(&self, name: &ServiceName, instance: &InstanceId) -> bool {
+        self.decisions.get(name).is_some_and(|decisions| decisions.maintenance.contains(instance))
+    }
+
+    /// Whether any decision of an operator applies to the service, registered or not.
+    #[must_use]
+    pub fn has_operator_decision(&self, name: &ServiceName) -> bool {
+        self.decisions.contains_key(name)
+            || self.operator_pause(name).is_some()
+            || self.operator_breaker(name).is_some()
+    }
+
+    fn operator_breaker(&self, name: &ServiceName) -> Option<&Arc<Record>> {
+        self.breakers.get(name).filter(|record| record.mode != Mode::Auto || record.config.is_some())
+    }
+}
+
+/// Changes the decisions about a service. The table holds no empty entry.
+fn update<T>(state: &mut State, name: &ServiceName, change: impl FnOnce(&mut Decisions) -> T) -> T {
+    let mut decisions = state.decisions.remove(name).unwrap_or_default();
+    let result = change(&mut decisions);
+    if decisions != Decisions::default() {
+        state.decisions.insert(name.clone(), decisions);
+    }
+    result
+}
+
+fn check_formats(state: &State) -> Result<(), Refusal> {
+    if state.formats < Formats::V0_3 {
+        return Err(refuse(FieldError::invalid("", Formats::V0_3.needed())));
+    }
+    Ok(())
+}
+
+/// `OwnChange`. Asking for what an operator has decided already changes nothing, so the decision stays the operator's.
+pub(super) fn own_change(
+    state: &mut State,
+    index: u64,
+    name: &ServiceName,
+    revisions: Option<&[u64]>,
+    change: &ServiceChange,
+) -> Result<Told, Refusal> {
+    check_formats(state)?;
+    if let Some(revisions) = revisions {
+        services::check_revision(state, name, revisions)?;
+    }
+    let is_paused = state.operator_pause(name).is_some();
+    let unchanged = Ok(shown(name.clone(), false, None));
+    let by: Arc<str> = name.as_str().into();
+    match change {
+        ServiceChange::SetPaused { paused: false } if is_paused => Err(Refusal::OperatorDecision),
+        ServiceChange::SetPaused { paused: false } => pauses::set(state, index, name, false),
+        ServiceChange::SetPaused { .. } | ServiceChange::Pause { .. } if is_paused => unchanged,
+        ServiceChange::SetPaused { .. } => pauses::ask(state, index, name, &by, None),
+        ServiceChange::Pause { comment, .. } => pauses::ask(state, index, name, &by, comment.as_ref()),
+        ServiceChange::SetMaintenance { instance, maintenance } => {
+            if !maintenance && state.has_operator_maintenance(name, instance) {
+                return Err(Refusal::OperatorDecision);
+            }
+            services::set_maintenance(state, index, name, instance, *maintenance)
+        }
+        ServiceChange::DeregisterInstance { instance } => {
+            services::deregister_instance(state, index, name, instance)
+        }
+        ServiceChange::RotateSecret { secret } => services::rotate_secret(state, index, name, secret),
+    }
+}
+
+/// `OwnDeregister`: keeps the operators' decisions for the next registration.
+pub(super) fn own_deregister(
+    state: &mut State,
+    name: &ServiceName,
+    force: bool,
+    revision: Option<u64>,
+) -> Result<Told, Refusal> {
+    check_formats(state)?;
+    if let Some(revision) = revision {
+        services::check_revision(state, name, &[revision])?;
+    }
+    let pause = state.operator_pause(name).cloned();
+    let breaker = state.operator_breaker(name).cloned();
+    let told = services::deregister(state, name, force)?;
+    update(state, name, |decisions| {
+        decisions.pause = pause;
+        decisions.breaker = breaker;
+    });
+    Ok(told)
+}
+
+/// `Deregister`: ends all decisions, also those about a service that has removed itself.
+pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> Result<Told, Refusal> {
+    if state.services.contains_key(name) || !state.decisions.contains_key(name) {
+        services::deregister(state, name, force)?;
+    }
+    state.decisions.remove(name);
+    Ok(Told::Done)
+}
+
+/// `DeregisterAt`.
+pub(super) fn deregister_at(
+    state: &mut State,
+    name: &ServiceName,
+    force: bool,
+    revision: u64,
+) -> Result<Told, Refusal> {
+    services::check_revision(state, name, &[revision])?;
+    deregister(state, name, force)
+}
+
+/// `DeregisterInstance`: ends the maintenance, also that of an instance that has removed itself.
+pub(super) fn deregister_instance(
+    state: &mut State,
+    index: u64,
+    name: &ServiceName,
+    instance: &InstanceId,
+) -> Result<Told, Refusal> {
+    let had_maintenance = update(state, name, |decisions| decisions.maintenance.remove(instance));
+    match services::deregister_instance(state, index, name, instance) {
+        Err(Refusal::NoService | Refusal::NoInstance) if had_maintenance => Ok(Told::Done),
+        result => result,
+    }
+}
+
+/// `SetMaintenance`.
+pub(super) fn set_maintenance(
+    state: &mut State,
+    index: u64,
+    name: &ServiceName,
+    instance: &InstanceId,
+    maintenance: bool,
+) -> Result<Told, Refusal> {
+    let told = services::set_maintenance(state, index, name, instance, maintenance)?;
+    if !maintenance {
+        update(state, name, |decisions| decisions.maintenance.remove(instance));
+    } else if state.formats >= Formats::V0_3 {
+        update(state, name, |decisions| decisions.maintenance.insert(instance.clone()));
+    }
+    Ok(told)
+}
+
+/// `Register`: applies the decisions to a service that is about to be stored.
+pub(super) fn reapply(state: &mut State, service: &mut Service) {
+    let Some(decisions) = state.decisions.get(&service.name).cloned() else { return };
+    for id in &decisions.maintenance {
+        if let Some(instance) = service.instances.get_mut(id) {
+            instance.maintenance = true;
+        }
+    }
+    if decisions.pause.is_some() {
+        service.paused = true;
+        service.pause = decisions.pause;
+    }
+    if let Some(record) = decisions.breaker {
+        state.breakers.insert(service.name.clone(), record);
+    }
+    update(state, &service.name, |decisions| {
+        decisions.pause = None;
+        decisions.breaker = None;
+    });
+}
+
+#[cfg(test)]
+mod tests;
