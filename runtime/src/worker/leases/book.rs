@@ -9,6 +9,8 @@ use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{CheckKind, Health, Instance, Service};
 use hub_core::time::Timestamp;
 
+use super::outages::Outages;
+
 /// One instance.
 pub(super) type Key = (ServiceName, InstanceId);
 
@@ -51,12 +53,13 @@ impl Lease {
 pub(super) struct Book {
     begun: Instant,
     leases: HashMap<Key, Lease>,
+    outages: Outages,
 }
 
 impl Book {
     /// For a new leader.
     pub(super) fn new(now: Instant) -> Self {
-        Self { begun: now, leases: HashMap::new() }
+        Self { begun: now, leases: HashMap::new(), outages: Outages::default() }
     }
 
     /// How many instances send heartbeats.
@@ -75,6 +78,7 @@ impl Book {
             }
         }
         self.leases = leases;
+        self.outages.follow(state);
     }
 
     fn held(&mut self, key: &Key, service: &Service, instance: &Instance, now: Instant) -> Lease {
@@ -125,7 +129,7 @@ impl Book {
 
     /// Instances that have been critical for so long that they must be removed; at most `most`. A new leader first gives
     /// each instance time to send a heartbeat. If most instances look dead at once, all stay for a day: they may come back, and
-    /// would not be registered again.
+    /// would not be registered again. After such an outage their time starts anew, and lasts for at least a round of checks.
     pub(super) fn expired(&self, state: &State, now: Instant, clock: Timestamp, most: usize) -> Vec<Expired> {
         let critical = |service: &Service, instance: &Instance| {
             let key = (service.name.clone(), instance.id.clone());
@@ -140,6 +144,10 @@ impl Book {
                 continue;
             }
             let (after, spared_for) = (Duration::from_secs(after.into()), service.spared_for());
+            let outage_ended = self.outages.ended(service, state.clock);
+            if outage_ended.is_some_and(|ended| clock < ended.plus(after.max(check.lease()))) {
+                continue;
+            }
             let overdue = service.instances.values().filter(|instance| {
                 instance.health_since.plus(after) <= clock
                     && clock.since(instance.health_since) >= spared_for

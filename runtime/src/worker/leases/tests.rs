@@ -139,7 +139,64 @@ fn what_stays_critical_is_removed_unless_it_is_heard_of_or_the_leader_is_new() {
     let days_later = start().plus(Service::SPARED);
     assert!(book.expired(&state, begin + secs(60), days_later, 10).is_empty());
     set(&mut state, &back, Health::Passing, days_later);
-    assert_eq!(book.expired(&state, begin + secs(60), days_later, 10).len(), 3);
+    state.clock = days_later;
+    assert!(
+        book.expired(&state, begin + secs(60), days_later, 10).is_empty(),
+        "they may be about to recover"
+    );
+    assert_eq!(book.expired(&state, begin + secs(60), days_later.plus(secs(60)), 10).len(), 3);
+}
+
+/// Two checked instances, both critical since [`start`].
+fn in_outage(interval_s: u32, deregister_after_s: u32) -> State {
+    let check = HealthCheck { kind: CheckKind::Http, ..ttl(interval_s, Some(deregister_after_s)) };
+    let mut state = holding(told("combat", 2, check));
+    for id in ["i0", "i1"] {
+        let one = key(&state, id);
+        set(&mut state, &one, Health::Critical, start());
+    }
+    state
+}
+
+/// The first instance gets this health, so many seconds after [`start`].
+fn report(state: &mut State, health: Health, second: u64) {
+    let first = key(state, "i0");
+    let at = start().plus(secs(second));
+    set(state, &first, health, at);
+    state.clock = at;
+}
+
+/// How many instances the book removes, so many seconds after [`start`].
+fn removals(book: &Book, state: &State, second: u64) -> usize {
+    book.expired(state, some_moment() + secs(3_600), start().plus(secs(second)), 10).len()
+}
+
+#[test]
+fn the_time_until_removal_counts_from_the_end_of_an_outage() {
+    // Checks that are further apart than `deregister_after_s` still get their turn.
+    for (interval_s, wait) in [(1, 10), (20, 60)] {
+        let mut state = in_outage(interval_s, 10);
+        let mut book = Book::new(some_moment());
+        book.follow(&state, some_moment());
+        report(&mut state, Health::Passing, 25);
+        assert_eq!(removals(&book, &state, 25), 0, "before the book has followed the change");
+        book.follow(&state, some_moment());
+        assert_eq!(removals(&book, &state, 25 + wait - 1), 0);
+        // A change that ends no outage does not restart the time.
+        report(&mut state, Health::Warning, 30);
+        book.follow(&state, some_moment());
+        assert_eq!(removals(&book, &state, 25 + wait), 1);
+    }
+}
+
+#[test]
+fn a_new_leader_counts_from_the_last_recovery() {
+    let mut state = in_outage(1, 10);
+    report(&mut state, Health::Passing, 25);
+    let mut book = Book::new(some_moment());
+    book.follow(&state, some_moment());
+    assert_eq!(removals(&book, &state, 34), 0);
+    assert_eq!(removals(&book, &state, 35), 1);
 }
 
 #[test]
