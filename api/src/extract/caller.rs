@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use hub_core::access::{Principal, Scope};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::message::Message;
+use hub_core::message::{Message, Record};
 
 use super::cookie::session_token;
 use super::trace::Asker;
@@ -97,16 +97,15 @@ impl Caller {
 
     /// Whether the message exists for the caller: it sees all, or is its sender or target.
     pub(crate) fn sees(&self, message: &Message) -> bool {
-        self.sees_all() || self.takes_part_in(message)
+        self.sees_all() || self.0.is(&message.sender) || self.0.is(&message.target)
     }
 
-    /// Whether the caller may see what the message says, too.
-    pub(crate) fn reads(&self, message: &Message) -> bool {
-        self.0.has(Scope::MessagesAdmin) || (self.0.has(Scope::MessagesRead) && self.takes_part_in(message))
-    }
-
-    fn takes_part_in(&self, message: &Message) -> bool {
-        self.0.is(&message.sender) || self.0.is(&message.target)
+    /// Whether the caller may see what the message says, too. Its target may only once it is released.
+    pub(crate) fn reads(&self, record: &Record) -> bool {
+        let message = &record.message;
+        let is_party =
+            self.0.is(&message.sender) || (self.0.is(&message.target) && !record.may_be_unreleased());
+        self.0.has(Scope::MessagesAdmin) || (self.0.has(Scope::MessagesRead) && is_party)
     }
 }
 

@@ -47,6 +47,8 @@ pub(super) struct Resend {
 struct Message {
     #[serde(skip_serializing)]
     status: Status,
+    #[serde(default, skip_serializing)]
+    contents_hidden: bool,
     sender_service: String,
     target_service: String,
     message_type: String,
@@ -68,7 +70,7 @@ impl Resend {
         };
         let answer = client.send(Call::get(format!("/api/v1/messages/{id}"))).await?;
         let mut message = read(&answer)?;
-        if let Some(reason) = obstacle(id, message.status) {
+        if let Some(reason) = obstacle(id, message.status, message.contents_hidden) {
             output::note(&format!("error: {reason}"));
             return Err(Failure::Told(Exit::Refused));
         }
@@ -87,9 +89,13 @@ fn read(answer: &Answer) -> Result<Message, Failure> {
 }
 
 /// Why a message is not sent again, and what to do instead.
-fn obstacle(id: MessageId, status: Status) -> Option<String> {
+fn obstacle(id: MessageId, status: Status, contents_hidden: bool) -> Option<String> {
     match status {
-        Status::Delivered | Status::Cancelled | Status::Discarded | Status::Expired => None,
+        Status::Delivered | Status::Cancelled | Status::Discarded | Status::Expired => contents_hidden.then(|| {
+            "the token may not read the message's content. Use its sender's token with messages:read, or one with \
+             messages:admin"
+                .to_owned()
+        }),
         Status::DeadLetter => Some(format!(
             "the message is a dead letter. Send it again with its own id: message-hub dead-letters replay {id}"
         )),
@@ -106,8 +112,9 @@ mod tests {
     #[test]
     fn only_what_has_ended_is_sent_again() {
         let id: MessageId = "00000000-0001-7000-8000-000000000001".parse().unwrap();
-        assert_eq!(obstacle(id, Status::Delivered), None);
-        assert!(obstacle(id, Status::DeadLetter).unwrap().ends_with(&format!("replay {id}")));
-        assert!(obstacle(id, Status::Pending).unwrap().contains("pending"));
+        assert_eq!(obstacle(id, Status::Delivered, false), None);
+        assert!(obstacle(id, Status::Cancelled, true).unwrap().contains("may not read"));
+        assert!(obstacle(id, Status::DeadLetter, false).unwrap().ends_with(&format!("replay {id}")));
+        assert!(obstacle(id, Status::Pending, false).unwrap().contains("pending"));
     }
 }

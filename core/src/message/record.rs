@@ -62,6 +62,26 @@ pub struct Record {
     pub attempts: Vec<Attempt>,
 }
 
+impl Record {
+    /// Whether the message is held, or may have ended while it was held. Its target must not learn what it says.
+    #[must_use]
+    pub const fn may_be_unreleased(&self) -> bool {
+        match self.status {
+            Status::Held => true,
+            // A dropped message has the reason as its error. Any other has an error only after an attempt.
+            Status::Cancelled => self.retry_count == 0 && self.error_message.is_some(),
+            // The stores do not record whether a message expired before or after its release.
+            Status::Expired => self.retry_count == 0 && self.error_message.is_none(),
+            Status::Pending
+            | Status::Delivering
+            | Status::Retrying
+            | Status::Delivered
+            | Status::DeadLetter
+            | Status::Discarded => false,
+        }
+    }
+}
+
 /// The node that is making an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {

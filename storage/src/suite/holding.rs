@@ -87,6 +87,10 @@ pub(super) async fn never_travels_when_it_is_dropped(stage: &Stage) -> Verdict {
     let record = stage.get(ids[0]).await?;
     ensure_eq!((record.status, record.processed_at), (Status::Cancelled, Some(stage.now())), "its end");
     ensure_eq!(record.error_message.as_deref(), Some("rolled_back"), "why");
+    ensure!(record.may_be_unreleased(), "its target could read it");
+    let filter = Filter { status: Some(Status::Cancelled), ..Filter::default() };
+    let listed = stage.store.list(&filter, None, 5).await?.items;
+    ensure_eq!(listed.iter().filter(|record| record.may_be_unreleased()).count(), 2, "private in lists, too");
     stage.advance(SECOND).await?;
     ensure_eq!(stage.give(&ids[..1], &DROP).await?, [Some(Status::Cancelled)], "once more");
     ensure_eq!(stage.give(&ids[..1], &HoldEnd::Release).await?, [Some(Status::Cancelled)], "too late");
@@ -113,6 +117,7 @@ pub(super) async fn nobody_else_moves_a_held_one(stage: &Stage) -> Verdict {
     stage.give(&[id], &HoldEnd::Release).await?;
     let cancelled = CancelOutcome::Cancelled { may_have_arrived: false };
     ensure_eq!(stage.store.cancel(id, stage.deadline()).await?, cancelled, "a cancel after the release");
+    ensure!(!stage.get(id).await?.may_be_unreleased(), "its target cannot read it");
     Ok(())
 }
 
@@ -127,6 +132,7 @@ pub(super) async fn expires_while_it_is_held(stage: &Stage) -> Verdict {
     ensure_eq!(stage.sweep_all().await?.expired, 1, "at its end");
     let record = stage.get(short).await?;
     ensure_eq!((record.status, record.processed_at), (Status::Expired, Some(stage.now())), "its end");
+    ensure!(record.may_be_unreleased(), "its target could read it");
     ensure_eq!(stage.give(&[short], &HoldEnd::Release).await?, [Some(Status::Expired)], "too late");
 
     // The time it was held does not count towards its age.

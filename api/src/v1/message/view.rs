@@ -42,7 +42,7 @@ pub struct MessageView<'a> {
     #[schema(value_type = Option<Object>)]
     pub metadata: Option<Cow<'a, RawValue>>,
     /// True if the token may not see what the message says: `content` and the answers to its attempts are null, and `metadata`
-    /// has only the `correlation_id`.
+    /// has only the `correlation_id`. A target does not see a message that is held, was dropped, or expired before any attempt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub contents_hidden: bool,
@@ -181,7 +181,7 @@ impl<'a> MessageView<'a> {
     /// Shows the caller as much of a record as it may see.
     fn for_caller(caller: &Caller, record: &'a Record, whole: bool) -> Result<Self, serde_json::Error> {
         let view = Self::new(record, whole)?;
-        if caller.reads(&record.message) { Ok(view) } else { view.without_contents() }
+        if caller.reads(record) { Ok(view) } else { view.without_contents() }
     }
 
     fn without_contents(mut self) -> Result<Self, serde_json::Error> {
