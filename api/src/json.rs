@@ -1,8 +1,8 @@
-//! Reading JSON bodies: parsed once, every mistake reported by its pointer, embedded values kept as text.
+//! Reading JSON bodies: parsed once, mistakes reported by their pointers, embedded values kept as text.
 
 mod shape;
 
-pub use shape::{Fields, Shape, shape_of};
+pub use shape::{Fields, Shape, first_items, shape_of};
 
 use std::borrow::Cow;
 
@@ -136,12 +136,12 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
                 fields
             }
             Shape::Crowded => {
-                errors
-                    .push(FieldError::invalid(path.pointer(), format!("has more than {MAX_FIELDS} fields")));
+                FieldError::invalid(path.pointer(), format!("has more than {MAX_FIELDS} fields"))
+                    .add_to(errors);
                 Vec::new()
             }
             Shape::Other(found) => {
-                errors.push(FieldError::invalid(path.pointer(), format!("must be an object, not {found}")));
+                FieldError::invalid(path.pointer(), format!("must be an object, not {found}")).add_to(errors);
                 Vec::new()
             }
         };
@@ -231,12 +231,12 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         mut read: impl FnMut(&'a RawValue, &Path<'_>, &mut Vec<FieldError>) -> Option<T>,
     ) -> Option<Vec<T>> {
         let value = self.value(name)?;
-        let Ok(items) = serde_json::from_str::<Vec<&'a RawValue>>(value.get()) else {
+        let Ok((items, count)) = first_items(value.get(), most) else {
             self.wrong_type(name, "an array", value);
             return None;
         };
-        if items.len() > most {
-            self.invalid(name, format!("must have at most {most} items, not {}", items.len()));
+        if count > most {
+            self.invalid(name, format!("must have at most {most} items, not {count}"));
             return None;
         }
         let path = Path::Key(self.path, name);
@@ -249,7 +249,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         self.array(name, most, |item, path, errors| {
             let text = as_str(item);
             if text.is_none() {
-                errors.push(FieldError::invalid(path.pointer(), wrong("a string", item)));
+                FieldError::invalid(path.pointer(), wrong("a string", item)).add_to(errors);
             }
             text
         })
@@ -257,12 +257,12 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
 
     /// Reports `name` as wrong.
     pub fn invalid(&mut self, name: &str, detail: impl Into<String>) {
-        self.errors.push(FieldError::invalid(self.path.pointer_to(name), detail));
+        FieldError::invalid(self.path.pointer_to(name), detail).add_to(self.errors);
     }
 
     /// Reports a value of `name` that belongs to a later version.
     pub fn later_value(&mut self, name: &str) {
-        self.errors.push(FieldError::not_built(self.path.pointer_to(name)));
+        FieldError::not_built(self.path.pointer_to(name)).add_to(self.errors);
     }
 
     /// Whether every field was taken.
@@ -279,7 +279,8 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
 
     /// Reports every field that was not taken.
     pub fn finish(self) {
-        for (name, _) in &self.fields {
+        let room = FieldError::MAX_LISTED.saturating_sub(self.errors.len());
+        for (name, _) in self.fields.iter().take(room) {
             self.errors.push(FieldError::invalid(self.path.pointer_to(name), "is not a known field"));
         }
     }
@@ -305,7 +306,7 @@ fn report_doubles(fields: &mut Fields<'_>, path: &Path<'_>, errors: &mut Vec<Fie
         let doubled = rest.first().is_some_and(|(key, _)| before.iter().any(|(earlier, _)| earlier == key));
         if doubled {
             let (key, _) = fields.remove(at);
-            errors.push(FieldError::invalid(path.pointer_to(&key), "is given more than once"));
+            FieldError::invalid(path.pointer_to(&key), "is given more than once").add_to(errors);
         } else {
             at += 1;
         }
@@ -367,5 +368,21 @@ mod tests {
     #[test]
     fn what_is_no_object_is_said_once() {
         assert_eq!(read("[1]").2, [" must be an object, not an array"]);
+    }
+
+    #[test]
+    fn only_the_first_errors_are_collected() {
+        let fields: Vec<String> = (0..100).map(|at| format!(r#""f{at}":1"#)).collect();
+        let item = format!("{{{}}}", fields.join(","));
+        let body = format!(r#"{{"items":[{}]}}"#, [item.as_str(); 50].join(","));
+        let read = |reader: &mut Reader<'_, '_, '_>| {
+            reader.array("items", 50, |item, path, errors| {
+                Reader::new(shape_of(item), path, errors).finish();
+                Some(())
+            })
+        };
+        let (_, errors) = read_fields(body.as_bytes(), read).unwrap();
+        assert_eq!(errors.len(), FieldError::MAX_LISTED);
+        assert_eq!(errors[0].pointer, "/items/0/f0");
     }
 }

@@ -22,6 +22,11 @@ pub const PROBLEM_JSON: &str = "application/problem+json";
 /// The prefix of a problem's type; the code follows.
 const TYPE_BASE: &str = "urn:message-hub:problem:";
 
+/// Longest detail, in bytes. Details and pointers may quote the request.
+const MAX_DETAIL: usize = 2_048;
+/// Longest pointer or detail of one field, in bytes.
+const MAX_FIELD_TEXT: usize = 512;
+
 /// One field that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct FieldProblem {
@@ -99,7 +104,7 @@ pub struct Body<'a> {
     /// Milliseconds after which a retry may succeed; also sent as `Retry-After`.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_ms: Option<u64>,
-    /// Every field that is wrong.
+    /// The fields that are wrong: at most the first 20.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     errors: Vec<FieldProblem>,
@@ -154,7 +159,11 @@ pub fn explain(code: Code) -> Option<&'static Explanation> {
 impl Problem {
     /// A problem with its detail: a sentence for people about this occurrence.
     pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
-        Self { code, detail: detail.into(), parts: None }
+        let mut detail = detail.into();
+        if let Cow::Owned(text) = &mut detail {
+            shorten(text, MAX_DETAIL);
+        }
+        Self { code, detail, parts: None }
     }
 
     /// A fault of the hub itself. The answer gives no details: the cause is in the log.
@@ -163,13 +172,21 @@ impl Problem {
         Self::new(code::INTERNAL, "the request failed inside message-hub; its log has the cause")
     }
 
-    /// Fields that are not valid. One code for all if they share it.
+    /// Fields that are not valid. One code for all if they share it. Lists only the first few.
     #[must_use]
-    pub fn fields(errors: Vec<FieldError>) -> Self {
+    pub fn fields(mut errors: Vec<FieldError>) -> Self {
+        errors.truncate(FieldError::MAX_LISTED);
+        for error in &mut errors {
+            shorten(&mut error.pointer, MAX_FIELD_TEXT);
+            shorten(&mut error.detail, MAX_FIELD_TEXT);
+        }
         let first = errors.first().map_or(code::INVALID_FIELDS, |error| error.code);
         let shared = errors.iter().all(|error| error.code == first);
         let detail = match (errors.len(), errors.first()) {
             (1, Some(only)) => Cow::Owned(format!("{}: {}", pointer_name(&only.pointer), only.detail)),
+            (count @ FieldError::MAX_LISTED, _) => {
+                Cow::Owned(format!("at least {count} fields are not valid; `errors` has the first ones"))
+            }
             (count, _) => Cow::Owned(format!("{count} fields are not valid; see `errors`")),
         };
         let mut problem = Self::new(if shared { first } else { code::INVALID_FIELDS }, detail);
@@ -399,6 +416,15 @@ impl IntoResponse for Problem {
         *response.status_mut() = self.status();
         response.extensions_mut().insert(self);
         response
+    }
+}
+
+/// Cuts a text after `max` bytes, marks the cut, and frees the rest.
+fn shorten(text: &mut String, max: usize) {
+    if text.len() > max {
+        text.truncate(text.floor_char_boundary(max));
+        text.push('…');
+        text.shrink_to_fit();
     }
 }
 

@@ -72,6 +72,11 @@ pub fn line_and_column(text: &str, at: usize) -> (usize, usize) {
 
 /// Scans one JSON value. Nesting deeper than `limit` ends the scan with an error.
 pub fn scan(text: &str, limit: usize) -> Result<Shape, JsonError> {
+    scan_first(text, limit, usize::MAX)
+}
+
+/// Like [`scan`], but lists only the first `max_members` members.
+pub fn scan_first(text: &str, limit: usize, max_members: usize) -> Result<Shape, JsonError> {
     let mut scanner = Scanner { bytes: text.as_bytes(), at: 0, open: Vec::new(), limit, deepest: 0 };
     let mut members = Vec::new();
     let mut name = 0..0;
@@ -108,7 +113,7 @@ pub fn scan(text: &str, limit: usize) -> Result<Shape, JsonError> {
             }
             Expect::Value | Expect::ValueOrEnd => expect = scanner.value()?,
             Expect::Next => {
-                if at_top && value_start > 0 {
+                if at_top && value_start > 0 && members.len() < max_members {
                     let end = trimmed_end(text, value_start..start);
                     members.push((name.clone(), value_start..end));
                     value_start = 0;

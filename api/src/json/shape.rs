@@ -108,6 +108,41 @@ impl<'de> Visitor<'de> for Key {
     }
 }
 
+/// The first `max` items of an array, and how many it has. The others cost no memory.
+///
+/// # Errors
+/// The text is not a JSON array.
+pub fn first_items(text: &str, max: usize) -> Result<(Vec<&RawValue>, usize), serde_json::Error> {
+    let mut deserializer = serde_json::Deserializer::from_str(text);
+    let items = deserializer.deserialize_seq(FirstItems { max })?;
+    deserializer.end()?;
+    Ok(items)
+}
+
+struct FirstItems {
+    max: usize,
+}
+
+impl<'de> Visitor<'de> for FirstItems {
+    type Value = (Vec<&'de RawValue>, usize);
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+        let mut items = Vec::new();
+        let mut count = 0;
+        while let Some(item) = seq.next_element::<&'de RawValue>()? {
+            if count < self.max {
+                items.push(item);
+            }
+            count += 1;
+        }
+        Ok((items, count))
+    }
+}
+
 /// The text of a JSON string value; `None` if it is not a string.
 pub(super) fn as_str(value: &RawValue) -> Option<Cow<'_, str>> {
     let text = value.get();
@@ -190,5 +225,12 @@ mod tests {
         assert_eq!(as_str(raw).unwrap(), "aé\n");
         let raw: &RawValue = serde_json::from_str("12").unwrap();
         assert_eq!(as_str(raw), None);
+    }
+
+    #[test]
+    fn items_beyond_the_limit_are_only_counted() {
+        let (items, count) = first_items("[1, {}, 3, 4]", 2).unwrap();
+        assert_eq!(items.iter().map(|item| item.get()).collect::<Vec<_>>(), ["1", "{}"]);
+        assert_eq!(count, 4);
     }
 }

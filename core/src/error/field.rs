@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::{Code, code};
 
-/// What is wrong with one field. All bad fields of a request are reported together.
+/// What is wrong with one field. The bad fields of a request are reported together, up to [`Self::MAX_LISTED`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FieldError {
     /// JSON pointer (RFC 6901) of the field in the request's body.
@@ -21,6 +21,16 @@ fn as_text<S: serde::Serializer>(code: &Code, serializer: S) -> Result<S::Ok, S:
 }
 
 impl FieldError {
+    /// Most errors that a refusal lists. Readers of a body collect no more, so that a refusal stays small.
+    pub const MAX_LISTED: usize = 20;
+
+    /// Adds this error to a list, unless the list is full.
+    pub fn add_to(self, errors: &mut Vec<Self>) {
+        if errors.len() < Self::MAX_LISTED {
+            errors.push(self);
+        }
+    }
+
     /// A field that is missing, malformed or out of range.
     pub fn invalid(pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         Self { pointer: pointer.into(), code: code::INVALID_FIELDS, detail: detail.into() }

@@ -1,4 +1,4 @@
-//! A message as a client wrote it: read field by field, then checked against every limit, so that all errors are named at once.
+//! A message as a client wrote it: read field by field, then checked against every limit, so that its errors are named together.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,6 +18,9 @@ const NOT_BUILT: [&str; 3] = ["ordering_key", "schedule", "topic"];
 
 /// The error of a field that no version knows. It applies even if the value is `null`.
 const UNKNOWN: &str = "is not a known field";
+
+/// How many fields are read. A message has fewer than 20, so one with more than this has a full list of errors before the rest.
+const MAX_FIELDS: usize = 3 * FieldError::MAX_LISTED;
 
 /// Longest `ttl_seconds`: ten years.
 const MAX_TTL: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
@@ -80,7 +83,7 @@ impl Draft {
     /// Reads a JSON object. Wrong types, unknown, repeated and unsupported fields are kept in [`Self::bad`]; an error
     /// means that the text is not JSON at all.
     pub fn read(text: &str) -> Result<Self, JsonError> {
-        let shape = json::scan(text, usize::MAX)?;
+        let shape = json::scan_first(text, usize::MAX, MAX_FIELDS)?;
         let mut draft = Self { depth: Some(shape.depth), ..Self::default() };
         if shape.top != Top::Object {
             draft.bad.push(FieldError::invalid("", "must be an object"));
@@ -88,6 +91,9 @@ impl Draft {
         }
         let mut seen = std::collections::BTreeSet::new();
         for (name, value) in shape.members {
+            if draft.bad.len() >= FieldError::MAX_LISTED {
+                break;
+            }
             let name = part(text, name);
             let Ok(field) = serde_json::from_str::<String>(name) else {
                 draft.bad.push(FieldError::invalid("", "has a field whose name is not Unicode"));
@@ -107,7 +113,7 @@ impl Draft {
     /// idempotency key yet: a key belongs to a caller and a body, which are not known here.
     ///
     /// # Errors
-    /// Everything that is wrong with it.
+    /// What is wrong with it: the first [`FieldError::MAX_LISTED`] errors.
     pub fn check(
         self,
         limits: &Limits,
@@ -124,7 +130,7 @@ impl Draft {
     /// returns that error together with the message.
     ///
     /// # Errors
-    /// Everything that is wrong with it.
+    /// What is wrong with it: the first [`FieldError::MAX_LISTED`] errors.
     pub fn check_repeatable(
         self,
         limits: &Limits,
@@ -183,6 +189,7 @@ impl Draft {
             }
             _ => {
                 checker.bad.extend(checker.expired);
+                checker.bad.truncate(FieldError::MAX_LISTED);
                 Err(checker.bad)
             }
         }
@@ -254,7 +261,7 @@ struct Checker<'a> {
 
 impl Checker<'_> {
     fn refuse(&mut self, pointer: &str, detail: impl Into<String>) {
-        self.bad.push(FieldError::invalid(pointer, detail));
+        FieldError::invalid(pointer, detail).add_to(&mut self.bad);
     }
 
     /// Whether this field already has an error.

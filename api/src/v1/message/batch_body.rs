@@ -1,9 +1,6 @@
 //! The body of a batch: its messages as text, to be parsed one by one.
 
-use std::fmt;
-
 use hub_core::error::FieldError;
-use serde::de::{Deserializer, IgnoredAny, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::json::{self, Path, Reader, Shape};
@@ -52,36 +49,10 @@ fn too_many(most: usize) -> Problem {
     Problem::fields(vec![FieldError::invalid("", format!("must have at most {most} messages"))])
 }
 
+/// Keeps at most one item more than allowed.
 fn split_list(list: &str, most: usize) -> Result<Vec<&str>, Problem> {
-    let mut deserializer = serde_json::Deserializer::from_str(list);
-    let items = deserializer.deserialize_seq(Items { most }).map_err(|error| json::malformed(&error))?;
-    deserializer.end().map_err(|error| json::malformed(&error))?;
-    Ok(items)
-}
-
-/// Keeps at most one item more than allowed, so that a body with many tiny items costs no memory.
-struct Items {
-    most: usize,
-}
-
-impl<'de> Visitor<'de> for Items {
-    type Value = Vec<&'de str>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-        let mut items = Vec::new();
-        while items.len() <= self.most {
-            match seq.next_element::<&'de RawValue>()? {
-                Some(item) => items.push(item.get()),
-                None => return Ok(items),
-            }
-        }
-        while seq.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(items)
-    }
+    let (items, _) = json::first_items(list, most + 1).map_err(|error| json::malformed(&error))?;
+    Ok(items.into_iter().map(RawValue::get).collect())
 }
 
 #[cfg(test)]

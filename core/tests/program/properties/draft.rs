@@ -165,3 +165,18 @@ fn content_is_bounded_in_size_and_depth() {
     check(&message(&string(1 << 20))).unwrap();
     assert_eq!(complaints(&message(&string((1 << 20) + 1))), [("/content".to_owned(), 1004)]);
 }
+
+#[test]
+fn only_the_first_errors_are_collected() {
+    let unknown: String = (0..1_400).map(|at| format!(r#""f{at}":1,"#)).collect();
+    // The required fields come last, and are not reported as missing.
+    let text = with("").replacen('{', &format!("{{{unknown}"), 1);
+    assert_eq!(Draft::read(&text).unwrap().bad.len(), FieldError::MAX_LISTED);
+    let pointers: Vec<String> = check(&text).unwrap_err().into_iter().map(|error| error.pointer).collect();
+    assert_eq!(pointers, (0..FieldError::MAX_LISTED).map(|at| format!("/f{at}")).collect::<Vec<_>>());
+
+    let repeated = with(&format!(r#","metadata":{{{}"a":1}}"#, r#""a":1,"#.repeat(500)));
+    assert_eq!(check(&repeated).unwrap_err().len(), FieldError::MAX_LISTED);
+    let shape = hub_core::json::scan_first(&text, 1, 3).unwrap();
+    assert_eq!(shape.members, hub_core::json::scan(&text, 1).unwrap().members[..3]);
+}
