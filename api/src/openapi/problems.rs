@@ -94,7 +94,9 @@ fn terms(operation: &str) -> Option<Terms> {
         "livez" | "health" => (None, &[]),
         "readyz" => (None, &[&[code::NOT_READY]]),
         "metrics" => (None, &[ANY_TOKEN]),
-        "sendMessage" => (Some(SENDERS), &[BODY, STORE_WRITE, SEND, TRANSACTION, JOIN]),
+        "sendMessage" => {
+            (Some(SENDERS), &[BODY, STORE_WRITE, SEND, TRANSACTION, JOIN, &[code::MESSAGE_CONFLICT]])
+        }
         "sendMessages" => (Some(SENDERS), &[BODY, STORE_WRITE, SEND, &[code::BATCH_REFUSED]]),
         "getMessage" | "getDeadLetter" => (Some(READERS), &[STORE, &[code::NO_MESSAGE]]),
         "listMessages" | "listDeadLetters" | "groupDeadLetters" => (Some(READERS), &[STORE]),

@@ -1,8 +1,9 @@
-//! Requests that are repeated after a lost answer, when their messages would be refused if they were new.
+//! Requests that are repeated after a lost answer, when their messages have moved on, or would be refused if they were new.
 
 use std::sync::atomic::Ordering;
 
 use hub_core::error::code;
+use hub_core::message::Status as MessageStatus;
 use hub_core::port::StoreError;
 use hub_core::time::Timestamp;
 use hub_core::transaction::Status;
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::fakes::NOW_MS;
 use crate::rig::{Answer, Call, Rig};
-use crate::transactions::{ALL, at, shop};
+use crate::transactions::{ALL, at, begin, shop};
 
 const SEND: &str = "/api/v1/messages";
 const BATCH: &str = "/api/v1/messages/batch";
@@ -127,4 +128,43 @@ async fn a_refused_repeat_ends_what_the_first_request_began() {
     );
     let state = rig.fakes.control.view();
     assert!(state.transactions.all().values().all(|one| one.status() == Status::Aborted));
+}
+
+async fn send_keyed(rig: &Rig, path: &str, body: &Value) -> Answer {
+    rig.call(Call::post(path).token(&shop()).header("idempotency-key", "k").json(body)).await
+}
+
+#[tokio::test]
+async fn a_repeat_of_a_discarded_message_says_that_it_is_cancelled() {
+    let rig = rig().await;
+    let mut body = message("stock");
+    body["check"] = json!({"path": "/outbox"});
+    let send = || send_keyed(&rig, "/api/v1/messages?hold=true", &body);
+    let id = send().await.expect(202).json()["id"].as_str().unwrap().to_owned();
+    assert_eq!(send().await.expect(202).json()["status"], "held");
+    rig.call(Call::post(&format!("{SEND}/{id}/discard")).token(&shop())).await.expect(200);
+    let again = send().await.expect(202).json();
+    assert_eq!((&again["id"], &again["status"]), (&json!(id), &json!("cancelled")));
+
+    // The key outlives a message with a short retention.
+    rig.fakes.store.records.lock().unwrap().clear();
+    let refused = send().await.expect(409).refused(code::MESSAGE_CONFLICT);
+    assert_eq!(refused.json()["message_id"], json!(id));
+}
+
+#[tokio::test]
+async fn a_repeat_shows_the_present_state_of_each_message() {
+    for (list, status) in [("results", 200), ("messages", 202)] {
+        let rig = crate::transactions::rig().await;
+        let path = if status == 200 { BATCH.to_owned() } else { at(&begin(&rig).await, "/messages") };
+        let body = json!({"messages": [message("stock"), message("stock"), message("stock")]});
+        send_keyed(&rig, &path, &body).await.expect(status);
+        let states = [MessageStatus::Delivered, MessageStatus::Cancelled, MessageStatus::DeadLetter];
+        for (record, state) in rig.fakes.store.records.lock().unwrap().values_mut().zip(states) {
+            record.status = state;
+        }
+        let again = send_keyed(&rig, &path, &body).await.expect(status).json();
+        let shown: Vec<&Value> = again[list].as_array().unwrap().iter().map(|item| &item["status"]).collect();
+        assert_eq!(json!(shown), json!(states), "{path}");
+    }
 }

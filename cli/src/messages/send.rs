@@ -125,7 +125,7 @@ pub(super) async fn run(
         }
     };
     if answer.header("idempotent-replayed") == Some("true") {
-        output::note("this request was carried out before; this is its first answer");
+        output::note("this request was carried out before; this is the message that it sent");
     }
     accepted(output, &answer)
 }

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::{FieldError, code};
 use hub_core::message::NewMessage;
-use hub_core::port::{AcceptMode, Accepted, StoreError};
+use hub_core::port::{AcceptMode, StoreError};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -20,6 +20,7 @@ use super::BatchInput;
 use super::batch_body::{split_json, split_lines};
 use super::join::attach_taken;
 use super::rate::{Passage, pass};
+use super::repeat::{Outcome, accept};
 use super::send::{AcceptedView, Admission, Item, REPLAYED};
 use crate::extract::{Caller, Media, Params, Trace, idempotency_key, read_body};
 use crate::hub::Hub;
@@ -31,9 +32,6 @@ use crate::schema::ToSchema;
 
 /// The error for an atomic batch with messages of different transactions.
 const MIXED: &str = "must belong to the same transaction, all or none of them, to be atomic";
-
-/// The outcome for one message.
-type Outcome = Result<Accepted, Problem>;
 
 /// Send several messages
 ///
@@ -192,15 +190,13 @@ async fn write(
 ) -> Result<Vec<Outcome>, Problem> {
     let (deadline, count) = (admission.deadline(), messages.len());
     let ties: Vec<_> = messages.iter().map(NewMessage::transaction).collect();
-    let written = hub.accept(messages, mode, deadline).await;
+    let written = accept(hub, messages, mode, deadline).await;
     let written = written.and_then(|results| {
         let fits = results.len() == count;
         if fits { Ok(results) } else { Err(StoreError::Unknown("the store gave too few results".into())) }
     });
     match written {
-        Ok(results) => {
-            let mut outcomes: Vec<_> =
-                results.into_iter().map(|result| result.map_err(Problem::from)).collect();
+        Ok(mut outcomes) => {
             attach_taken(hub, &ties, &mut outcomes, deadline).await;
             Ok(outcomes)
         }

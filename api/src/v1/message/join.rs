@@ -6,13 +6,14 @@ use std::time::Instant;
 use futures::future::join_all;
 use hub_core::access::Scope;
 use hub_core::control::{Command, Refusal, TransactionCommand};
-use hub_core::error::FieldError;
+use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Hold, IdempotencyKey, NewMessage};
-use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, Consistency, HoldEnd, StoreError};
+use hub_core::port::{AcceptMode, Accepted, Consistency, HoldEnd, StoreError};
 use hub_core::transaction::{Asked, Refused, TransactionId};
 
 use super::rate::{Passage, pass};
+use super::repeat::{Outcome, accept};
 use super::send::{Admission, Item, Within};
 use crate::extract::{Caller, Trace};
 use crate::hub::Hub;
@@ -63,7 +64,11 @@ impl Sending<'_> {
         for (at, result) in admitted.into_iter().enumerate() {
             match result {
                 Ok(message) => messages.push(message),
-                Err(problem) => errors.extend(problem.into_fields(&format!("/messages/{at}"))?),
+                Err(problem) => {
+                    for error in problem.into_fields(&format!("/messages/{at}"))? {
+                        error.add_to(errors);
+                    }
+                }
             }
         }
         Ok(messages)
@@ -97,7 +102,7 @@ pub(crate) async fn join(
 ) -> Result<(Found, Vec<Accepted>), Problem> {
     let count = messages.len();
     messages.iter_mut().for_each(|message| tie(message, id));
-    let results = hub.accept(messages, AcceptMode::Atomic, deadline).await?;
+    let results = accept(hub, messages, AcceptMode::Atomic, deadline).await?;
     let mut accepted = Vec::with_capacity(count);
     let mut refusals = Vec::new();
     for result in results {
@@ -107,9 +112,9 @@ pub(crate) async fn join(
         }
     }
     // The other refusals only say that some message was refused.
-    let cause = refusals.iter().position(|refusal| *refusal != AcceptRefusal::BatchRefused);
+    let cause = refusals.iter().position(|refusal| refusal.code() != code::BATCH_REFUSED);
     if !refusals.is_empty() {
-        return Err(refusals.swap_remove(cause.unwrap_or_default()).into());
+        return Err(refusals.swap_remove(cause.unwrap_or_default()));
     }
     if accepted.len() != count {
         return Err(StoreError::Unknown("the store gave too few results".into()).into());
@@ -158,9 +163,6 @@ async fn forget(hub: &Hub, messages: Vec<MessageId>) {
         tracing::debug!(%error, "messages that could not join are dropped later");
     }
 }
-
-/// The outcome for one message.
-type Outcome = Result<Accepted, Problem>;
 
 /// Adds the accepted messages of a batch to their transactions. `ties` has the transaction of each message, if any.
 pub(super) async fn attach_taken(

@@ -7,6 +7,7 @@ mod input;
 mod join;
 mod rate;
 mod read;
+mod repeat;
 mod send;
 mod two_phase;
 mod view;

@@ -26,6 +26,7 @@ use super::MessageInput;
 use super::join::{attach, tie, within_transaction};
 use super::rate::pass;
 use super::read::read_fault;
+use super::repeat::accept;
 use crate::extract::{Caller, Params, Trace, fingerprint, idempotency_key, read_body};
 use crate::hub::{Hub, describe};
 use crate::json;
@@ -45,8 +46,8 @@ const BODY_SLACK: usize = 64 << 10;
 /// Send a message
 ///
 /// The answer is sent once the message is on stable storage. With an `Idempotency-Key`, the request can be repeated safely:
-/// for 24 hours, the same key and body get the first answer again. Repeats count under the rate limits, like every valid and
-/// permitted message. Messages refused by a limit do not count.
+/// for 24 hours, the same key and body get the id of the first message, with its present `status`. Repeats count under the rate
+/// limits, like every valid and permitted message. Messages refused by a limit do not count.
 ///
 /// With a `transaction_id`, the message is `held`, and delivered only if that transaction commits.
 #[operation(
@@ -109,7 +110,7 @@ async fn write(
 ) -> Result<Response, Problem> {
     let (id, transaction) = (message.id, message.transaction());
     let traced = trace.span.as_ref().map(|span| (span, message.target.clone()));
-    let accepted = hub.accept(vec![message], AcceptMode::Each, deadline).await;
+    let accepted = accept(hub, vec![message], AcceptMode::Each, deadline).await;
     match accepted.map(|mut results| results.pop()) {
         Ok(Some(Ok(accepted))) => {
             if let Some((span, target)) = traced {
@@ -123,7 +124,7 @@ async fn write(
         }
         Ok(Some(Err(refusal))) => {
             hub.metrics.refused.inc();
-            Err(refusal.into())
+            Err(refusal)
         }
         Ok(None) => Err(about(id, StoreError::Unknown("the store gave no result".into()))),
         Err(error) => Err(about(id, error)),
@@ -143,7 +144,7 @@ pub struct AcceptedView {
     /// Its id.
     #[schema(value_type = String, format = "uuid")]
     pub id: MessageId,
-    /// Its state when it was accepted.
+    /// Its state: `pending` or `held` for a new message, and the present one for a repeat.
     #[schema(value_type = String, example = "pending")]
     pub status: Status,
     /// When it was accepted.
