@@ -18,7 +18,8 @@ const ID: &str = "01a32c73-f50e-772a-9309-a0ae352b5666";
 const TRANSACTION: &str = "01a32c73-f50e-872a-9309-a0ae352b5666";
 const KEY: &str = "01a32c73-f50e-872a-9309-a0ae352b5666:bank:prepare";
 
-const AGENT: Header = ("User-Agent", "The hub and its version.", "message-hub/0.2.0", true);
+const AGENT: Header =
+    ("User-Agent", "The hub and its version.", concat!("message-hub/", env!("CARGO_PKG_VERSION")), true);
 const SIGNATURE: [Header; 2] = [
     (
         "webhook-timestamp",
