@@ -1,11 +1,12 @@
-//! The bodies of requests and answers. They tell their connection when a request has arrived whole, and when its answer has
-//! ended. What a handler leaves unread of a request is read here.
+//! The bodies of requests and answers. The first fails if its client stops sending halfway; the second tells its connection when
+//! it has ended. What a handler leaves unread of a request is read here.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::BoxError;
 use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -51,8 +52,7 @@ pub(crate) async fn read_on(mut body: impl HttpBody<Data = Bytes> + Unpin) {
     let _ = tokio::time::timeout(FAREWELL, all).await;
 }
 
-/// A request's body, which records when it has arrived completely. After that, a client that stops sending still wants its
-/// answer.
+/// A request's body. The connection hides the end of its input from the HTTP library, so this detects a body that is cut short.
 pub(super) struct Heard {
     /// `None` once it has arrived or broken off.
     body: Option<Incoming>,
@@ -66,28 +66,32 @@ pub(super) struct Heard {
 impl Heard {
     /// The body of the request that has just begun.
     pub(super) fn new(body: Incoming, activity: Arc<Activity>, waits: bool, unread: Unread) -> Self {
-        activity.hear(body.is_end_stream());
         Self { body: Some(body).filter(|body| !body.is_end_stream()), activity, waits, unread }
     }
 }
 
 impl HttpBody for Heard {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BoxError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         self.waits = false;
-        let Some(body) = &mut self.body else { return Poll::Ready(None) };
-        let frame = ready!(Pin::new(&mut *body).poll_frame(cx));
-        let is_whole = frame.is_none() || (matches!(frame, Some(Ok(_))) && body.is_end_stream());
-        if is_whole {
-            self.activity.hear(true);
-        }
-        if is_whole || matches!(frame, Some(Err(_))) {
-            self.body = None;
+        let this = &mut *self;
+        let Some(body) = &mut this.body else { return Poll::Ready(None) };
+        let frame = match Pin::new(&mut *body).poll_frame(cx) {
+            Poll::Ready(frame) => frame.map(|frame| frame.map_err(BoxError::from)),
+            // The library reads only after it has passed on everything that it had, so nothing more can come. It polls the
+            // handler after each read.
+            Poll::Pending if this.activity.half_close.is_set() => {
+                Some(Err("the client closed the connection".into()))
+            }
+            Poll::Pending => return Poll::Pending,
+        };
+        if !matches!(frame, Some(Ok(_))) || body.is_end_stream() {
+            this.body = None;
         }
         Poll::Ready(frame)
     }

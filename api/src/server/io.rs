@@ -1,5 +1,6 @@
 //! A connection with time limits: for a header to arrive, for the wait until the next request, and for a client that watches to
-//! take what it is sent.
+//! take what it is sent. The HTTP library drops a request as soon as it reads the end of the input, so the connection holds that
+//! end back until the response is written.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -17,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 use super::{ServerOptions, raw};
+use crate::extract::HalfClose;
 use crate::problem::Problem;
 
 /// Shared between the requests of one connection and its I/O.
@@ -27,9 +29,9 @@ pub(super) struct Activity {
     begun: AtomicUsize,
     idle_since_ms: AtomicU64,
     expired: AtomicUsize,
-    /// Whether the current request has arrived completely.
-    heard: AtomicBool,
-    /// Whether the current request waits for changes. If its client has left, nobody needs the answer.
+    /// Set when the input of an HTTP/1 connection has ended.
+    pub(super) half_close: HalfClose,
+    /// Whether the current request waits for changes.
     watches: AtomicBool,
 }
 
@@ -44,14 +46,14 @@ pub(super) struct Busy {
 }
 
 impl Activity {
-    pub(super) const fn new(opened: Instant) -> Self {
+    pub(super) fn new(opened: Instant) -> Self {
         Self {
             opened,
             at_work: AtomicUsize::new(0),
             begun: AtomicUsize::new(0),
             idle_since_ms: AtomicU64::new(0),
             expired: AtomicUsize::new(0),
-            heard: AtomicBool::new(false),
+            half_close: HalfClose::default(),
             watches: AtomicBool::new(false),
         }
     }
@@ -61,18 +63,6 @@ impl Activity {
         self.begun.fetch_add(1, Ordering::Relaxed);
         self.at_work.fetch_add(1, Ordering::Relaxed);
         Busy { activity: Arc::clone(self) }
-    }
-
-    /// Records whether the current request has arrived completely.
-    pub(super) fn hear(&self, whole: bool) {
-        self.heard.store(whole, Ordering::Relaxed);
-    }
-
-    /// Whether a client that sends nothing more still waits for an answer.
-    fn owes_answer(&self) -> bool {
-        self.at_work.load(Ordering::Relaxed) > 0
-            && self.heard.load(Ordering::Relaxed)
-            && !self.watches.load(Ordering::Relaxed)
     }
 
     /// Why the connection was ended for taking too long, if it was.
@@ -119,6 +109,10 @@ pub(super) struct Watched {
     timer: Option<(Pin<Box<Sleep>>, Instant)>,
     /// Our own output, which is sent before anything else.
     own: Vec<u8>,
+    /// Whether the last write or flush could not finish, so that a part of a response is still in a buffer.
+    is_write_pending: bool,
+    /// Whether the layer above waits to read an end of the input that was held back.
+    is_eof_deferred: bool,
 }
 
 impl Watched {
@@ -141,7 +135,14 @@ impl Watched {
             http2: None,
             timer: None,
             own: Vec::new(),
+            is_write_pending: false,
+            is_eof_deferred: false,
         }
+    }
+
+    /// Whether a request is in progress, or its response is not written completely.
+    fn owes_response(&self) -> bool {
+        self.is_write_pending || self.activity.at_work.load(Ordering::Relaxed) > 0
     }
 
     fn arrived(&mut self, bytes: &[u8]) {
@@ -237,6 +238,7 @@ impl Watched {
         cx: &mut Context<'_>,
         written: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
+        self.is_write_pending = written.is_pending();
         if written.is_ready() || !self.activity.watches.load(Ordering::Relaxed) {
             self.stalled = None;
             return written;
@@ -268,17 +270,19 @@ impl AsyncRead for Watched {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        match Pin::new(&mut self.stream).poll_read(cx, buf) {
-            // Report the end of the input only after the answer is written, when the layer above reads again. Now it would drop
-            // the request.
-            Poll::Ready(Ok(()))
-                if buf.filled().len() == before
-                    && buf.remaining() > 0
-                    && self.http2 != Some(true)
-                    && self.activity.owes_answer() =>
-            {
-                Poll::Pending
-            }
+        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
+        let is_eof = match &read {
+            Poll::Ready(Ok(())) => buf.filled().len() == before && buf.remaining() > 0,
+            // A TLS client may close its side of TCP without `close_notify`.
+            Poll::Ready(Err(error)) => error.kind() == io::ErrorKind::UnexpectedEof,
+            Poll::Pending => false,
+        };
+        if is_eof && self.http2 != Some(true) && self.owes_response() {
+            self.activity.half_close.set();
+            self.is_eof_deferred = true;
+            return self.poll_overdue(cx).map(Ok);
+        }
+        match read {
             Poll::Ready(result) => {
                 if let Some(new) = buf.filled().get(before..).filter(|new| !new.is_empty()) {
                     self.arrived(new);
@@ -304,7 +308,13 @@ impl AsyncWrite for Watched {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_own(cx))?;
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.unless_stalled(cx, flushed)
+        let flushed = self.unless_stalled(cx, flushed);
+        if self.is_eof_deferred && !self.owes_response() {
+            self.is_eof_deferred = false;
+            // The socket will not signal the end of the input again.
+            cx.waker().wake_by_ref();
+        }
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -251,11 +251,14 @@ impl Server {
 
     async fn answer(
         self: Arc<Self>,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
         activity: Arc<Activity>,
     ) -> Result<Response<Body>, Infallible> {
-        let busy =
-            activity.begin(["/watch", "/outcome"].iter().any(|end| request.uri().path().ends_with(end)));
+        let watches = ["/watch", "/outcome"].iter().any(|end| request.uri().path().ends_with(end));
+        if watches {
+            request.extensions_mut().insert(activity.half_close.clone());
+        }
+        let busy = activity.begin(watches);
         let (unread, waits) = (Unread::default(), request.headers().contains_key(EXPECT));
         let request = request.map(|body| Heard::new(body, Arc::clone(&activity), waits, unread.clone()));
         let closes = request.version() <= Version::HTTP_11;

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::control::{mark, read};
 use crate::events::wants_stream;
-use crate::extract::Params;
+use crate::extract::{HalfClose, Params};
 use crate::hub::{Hub, Part, View, WatchPlace};
 use crate::problem::Problem;
 
@@ -77,6 +77,7 @@ impl Query {
 pub(crate) async fn watch<W: Watched>(
     hub: &Arc<Hub>,
     headers: &HeaderMap,
+    half_close: HalfClose,
     query: Query,
     watched: W,
 ) -> Result<Response, Problem> {
@@ -89,6 +90,7 @@ pub(crate) async fn watch<W: Watched>(
         view: hub.view.clone(),
         news: hub.view.follow(),
         leaving: hub.leaving().announced(),
+        half_close,
         watched,
         since: since.filter(|since| is_possible(*since, hub, query.consistency)),
         shown: None,
@@ -116,6 +118,7 @@ struct Watcher<W> {
     view: View,
     news: watch::Receiver<State>,
     leaving: CancellationToken,
+    half_close: HalfClose,
     watched: W,
     /// The index that the client has; `None` if it has nothing.
     since: Option<u64>,
@@ -127,7 +130,7 @@ struct Watcher<W> {
 /// How a wait ended.
 struct Waited {
     state: State,
-    /// Whether the content changed. If not, the time is over, or the node stops.
+    /// Whether the content changed. If not, the time is over, the node stops, or the client has stopped sending.
     changed: bool,
     /// Whether there was no need to wait.
     at_once: bool,
@@ -158,6 +161,7 @@ impl<W: Watched> Watcher<W> {
                 changed = self.news.changed() => changed.is_err(),
                 () = over => true,
                 () = self.leaving.cancelled() => true,
+                () = self.half_close.wait() => true,
             };
             if ended {
                 return Waited { state: self.view.now(), changed: false, at_once };

@@ -7,7 +7,7 @@ use hub_api::{Leaving, Server, ServerOptions};
 use hub_core::port::StoreError;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -185,6 +185,85 @@ async fn a_client_that_has_said_all_gets_its_answer() {
     stream.shutdown().await.unwrap();
     let text = all(&mut stream).await;
     assert!(text.starts_with("HTTP/1.1 504 ") && text.contains("HUB-1402"), "{text}");
+}
+
+/// Sends a request and closes the sending side. The server runs on the same thread, so it finds both when it first reads. Returns
+/// everything up to the end of the connection.
+async fn half_closed(running: &Running, line: &str, rest: &str) -> String {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(64 << 10).unwrap();
+    let mut stream = socket.connect(running.address).await.unwrap();
+    let request = format!(
+        "{line} HTTP/1.1\r\nhost: hub\r\nauthorization: Bearer {}\r\ncontent-type: application/json\r\n{rest}",
+        admin()
+    );
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.shutdown().await.unwrap();
+    all(&mut stream).await
+}
+
+/// A server that closes no connection for taking too long.
+async fn serve_without_timeouts() -> Running {
+    let hour = Duration::from_secs(3_600);
+    let rig = Rig::with(|options| options.body_timeout = hour);
+    serve(rig, |options| {
+        options.header_timeout = hour.into();
+        options.idle_timeout = hour;
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_half_close_that_arrives_with_the_request_gets_the_response() {
+    let running = serve_without_timeouts().await;
+    let body = r#"{"sender_service":"a","target_service":"b","message_type":"t","content":1}"#;
+    let (first, second) = body.split_at(16);
+    for rest in [
+        format!("content-length: {}\r\n\r\n{body}", body.len()),
+        format!("expect: 100-continue\r\ncontent-length: {}\r\n\r\n{body}", body.len()),
+        format!(
+            "transfer-encoding: chunked\r\n\r\n10\r\n{first}\r\n{:x}\r\n{second}\r\n0\r\n\r\n",
+            second.len()
+        ),
+    ] {
+        let text = half_closed(&running, "POST /api/v1/messages?allow_unregistered", &rest).await;
+        assert!(text.contains("HTTP/1.1 202 "), "{rest}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn a_half_close_within_the_body_is_refused_at_once() {
+    let running = serve_without_timeouts().await;
+    for rest in ["content-length: 9\r\n\r\n{}", "transfer-encoding: chunked\r\n\r\n2\r\n{}\r\n"] {
+        let text = half_closed(&running, "POST /api/v1/messages", rest).await;
+        assert!(text.starts_with("HTTP/1.1 400 ") && text.contains("broke off"), "{rest}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn a_half_close_ends_a_watch_with_a_response() {
+    let running = serve_without_timeouts().await;
+    running.rig.register("a").await;
+    let text = half_closed(&running, "GET /api/v1/services/watch?index=1&wait=60", "\r\n").await;
+    assert!(text.starts_with("HTTP/1.1 200 ") && text.contains(r#""name":"a""#), "{text}");
+    let text = half_closed(&running, "GET /api/v1/services/watch", "accept: text/event-stream\r\n\r\n").await;
+    assert!(text.contains(r#""name":"a""#) && text.ends_with("0\r\n\r\n"), "{text}");
+}
+
+#[tokio::test]
+async fn a_half_close_does_not_cut_a_response_that_exceeds_the_socket_buffers() {
+    let running = serve_without_timeouts().await;
+    let path = "x".repeat(700);
+    for name in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+        let instance =
+            |number| json!({"id": format!("i{number}"), "url": format!("http://i{number}.test/{path}")});
+        let body = json!({"name": name, "instances": (0..1_000).map(instance).collect::<Vec<_>>()});
+        running.rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
+    }
+    let text = half_closed(&running, "GET /api/v1/services", "\r\n").await;
+    let (head, body) = text.split_once("\r\n\r\n").unwrap();
+    assert!(head.contains(&format!("content-length: {}", body.len())), "{} bytes after {head}", body.len());
+    assert!(body.len() > 5_000_000, "only {} bytes", body.len());
 }
 
 #[tokio::test]

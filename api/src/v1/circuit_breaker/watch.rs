@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::read::{READERS, wanted_state};
 use super::view::{BreakerView, StateView};
-use crate::extract::{Caller, Params};
+use crate::extract::{Caller, HalfClose, Params};
 use crate::hub::{Hub, Part};
 use crate::operations::operation;
 use crate::problem::Problem;
@@ -97,11 +97,12 @@ pub(super) async fn watch(
     State(hub): State<Arc<Hub>>,
     caller: Caller,
     headers: HeaderMap,
+    half_close: HalfClose,
     mut params: Params,
 ) -> Result<Response, Problem> {
     caller.require_any(&READERS)?;
     let query = Query::take(&mut params);
     let wanted = wanted_state(&mut params);
     params.finish()?;
-    answer(&hub, &headers, query, Breakers { wanted, clock: Arc::clone(&hub.clock) }).await
+    answer(&hub, &headers, half_close, query, Breakers { wanted, clock: Arc::clone(&hub.clock) }).await
 }

@@ -16,7 +16,7 @@ use super::health_view::ServiceStatus;
 use super::list::{Filter, READERS};
 use super::view::ServiceView;
 use crate::events::wants_stream;
-use crate::extract::{Caller, Params};
+use crate::extract::{Caller, HalfClose, Params};
 use crate::hub::{Hub, Part};
 use crate::operations::operation;
 use crate::problem::Problem;
@@ -137,6 +137,7 @@ pub(super) async fn watch(
     State(hub): State<Arc<Hub>>,
     caller: Caller,
     headers: HeaderMap,
+    half_close: HalfClose,
     mut params: Params,
 ) -> Result<Response, Problem> {
     caller.require_any(&READERS)?;
@@ -147,5 +148,5 @@ pub(super) async fn watch(
         params.wrong("`changes` needs the header `Accept: text/event-stream`");
     }
     params.finish()?;
-    answer(&hub, &headers, query, Services { filter, caller, changes, told: None }).await
+    answer(&hub, &headers, half_close, query, Services { filter, caller, changes, told: None }).await
 }

@@ -14,7 +14,7 @@ use super::find::{SCOPES, find, require_visible};
 use super::view::{OutcomeView, TransactionView};
 use super::waiting::waiting_for;
 use crate::edge::InMotion;
-use crate::extract::{Caller, Params, transaction_id};
+use crate::extract::{Caller, HalfClose, Params, transaction_id};
 use crate::hub::Hub;
 use crate::operations::operation;
 #[cfg(test)]
@@ -93,6 +93,7 @@ pub(super) async fn outcome(
     State(hub): State<Arc<Hub>>,
     caller: Caller,
     Path(id): Path<String>,
+    half_close: HalfClose,
     mut params: Params,
 ) -> Result<Response, Problem> {
     caller.require_any(&SCOPES)?;
@@ -111,6 +112,7 @@ pub(super) async fn outcome(
         tokio::select! {
             newest = wait(&hub, &found.transaction, Until::Decided, until) => found.transaction = newest,
             () = leaving.cancelled() => {}
+            () = half_close.wait() => {}
         }
     }
     Ok(found.answer(&hub, Json(OutcomeView::from(&*found.transaction))))

@@ -1,0 +1,38 @@
+//! Tells a handler that waits when its client has closed the sending side of the connection.
+
+use std::convert::Infallible;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use tokio_util::sync::CancellationToken;
+
+/// Whether the client of an HTTP/1 connection has stopped sending. It may have left, or may still read: the server cannot tell.
+/// So a long poll responds at once, which serves the one and frees the place of the other.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HalfClose(CancellationToken);
+
+impl HalfClose {
+    /// Records that the input has ended.
+    pub(crate) fn set(&self) {
+        self.0.cancel();
+    }
+
+    /// Whether the input has ended.
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.is_cancelled()
+    }
+
+    /// Waits until the input has ended.
+    pub(crate) async fn wait(&self) {
+        self.0.cancelled().await;
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for HalfClose {
+    type Rejection = Infallible;
+
+    /// A request from within the process has no connection, so its input never ends.
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(parts.extensions.remove().unwrap_or_default())
+    }
+}
