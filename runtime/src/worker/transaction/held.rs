@@ -1,17 +1,19 @@
 //! Finds out what to do with messages that have been held for a long time: their sender died before they joined a transaction,
-//! their transaction is not known here, or their sender has not decided yet.
+//! their transaction is not known here, or their sender has not decided yet. [`super::check_back`] asks those senders.
 
 use std::collections::{HashMap, HashSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::id::{MessageId, ServiceName};
+use hub_core::id::MessageId;
 use hub_core::message::Hold;
 use hub_core::port::{Held, HoldEnd, StoreError};
 use hub_core::time::Timestamp;
-use hub_core::transaction::{Answer, Phase, Standing, Status, Transaction, TransactionId};
+use hub_core::transaction::{Phase, Status, Transaction, TransactionId};
 
 use super::caller::Caller;
+use super::check_back::{CheckBacks, Question};
 use super::driver::Ports;
 
 /// The pause between two checks.
@@ -22,77 +24,105 @@ const OLD: Duration = Duration::from_secs(30);
 const PAGE: u32 = 500;
 /// Time limit for one step.
 const STEP: Duration = Duration::from_secs(10);
-/// The first pause before a sender that has not decided is asked again; it doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_secs(10);
-/// The longest pause, and the one before an unknown transaction is looked for again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+/// The pause before an unknown transaction is looked for again.
+const LOST_PAUSE: Duration = Duration::from_secs(300);
 
 /// Looks after held messages while this node leads.
 pub(super) struct Keeper<'a> {
-    ports: &'a Ports,
-    caller: &'a Caller,
-    /// Messages whose senders were asked and have not decided.
-    undecided: HashMap<MessageId, Undecided>,
-    /// Messages whose transaction was found nowhere, and when to look for it again.
-    lost: HashMap<MessageId, Timestamp>,
-    /// Senders that did not answer in this round. Their other messages wait for the next round and delay nobody else.
-    silent: HashSet<ServiceName>,
-}
-
-/// The last time that a sender was asked about a message.
-struct Undecided {
-    /// The revision of the control state then.
-    revision: u64,
-    /// What the sender answered.
-    answer: Answer,
-    /// When to ask again, and the pause after that.
-    due: Timestamp,
-    pause: Duration,
+    scanner: Scanner<'a>,
+    check_backs: CheckBacks<'a>,
 }
 
 impl<'a> Keeper<'a> {
     pub(super) fn new(ports: &'a Ports, caller: &'a Arc<Caller>) -> Self {
-        Self { ports, caller, undecided: HashMap::new(), lost: HashMap::new(), silent: HashSet::new() }
+        Self {
+            scanner: Scanner { ports, caller, lost: HashMap::new() },
+            check_backs: CheckBacks::new(ports, caller),
+        }
     }
 
     /// Runs until it is dropped.
     pub(super) async fn run(mut self) {
         loop {
-            tokio::time::sleep(LOOK).await;
-            if let Err(error) = self.look().await {
+            if let Err(error) = self.scan_after(tokio::time::sleep(LOOK)).await {
                 tracing::debug!(%error, "held messages could not be checked; trying again later");
             }
         }
     }
 
-    /// Checks all held messages once.
+    /// Waits for `pause`, scans the held messages, and queues the questions to their senders. The questions of earlier scans
+    /// continue meanwhile, and no scan waits for them.
+    pub(super) async fn scan_after(&mut self, pause: impl Future<Output = ()>) -> Result<(), StoreError> {
+        let mut scan = pin!(async {
+            pause.await;
+            self.scanner.scan().await
+        });
+        let overdue = tokio::select! {
+            overdue = &mut scan => overdue,
+            () = self.check_backs.drain() => scan.await,
+        };
+        self.check_backs.schedule(overdue?);
+        Ok(())
+    }
+
+    /// Scans once, and waits for all answers.
+    #[cfg(test)]
     pub(super) async fn look(&mut self) -> Result<(), StoreError> {
-        self.silent.clear();
+        self.scan_after(async {}).await?;
+        self.check_backs.drain().await;
+        Ok(())
+    }
+
+    /// The number of remembered messages.
+    #[cfg(test)]
+    pub(super) fn remembered(&self) -> usize {
+        self.check_backs.remembered() + self.scanner.lost.len()
+    }
+}
+
+/// Goes through the held messages. It calls no service.
+struct Scanner<'a> {
+    ports: &'a Ports,
+    caller: &'a Caller,
+    /// Messages whose transaction was found nowhere, and when to look for it again.
+    lost: HashMap<MessageId, Timestamp>,
+}
+
+impl Scanner<'_> {
+    /// Ends the holds that transactions have decided. Returns the messages whose sender's decision is overdue.
+    async fn scan(&mut self) -> Result<Vec<Question>, StoreError> {
         let now = self.ports.clock.now();
-        let (mut after, mut overdue) = (None, Duration::ZERO);
+        let mut after = None;
+        let mut overdue = Vec::new();
+        let mut longest = Duration::ZERO;
         let mut seen: HashSet<MessageId> = HashSet::new();
         loop {
             let held = self.ports.store.held(now, after, PAGE).await?;
             let Some(last) = held.last() else {
-                self.caller.metrics.undecided.set(overdue.as_secs_f64());
+                self.caller.metrics.undecided.set(longest.as_secs_f64());
                 // Forget messages that are not held any more.
-                self.undecided.retain(|id, _| seen.contains(id));
                 self.lost.retain(|id, _| seen.contains(id));
-                return Ok(());
+                return Ok(overdue);
             };
             after = Some(last.id);
-            seen.extend(held.iter().map(|message| message.id));
             // A deposed leader that does not know it yet must not decide by its own state.
             let deadline = self.ports.clock.instant() + STEP;
             if let Err(error) = self.ports.control.read_barrier(deadline).await {
                 return Err(StoreError::Unavailable { reason: error.to_string(), retryable: true });
             }
             let mut hold_ends = Vec::new();
-            for message in &held {
-                if let Some(hold_end) = self.judge(message, now).await? {
-                    hold_ends.push((message.id, hold_end));
-                } else if let Hold::Sender { check_at, .. } = &message.hold {
-                    overdue = overdue.max(now.since(*check_at));
+            for message in held {
+                match message.hold {
+                    Hold::Transaction(id) if message.created_at.plus(OLD) <= now => {
+                        seen.insert(message.id);
+                        let hold_end = self.judge_by_transaction(&message, id, now).await?;
+                        hold_ends.extend(hold_end.map(|hold_end| (message.id, hold_end)));
+                    }
+                    Hold::Sender { ref path, check_at } if check_at <= now => {
+                        longest = longest.max(now.since(check_at));
+                        overdue.push(Question { path: Arc::clone(path), held: message });
+                    }
+                    Hold::Transaction(_) | Hold::Sender { .. } => {}
                 }
             }
             if !hold_ends.is_empty() {
@@ -101,26 +131,7 @@ impl<'a> Keeper<'a> {
         }
     }
 
-    /// The number of remembered messages.
-    #[cfg(test)]
-    pub(super) fn remembered(&self) -> usize {
-        self.undecided.len() + self.lost.len()
-    }
-
     /// Decides about a message; `None` if it stays held.
-    async fn judge(&mut self, held: &Held, now: Timestamp) -> Result<Option<HoldEnd>, StoreError> {
-        match &held.hold {
-            Hold::Transaction(id) if held.created_at.plus(OLD) <= now => {
-                self.judge_by_transaction(held, *id, now).await
-            }
-            Hold::Transaction(_) => Ok(None),
-            Hold::Sender { path, check_at } if *check_at <= now => {
-                Ok(self.judge_by_sender(held, path, now).await)
-            }
-            Hold::Sender { .. } => Ok(None),
-        }
-    }
-
     async fn judge_by_transaction(
         &mut self,
         held: &Held,
@@ -153,7 +164,7 @@ impl<'a> Keeper<'a> {
     /// recovered cluster keeps its own id and reuses the lost log indexes. There is hardly any other cause: the archive has every
     /// transaction that ended within the last week.
     fn keep(&mut self, held: &Held, id: TransactionId, now: Timestamp) {
-        if self.lost.insert(held.id, now.plus(LONGEST_PAUSE)).is_none() {
+        if self.lost.insert(held.id, now.plus(LOST_PAUSE)).is_none() {
             tracing::warn!(
                 message = %held.id, sender = %held.sender, transaction = %id,
                 "a message stays held, because its transaction is not known here: find out whether that has committed, then run \
@@ -161,56 +172,9 @@ impl<'a> Keeper<'a> {
             );
         }
     }
-
-    /// Asks the sender. Without a clear answer, the message stays held. Logs an answer only if it differs from the last one.
-    async fn judge_by_sender(&mut self, held: &Held, path: &str, now: Timestamp) -> Option<HoldEnd> {
-        let last = self.undecided.get(&held.id);
-        let (due, pause) = match last.filter(|last| !self.has_changed(&held.sender, last)) {
-            Some(last) => (last.due, last.pause),
-            None => (now, FIRST_PAUSE),
-        };
-        if due > now || self.silent.contains(&held.sender) {
-            return None;
-        }
-        let revision = self.ports.registry.borrow().revision;
-        let answer = self.caller.ask_sender(held, path).await;
-        if matches!(answer, Answer::Silence(_)) {
-            self.silent.insert(held.sender.clone());
-        }
-        let hold_end = match answer {
-            Answer::Said { status: 200..=299, standing: Some(Standing::Committed), .. } => {
-                Some(HoldEnd::Release)
-            }
-            Answer::Said { status: 200..=299, standing: Some(Standing::Aborted), .. } => Some(DISCARDED),
-            _ => None,
-        };
-        if hold_end.is_some() {
-            self.undecided.remove(&held.id);
-            return hold_end;
-        }
-        if self.undecided.get(&held.id).is_none_or(|last| last.answer != answer) {
-            tracing::warn!(message = %held.id, sender = %held.sender, ?answer, "a held message is waiting for its sender's decision");
-        }
-        let (due, pause) = (now.plus(pause), (pause * 2).min(LONGEST_PAUSE));
-        self.undecided.insert(held.id, Undecided { revision, answer, due, pause });
-        None
-    }
-
-    /// Whether the sender may give another answer than last time: it was silent and has come back since, or its registration has
-    /// changed. Registering again without a change counts only if it was silent, because some services do that all the time.
-    fn has_changed(&self, sender: &ServiceName, last: &Undecided) -> bool {
-        let state = self.ports.registry.borrow();
-        let changed = match last.answer {
-            Answer::Silence(_) => state.revivals.get(sender).map(|revival| revival.revision),
-            Answer::Said { .. } | Answer::Unclear { .. } => {
-                state.services.get(sender).map(|service| service.revision)
-            }
-        };
-        changed.is_some_and(|revision| revision > last.revision)
-    }
 }
 
-impl Drop for Keeper<'_> {
+impl Drop for Scanner<'_> {
     /// Only the leader shows how long a decision has been overdue.
     fn drop(&mut self) {
         self.caller.metrics.undecided.set(0.0);
@@ -218,7 +182,6 @@ impl Drop for Keeper<'_> {
 }
 
 const NOT_ATTACHED: HoldEnd = HoldEnd::Drop { reason: "not_attached" };
-const DISCARDED: HoldEnd = HoldEnd::Drop { reason: "discarded" };
 
 /// The transaction's decision about a message that is still held.
 fn hold_end_of(transaction: &Transaction, message: MessageId) -> Option<HoldEnd> {

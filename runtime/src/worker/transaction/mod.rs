@@ -4,10 +4,12 @@
 //! `driver` leads or waits, `session` is one term of leading, `report` limits what it reports at once, `caller` calls
 //! participants, `reach` tells which participants cannot be asked to vote, `calls` limits the calls to one participant and gets
 //! them past its open breaker, `lost` looks for decisions that were lost in a recovery, `held` looks after messages that wait for
-//! a decision, `news` wakes clients, and `gauges` exports the state as metrics. Nothing here decides: the state machine does.
+//! a decision, `check_back` asks their senders, `news` wakes clients, and `gauges` exports the state as metrics. Nothing here
+//! decides: the state machine does.
 
 mod caller;
 mod calls;
+mod check_back;
 mod driver;
 mod gauges;
 mod held;

@@ -1,5 +1,6 @@
 //! The driver over the real state machine, with participants on loopback and a message store in memory.
 
+mod check_backs;
 mod lost;
 mod majority;
 mod participant;

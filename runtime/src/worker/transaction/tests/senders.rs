@@ -11,10 +11,10 @@ use super::participant::Got;
 use super::*;
 use crate::worker::control_double::registration;
 
-const COMMITTED: &str = r#"{"state":"committed"}"#;
+pub(super) const COMMITTED: &str = r#"{"state":"committed"}"#;
 
 /// Starts with a driver that rests, so that only the test asks senders.
-fn resting(banks: &[(&str, &Bank)]) -> Stage {
+pub(super) fn resting(banks: &[(&str, &Bank)]) -> Stage {
     let stage = Stage::start(banks);
     stage.control.apply(Command::Transaction(TransactionCommand::Pause { by: "ops".into() }));
     stage

@@ -25,8 +25,11 @@ pub(crate) struct Store {
 
 impl Store {
     pub(super) fn hold(&self, id: MessageId, hold: Hold, created_at: Timestamp) {
-        let held = Held { id, sender: "story".parse().unwrap(), hold, created_at };
-        self.held.lock().unwrap().insert(id, (held, None));
+        self.insert(Held { id, sender: "story".parse().unwrap(), hold, created_at });
+    }
+
+    pub(super) fn insert(&self, held: Held) {
+        self.held.lock().unwrap().insert(held.id, (held, None));
     }
 
     pub(super) fn hold_end(&self, id: MessageId) -> Option<HoldEnd> {
@@ -48,6 +51,10 @@ impl Store {
             }
         };
         tokio::time::timeout(Duration::from_secs(60), fits).await.expect("it comes to that");
+    }
+
+    pub(super) async fn wait_released(&self, id: MessageId) {
+        self.until(|| self.hold_end(id) == Some(HoldEnd::Release)).await;
     }
 
     pub(super) async fn wait_archived(&self, id: TransactionId) {

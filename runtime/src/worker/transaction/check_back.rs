@@ -1,0 +1,218 @@
+//! Asks senders whether to release or discard their held messages, and writes their decisions. Each sender has its own queue and
+//! gets one question at a time, so a slow sender delays only its own messages.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use hub_core::id::{MessageId, ServiceName};
+use hub_core::port::{Held, HoldEnd, StoreError};
+use hub_core::time::Timestamp;
+use hub_core::transaction::{Answer, Standing};
+
+use super::caller::Caller;
+use super::driver::Ports;
+
+/// The first pause before a sender that has not decided is asked again; it doubles each time.
+const FIRST_PAUSE: Duration = Duration::from_secs(10);
+/// The longest pause.
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+/// Maximum decisions in one write.
+const WRITE_BATCH: usize = 500;
+/// Time limit for one write.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+const DISCARDED: HoldEnd = HoldEnd::Drop { reason: "discarded" };
+
+/// A message whose sender's decision is overdue.
+pub(super) struct Question {
+    pub(super) held: Held,
+    /// Where the sender is asked.
+    pub(super) path: Arc<str>,
+}
+
+/// The questions to senders, while this node leads.
+pub(super) struct CheckBacks<'a> {
+    ports: &'a Ports,
+    caller: &'a Caller,
+    /// The senders with a question in flight, and the messages that they are asked about next.
+    queues: HashMap<ServiceName, VecDeque<Question>>,
+    /// Messages whose question is in flight, or whose decision is not written yet.
+    in_progress: HashSet<MessageId>,
+    /// Messages whose decision was written since the last scan began, which may still list them.
+    written: HashSet<MessageId>,
+    /// Messages whose senders were asked and have not decided.
+    undecided: HashMap<MessageId, Undecided>,
+    /// Decisions that wait for the write in flight.
+    unwritten: Vec<(MessageId, HoldEnd)>,
+    is_writing: bool,
+    tasks: FuturesUnordered<BoxFuture<'a, Event>>,
+}
+
+/// The last time that a sender was asked about a message.
+struct Undecided {
+    /// The revision of the control state then.
+    revision: u64,
+    /// What the sender answered.
+    answer: Answer,
+    /// When to ask again, and the pause after that.
+    due: Timestamp,
+    pause: Duration,
+}
+
+/// The end of a question or of a write.
+enum Event {
+    /// `revision` is that of the control state when the question began.
+    Answered {
+        held: Held,
+        revision: u64,
+        answer: Answer,
+    },
+    Written {
+        messages: Vec<MessageId>,
+        result: Result<(), StoreError>,
+    },
+}
+
+impl<'a> CheckBacks<'a> {
+    pub(super) fn new(ports: &'a Ports, caller: &'a Caller) -> Self {
+        Self {
+            ports,
+            caller,
+            queues: HashMap::new(),
+            in_progress: HashSet::new(),
+            written: HashSet::new(),
+            undecided: HashMap::new(),
+            unwritten: Vec::new(),
+            is_writing: false,
+            tasks: FuturesUnordered::new(),
+        }
+    }
+
+    /// Replaces the queues with the result of a scan: all messages whose sender's decision is overdue.
+    pub(super) fn schedule(&mut self, mut overdue: Vec<Question>) {
+        let listed: HashSet<MessageId> = overdue.iter().map(|question| question.held.id).collect();
+        self.undecided.retain(|id, _| listed.contains(id));
+        let written = std::mem::take(&mut self.written);
+        let now = self.ports.clock.now();
+        overdue.retain(|Question { held, .. }| {
+            let is_due = self.backoff(held).is_none_or(|last| last.due <= now);
+            is_due && !self.in_progress.contains(&held.id) && !written.contains(&held.id)
+        });
+        // First questions go first, so that a sender's undecided messages cannot starve its others.
+        overdue.sort_by_cached_key(|question| self.undecided.get(&question.held.id).map(|last| last.due));
+        self.queues.values_mut().for_each(VecDeque::clear);
+        for question in overdue {
+            match self.queues.get_mut(&question.held.sender) {
+                Some(queue) => queue.push_back(question),
+                None => {
+                    self.queues.insert(question.held.sender.clone(), VecDeque::new());
+                    self.ask(question);
+                }
+            }
+        }
+    }
+
+    /// Works until all queues are empty and all decisions are written. If it is dropped, the next call continues.
+    pub(super) async fn drain(&mut self) {
+        while let Some(event) = self.tasks.next().await {
+            match event {
+                Event::Answered { held, revision, answer } => self.on_answer(&held, revision, answer),
+                Event::Written { messages, result } => self.on_written(messages, result),
+            }
+            self.write();
+        }
+    }
+
+    /// The number of remembered messages.
+    #[cfg(test)]
+    pub(super) fn remembered(&self) -> usize {
+        self.undecided.len() + self.in_progress.len() + self.written.len()
+    }
+
+    fn ask(&mut self, Question { held, path }: Question) {
+        let caller = self.caller;
+        let revision = self.ports.registry.borrow().revision;
+        self.in_progress.insert(held.id);
+        self.tasks.push(Box::pin(async move {
+            let answer = caller.ask_sender(&held, &path).await;
+            Event::Answered { held, revision, answer }
+        }));
+    }
+
+    fn on_answer(&mut self, held: &Held, revision: u64, answer: Answer) {
+        // A sender that is silent gets no more questions before the next scan.
+        let queue = self.queues.get_mut(&held.sender).filter(|_| !matches!(answer, Answer::Silence(_)));
+        match queue.and_then(VecDeque::pop_front) {
+            Some(next) => self.ask(next),
+            None => drop(self.queues.remove(&held.sender)),
+        }
+        let hold_end = match answer {
+            Answer::Said { status: 200..=299, standing: Some(Standing::Committed), .. } => HoldEnd::Release,
+            Answer::Said { status: 200..=299, standing: Some(Standing::Aborted), .. } => DISCARDED,
+            _ => return self.ask_later(held, revision, answer),
+        };
+        self.undecided.remove(&held.id);
+        self.unwritten.push((held.id, hold_end));
+    }
+
+    /// Without a clear answer, the message stays held. Logs an answer only if it differs from the last one.
+    fn ask_later(&mut self, held: &Held, revision: u64, answer: Answer) {
+        if self.undecided.get(&held.id).is_none_or(|last| last.answer != answer) {
+            tracing::warn!(message = %held.id, sender = %held.sender, ?answer, "a held message is waiting for its sender's decision");
+        }
+        let pause = self.backoff(held).map_or(FIRST_PAUSE, |last| last.pause);
+        let due = self.ports.clock.now().plus(pause);
+        self.undecided
+            .insert(held.id, Undecided { revision, answer, due, pause: (pause * 2).min(LONGEST_PAUSE) });
+        self.in_progress.remove(&held.id);
+    }
+
+    /// Begins to write the decisions, unless a write is in flight: then they are written together after it.
+    fn write(&mut self) {
+        if self.is_writing || self.unwritten.is_empty() {
+            return;
+        }
+        self.is_writing = true;
+        let ports = self.ports;
+        let decisions: Vec<_> = self.unwritten.drain(..self.unwritten.len().min(WRITE_BATCH)).collect();
+        self.tasks.push(Box::pin(async move {
+            let messages = decisions.iter().map(|(id, _)| *id).collect();
+            let result = ports.store.end_hold(decisions, ports.clock.instant() + WRITE_TIMEOUT).await;
+            Event::Written { messages, result: result.map(drop) }
+        }));
+    }
+
+    fn on_written(&mut self, messages: Vec<MessageId>, result: Result<(), StoreError>) {
+        self.is_writing = false;
+        for id in &messages {
+            self.in_progress.remove(id);
+        }
+        match result {
+            Ok(()) => self.written.extend(messages),
+            Err(error) => {
+                tracing::debug!(%error, "decisions about held messages could not be written; asking again later");
+                // More answers are of no use before a scan shows that the store works.
+                self.queues.values_mut().for_each(VecDeque::clear);
+            }
+        }
+    }
+
+    /// The last question about a message, unless the sender may give another answer by now: it was silent and has come back since,
+    /// or its registration has changed. Registering again without a change counts only if it was silent, because some services do
+    /// that all the time.
+    fn backoff(&self, held: &Held) -> Option<&Undecided> {
+        let last = self.undecided.get(&held.id)?;
+        let state = self.ports.registry.borrow();
+        let changed = match last.answer {
+            Answer::Silence(_) => state.revivals.get(&held.sender).map(|revival| revival.revision),
+            Answer::Said { .. } | Answer::Unclear { .. } => {
+                state.services.get(&held.sender).map(|service| service.revision)
+            }
+        };
+        changed.is_none_or(|revision| revision <= last.revision).then_some(last)
+    }
+}
