@@ -18,16 +18,18 @@ pub fn message_hub() -> anyhow::Result<PathBuf> {
     })
 }
 
-/// The program to upgrade from: `MESSAGE_HUB_RELEASED`. Without it, the program under test is upgraded to itself, which still
-/// covers every step.
+/// The last released program, to upgrade from: `MESSAGE_HUB_RELEASED`, or otherwise the one that `.ci/released` unpacks or builds.
 ///
 /// # Errors
-/// The build fails.
+/// The script fails.
 pub fn released() -> anyhow::Result<PathBuf> {
-    match std::env::var_os("MESSAGE_HUB_RELEASED") {
-        Some(given) => Ok(PathBuf::from(given)),
-        None => message_hub(),
-    }
+    static FOUND: OnceLock<PathBuf> = OnceLock::new();
+    find(&FOUND, || {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/released");
+        let output = Command::new("bash").arg(script).output()?;
+        anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(PathBuf::from(String::from_utf8(output.stdout)?.trim_end()))
+    })
 }
 
 /// The path of the example participant, built with the tests or now.

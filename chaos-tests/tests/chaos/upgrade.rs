@@ -13,6 +13,7 @@ use hub_chaos_tests::node::Node;
 use hub_chaos_tests::servers::{Backends, Mix};
 use hub_chaos_tests::{program, scenario, shim};
 use hyper::Method;
+use serde_json::Value;
 
 use crate::support::{TARGETS, accepted, keeps_its_promises, receiver};
 
@@ -47,35 +48,48 @@ async fn upgrade(folder: &Folder, environment: &[(&'static str, String)]) -> any
     let receiver = receiver(&cluster, Duration::ZERO).await?;
     let ledger = Arc::new(Ledger::default());
     let load = Load::paced(&cluster.client, cluster.urls()?, &TARGETS, LOAD, &ledger);
-    // If both programs are the same, one turn shows as much as three.
-    let turns = if old == new { 1 } else { 3 };
-    for program in [&new, &old, &new].into_iter().take(turns) {
-        roll(&mut cluster, program, &ledger).await?;
+    let released = oldest_version(&cluster).await?;
+    anyhow::ensure!(released != env!("CARGO_PKG_VERSION"), "{} is not an older version", old.display());
+    for program in [&new, &old] {
+        for node in 0..cluster.nodes.len() {
+            restart(&mut cluster, node, program, &ledger).await?;
+        }
     }
+    for node in 0..cluster.nodes.len() {
+        restart(&mut cluster, node, &new, &ledger).await?;
+        if node == 0 {
+            anyhow::ensure!(finish(&cluster, node).await? == 409, "it finishes beside old nodes");
+        }
+    }
+    anyhow::ensure!(oldest_version(&cluster).await? == released, "it has finished by itself");
     for node in 0..cluster.nodes.len() {
         anyhow::ensure!(finish(&cluster, node).await? == 200, "node {} does not finish", node + 1);
     }
     accepted(&ledger, ledger.accepted() + BETWEEN).await?;
-    if old != new {
-        refuses(&mut cluster, &old).await?;
-        roll(&mut cluster, &new, &ledger).await?;
-    }
+    anyhow::ensure!(oldest_version(&cluster).await? != released, "the formats are still the old ones");
+    refuses(&mut cluster, &old).await?;
+    restart(&mut cluster, 0, &new, &ledger).await?;
     keeps_its_promises(&cluster, load, &ledger, &receiver).await
 }
 
-/// Restarts every node in turn with another program.
-async fn roll(cluster: &mut Cluster, program: &Path, ledger: &Ledger) -> anyhow::Result<()> {
-    for index in 0..cluster.nodes.len() {
-        let node = cluster.nodes.get_mut(index).context("a node")?;
-        if node.runs()? {
-            node.stop().await?;
-        }
-        node.install(program);
-        node.start(&[]).await.with_context(|| format!("node {} with {}", index + 1, program.display()))?;
-        cluster.ready().await?;
-        accepted(ledger, ledger.accepted() + BETWEEN).await?;
+/// Restarts a node with this program, and lets the cluster work for a while.
+async fn restart(cluster: &mut Cluster, index: usize, program: &Path, ledger: &Ledger) -> anyhow::Result<()> {
+    let node = cluster.nodes.get_mut(index).context("a node")?;
+    if node.runs()? {
+        node.stop().await?;
     }
-    Ok(())
+    node.install(program);
+    node.start(&[]).await.with_context(|| format!("node {} with {}", index + 1, program.display()))?;
+    cluster.ready().await?;
+    accepted(ledger, ledger.accepted() + BETWEEN).await
+}
+
+/// The oldest version that the cluster admits, according to its first node.
+async fn oldest_version(cluster: &Cluster) -> anyhow::Result<String> {
+    let url = cluster.urls()?.first().cloned().context("a node")?;
+    let answer = cluster.client.get(&format!("{url}/api/v1/cluster")).await?.success()?;
+    let version = answer.body.pointer("/upgrade/oldest_version").and_then(Value::as_str);
+    version.map(str::to_owned).context("no oldest version")
 }
 
 /// Finishes the upgrade through this node. Returns the status of the answer.
