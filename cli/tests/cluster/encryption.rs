@@ -102,8 +102,28 @@ async fn a_running_cluster_takes_up_encryption_and_loses_nothing() -> anyhow::Re
     }
 
     strangers_stay_out(folder.path(), &nodes[0].raft).await?;
+    refused_node_advises_no_recovery(folder.path(), &http, &mut nodes[0]).await?;
     stop_all(&mut nodes).await;
     Ok(())
+}
+
+/// A member that comes back with a certificate that the others refuse does not take them for gone.
+async fn refused_node_advises_no_recovery(
+    folder: &Path,
+    http: &Http,
+    node: &mut TestNode,
+) -> anyhow::Result<()> {
+    node.set(&certified("raft.tls", "require", &folder.join("other"), "member")?);
+    node.restart().await?;
+    until("the certificates are blamed", || async {
+        let checks = http.get(&format!("{}/readyz?verbose", node.url)).await?.1.to_string();
+        ensure!(
+            checks.contains("runs, but the peer's certificate") && !checks.contains("recover"),
+            "{checks}"
+        );
+        Ok(())
+    })
+    .await
 }
 
 /// Neither a node without encryption nor one with a certificate of another authority can join at `raft`, and both are told why.
@@ -123,13 +143,17 @@ async fn strangers_stay_out(folder: &Path, raft: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks a node at `url` whether it is alive, trusting the authority in `folder`.
-async fn ask(url: &str, folder: &Path) -> anyhow::Result<()> {
+/// Reads a path of the node at `url`, trusting the authority in `folder`.
+async fn read(url: &str, folder: &Path, path: &str) -> anyhow::Result<String> {
     let authorities = Some(std::fs::read(Authority::open(folder)?.files().certificate)?);
     let (urls, timeout) = (vec![url.parse()?], Duration::from_secs(10));
     let client: Client = Options { urls, token: None, timeout, authorities }.build()?;
-    client.send(Call::get("/livez")).await?;
-    Ok(())
+    Ok(String::from_utf8(client.send(Call::get(path)).await?.body.to_vec())?)
+}
+
+/// Asks a node whether it is alive.
+async fn ask(url: &str, folder: &Path) -> anyhow::Result<()> {
+    read(url, folder, "/livez").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,10 +188,16 @@ async fn a_new_certificate_is_used_without_a_restart() -> anyhow::Result<()> {
     ask(&node.url, &old).await?;
     assert!(ask(&node.url, &new).await.is_err(), "the new certificate is used already");
     let renewed = Authority::open(&new)?.issue(&["127.0.0.1".to_owned()])?;
-    for (path, from) in [("rest.tls.cert_file", renewed.certificate), ("rest.tls.key_file", renewed.key)] {
-        let (_, to) = settings.iter().find(|(name, _)| name == path).context("no file")?;
-        std::fs::copy(from, to)?;
-    }
+    let file =
+        |setting| settings.iter().find(|(name, _)| name == setting).map(|(_, path)| path).context("no file");
+    std::fs::copy(renewed.certificate, file("rest.tls.cert_file")?)?;
+    until("the missing key is shown", || async {
+        let overview = read(&node.url, &old, "/api/v1/overview").await?;
+        ensure!(overview.contains("the key does not belong to the certificate"), "{overview}");
+        Ok(())
+    })
+    .await?;
+    std::fs::copy(renewed.key, file("rest.tls.key_file")?)?;
     until("the new certificate", || ask(&node.url, &new)).await?;
     assert!(ask(&node.url, &old).await.is_err(), "the old certificate is still used");
     node.stop().await;

@@ -476,6 +476,9 @@ fn a_hangup_has_the_settings_read_again() -> anyhow::Result<()> {
     let wrong = "[messages]\nmax_content_bytes = 10\n[rest]\nmax_in_flight = \"many\"\n";
     let place = format!("rest.max_in_flight: must be a whole number, 0 or more ({} line 4)", file.display());
     reload(wrong, &place)?;
+    for empty in ["", "\u{feff} \n"] {
+        reload(empty, "no setting was changed: the settings file is empty")?;
+    }
     sent(" 404 ")?;
     reload(&format!("{good}[raft]\ncluster_name = \"other\"\n"), r#"raft.cluster_name = \"other\""#)?;
     ensure!(
