@@ -1,7 +1,7 @@
 //! openraft as this crate uses it. Generic and asynchronous functions are compiled again in every crate that calls them, and
 //! openraft is large. Behind these plain functions it is compiled here, once for all groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -23,6 +23,18 @@ use crate::state_machine::{Adapter, SnapshotSource};
 use crate::type_config::{C, EntryBytes, LeaderId, LogId, Metrics, NodeAddr, OnComplete, Vote};
 
 type SnapshotOf = Snapshot<LeaderId, u64, NodeAddr, SnapshotSource>;
+
+/// What a node knows about the log at one moment.
+pub(crate) struct LogState {
+    /// The leader id under which it leads, if it does.
+    pub(crate) leading: Option<LeaderId>,
+    /// The voters according to its log.
+    pub(crate) voters: BTreeSet<u64>,
+    /// The last entry of its log.
+    pub(crate) last: Option<LogId>,
+    /// The last entry that it knows to be committed. Its own log may end earlier.
+    pub(crate) committed: Option<LogId>,
+}
 
 /// This node's part in one group.
 pub(crate) struct Consensus(Raft<C, Adapter>);
@@ -65,6 +77,17 @@ impl Consensus {
     /// The last entry of its log.
     pub(crate) fn last(&self) -> BoxFuture<'_, Result<Option<LogId>, Fatal<C>>> {
         self.0.with_raft_state(|state| state.log_ids.last().copied()).boxed()
+    }
+
+    /// What it knows about the log. Unlike the metrics, this never lags.
+    pub(crate) fn log_state(&self) -> BoxFuture<'_, Result<LogState, Fatal<C>>> {
+        let state = self.0.with_raft_state(|state| LogState {
+            leading: state.server_state.is_leader().then(|| *state.vote_ref().leader_id()),
+            voters: state.membership_state.effective().voter_ids().collect(),
+            last: state.log_ids.last().copied(),
+            committed: state.cluster_committed().max(state.local_committed()).copied(),
+        });
+        state.boxed()
     }
 
     /// Sets whether it starts elections.

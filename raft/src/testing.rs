@@ -23,7 +23,7 @@ use tonic::Status;
 pub(crate) use self::clock::Real;
 use crate::network::{ClusterKey, Endpoint, Parts, Transport, TransportOptions};
 use crate::proto as pb;
-use crate::type_config::{C, LogId};
+use crate::type_config::C;
 
 /// Generous: tests run on loaded machines.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
@@ -66,6 +66,8 @@ pub(crate) struct Follower {
     pub(crate) heartbeats: AtomicU64,
     /// Notified when it is sent a copy of the state.
     pub(crate) copied: Notify,
+    /// With a status, it answers like a leader of version 0.2 that has heard from nobody in its term.
+    pub(crate) leads: Option<pb::GroupStatus>,
 }
 
 fn refused<T>() -> Result<T, Status> {
@@ -124,11 +126,11 @@ impl Endpoint for Follower {
         refused()
     }
 
-    fn recall(&self, _: NodeId) -> Option<Option<LogId>> {
-        None
+    async fn recall(&self, _: NodeId) -> Result<pb::RecallReply, Status> {
+        Ok(pb::RecallReply { leads: self.leads.is_some(), ..pb::RecallReply::default() })
     }
 
     fn status(&self) -> pb::GroupStatus {
-        pb::GroupStatus::default()
+        self.leads.clone().unwrap_or_default()
     }
 }

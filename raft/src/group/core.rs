@@ -13,10 +13,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::batcher::Batcher;
 use super::cut_off;
+use super::hold::Hold;
 use super::leadership::{self, Heard};
 use super::proposal::{Item, Kinds, Load};
 use super::read::ReadGate;
-use super::recall::{self, Hold};
+use super::recall;
 use super::succession;
 use super::trim;
 use crate::config::GroupOptions;
@@ -55,7 +56,7 @@ pub(crate) struct Core<M: StateMachine> {
     /// Set if the next copy of the state is not for a follower.
     pub(super) copy_apart: Arc<AtomicBool>,
     pub(super) log_closed: Mutex<Option<oneshot::Receiver<()>>>,
-    pub(super) hold: Hold,
+    pub(super) hold: Arc<Hold>,
 }
 
 /// A replicated group over the state machine `M`. Cheap to clone.
@@ -104,14 +105,14 @@ impl<M: StateMachine> Group<M> {
         let (log_handle, fault) = (log.handle(), log.fault());
         let overdue = watch::Sender::new(0);
         let raft = build(&options, transport, &metrics, overdue.subscribe(), log, adapter).await?;
-        let hold = Hold::open(&options.log_dir, last)?;
+        let hold = Arc::new(Hold::open(&options.log_dir, last)?);
         for (node, address) in others(&members, transport.node()) {
             transport.inner.hint(node, &address);
         }
         // If this folder is an old copy, the node must not vote. So it asks before it takes part.
-        if let Some(known) = recall::ask(&transport.inner, &name, []).await {
-            hold.heard(&name, known, last);
-            hold.store()?;
+        let answers = recall::ask_all(&transport.inner, &name).await;
+        for answer in answers.values() {
+            answer.apply(&name, &hold, last);
         }
         raft.allow_elections(!hold.is_held());
         running.store(true, Ordering::Release);
@@ -143,7 +144,7 @@ impl<M: StateMachine> Group<M> {
             metrics,
             options,
         });
-        core.start(items, leadership_tx, registry);
+        core.start(items, leadership_tx, answers.into_keys().collect(), registry);
         Ok(Self { core })
     }
 
@@ -293,12 +294,13 @@ impl<M: StateMachine> Core<M> {
         self: &Arc<Self>,
         items: mpsc::UnboundedReceiver<Item<M::Command>>,
         leadership: watch::Sender<Leadership>,
+        answered: BTreeSet<NodeId>,
         registry: &Registry,
     ) {
         let name = &self.options.name;
         self.tasks.spawn(leadership::watch(Arc::clone(self), leadership));
         self.tasks.spawn(cut_off::run(Arc::clone(self)));
-        self.tasks.spawn(recall::run(Arc::clone(self)));
+        self.tasks.spawn(recall::run(Arc::clone(self), answered));
         self.tasks.spawn(succession::run(Arc::clone(self)));
         self.tasks.spawn(Batcher::new(Arc::clone(self), items).run());
         self.tasks.spawn(trim::run(Arc::clone(self)));

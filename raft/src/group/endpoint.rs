@@ -1,6 +1,6 @@
 //! Handles requests from other nodes for this node's part of a group.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -24,7 +24,7 @@ use super::proposal::{Item, Outcome, Pending, Ticket, Waiter};
 use crate::network::{Endpoint, Parts, Rooms};
 use crate::proto::{self as pb, Malformed};
 use crate::state_machine::{Incoming, SnapshotSource, mark_of};
-use crate::type_config::{C, LogId, SnapshotMeta};
+use crate::type_config::{C, SnapshotMeta};
 
 /// Upper limit on the time spent on a forwarded proposal or read, regardless of the caller's timeout.
 const LONGEST: Duration = Duration::from_secs(60);
@@ -110,6 +110,7 @@ impl<M: StateMachine> Core<M> {
     ) -> Result<pb::SnapshotReply, Status> {
         let malformed = |error: Malformed| Status::from(error);
         let vote = pb::vote_from(header.vote.as_ref()).map_err(malformed)?;
+        self.hold.check_leader(&vote)?;
         let state = header.state.as_ref().ok_or_else(|| Status::invalid_argument("no state"))?;
         let (last_log_id, last_membership) = pb::state_from(state).map_err(malformed)?;
         let meta = SnapshotMeta { last_log_id, last_membership };
@@ -174,17 +175,24 @@ impl<M: StateMachine> Endpoint for Core<M> {
     ) -> BoxStream<'static, Result<StreamAppendResult<C>, Status>> {
         let hear = self.hear();
         let (rooms, at_end) = (self.transport.rooms().clone(), self.transport.rooms().clone());
+        let hold = Arc::clone(&self.hold);
+        let deposed = Arc::new(OnceLock::new());
+        let was_deposed = Arc::clone(&deposed);
+        let requests = requests.take_while(move |request| {
+            let checked = hold.check_leader(&request.vote).map_err(|refusal| deposed.set(refusal));
+            futures::future::ready(checked.is_ok())
+        });
         let taken = requests.inspect(hear).take_while(move |request| {
             futures::future::ready(request.entries.is_empty() || full(&rooms).is_none())
         });
         let answers = self.raft.append(taken.boxed()).map(|result| result.map_err(fatal));
         // The error makes the leader pause.
-        let refusal =
-            futures::stream::once(async move { full(&at_end).map(Err) }).filter_map(futures::future::ready);
-        answers.chain(refusal).boxed()
+        let refusal = async move { was_deposed.get().cloned().or_else(|| full(&at_end)).map(Err) };
+        answers.chain(futures::stream::once(refusal).filter_map(futures::future::ready)).boxed()
     }
 
     async fn heartbeat(&self, request: AppendEntriesRequest<C>) -> Result<StreamAppendResult<C>, Status> {
+        self.hold.check_leader(&request.vote)?;
         self.hear()(&request);
         if let Some(refusal) = full(self.transport.rooms()).filter(|_| !request.entries.is_empty()) {
             return Err(refusal);
@@ -198,17 +206,18 @@ impl<M: StateMachine> Endpoint for Core<M> {
     }
 
     async fn vote(&self, request: VoteRequest<C>) -> Result<VoteResponse<C>, Status> {
-        self.hold.check()?;
+        self.hold.check_candidate(request.last_log_id)?;
         self.raft.vote(request).await.map_err(fatal)
     }
 
     async fn pre_vote(&self, request: VoteRequest<C>) -> Result<VoteResponse<C>, Status> {
-        self.hold.check()?;
+        self.hold.check_candidate(request.last_log_id)?;
         self.raft.pre_vote(request).await.map_err(fatal)
     }
 
     async fn transfer(&self, request: TransferLeaderRequest<C>) -> Result<TransferLeaderResponse<C>, Status> {
-        self.hold.check()?;
+        // The next leader stands for election only once its log ends there.
+        self.hold.check_candidate(request.last_log_id().copied())?;
         self.raft.take_over(request).await.map_err(fatal)
     }
 
@@ -245,11 +254,8 @@ impl<M: StateMachine> Endpoint for Core<M> {
         })
     }
 
-    fn recall(&self, node: NodeId) -> Option<Option<LogId>> {
-        self.leading()?;
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        Some(metrics.replication.as_ref()?.get(&node.0).copied().flatten())
+    async fn recall(&self, node: NodeId) -> Result<pb::RecallReply, Status> {
+        self.answer_recall(node).await.map_err(fatal)
     }
 
     fn status(&self) -> pb::GroupStatus {

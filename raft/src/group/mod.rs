@@ -6,8 +6,11 @@ mod core;
 mod cut_off;
 mod endpoint;
 mod forward;
+mod hold;
 mod lanes;
 mod leadership;
+#[cfg(test)]
+mod old_copy;
 mod proposal;
 mod read;
 mod recall;
@@ -18,7 +21,7 @@ mod succession;
 mod transfer;
 mod trim;
 
-pub(crate) use recall::accept;
+pub(crate) use hold::accept;
 
 pub use self::copy::{Copy, Copying};
 pub use self::core::{Group, GroupStatus};

@@ -1,275 +1,216 @@
-//! Keeps a node with an old copy of its data folder from voting: its vote could elect a leader that lacks committed entries. A
-//! node cannot tell by itself that its folder was restored to an earlier state, but the leader knows which entries the node has
-//! acknowledged. So a node asks before it takes part, and if its log ends earlier, it withholds its vote until it has caught up.
+//! Keeps a node with an old copy of its data folder from electing a leader that lacks committed entries. A node cannot tell by
+//! itself that its folder was restored to an earlier state. So at every start, it asks each other node once how far its log
+//! must reach, and [holds](super::hold) its vote until it does. [`hub_core::membership::recall`] decides the answer.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use hub_core::error::chain;
 use hub_core::id::NodeId;
+use hub_core::membership::recall::{Position, Role, required};
 use hub_core::port::StateMachine;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
-use prost::Message;
-use tonic::Status;
 
 use super::core::Core;
-use crate::durable;
-use crate::log_store::OpenError;
+use super::hold::Hold;
 use crate::network::Inner;
-use crate::proto::{self as pb, log_id_from, log_id_to};
-use crate::type_config::{C, LogId};
+use crate::proto::{self as pb, HubClient, log_id_from, log_id_to};
+use crate::type_config::{C, LogId, log_id};
 
-/// Time limit for the other nodes' answers.
+/// Time limit for another node's answer.
 const ANSWER: Duration = Duration::from_secs(2);
-/// How often to check whether the log has caught up.
+/// How often to check whether the log has caught up, and to ask while an election may begin.
 const LOOK: Duration = Duration::from_millis(100);
-/// How often to ask until a leader has answered.
+/// How often to ask while there is a leader.
 const ASK: Duration = Duration::from_millis(500);
 
-/// Withholds a node's vote until its log reaches an entry that it had acknowledged before.
-#[derive(Debug)]
-pub(super) struct Hold {
-    file: File,
-    until: Mutex<Option<LogId>>,
-    /// Whether the file matches `until`.
-    stored: AtomicBool,
-}
-
-/// A leader's answer.
+/// Another node's answer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Known {
-    acknowledged: Option<LogId>,
+pub(super) struct Answer {
+    /// The position that this node's log must reach.
+    required: Option<LogId>,
+    /// The last entry that this node has acknowledged to the answering one.
+    matched: Option<LogId>,
 }
 
-impl Hold {
-    /// Reads the state from the folder.
-    pub(super) fn open(log_dir: &Path, last: Option<LogId>) -> Result<Self, OpenError> {
-        let file = File(log_dir.to_owned());
-        let until = file.read()?;
-        let hold = Self { file, until: Mutex::new(until), stored: AtomicBool::new(true) };
-        hold.release(last);
-        hold.store()?;
-        Ok(hold)
-    }
-
-    fn until(&self) -> MutexGuard<'_, Option<LogId>> {
-        self.until.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn set(&self, until: Option<LogId>) {
-        *self.until() = until;
-        self.stored.store(false, Ordering::Release);
-    }
-
-    pub(super) fn is_held(&self) -> bool {
-        self.until().is_some()
-    }
-
-    /// Updates the file to match `until`. Can be repeated after an error.
-    pub(super) fn store(&self) -> Result<(), OpenError> {
-        if self.stored.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        let until = *self.until();
-        match until {
-            Some(until) => self.file.write(until)?,
-            None => self.file.remove()?,
-        }
-        self.stored.store(true, Ordering::Release);
-        Ok(())
-    }
-
-    /// Refuses to take part in elections while the vote is withheld.
-    pub(super) fn check(&self) -> Result<(), Status> {
-        if self.is_held() {
-            return Err(Status::failed_precondition(
-                "this node's folder is an old copy that has not caught up",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Handles a leader's answer; `last` is the last entry of this node's log.
-    pub(super) fn heard(&self, group: &str, known: Known, last: Option<LogId>) {
-        let Some(until) = known.acknowledged.filter(|until| Some(*until) > last) else { return };
-        if Some(until) <= *self.until() {
-            return;
-        }
-        self.set(Some(until));
-        let (has, had) = (last.map_or(0, |id| id.index()), until.index());
-        tracing::warn!(
-            group,
-            has,
-            had,
-            "this folder is an old copy: it lacks entries that the node has acknowledged, so the node does not vote until it has caught up"
-        );
-    }
-
-    /// Allows voting again if the log has caught up.
-    fn release(&self, last: Option<LogId>) {
-        if self.is_held() && last >= *self.until() {
-            self.set(None);
-            tracing::info!("the old copy has caught up: this node votes again");
+impl Answer {
+    /// Holds the vote if this node's log, which ends at `last`, is too short.
+    pub(super) fn apply(self, group: &str, hold: &Hold, last: Option<LogId>) {
+        hold.require(self.required, last);
+        // Any node that was away is behind. Only a lost acknowledgement proves an old copy.
+        if self.matched > last {
+            tracing::warn!(
+                group,
+                has = index(last),
+                had = index(self.matched),
+                "this folder is an old copy: it lacks entries that the node has acknowledged, so the node votes only for nodes that have them until it has caught up"
+            );
         }
     }
+}
+
+fn index(id: Option<LogId>) -> u64 {
+    id.map_or(0, |id| id.index())
+}
+
+fn position(id: LogId) -> Position {
+    let leader = id.committed_leader_id();
+    Position { leader: (leader.term, leader.node_id), index: id.index() }
+}
+
+fn required_id(role: Role, committed: Option<LogId>) -> Option<LogId> {
+    let Position { leader: (term, node), index } = required(role, committed.map(position))?;
+    Some(log_id(term, node, index))
 }
 
 impl<M: StateMachine> Core<M> {
-    /// Asks until a leader has answered, and withholds the vote for as long as necessary, even if that cannot be stored.
-    async fn recall(&self) -> Result<(), Fatal<C>> {
-        let (mut answered, mut stored) = (false, true);
-        while !answered || !stored || self.hold.is_held() {
-            if !answered && self.leading().is_none() {
-                let status = self.status();
-                let others = status.voters.into_iter().chain(status.learners);
-                if let Some(known) = ask(&self.transport.inner, &self.options.name, others).await {
-                    answered = true;
-                    self.hold.heard(&self.options.name, known, self.raft.last().await?);
-                }
+    /// Answers a node that has started.
+    pub(super) async fn answer_recall(&self, node: NodeId) -> Result<pb::RecallReply, Fatal<C>> {
+        let state = self.raft.log_state().await?;
+        let progress = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.replication.as_ref().and_then(|followers| followers.get(&node.0).copied())
+        };
+        let matched = progress.flatten();
+        let role = match state.leading {
+            Some(id) => Role::Leader { leader: (id.term, id.node_id), matched: matched.map(position) },
+            None if state.voters.contains(&self.transport.node().0) => {
+                Role::Voter { last: state.last.map(position) }
             }
-            answered |= self.leading().is_some();
-            self.hold.release(self.raft.last().await?);
-            self.raft.allow_elections(!self.hold.is_held());
+            None => Role::Learner,
+        };
+        let required = required_id(role, state.committed);
+        // Version 0.2 reports an old copy whenever its log ends before this entry, so it gets the one that it has acknowledged
+        // in this term, if there is one.
+        let in_this_term = matched.filter(|id| Some(*id.committed_leader_id()) == state.leading);
+        let acknowledged = in_this_term.or(required).filter(|_| progress.is_some());
+        let encode = |id: Option<LogId>| id.as_ref().map(log_id_to);
+        Ok(pb::RecallReply {
+            acknowledged: encode(acknowledged),
+            leads: state.leading.is_some(),
+            answer: Some(pb::RecallAnswer { required: encode(required), matched: encode(matched) }),
+        })
+    }
+
+    /// All other nodes that this one knows. The members may have changed since it last heard of them.
+    fn other_nodes(&self) -> BTreeSet<NodeId> {
+        let status = self.status();
+        let mut nodes = known_nodes(&self.transport.inner);
+        nodes.extend(status.voters.into_iter().chain(status.learners));
+        nodes.remove(&self.transport.node());
+        nodes
+    }
+
+    /// Asks a node until it answers; `None` if it leaves the cluster first.
+    async fn ask_until_answered(&self, node: NodeId) -> Option<Answer> {
+        while self.other_nodes().contains(&node) {
+            if let Some(answer) = ask(&self.transport.inner, &self.options.name, node).await {
+                return Some(answer);
+            }
+            let has_leader = self.leadership.borrow().leader.is_some();
+            tokio::time::sleep(if has_leader { ASK } else { LOOK }).await;
+        }
+        None
+    }
+
+    /// Asks all nodes that are not among `asked`, and holds the vote for as long as necessary, even if that cannot be stored.
+    /// One answer is not enough: it may come from a node that lags, or from a leader that has been replaced.
+    async fn recall(&self, mut asked: BTreeSet<NodeId>) -> Result<(), Fatal<C>> {
+        let group = &self.options.name;
+        let mut questions = FuturesUnordered::new();
+        let mut stored = true;
+        let mut was_blocked = false;
+        loop {
+            let unasked = self.other_nodes().into_iter().filter(|node| asked.insert(*node));
+            questions.extend(unasked.map(|node| self.ask_until_answered(node)));
+            if self.hold.is_held() {
+                self.hold.release(self.raft.last().await?);
+            }
+            let is_held = self.hold.is_held();
+            self.raft.allow_elections(!is_held);
             let result = self.hold.store();
             if let Err(error) = &result
                 && stored
             {
-                let (group, error) = (&self.options.name, chain(error));
-                tracing::error!(%group, %error, "cannot store whether this node may vote, trying again");
+                tracing::error!(%group, error = %chain(error), "cannot store whether this node may vote, trying again");
             }
             stored = result.is_ok();
-            tokio::time::sleep(if answered { LOOK } else { ASK }).await;
+            let is_blocked =
+                is_held && self.heard.is_lost() && self.status().voters.contains(&self.transport.node());
+            if is_blocked && !was_blocked {
+                tracing::warn!(
+                    %group,
+                    needs = index(self.hold.until()),
+                    "there is no leader, and this node lacks entries that it may have acknowledged: it votes only for a node that has them, so start the other nodes"
+                );
+            }
+            was_blocked = is_blocked;
+            if questions.is_empty() && stored && !is_held {
+                return Ok(());
+            }
+            tokio::select! {
+                Some(answer) = questions.next() => {
+                    if let Some(answer) = answer {
+                        answer.apply(group, &self.hold, self.raft.last().await?);
+                    }
+                }
+                () = tokio::time::sleep(if is_held { LOOK } else { ASK }) => {}
+            }
         }
-        Ok(())
     }
 }
 
-/// Runs in the background and keeps an old copy from voting.
-pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>) {
+/// Runs in the background until all other nodes have answered and the log has caught up. `answered` need not be asked again.
+pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>, answered: BTreeSet<NodeId>) {
     // `leadership::watch` reports a failure of the group.
-    drop(core.recall().await);
+    drop(core.recall(answered).await);
 }
 
-/// The last entry that the group's leader knows this node to have acknowledged; `None` if no leader answers. Asks all known
-/// nodes, because the members may have changed since this node last heard of them.
-pub(super) async fn ask(
-    transport: &Arc<Inner>,
-    group: &str,
-    members: impl IntoIterator<Item = NodeId>,
-) -> Option<Known> {
-    let met = transport.places().into_iter().map(|(node, _)| node);
-    let others: BTreeSet<NodeId> =
-        members.into_iter().chain(met).filter(|node| *node != transport.node).collect();
-    let asked = others.into_iter().map(|node| async move {
-        let client = transport.calls(node);
-        let request = pb::RecallRequest { group: group.to_owned() };
-        let reply = tokio::time::timeout(ANSWER, client.recall(request)).await.ok()?.ok()?;
-        reply.leads.then(|| Known { acknowledged: reply.acknowledged.as_ref().map(log_id_from) })
-    });
-    join_all(asked).await.into_iter().flatten().max_by_key(|known| known.acknowledged)
+/// The other nodes whose addresses are known.
+fn known_nodes(transport: &Inner) -> BTreeSet<NodeId> {
+    transport.places().into_iter().map(|(node, _)| node).filter(|node| *node != transport.node).collect()
 }
 
-/// The file that stores which entry the log has to reach, for the time after a restart: the entry's id and a checksum.
-#[derive(Debug)]
-struct File(PathBuf);
-
-const NAME: &str = "hold";
-
-impl File {
-    fn read(&self) -> Result<Option<LogId>, OpenError> {
-        let path = self.0.join(NAME);
-        let Some(bytes) = durable::read(&path).map_err(|error| self.failed(error))? else { return Ok(None) };
-        let (body, checksum) = bytes.split_at(bytes.len().saturating_sub(4));
-        let is_intact = crc32c::crc32c(body).to_be_bytes() == *checksum;
-        let id = pb::LogId::decode(body).ok().filter(|_| is_intact);
-        let damaged =
-            || OpenError::Damaged { what: "note", path, detail: "its checksum does not match".to_owned() };
-        id.as_ref().map(log_id_from).map(Some).ok_or_else(damaged)
-    }
-
-    fn write(&self, until: LogId) -> Result<(), OpenError> {
-        let mut bytes = log_id_to(&until).encode_to_vec();
-        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
-        durable::write_durably(&self.0, NAME, &bytes).map_err(|error| self.failed(error))
-    }
-
-    fn remove(&self) -> Result<(), OpenError> {
-        durable::remove(&self.0, NAME).map_err(|error| self.failed(error))
-    }
-
-    fn failed(&self, source: std::io::Error) -> OpenError {
-        OpenError::Io { path: self.0.clone(), source }
-    }
+/// Asks all known nodes once, and returns the answers that came in time.
+pub(super) async fn ask_all(transport: &Arc<Inner>, group: &str) -> BTreeMap<NodeId, Answer> {
+    let nodes = known_nodes(transport).into_iter();
+    let asked = nodes.map(|node| async move { Some((node, ask(transport, group, node).await?)) });
+    join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Accepts the loss of the missing entries, so that the node votes with the log it has. Blocks.
-pub(crate) fn accept(log_dir: &Path) -> Result<(), OpenError> {
-    File(log_dir.to_owned()).remove()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::type_config::log_id;
-
-    #[test]
-    fn a_vote_is_held_back_until_the_log_is_as_long_as_it_was() {
-        let dir = tempfile::tempdir().unwrap();
-        let known = |index| Known { acknowledged: Some(log_id(2, 1, index)) };
-        let last = |index| Some(log_id(2, 1, index));
-        let hold = Hold::open(dir.path(), last(5)).unwrap();
-        hold.heard("toys", known(5), last(5));
-        hold.heard("toys", Known { acknowledged: None }, last(5));
-        assert!(!hold.is_held() && hold.check().is_ok());
-        hold.heard("toys", known(9), last(5));
-        assert!(hold.is_held() && hold.check().is_err());
-        hold.store().unwrap();
-        // The node restarts before it has caught up.
-        drop(hold);
-        let hold = Hold::open(dir.path(), last(8)).unwrap();
-        assert!(hold.is_held());
-        hold.release(last(9));
-        hold.store().unwrap();
-        assert!(!hold.is_held() && !Hold::open(dir.path(), last(8)).unwrap().is_held());
-    }
-
-    #[test]
-    fn a_disk_that_fails_for_a_moment_changes_nothing() {
-        let dir = tempfile::tempdir().unwrap();
-        let last = |index| Some(log_id(2, 1, index));
-        let hold = Hold::open(dir.path(), last(5)).unwrap();
-        // A folder in the way of the file makes each attempt fail.
-        let in_the_way = dir.path().join(format!("{NAME}.tmp"));
-        std::fs::create_dir(&in_the_way).unwrap();
-        hold.heard("toys", Known { acknowledged: last(9) }, last(5));
-        assert!(hold.store().is_err() && hold.store().is_err());
-        assert!(hold.is_held(), "the vote is withheld all the same");
-        std::fs::remove_dir(&in_the_way).unwrap();
-        hold.store().unwrap();
-        assert!(Hold::open(dir.path(), last(5)).unwrap().is_held());
-    }
-
-    #[test]
-    fn what_is_noted_is_read_again_or_known_to_be_damaged() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = File(dir.path().to_owned());
-        assert_eq!(file.read().unwrap(), None);
-        file.write(log_id(3, 2, 700)).unwrap();
-        assert_eq!(file.read().unwrap(), Some(log_id(3, 2, 700)));
-        let path = dir.path().join(NAME);
-        let whole = std::fs::read(&path).unwrap();
-        for at in 0..whole.len() {
-            let mut flipped = whole.clone();
-            flipped[at] ^= 4;
-            std::fs::write(&path, flipped).unwrap();
-            assert!(file.read().is_err(), "byte {at}");
+/// `None` if the node does not answer in time, has not opened the group, or is a follower of version 0.2.
+async fn ask(transport: &Arc<Inner>, group: &str, node: NodeId) -> Option<Answer> {
+    let client = transport.calls(node);
+    let asked = async {
+        let reply = client.recall(pb::RecallRequest { group: group.to_owned() }).await.ok()?;
+        let decode = |id: Option<pb::LogId>| id.as_ref().map(log_id_from);
+        match reply.answer {
+            Some(answer) => {
+                Some(Answer { required: decode(answer.required), matched: decode(answer.matched) })
+            }
+            None if reply.leads => ask_leader_of_0_2(&client, group, node).await,
+            None => None,
         }
-        accept(dir.path()).unwrap();
-        accept(dir.path()).unwrap();
-        assert_eq!(file.read().unwrap(), None);
-    }
+    };
+    tokio::time::timeout(ANSWER, asked).await.ok()?
+}
+
+/// A leader of version 0.2 answers only with what was acknowledged in its term. Its status has the rest.
+async fn ask_leader_of_0_2(client: &HubClient, group: &str, node: NodeId) -> Option<Answer> {
+    let groups = client.status(pb::StatusRequest {}).await.ok()?.groups;
+    // A leader without a majority names no leader.
+    let status =
+        groups.iter().find(|status| status.group == group && [0, node.0].contains(&status.leader))?;
+    // It must still lead after the status. Otherwise, the term there could be that of another leader.
+    let reply = client.recall(pb::RecallRequest { group: group.to_owned() }).await.ok()?;
+    let matched = reply.acknowledged.as_ref().map(log_id_from);
+    let role = Role::Leader { leader: (status.term, node.0), matched: matched.map(position) };
+    let committed = log_id(status.term, node.0, status.committed_index);
+    reply.leads.then(|| Answer { required: required_id(role, Some(committed)), matched })
 }

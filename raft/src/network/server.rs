@@ -22,7 +22,7 @@ use super::transport::Inner;
 use super::{breaker, copies};
 use crate::proto::raft_server::Raft;
 use crate::proto::{self as pb, Hub, Malformed};
-use crate::type_config::{C, LogId};
+use crate::type_config::C;
 
 /// Parts of a snapshot as they arrive.
 pub(crate) type Parts = BoxStream<'static, Result<bytes::Bytes, Status>>;
@@ -42,8 +42,8 @@ pub(crate) trait Endpoint: Send + Sync {
     async fn propose(&self, request: pb::ProposeRequest) -> Result<pb::ProposeReply, Status>;
     async fn read_index(&self, request: pb::ReadIndexRequest) -> Result<pb::ReadIndexReply, Status>;
     async fn hand_over(&self, request: pb::CommandRequest) -> Result<pb::CommandReply, Status>;
-    /// The last entry that the node is known to have acknowledged, if any; `None` if this node does not lead.
-    fn recall(&self, node: NodeId) -> Option<Option<LogId>>;
+    /// Tells a node that has started how far its log must reach.
+    async fn recall(&self, node: NodeId) -> Result<pb::RecallReply, Status>;
     fn status(&self) -> pb::GroupStatus;
 }
 
@@ -216,10 +216,7 @@ impl Hub for Service {
     async fn recall(&self, request: Request<pb::RecallRequest>) -> Result<pb::RecallReply, Status> {
         Self::member(&request)?;
         let node = request.extensions().get::<Peer>().map_or(NodeId(0), |peer| peer.node);
-        let group = self.transport.group(&request.into_inner().group);
-        let known = group.and_then(|group| group.recall(node));
-        let acknowledged = known.flatten().as_ref().map(pb::log_id_to);
-        Ok(pb::RecallReply { acknowledged, leads: known.is_some() })
+        self.group(&request.into_inner().group)?.recall(node).await
     }
 
     async fn wall_clock(&self, request: Request<pb::WallClockRequest>) -> Result<pb::WallClockReply, Status> {
@@ -232,6 +229,7 @@ impl Hub for Service {
         Ok(pb::StatusReply {
             node: self.transport.node.0,
             cluster: self.transport.cluster.to_be_bytes().to_vec().into(),
+            generation: self.transport.generation,
             version: self.transport.version.to_string(),
             groups: self.transport.groups().iter().map(|group| group.status()).collect(),
             disk_low: self.transport.rooms.now() > Room::Enough,
