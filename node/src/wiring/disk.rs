@@ -1,12 +1,13 @@
 //! Tracks the free disk space: the other nodes are informed, and new messages are refused while a majority has no room for
-//! them. A node whose messages are in a database needs room only for the cluster's log.
+//! them. The logs give up the space that the disk lacks. A node whose messages are in a database needs room only for the
+//! cluster's log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::membership::room::{Room, takes_messages};
 use hub_node_runtime::groups::MessageGroup;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
+use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{Rooms, Transport};
 use hub_storage::sqlite::Store;
 use tracing::{error, info, warn};
@@ -20,14 +21,23 @@ const LOOK: Duration = Duration::from_millis(250);
 /// Below this free space, a node without messages writes nothing any more, because a full disk would stop it.
 const RESERVE: u64 = 32 << 20;
 
+/// Below this free space, the logs are not shortened for space: even that writes a record.
+const FOR_PURGE: u64 = 1 << 20;
+
 const KIND: TaskKind =
     TaskKind { name: "disk", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 
 /// Watches the disk of a node that stores messages.
-pub(super) fn watch_messages(tasks: &Tasks, transport: &Transport, group: &MessageGroup, store: &Arc<Store>) {
+pub(super) fn watch_messages(
+    base: &Base,
+    transport: &Transport,
+    folder: &DataFolder,
+    group: &MessageGroup,
+    store: &Arc<Store>,
+) {
     let (me, rooms) = (transport.node(), transport.rooms().clone());
     let (group, store) = (group.clone(), Arc::clone(store));
-    watch(tasks, transport.rooms(), move || {
+    watch(base, transport.rooms(), folder, move |_, _| {
         let room = store.room();
         let is_low = |node| if node == me { room > Room::Enough } else { rooms.is_low(node) };
         store.crowd(!takes_messages(&group.status().voters, is_low));
@@ -38,12 +48,9 @@ pub(super) fn watch_messages(tasks: &Tasks, transport: &Transport, group: &Messa
 /// Watches the disk of a node whose messages are in a database. It refuses no messages. If space is low, it lets other nodes
 /// lead; if hardly any is left, it stops writing its log.
 pub(super) fn watch_log(base: &Base, transport: &Transport, folder: &DataFolder) {
-    let (folder, known) = (folder.path().to_owned(), transport.rooms().own());
-    let limit = base.settings.part(|now| now.messages.disk_limit());
-    watch(&base.tasks, transport.rooms(), move || {
-        // If the file system does not answer, the next write shows whether there is space.
-        let (free, size) = space(&folder).unwrap_or((u64::MAX, 0));
-        let room = room_for_log(free, limit.get().of(size));
+    let known = transport.rooms().own();
+    watch(base, transport.rooms(), folder, move |free, least| {
+        let room = room_for_log(free, least);
         if room != *known.borrow() {
             tell(room, free);
         }
@@ -51,17 +58,37 @@ pub(super) fn watch_log(base: &Base, transport: &Transport, folder: &DataFolder)
     });
 }
 
-fn watch(tasks: &Tasks, rooms: &Rooms, look: impl Fn() -> Room + Send + Sync + 'static) {
-    let (rooms, look) = (rooms.clone(), Arc::new(look));
-    tasks.restarting(KIND, move |_| {
-        let (rooms, look) = (rooms.clone(), Arc::clone(&look));
+/// `look` gets the free bytes, and how many should stay free.
+fn watch(
+    base: &Base,
+    rooms: &Rooms,
+    folder: &DataFolder,
+    look: impl Fn(u64, u64) -> Room + Send + Sync + 'static,
+) {
+    let rooms = rooms.clone();
+    let folder = folder.path().to_owned();
+    let limit = base.settings.part(|now| now.messages.disk_limit());
+    let measure = Arc::new(move || {
+        // If the file system does not answer, the next write shows whether there is space.
+        let (free, size) = space(&folder).unwrap_or((u64::MAX, 0));
+        let least = limit.get().of(size);
+        rooms.set(look(free, least));
+        rooms.set_shortfall(shortfall(free, least));
+    });
+    base.tasks.restarting(KIND, move |_| {
+        let measure = Arc::clone(&measure);
         async move {
             loop {
-                rooms.set(look());
+                measure();
                 tokio::time::sleep(LOOK).await;
             }
         }
     });
+}
+
+/// The bytes that the logs should give up, so that `least` are free.
+const fn shortfall(free: u64, least: u64) -> u64 {
+    if free < FOR_PURGE { 0 } else { least.saturating_sub(free) }
 }
 
 /// `least`: how many bytes should stay free.
@@ -111,6 +138,14 @@ mod tests {
         ] {
             assert_eq!(room_for_log(free * MIB, least * MIB), expected, "{free} of {least} MiB");
         }
+    }
+
+    #[test]
+    fn the_logs_give_up_what_the_reserve_lacks() {
+        const MIB: u64 = 1 << 20;
+        assert_eq!(shortfall(300 * MIB, 256 * MIB), 0);
+        assert_eq!(shortfall(254 * MIB, 256 * MIB), 2 * MIB);
+        assert_eq!(shortfall(4_096, 256 * MIB), 0, "a write to a full disk would stop the node");
     }
 
     #[tokio::test]

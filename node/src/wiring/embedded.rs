@@ -72,7 +72,7 @@ pub async fn open(
     });
     let store = Arc::new(store);
     transport.answer_copies(Arc::clone(&store) as _);
-    disk::watch_messages(&base.tasks, transport, &group, &store);
+    disk::watch_messages(base, transport, folder, &group, &store);
     let room = transport.rooms().own();
     let checks = Arc::new(move || vec![disk_check(*room.borrow())]);
     Ok(MessagePlane {

@@ -1,10 +1,11 @@
-//! Keeps the log short. Entries covered by a checkpoint are purged when there are enough newer ones, or when the log's files
-//! have grown too large. Entries that a live follower lacks stay longer, but not without limit: a follower that cannot keep up
-//! gets a copy of the state instead.
+//! Keeps the log short. Entries covered by a checkpoint are purged when there are enough newer ones, when the log's files have
+//! grown too large, or when the disk lacks free space. Entries that a live follower lacks stay longer, but not without limit: a
+//! follower that cannot keep up gets a copy of the state instead.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::membership::room::Room;
 use hub_core::port::StateMachine;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -36,13 +37,17 @@ struct Reach {
     lacked: Option<u64>,
 }
 
-/// The files of a log that has grown too large.
+/// The files of a log that is too large for its limit or for the disk.
 #[derive(Clone, Copy, Debug, Default)]
 struct Large {
     /// The files above the limit. They stay while followers lack their entries.
     surplus: Option<Surplus>,
     /// The files above the higher limit. They go even if followers lack their entries.
     excess: Option<Surplus>,
+    /// The files whose space the disk lacks. They stay while followers lack their entries: a copy of the state needs more.
+    shortfall: Option<Surplus>,
+    /// The disk may have no room for a checkpoint, so none is made for `shortfall`.
+    is_disk_spent: bool,
 }
 
 /// The steps that shorten the log.
@@ -63,7 +68,8 @@ fn steps(reach: Reach, large: Large, options: &GroupOptions) -> Steps {
     let (first, covered) = (next(reach.purged), next(reach.checkpoint));
     let lacked = reach.lacked.unwrap_or(u64::MAX);
     let end = |files: Option<Surplus>| next(files.map(|files| files.last));
-    let too_large = end(large.surplus).min(lacked).max(end(large.excess));
+    let for_space = end(large.shortfall).min(if large.is_disk_spent { covered } else { u64::MAX });
+    let too_large = end(large.surplus).max(for_space).min(lacked).max(end(large.excess));
     let too_many = covered.saturating_sub(options.keep_entries).min(lacked);
     let worth = WORTH.min(options.checkpoint_every).max(1);
     let too_many = if too_many >= first + worth { too_many } else { 0 };
@@ -96,10 +102,15 @@ impl<M: StateMachine> Core<M> {
 
     fn large(&self) -> Large {
         let most = self.options.log.max_bytes;
-        let Some(surplus) = self.log.surplus(most, most / 2) else { return Large::default() };
+        let rooms = self.transport.rooms();
         // Delete no more than necessary, so that a follower that has just been sent a copy has time to catch up.
-        let most = most.saturating_mul(FOR_FOLLOWERS);
-        Large { surplus: Some(surplus), excess: self.log.surplus(most, most) }
+        let for_followers = most.saturating_mul(FOR_FOLLOWERS);
+        Large {
+            surplus: self.log.surplus(most, most / 2),
+            excess: self.log.surplus(for_followers, for_followers),
+            shortfall: self.log.oldest(rooms.shortfall()),
+            is_disk_spent: rooms.now() == Room::Spent,
+        }
     }
 
     async fn trim(&self) -> Result<(), Fatal<C>> {
@@ -120,12 +131,14 @@ impl<M: StateMachine> Core<M> {
 }
 
 impl<M: StateMachine> Group<M> {
-    /// Bytes of the log that are due to be deleted.
+    /// Bytes of the log that are deleted as soon as the disk lacks space.
     #[must_use]
     pub fn surplus_log_bytes(&self) -> u64 {
-        let Large { surplus, excess } = self.core.large();
-        let kept = |surplus: &Surplus| self.core.reach().lacked.is_some_and(|lacked| lacked <= surplus.last);
-        surplus.filter(|surplus| !kept(surplus)).or(excess).map_or(0, |files| files.bytes)
+        let Large { surplus, excess, .. } = self.core.large();
+        let lacked = self.core.reach().lacked.unwrap_or(u64::MAX);
+        let unneeded =
+            [self.core.log.oldest(u64::MAX), surplus].into_iter().flatten().find(|files| files.last < lacked);
+        unneeded.or(excess).map_or(0, |files| files.bytes)
     }
 }
 
@@ -141,7 +154,15 @@ pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>) {
 mod tests {
     use std::path::Path;
 
+    use hub_core::id::RequestId;
+    use hub_core::port::{Clock, Replicator, Submitted};
+    use prometheus::Registry;
+    use uuid::Uuid;
+
     use super::*;
+    use crate::state_machine::MemoryOptions;
+    use crate::testing::{LONG, Real, transport, until};
+    use crate::toy::{Set, Toy};
 
     fn options(checkpoint_every: u64, keep_entries: u64) -> GroupOptions {
         let options = GroupOptions::new("toys", Path::new("").to_owned());
@@ -163,7 +184,7 @@ mod tests {
         surplus: Option<u64>,
         options: &GroupOptions,
     ) -> (bool, Option<u64>) {
-        let large = Large { surplus: files(surplus), excess: None };
+        let large = Large { surplus: files(surplus), ..Large::default() };
         let steps = steps(reach(purged, checkpoint), large, options);
         (steps.checkpoint, steps.purge)
     }
@@ -187,7 +208,8 @@ mod tests {
     fn what_a_follower_lacks_stays_up_to_a_limit() {
         let purge = |lacked, surplus, excess| {
             let reach = Reach { lacked: Some(lacked), ..reach(100, 300) };
-            steps(reach, Large { surplus: files(surplus), excess: files(excess) }, &options(50, 100)).purge
+            let large = Large { surplus: files(surplus), excess: files(excess), ..Large::default() };
+            steps(reach, large, &options(50, 100)).purge
         };
         assert_eq!(purge(301, None, None), Some(200), "it has everything");
         assert_eq!(purge(180, None, None), Some(179));
@@ -196,6 +218,48 @@ mod tests {
         assert_eq!(purge(50, Some(250), Some(120)), Some(120));
         assert_eq!(purge(180, Some(250), Some(120)), Some(179), "it has what must go");
         assert_eq!(purge(110, Some(250), Some(400)), Some(300), "only what a checkpoint covers");
+    }
+
+    #[test]
+    fn a_disk_that_lacks_space_takes_it_from_the_log() {
+        let after = |last, lacked, is_disk_spent| {
+            let large = Large { shortfall: files(Some(last)), is_disk_spent, ..Large::default() };
+            let steps = steps(Reach { lacked, ..reach(100, 200) }, large, &options(50, 100));
+            (steps.checkpoint, steps.purge)
+        };
+        assert_eq!(after(150, None, false), (false, Some(150)));
+        assert_eq!(after(300, None, false), (true, Some(200)));
+        assert_eq!(after(300, Some(120), false), (false, Some(119)), "a follower lacks the rest");
+        assert_eq!(after(300, None, true), (false, Some(200)), "no room for a checkpoint");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_log_below_its_limits_shrinks_by_what_the_disk_lacks() {
+        let dir = tempfile::tempdir().unwrap();
+        let (transport, address) = transport(1).await;
+        let mut options = GroupOptions::new("toys", dir.path().join("toys"));
+        options.log.chunk_bytes = 10_000;
+        let log_dir = options.log_dir.clone();
+        let (machine, _) = MemoryOptions { dir: dir.path().join("state") }.build::<Toy>().unwrap();
+        let group = Group::open(options, machine, &transport, None, &Registry::new()).await.unwrap();
+        group.initialize(&address).await.unwrap();
+        for number in 0..50 {
+            let command = Set::Key("key".to_owned(), "x".repeat(4_000));
+            let proposal = Submitted { request: RequestId(Uuid::from_u128(number)), command };
+            group.propose(proposal, Real.instant() + LONG).await.unwrap();
+        }
+        let size = || -> u64 {
+            let files = std::fs::read_dir(&log_dir).unwrap();
+            // A file may be deleted meanwhile.
+            files.filter_map(|file| Some(file.unwrap().metadata().ok()?.len())).sum()
+        };
+        let before = size();
+        assert_eq!(group.status().purged_index, 0);
+        assert!(group.surplus_log_bytes() > 150_000, "the log counts as space for new messages");
+        transport.rooms().set_shortfall(150_000);
+        until("a shorter log", async || size() + 150_000 <= before).await;
+        transport.shutdown().await;
+        group.shutdown().await;
     }
 
     #[test]

@@ -139,6 +139,12 @@ impl LogHandle {
         surplus
     }
 
+    /// The oldest files that hold `bytes` together, or all that can be deleted if they hold less.
+    pub(crate) fn oldest(&self, bytes: u64) -> Option<Surplus> {
+        let rest = self.shared.upgrade()?.read().on_disk_size().saturating_sub(bytes);
+        self.surplus(rest, rest).filter(|_| bytes > 0)
+    }
+
     pub(crate) fn with_stats<T>(&self, read: impl FnOnce(&SyncStats) -> T) -> Option<T> {
         self.shared.upgrade().map(|shared| read(&shared.stats))
     }

@@ -1,6 +1,7 @@
 //! The disk space of each node, as reported by the node itself.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hub_core::id::NodeId;
@@ -11,17 +12,31 @@ use tokio::sync::watch;
 #[derive(Clone, Debug)]
 pub struct Rooms {
     own: Arc<watch::Sender<Room>>,
+    shortfall: Arc<AtomicU64>,
     low: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
 impl Rooms {
     pub(super) fn new() -> Self {
-        Self { own: Arc::new(watch::Sender::new(Room::Enough)), low: Arc::default() }
+        Self {
+            own: Arc::new(watch::Sender::new(Room::Enough)),
+            shortfall: Arc::default(),
+            low: Arc::default(),
+        }
     }
 
     /// Sets this node's disk space.
     pub fn set(&self, room: Room) {
         self.own.send_if_modified(|known| std::mem::replace(known, room) != room);
+    }
+
+    /// Sets how many bytes this node's disk lacks of the space that should stay free. The groups shorten their logs by as much.
+    pub fn set_shortfall(&self, bytes: u64) {
+        self.shortfall.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn shortfall(&self) -> u64 {
+        self.shortfall.load(Ordering::Relaxed)
     }
 
     /// This node's disk space; the receiver follows its changes.
