@@ -285,11 +285,6 @@ fn broker(config: &Config, checker: &mut Checker<'_>) {
 fn forming(config: &Config, checker: &mut Checker<'_>) {
     let raft = &config.raft;
     let expect = usize::from(raft.expect);
-    checker.require(
-        raft.join.is_empty() || expect == 0,
-        "raft.join",
-        "cannot be combined with raft.expect: join a cluster, or form one",
-    );
     let (forms, named) = (expect > 0, !raft.peers.is_empty());
     checker.require_with(&["raft.peers"], !forms || named, "raft.expect", "needs raft.peers");
     checker.require_with(&["raft.expect"], !named || forms, "raft.peers", "needs raft.expect");

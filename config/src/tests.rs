@@ -240,18 +240,20 @@ fn settings_that_do_not_fit_each_other_are_refused() {
     assert!(shared.to_string().contains("raft.listen: must have another port"), "{shared}");
     let lonely = refused(ServeFlags { expect: Some(3), ..ServeFlags::default() });
     assert!(lonely.to_string().contains("raft.expect: needs raft.peers"));
-    let both = refused(ServeFlags {
-        expect: Some(1),
-        peers: vec!["127.0.0.1:1".to_owned()],
-        join: vec!["127.0.0.1:2".to_owned()],
-        ..ServeFlags::default()
-    });
-    assert!(both.to_string().contains("raft.join"));
     let large = refused(ServeFlags {
         set: vec!["messages.max_content_bytes=4MiB".to_owned()],
         ..ServeFlags::default()
     });
     assert!(large.to_string().contains("messages.max_content_bytes: must be between"));
+}
+
+#[test]
+fn a_node_that_formed_its_cluster_can_be_told_to_join() {
+    let forming = file("[raft]\nexpect = 2\npeers = [\"127.0.0.1:1\", \"127.0.0.1:2\"]\n");
+    let flags = ServeFlags { rejoin: true, join: vec!["127.0.0.1:2".to_owned()], ..ServeFlags::default() };
+    let inputs = Inputs { file: Some(forming.path().into()), flags: flags.overrides(), ..Inputs::default() };
+    let raft = load(&inputs).unwrap().config.raft;
+    assert_eq!((raft.expect, raft.join.len()), (2, 1));
 }
 
 #[test]

@@ -58,12 +58,14 @@ pub struct Known {
 impl Known {
     /// Refuses a node that is configured to join another cluster: its folder or its settings are wrong. If its own cluster has
     /// other members, it starts all the same. It finds them without those settings, and the configured node may be the one at
-    /// fault, because it has lost its data.
+    /// fault, because it has lost its data. A restored node starts, too: its settings may still name nodes of the old cluster,
+    /// which [`super::strangers`] reports.
     ///
     /// # Errors
-    /// The node is the only member of its cluster.
+    /// The node is the only member of its cluster, which was never restored or recovered.
     pub fn check(&mut self, members: usize) -> Result<(), CodedError> {
         match self.foreign.take() {
+            Some(_) if members < 2 && self.identity.generation > 1 => Ok(()),
             Some(error) if members < 2 => Err(error),
             Some(error) => {
                 warn!(%error, "this node looks for the other members of its own cluster");
@@ -118,7 +120,9 @@ impl Admission {
             let (nodes, foreign) = self.confirm_membership(&card).await?;
             return Ok(Known { identity, nodes, foreign });
         }
-        let identity = identity.forming(self.base.config.raft.expect);
+        // A node that is told to join forms no cluster, so it does not wait for a majority of `raft.expect`.
+        let raft = &self.base.config.raft;
+        let identity = identity.forming(if raft.join.is_empty() { raft.expect } else { 0 });
         let (identity, nodes) = match self.enter(&card, &bound.raft, folder, startup).await? {
             Entry::Found => (identity.founding(self.base.random()), Nodes::new()),
             Entry::Joined(joined) => {
@@ -485,5 +489,22 @@ pub async fn formed<M: StateMachine>(
     let votes = |voters: Vec<NodeId>| voters.len() >= majority;
     while !(votes(control.status().voters) && messages.is_none_or(|group| votes(group.status().voters))) {
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_node_starts_beside_the_nodes_of_its_old_cluster() {
+        let check = |identity| {
+            let foreign = Some(CodedError::new(code::OTHER_CLUSTER, "another cluster"));
+            Known { identity, nodes: Nodes::new(), foreign }.check(1).map_err(|error| error.code)
+        };
+        let founder = Identity::joiner(1, StoreKind::Embedded).founding(7);
+        assert_eq!(check(founder), Err(code::OTHER_CLUSTER));
+        let restored = Identity::restoring(1, 8, 2, StoreKind::Embedded).restored(NodeId(4));
+        assert_eq!(check(restored), Ok(()));
     }
 }

@@ -24,7 +24,7 @@ pub struct Wire(pub Joiner);
 impl Contact for Wire {
     async fn probe(&self, peer: &str) -> Probe {
         match self.0.probe(peer, PROBE).await {
-            Ok(Seen { cluster: Some(cluster), node }) => Probe::Member(cluster, node),
+            Ok(Seen { cluster: Some(cluster), node, .. }) => Probe::Member(cluster, node),
             Ok(Seen { cluster: None, .. }) => Probe::Fresh,
             Err(_) => Probe::Silent,
         }

@@ -85,7 +85,7 @@ pub(super) async fn open(
     if let Some(group) = messages.group.clone() {
         undo.push(group.shutdown());
     }
-    messages.checks = strangers::watch(base, transport.node(), &control, &state, &messages);
+    messages.checks = strangers::watch(base, transport, &control, &state, &messages);
     Ok(Groups { control, view, state, cluster, messages, delivery, breakers })
 }
 

@@ -55,6 +55,8 @@ pub struct Seen {
     pub cluster: Option<u128>,
     /// Its id there.
     pub node: NodeId,
+    /// The generation of its cluster; 0 if it has none, or does not say.
+    pub generation: u64,
 }
 
 /// Why a node was not admitted.
@@ -140,7 +142,7 @@ impl Joiner {
         });
         let reply = asked.await.map_err(|_| JoinError::Later("no answer in time".to_owned()))??;
         let cluster = Some(id_from(&reply.cluster)).filter(|cluster| *cluster != 0);
-        Ok(Seen { cluster, node: NodeId(reply.node) })
+        Ok(Seen { cluster, node: NodeId(reply.node), generation: reply.generation })
     }
 
     /// Asks a node without a cluster to wait for the one that `founder` creates. `false` if it does not agree.
