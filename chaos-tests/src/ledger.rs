@@ -13,8 +13,11 @@ pub enum Promise {
     Arrives,
     /// It was cancelled with `may_have_arrived: false`: if it ever arrived, the target refused it.
     Never,
-    /// It was cancelled after an attempt without an answer, or the answer to the cancellation was lost: either outcome is
-    /// correct.
+    /// It is cancelled, but may have arrived before.
+    Cancelled,
+    /// A cancellation without an answer may still take effect: the target will accept it, or it ends as cancelled.
+    ArrivesOrCancelled,
+    /// It only has to exist: it may still wait when the test ends.
     Either,
 }
 
@@ -36,6 +39,8 @@ pub struct Balance {
     pub due: usize,
     /// Those of them that the target did not accept.
     pub missing: Vec<String>,
+    /// Messages that the target did not accept, and that must therefore end as cancelled.
+    pub undecided: Vec<String>,
     /// Messages that arrived more than once.
     pub duplicated: usize,
     /// Messages that were certainly cancelled.
@@ -133,7 +138,8 @@ impl Ledger {
                         balance.broken.push(id);
                     }
                 }
-                Promise::Either => {}
+                Promise::ArrivesOrCancelled if !taken.contains(&id) => balance.undecided.push(id),
+                Promise::ArrivesOrCancelled | Promise::Cancelled | Promise::Either => {}
             }
         }
         balance
@@ -167,10 +173,11 @@ mod tests {
         ledger.promise("broken", Promise::Never);
         ledger.promise("kept", Promise::Never);
         ledger.promise("refused", Promise::Never);
-        ledger.promise("either", Promise::Either);
-        ledger.promise("either-too", Promise::Either);
+        ledger.promise("either", Promise::ArrivesOrCancelled);
+        ledger.promise("undecided", Promise::ArrivesOrCancelled);
         let balance = ledger.balance(&[&receiver]);
         assert_eq!((balance.accepted, balance.due, balance.cancelled, balance.duplicated), (8, 3, 3, 1));
+        assert_eq!(balance.undecided, ["undecided"]);
         assert_eq!(
             (balance.missing, balance.broken),
             (vec!["missing".to_owned()], vec!["broken".to_owned()])

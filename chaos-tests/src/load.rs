@@ -130,7 +130,10 @@ impl Shared {
                     // This makes the cancellation race with the delivery.
                     tokio::time::sleep(Duration::from_millis(900 + (number as u64 % 200))).await;
                 }
-                self.ledger.promise(&id, Promise::Either);
+                // The load may be cut off before the answer. A message that is due within the test must end all the same.
+                if delay == 1 {
+                    self.ledger.promise(&id, Promise::ArrivesOrCancelled);
+                }
                 if let Some(promise) = self.cancel(number, &id).await {
                     self.ledger.promise(&id, promise);
                 }
@@ -152,7 +155,7 @@ impl Shared {
         }
     }
 
-    /// Cancels a message; `None` if the answer leaves both outcomes open.
+    /// Cancels a message; `None` if the answer is not one that the hub may give.
     async fn cancel(&self, number: usize, id: &str) -> Option<Promise> {
         let (answer, repeated) =
             self.answered(number, Method::DELETE, &format!("/api/v1/messages/{id}"), None, None).await;
@@ -160,16 +163,16 @@ impl Shared {
         match answer.status {
             200 => match answer.body.get("may_have_arrived").and_then(Value::as_bool) {
                 Some(false) => Some(Promise::Never),
-                Some(true) => None,
+                Some(true) => Some(Promise::Cancelled),
                 None => {
                     self.ledger.unexpected(format!("DELETE: {answer:?}"));
                     None
                 }
             },
             // An earlier request, whose answer was lost, has cancelled it.
-            409 if state == "cancelled" => None,
+            409 if state == "cancelled" => Some(Promise::Cancelled),
             // An earlier one may still be running, and cancel it if the claim is released unused.
-            409 if state == "delivering" && repeated => None,
+            409 if state == "delivering" && repeated => Some(Promise::ArrivesOrCancelled),
             409 => Some(Promise::Arrives),
             _ => {
                 self.ledger.unexpected(format!("DELETE: {answer:?}"));

@@ -9,7 +9,7 @@ use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::{scenario, wait};
 
-use crate::support::{TARGETS, accepted, delivered, nothing_is_lost, receiver};
+use crate::support::{TARGETS, accepted, arrived_or_cancelled, delivered, nothing_is_lost, receiver};
 
 const CAUGHT_UP: Duration = Duration::from_secs(120);
 /// So few that most messages get a log entry of their own, which makes the log long soon.
@@ -60,6 +60,7 @@ fn comes_back(
         let installed = installed(&cluster, follower).await?;
         anyhow::ensure!((installed > 0) == installs, "{installed} snapshots were installed");
         nothing_is_lost(&cluster, &ledger).await?;
+        arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
         delivered(&ledger, &receiver).await.map(drop)
     })
 }

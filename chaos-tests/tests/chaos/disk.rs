@@ -11,7 +11,9 @@ use hub_chaos_tests::node::MIN_FREE_PERCENT;
 use hub_chaos_tests::shim::Fault;
 use hub_chaos_tests::{scenario, sizes, wait};
 
-use crate::support::{TARGETS, accepted, delivered, nothing_is_lost, receiver, send_some};
+use crate::support::{
+    TARGETS, accepted, arrived_or_cancelled, delivered, nothing_is_lost, receiver, send_some,
+};
 
 const STOPS: Duration = Duration::from_secs(60);
 
@@ -78,6 +80,7 @@ fn a_database_file_that_cannot_be_written_stops_the_node_and_loses_nothing() -> 
         cluster.restart_all().await?;
         nothing_is_lost(&cluster, &ledger).await?;
         let balance = delivered(&ledger, &receiver).await?;
+        arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
         anyhow::ensure!(balance.broken.is_empty(), "arrived although cancelled: {:?}", balance.broken);
         Ok(())
     })
@@ -105,6 +108,7 @@ fn a_cluster_outlives_the_failing_disk_of_its_leader() -> anyhow::Result<()> {
         cluster.ready().await?;
         load.finish().await;
         let balance = delivered(&ledger, &receiver).await?;
+        arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
         anyhow::ensure!(balance.broken.is_empty(), "arrived although cancelled: {:?}", balance.broken);
         Ok(())
     })

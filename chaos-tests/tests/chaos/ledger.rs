@@ -12,7 +12,7 @@ use hub_chaos_tests::node::Node;
 use hub_chaos_tests::receiver::{Receiver, UnderWay};
 use hub_chaos_tests::{scenario, sizes, wait};
 
-use crate::support::{TARGETS, accepted, delivered, nothing_is_lost, receiver};
+use crate::support::{TARGETS, accepted, arrived_or_cancelled, delivered, nothing_is_lost, receiver};
 
 /// The fewest requests without an answer at the moment of each fault.
 const UNANSWERED: usize = 100;
@@ -119,6 +119,7 @@ async fn repeated(receiver: &Receiver, under_way: &[UnderWay]) -> anyhow::Result
 
 async fn check(cluster: &Cluster, ledger: &Ledger, receiver: &Receiver) -> anyhow::Result<()> {
     let balance = delivered(ledger, receiver).await?;
+    arrived_or_cancelled(cluster, ledger, receiver).await?;
     ledger.as_expected()?;
     anyhow::ensure!(ledger.repeats() > 0, "no request had to be repeated: the faults did not happen");
     anyhow::ensure!(balance.duplicated > 0, "nothing arrived twice: the faults did not happen");

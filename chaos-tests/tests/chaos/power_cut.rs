@@ -16,7 +16,8 @@ use hub_chaos_tests::shim::Fault;
 use hub_chaos_tests::{scenario, sizes, wait};
 
 use crate::support::{
-    TARGETS, accepted, delivered, keeps_its_promises, lost, nothing_is_lost, receiver, statuses,
+    TARGETS, accepted, arrived_or_cancelled, delivered, keeps_its_promises, lost, nothing_is_lost, receiver,
+    statuses,
 };
 
 /// Requests that wait for an answer when the power fails.
@@ -71,6 +72,7 @@ async fn loses_nothing(folder: &Folder, unsynced: Unsynced) -> anyhow::Result<()
     );
     nothing_is_lost(&cut.cluster, &cut.ledger).await?;
     let balance = delivered(&cut.ledger, &cut.receiver).await?;
+    arrived_or_cancelled(&cut.cluster, &cut.ledger, &cut.receiver).await?;
     anyhow::ensure!(balance.broken.is_empty(), "arrived although cancelled: {:?}", balance.broken);
     Ok(())
 }

@@ -55,6 +55,23 @@ pub(crate) async fn delivered(ledger: &Ledger, receiver: &Receiver) -> anyhow::R
     .await
 }
 
+/// Waits until each message whose cancellation has an unknown outcome has arrived, or is cancelled.
+pub(crate) async fn arrived_or_cancelled(
+    cluster: &Cluster,
+    ledger: &Ledger,
+    receiver: &Receiver,
+) -> anyhow::Result<()> {
+    let url = cluster.urls()?.first().cloned().context("a node")?;
+    wait::until("what has not arrived is cancelled", DELIVERED, async || {
+        for id in ledger.balance(&[receiver]).undecided {
+            let status = status(&cluster.client, &url, &id).await?;
+            anyhow::ensure!(status.as_deref() == Some("cancelled"), "{id} is {status:?}");
+        }
+        Ok(Some(()))
+    })
+    .await
+}
+
 /// The status of every promised message: `None` for one that no longer exists.
 pub(crate) async fn statuses(
     cluster: &Cluster,
@@ -87,7 +104,7 @@ async fn status(client: &Client, url: &str, id: &str) -> anyhow::Result<Option<S
 pub(crate) fn lost(statuses: &BTreeMap<String, (Promise, Option<String>)>) -> Vec<String> {
     let lost = statuses.iter().filter(|(_, (promise, status))| match status.as_deref() {
         None => true,
-        Some(status) => *promise == Promise::Never && status != "cancelled",
+        Some(status) => matches!(promise, Promise::Never | Promise::Cancelled) && status != "cancelled",
     });
     lost.map(|(id, (promise, status))| format!("{id}: {promise:?}, {status:?}")).collect()
 }
@@ -111,6 +128,7 @@ pub(crate) async fn keeps_its_promises(
     load.finish().await;
     ledger.as_expected()?;
     delivered(ledger, receiver).await?;
+    arrived_or_cancelled(cluster, ledger, receiver).await?;
     nothing_is_lost(cluster, ledger).await
 }
 

@@ -17,7 +17,7 @@ use hub_chaos_tests::{sizes, wait};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::support::{TARGETS, accepted, delivered, receiver};
+use crate::support::{TARGETS, accepted, arrived_or_cancelled, delivered, receiver};
 
 /// How long the receiver takes to answer, so that deliveries are under way at any moment.
 pub(crate) const QUICK: Duration = Duration::from_millis(50);
@@ -222,6 +222,7 @@ impl Stage {
         self.ledger.as_expected()?;
         self.ended(limit).await?;
         let balance = delivered(&self.ledger, &self.receiver).await?;
+        arrived_or_cancelled(&self.cluster, &self.ledger, &self.receiver).await?;
         let (broken, few) = (balance.broken.len(), balance.broken.iter().take(5).collect::<Vec<_>>());
         anyhow::ensure!(broken == 0, "{broken} arrived although cancelled, for example {few:?}");
         anyhow::ensure!(balance.cancelled > 0, "nothing was cancelled");
@@ -259,7 +260,8 @@ fn lost(ledger: &Ledger, stored: &HashMap<String, String>) -> Vec<String> {
     let is_kept = |id: &String, promise: Promise| match (promise, stored.get(id).map(String::as_str)) {
         (_, None) => false,
         (Promise::Arrives, Some(status)) => status == "delivered",
-        (Promise::Never, Some(status)) => status == "cancelled",
+        (Promise::Never | Promise::Cancelled, Some(status)) => status == "cancelled",
+        (Promise::ArrivesOrCancelled, Some(status)) => status == "delivered" || status == "cancelled",
         (Promise::Either, Some(_)) => true,
     };
     let broken = ledger.promises().into_iter().filter(|(id, promise)| !is_kept(id, *promise));
