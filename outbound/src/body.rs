@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
@@ -102,7 +102,7 @@ struct State {
     stage: AtomicU8,
     /// With HTTP/2, the head can leave before the connection asks for the body. Where HTTP/2 is possible, the request
     /// therefore counts as gone as soon as a connection has taken it.
-    captured: OnceLock<CaptureConnection>,
+    captured: Mutex<Option<CaptureConnection>>,
 }
 
 impl Departure {
@@ -112,14 +112,25 @@ impl Departure {
     }
 
     pub(super) fn capture(&self, connection: CaptureConnection) {
-        // A departure watches one request; a second capture would have the same connection.
-        let _ = self.0.captured.set(connection);
+        *self.captured() = Some(connection);
+    }
+
+    /// Notes that the target has not processed the request, which therefore counts as not sent. A request that was held back
+    /// stays held back.
+    pub(super) fn reset(&self) {
+        *self.captured() = None;
+        let _was_not_started =
+            self.0.stage.compare_exchange(LEAVES, WAITS, Ordering::AcqRel, Ordering::Acquire);
+    }
+
+    fn captured(&self) -> MutexGuard<'_, Option<CaptureConnection>> {
+        self.0.captured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether some of the request may have been written. If not, none of it ever will be.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        self.0.captured.get().is_some_and(|connection| connection.connection_metadata().is_some())
+        self.captured().as_ref().is_some_and(|connection| connection.connection_metadata().is_some())
             || self.settle(STAYS) == LEAVES
     }
 

@@ -32,6 +32,9 @@ use super::{Departure, Guard, Resolver};
 const HUB_DEFER: &str = "hub-defer";
 /// How long a body may take if the status alone decides.
 const DETAILS: Duration = Duration::from_secs(1);
+/// The pause before each repeat of a request that the target has not processed, in milliseconds. A target that refuses all of
+/// them counts as unreachable.
+const UNPROCESSED_BACKOFF_MS: [u64; 4] = [0, 10, 50, 250];
 
 /// Settings of outgoing HTTP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,9 +155,9 @@ impl Outbound {
     /// Makes one call. The status decides as soon as the head of the response has arrived. The body is only a detail: what
     /// arrives of it within a second.
     ///
-    /// A target may close a reused connection, or announce that it will (`GOAWAY`), just as the request leaves. The request
-    /// is then sent once more, on a new connection: every call of the hub can be repeated, because of its method or its
-    /// `Idempotency-Key`.
+    /// A target may close a reused connection just as the request leaves. The request is then sent once more, on a new
+    /// connection: every call of the hub can be repeated, because of its method or its `Idempotency-Key`. A request that an
+    /// HTTP/2 target has certainly not processed (`GOAWAY`, `REFUSED_STREAM`) is repeated several times, and counts as not sent.
     ///
     /// An answer that breaks a rule of HTTP/2 cannot be read, but shows that the request arrived. If the method only reads, the
     /// request is repeated over HTTP/1.1. Otherwise the call fails, like any other whose answer was lost. The target's next
@@ -217,11 +220,13 @@ impl Outbound {
         Ok(Heard { answer, content_type: head.headers.remove(CONTENT_TYPE), ending })
     }
 
-    /// Sends the request, and once more if only the connection was at fault.
+    /// Sends the request, and again if only the connection was at fault.
     async fn send(&self, call: Call, mut over: Pin<&mut Sleep>) -> Result<Reply, TransportError> {
         let (connections, departure) = (self.connections.get(), call.departure.clone());
         let (mut sending, mut over_http1) = connections.pool.send(request(&call));
-        let mut is_repeated = false;
+        let mut backoff = UNPROCESSED_BACKOFF_MS.into_iter().map(Duration::from_millis);
+        // Whether an earlier request may have arrived, whatever happens to the later ones.
+        let mut may_have_arrived = false;
         loop {
             let result = tokio::select! {
                 biased;
@@ -244,29 +249,53 @@ impl Outbound {
                 }
                 Err(error) => error,
             };
-            match judge(&error, &departure) {
+            let verdict = judge(&error, &departure, may_be_http2(&call.uri) && !over_http1);
+            match verdict {
                 Verdict::Status(status) => return Ok(Reply::Status(status)),
-                Verdict::Again if !is_repeated => {
-                    tracing::debug!(target = ?call.uri.authority(), "a connection closed just as it was reused");
-                    is_repeated = true;
-                    sending = connections.pool.send_alone(request(&call), over_http1);
+                Verdict::Unprocessed if may_have_arrived => {
+                    back_off(backoff.next(), over.as_mut(), TransportError::Broken).await?;
                 }
-                Verdict::Unreadable if !is_repeated && call.method.is_safe() => {
-                    tracing::debug!(target = ?call.uri.authority(), "an HTTP/2 answer could not be read; using HTTP/1.1");
-                    (is_repeated, over_http1) = (true, true);
-                    sending = connections.pool.send_alone(request(&call), over_http1);
+                Verdict::Unprocessed => {
+                    departure.reset();
+                    back_off(backoff.next(), over.as_mut(), TransportError::Connect).await?;
+                }
+                Verdict::Again if !may_have_arrived => may_have_arrived = true,
+                Verdict::Unreadable if !may_have_arrived && call.method.is_safe() => {
+                    may_have_arrived = true;
+                    over_http1 = true;
                 }
                 Verdict::Unreadable => {
                     connections.pool.prefer_http1(&call.uri, false);
                     return Err(TransportError::Broken);
                 }
-                // The first request may have arrived, whatever happened to the second.
-                Verdict::Failed(_) if is_repeated => return Err(TransportError::Broken),
-                Verdict::Failed(error) => return Err(error),
-                Verdict::Again => return Err(TransportError::Broken),
+                Verdict::Failed(error) if !may_have_arrived => return Err(error),
+                Verdict::Failed(_) | Verdict::Again => return Err(TransportError::Broken),
             }
+            if may_have_arrived {
+                // The departure watches only the newest request, so it has to remember this one.
+                departure.start();
+            }
+            tracing::debug!(target = ?call.uri.authority(), ?verdict, "a request is repeated on a new connection");
+            sending = connections.pool.send_alone(request(&call), over_http1);
         }
     }
+}
+
+/// Waits before a repeat. Returns `failure` if no pause is left, or if the call's time is `over` first.
+async fn back_off(
+    pause: Option<Duration>,
+    over: Pin<&mut Sleep>,
+    failure: TransportError,
+) -> Result<(), TransportError> {
+    tokio::select! {
+        biased;
+        () = over => Err(failure),
+        () = sleep(pause.ok_or(failure)?) => Ok(()),
+    }
+}
+
+fn may_be_http2(uri: &Uri) -> bool {
+    uri.scheme_str() == Some("https")
 }
 
 fn request(call: &Call) -> Request<Outgoing> {
@@ -274,8 +303,7 @@ fn request(call: &Call) -> Request<Outgoing> {
     *request.method_mut() = call.method.clone();
     *request.uri_mut() = call.uri.clone();
     request.headers_mut().clone_from(&call.headers);
-    let may_be_http2 = call.uri.scheme_str() == Some("https");
-    if may_be_http2 || call.body.is_empty() {
+    if may_be_http2(&call.uri) || call.body.is_empty() {
         call.departure.capture(capture_connection(&mut request));
     }
     request

@@ -97,6 +97,8 @@ fn certificate_fault(error: &(dyn Error + 'static)) -> Option<CertificateFault> 
 /// What follows from an error of the HTTP client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
+    /// The target has certainly not processed the request: it says so, or an HTTP/2 connection ended before it took the request.
+    Unprocessed,
     /// The connection ended for reasons of its own: the request may be sent again on a new one.
     Again,
     /// The answer breaks a rule of HTTP/2, such as a header name in upper case, and nothing of it can be read. HTTP/1.1 is more
@@ -108,9 +110,13 @@ pub(super) enum Verdict {
     Failed(TransportError),
 }
 
-pub(super) fn judge(error: &legacy::Error, departure: &Departure) -> Verdict {
+pub(super) fn judge(error: &legacy::Error, departure: &Departure, may_be_http2: bool) -> Verdict {
     if let Some(failure) = find_cause::<ConnectFailure>(error) {
         return Verdict::Failed(failure.class());
+    }
+    // This comes first, because asking whether the request has left holds it back for good.
+    if may_be_http2 && is_unprocessed(error) {
+        return Verdict::Unprocessed;
     }
     if error.is_connect() || !departure.has_left() {
         // The connection broke before anything of the request was written to it.
@@ -121,7 +127,7 @@ pub(super) fn judge(error: &legacy::Error, departure: &Departure) -> Verdict {
     connected.get_extras(&mut known);
     let Some(record) = known.get::<Arc<Record>>() else { return Verdict::Failed(TransportError::Broken) };
     if connected.is_negotiated_h2() {
-        return judge_http2(find_cause(error), record);
+        return judge_http2(error, record);
     }
     match record.status() {
         _ if record.is_reused() && record.is_silent() => Verdict::Again,
@@ -132,12 +138,32 @@ pub(super) fn judge(error: &legacy::Error, departure: &Departure) -> Verdict {
     }
 }
 
-fn judge_http2(error: Option<&h2::Error>, record: &Record) -> Verdict {
-    let reason = error.and_then(h2::Error::reason);
-    let is_closed = match error {
-        Some(error) if error.is_go_away() && reason == Some(h2::Reason::NO_ERROR) => true,
+/// Whether the error proves that the target has not processed the request.
+fn is_unprocessed(error: &legacy::Error) -> bool {
+    // No connection took it. Requests share a new HTTP/2 connection, which can end while some of them still wait for it.
+    let Some(connected) = error.connect_info() else { return true };
+    if !connected.is_negotiated_h2() {
+        return false;
+    }
+    match find_cause::<h2::Error>(error) {
+        // A `GOAWAY` fails only the streams after the last one that it accepts, whatever its reason.
+        Some(error) if error.is_remote() => {
+            error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM)
+        }
+        Some(_) => false,
+        // It was still in the queue of the connection.
+        None => find_cause::<hyper::Error>(error).is_some_and(hyper::Error::is_canceled),
+    }
+}
+
+fn judge_http2(error: &legacy::Error, record: &Record) -> Verdict {
+    let is_closed = match find_cause::<h2::Error>(error) {
+        Some(error) if error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR) => true,
         Some(error) if error.is_library() => return Verdict::Unreadable,
-        Some(error) if error.is_reset() => reason == Some(h2::Reason::REFUSED_STREAM),
+        Some(error) if error.is_reset() => false,
+        // When a connection ends, the library drops the request that waits for a free stream, and reports that as a user error.
+        // The head of that request may have left.
+        None if find_cause::<hyper::Error>(error).is_some_and(hyper::Error::is_user) => true,
         _ => record.is_reused(),
     };
     if is_closed { Verdict::Again } else { Verdict::Failed(TransportError::Broken) }

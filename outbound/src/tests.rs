@@ -21,6 +21,7 @@ use super::*;
 
 mod certificates;
 mod connections;
+mod goaway;
 mod odd_answers;
 
 /// What a raw receiver does after it has read a request.

@@ -78,8 +78,13 @@ async fn a_connection_that_is_too_old_gets_no_more_requests() {
 /// Reads HTTP/2 until a request has begun.
 pub(super) async fn read_headers(stream: &mut (impl AsyncRead + Unpin)) {
     const PREFACE: usize = 24;
-    const HEADERS: u8 = 1;
     stream.read_exact(&mut [0; PREFACE]).await.unwrap();
+    read_next_headers(stream).await;
+}
+
+/// Reads HTTP/2 frames until another request has begun.
+pub(super) async fn read_next_headers(stream: &mut (impl AsyncRead + Unpin)) {
+    const HEADERS: u8 = 1;
     loop {
         let mut head = [0; 9];
         stream.read_exact(&mut head).await.unwrap();
