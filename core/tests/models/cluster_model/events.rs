@@ -11,11 +11,49 @@ pub(crate) enum Mistake {
     None,
     /// A node with an older copy of its folder votes at once.
     OldCopiesVote,
+    /// Only a leader answers a node that has started, and only with what the node has acknowledged in its term.
+    OnlyThisTermCounts,
+    /// Only a leader answers a node that has started.
+    OnlyLeadersAnswer,
+    /// Nodes answer with their commit index, although it lags behind what the last leader has committed.
+    OnlyTheCommitIndexCounts,
     /// A newcomer always becomes an additional voter, even if it replaces a dead one.
     NewcomersAdd,
     /// Members do not tell a node that they miss it.
     NobodyInvites,
 }
+
+/// What can happen to a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// Its node runs, and its link works.
+    Start,
+    Stop,
+    Cut,
+    Stall,
+    Lag,
+    Empty,
+    Copy,
+    Restore,
+    Move,
+    Swap,
+    SetClock,
+}
+
+/// The events that a sequence is made of. One that is named twice is twice as likely.
+pub(crate) type Mix = &'static [Event];
+
+/// All events.
+pub(crate) const EVERYTHING: Mix = {
+    use Event::{Copy, Cut, Empty, Lag, Move, Restore, SetClock, Stall, Start, Stop, Swap};
+    &[Start, Start, Stop, Cut, Stall, Lag, Empty, Copy, Restore, Restore, Move, Swap, SetClock]
+};
+
+/// Elections, lagging nodes and old copies. Among all events, they rarely come together.
+pub(crate) const ELECTIONS: Mix = {
+    use Event::{Copy, Lag, Restore, Stall, Start, Stop};
+    &[Start, Start, Stop, Stall, Lag, Copy, Restore, Restore]
+};
 
 /// Events in one sequence.
 const EVENTS: usize = 24;
@@ -38,32 +76,55 @@ impl Chance {
 }
 
 /// Plays one sequence. `Err` tells which promise was broken.
-pub(crate) fn play(nodes: usize, seed: u64, mistake: Mistake) -> Result<(), String> {
+pub(crate) fn play(nodes: usize, mix: Mix, seed: u64, mistake: Mistake) -> Result<(), String> {
     let mut chance = Chance(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
+    // The founder's clock may run ahead until all nodes are there.
+    let mut world = form(nodes, [0, OFF[1], OFF[2]][chance.below(3)], mistake)?;
+    let mut story = Vec::new();
+    for _ in 0..EVENTS {
+        // A clock does not stay wrong for long, so that it hides no other problems.
+        if chance.below(2) == 0 {
+            world.machines.iter_mut().for_each(|machine| machine.off = 0);
+        }
+        let event = mix[chance.below(mix.len())];
+        let at = chance.below(nodes);
+        let other = chance.below(nodes);
+        if happen(&mut world, event, at, other) {
+            story.push(format!("tick {}: {event:?} {at} ({other})", world.tick));
+        }
+        // Often, the next event comes before a node has caught up.
+        let ticks = if chance.below(3) == 0 { chance.below(2) } else { chance.below(12) };
+        wait(&mut world, ticks).map_err(|wrong| format!("{wrong}, after {story:?}"))?;
+    }
+    recover(&mut world).map_err(|wrong| format!("{wrong}, after {story:?}"))
+}
+
+/// A cluster that writes. `off` is how far the founder's clock is off while the cluster forms.
+pub(crate) fn form(nodes: usize, off: i64, mistake: Mistake) -> Result<World, String> {
     let mut world = World::new(nodes, mistake);
     for at in 0..nodes {
         world.empty(at);
         world.start(at);
     }
-    // The founder's clock may run ahead until all nodes are there.
-    world.machines[0].off = [0, OFF[1], OFF[2]][chance.below(3)];
+    world.machines[0].off = off;
     world.restart(0);
     all_well(&mut world, nodes, "forming")?;
     world.machines[0].off = 0;
-    let mut story = Vec::new();
-    for _ in 0..EVENTS {
-        let event =
-            happen(&mut world, &mut chance, nodes).map_err(|wrong| format!("{wrong}, after {story:?}"))?;
-        story.extend(event);
-        for _ in 0..chance.below(12) {
-            world.pass().map_err(|wrong| format!("{wrong}, after {story:?}"))?;
-        }
-    }
+    Ok(world)
+}
+
+pub(crate) fn wait(world: &mut World, ticks: usize) -> Result<(), String> {
+    (0..ticks).try_for_each(|_| world.pass())
+}
+
+/// Ends all faults, and checks that nothing is lost.
+pub(crate) fn recover(world: &mut World) -> Result<(), String> {
+    let nodes = world.machines.len();
     for at in 0..nodes {
-        (world.machines[at].cut, world.machines[at].off) = (false, 0);
-        world.start(at);
+        world.machines[at].off = 0;
+        happen(world, Event::Start, at, at);
     }
-    all_well(&mut world, nodes, "recovery").map_err(|wrong| format!("{wrong}, after {story:?}"))
+    all_well(world, nodes, "recovery")
 }
 
 /// Whether a machine's node does its part: it votes in the cluster that has the leader, and has all committed entries.
@@ -80,7 +141,7 @@ fn is_well(world: &World, at: usize) -> bool {
             && !folder.holds_its_vote()
             && folder.log.len() >= leader.committed
     });
-    whole && !machine.cut && machine.process.is_some()
+    whole && !machine.lags && world.answers(at)
 }
 
 /// Decides which events may happen to a machine now.
@@ -89,8 +150,9 @@ struct Room {
     few: bool,
     /// Whether all nodes have a folder with which they vote, and the right time: it is then safe to stop any of them.
     whole: bool,
-    /// Whether the others can elect a leader, which goes on and remembers what this node had.
-    led: bool,
+    /// Whether a majority of the nodes answers without it, and one of them has all committed entries. Otherwise, nobody could
+    /// tell it that its copy is old.
+    witnessed: bool,
     /// Whether all nodes are well.
     well: bool,
     /// Whether the cluster knows the node at its present address: an empty folder elsewhere rightly founds a new cluster.
@@ -112,75 +174,54 @@ impl Room {
         };
         let known = world.is_known(at) && !world.machines[at].cut;
         let full = world.machines[at].folder.is_some();
-        let others = world.machines.iter().enumerate().filter(|(other, _)| *other != at);
-        let led = others.filter(|(_, other)| !other.cut && other.process.is_some()).count() * 2 > nodes;
-        Self { few: unwell.len() * 2 < nodes, whole: (0..nodes).all(votes), led, well, known, full }
+        let others: Vec<usize> = (0..nodes).filter(|other| *other != at && world.answers(*other)).collect();
+        let witnessed = !world.machines[at].cut
+            && others.len() * 2 > nodes
+            && others.iter().any(|other| world.is_complete(*other));
+        Self { few: unwell.len() * 2 < nodes, whole: (0..nodes).all(votes), witnessed, well, known, full }
     }
 }
 
-/// One event, if it is allowed now.
-fn happen(world: &mut World, chance: &mut Chance, nodes: usize) -> Result<Option<String>, String> {
-    let (kind, at, other) = (chance.below(10), chance.below(nodes), chance.below(nodes));
-    // A clock does not stay wrong for long, so that it hides no other problems.
-    if chance.below(2) == 0 {
-        world.machines.iter_mut().for_each(|machine| machine.off = 0);
-    }
-    // Sequences that are harder than the promise allows reveal a mistake sooner.
-    let planted = world.mistake != Mistake::None;
-    let Room { few, whole, led, well, known, full } = Room::of(world, at, nodes);
-    let event = match kind {
-        0 => {
-            world.machines[at].cut = false;
-            "start"
+/// Lets an event happen to the machine `at`. Returns `false` if it is not allowed now.
+pub(crate) fn happen(world: &mut World, event: Event, at: usize, other: usize) -> bool {
+    let Room { few, whole, witnessed, well, known, full } = Room::of(world, at, world.machines.len());
+    let machine = &mut world.machines[at];
+    match event {
+        Event::Start => {
+            machine.cut = false;
+            machine.lags = false;
+            machine.process.iter_mut().for_each(|process| process.stalled = false);
+            world.start(at);
         }
-        1 if few || whole => {
-            world.machines[at].process = None;
-            return Ok(Some(format!("stop {at}")));
+        Event::Stop if few || whole => machine.process = None,
+        Event::Cut if full && (few || whole) => machine.cut = true,
+        Event::Stall if full && (few || whole) => {
+            machine.process.iter_mut().for_each(|process| process.stalled = true);
         }
-        2 if full && (few || whole) => {
-            world.machines[at].cut = true;
-            return Ok(Some(format!("cut {at}")));
-        }
-        3 if few && known => {
+        Event::Lag if full && (few || whole) => machine.lags = true,
+        Event::Empty if few && known => {
             world.empty(at);
-            "empty"
+            world.restart(at);
         }
-        4 => {
-            world.machines[at].copy = world.machines[at].folder.clone();
-            return Ok(Some(format!("copy {at}")));
+        Event::Copy => machine.copy = machine.folder.clone(),
+        Event::Restore if (few || whole) && witnessed && machine.copy.is_some() => {
+            machine.folder = machine.copy.clone();
+            world.restart(at);
         }
-        5 | 6 if (few || whole && (led || planted)) && known && world.machines[at].copy.is_some() => {
-            world.machines[at].folder = world.machines[at].copy.clone();
-            "restore"
-        }
-        7 if full && (few || whole) => {
+        Event::Move if full && (few || whole) => {
             world.machines[at].address = format!("a{}:1", world.fresh());
-            "move"
+            world.restart(at);
         }
-        8 if at != other && well => {
+        Event::Swap if at != other && well => {
             let address = std::mem::take(&mut world.machines[other].address);
             world.machines[other].address = std::mem::replace(&mut world.machines[at].address, address);
             world.restart(other);
-            "swap"
+            world.restart(at);
         }
-        9 if few => {
-            let off = &mut world.machines[at].off;
-            *off = if *off == 0 { OFF[other % OFF.len()] } else { 0 };
-            return Ok(Some(format!("set the clock of {at} to {off} ms")));
-        }
-        _ => return Ok(None),
-    };
-    if event != "start" {
-        world.machines[at].process = None;
+        Event::SetClock if few => machine.off = if machine.off == 0 { OFF[other % OFF.len()] } else { 0 },
+        _ => return false,
     }
-    world.start(at);
-    // Wait until a leader has heard of the node: nobody else can tell that its copy is old.
-    for _ in 0..8 {
-        if event == "restore" && !world.has_asked(at) {
-            world.pass()?;
-        }
-    }
-    Ok(Some(format!("{event} {at} ({other})")))
+    true
 }
 
 /// Checks that there is one cluster that keeps every promise and can write.

@@ -1,5 +1,6 @@
 //! Plays thousands of generated sequences of events on nodes: they are started, stopped, emptied, restored from an older copy,
-//! moved and cut off. The hub's own code makes the decisions about the cluster; the log and the votes are a small model of Raft.
+//! moved, cut off, stalled and slowed down. The hub's own code makes the decisions about the cluster; the log and the votes are a
+//! small model of Raft.
 //!
 //! As long as fewer than half of the nodes are unwell at a time, there is one cluster in the end, it has every acknowledged
 //! entry, and it can write again.
@@ -8,8 +9,9 @@ mod clocks;
 mod events;
 mod model;
 mod raft;
+mod recall;
 
-use events::Mistake;
+use events::{ELECTIONS, EVERYTHING, Event, Mistake, Mix};
 
 /// Set this variable to repeat one sequence.
 const SEED: &str = "CLUSTER_MODEL_SEED";
@@ -23,9 +25,9 @@ fn seeds(count: u64) -> Vec<u64> {
     given.map_or_else(|| (1..=count).collect(), |seed| vec![seed])
 }
 
-fn play(nodes: usize, count: u64) -> Result<(), String> {
+fn play(nodes: usize, mix: Mix, count: u64) -> Result<(), String> {
     for seed in seeds(count) {
-        events::play(nodes, seed, Mistake::None).map_err(|wrong| {
+        events::play(nodes, mix, seed, Mistake::None).map_err(|wrong| {
             let again = format!("{SEED}={seed} cargo test -p hub-core cluster_model::nodes_{nodes}");
             format!("{nodes} nodes, seed {seed}: {wrong}\nagain: {again}")
         })?;
@@ -35,25 +37,75 @@ fn play(nodes: usize, count: u64) -> Result<(), String> {
 
 #[test]
 fn nodes_1() -> Result<(), String> {
-    play(1, 200)
+    play(1, EVERYTHING, 200)
 }
 
 #[test]
 fn nodes_3() -> Result<(), String> {
-    play(3, 600)
+    play(3, EVERYTHING, 600)
 }
 
 #[test]
 fn nodes_5() -> Result<(), String> {
-    play(5, 200)
+    play(5, EVERYTHING, 200)
+}
+
+#[test]
+fn nodes_3_in_elections() -> Result<(), String> {
+    play(3, ELECTIONS, 1_000)
+}
+
+#[test]
+fn nodes_5_in_elections() -> Result<(), String> {
+    play(5, ELECTIONS, 200)
 }
 
 #[test]
 fn a_planted_mistake_is_found() {
-    for (nodes, mistake) in
-        [(3, Mistake::OldCopiesVote), (3, Mistake::NewcomersAdd), (3, Mistake::NobodyInvites)]
-    {
-        let found = (1..=4_000).any(|seed| events::play(nodes, seed, mistake).is_err());
+    for mistake in [Mistake::NewcomersAdd, Mistake::NobodyInvites] {
+        let found = (1..=4_000).any(|seed| events::play(3, EVERYTHING, seed, mistake).is_err());
         assert!(found, "{mistake:?} was not found");
     }
+}
+
+fn is_loss(outcome: Result<(), String>) -> bool {
+    outcome.is_err_and(|wrong| wrong.contains("leads without an entry that was committed"))
+}
+
+#[test]
+fn a_planted_mistake_about_old_copies_is_found_as_a_loss() {
+    // Each mistake must lose an entry in a sequence in which the next better rule loses none.
+    for (mistake, better) in [
+        (Mistake::OldCopiesVote, Mistake::OnlyThisTermCounts),
+        (Mistake::OnlyThisTermCounts, Mistake::OnlyLeadersAnswer),
+        (Mistake::OnlyLeadersAnswer, Mistake::None),
+        (Mistake::OnlyTheCommitIndexCounts, Mistake::None),
+    ] {
+        let play = |seed, mistake| events::play(3, ELECTIONS, seed, mistake);
+        let found = (1..=4_000).any(|seed| is_loss(play(seed, mistake)) && play(seed, better).is_ok());
+        assert!(found, "{mistake:?} was not found");
+    }
+}
+
+/// Node 2 lags. Leader 0 dies, node 1 is elected, node 0 returns from an old copy, and node 1 stalls.
+fn old_copy_after_an_election(mistake: Mistake) -> Result<(), String> {
+    let mut world = events::form(3, 0, mistake)?;
+    for (leader, event, at, ticks) in [
+        (0, Event::Copy, 0, 0),
+        (0, Event::Lag, 2, 30),
+        (0, Event::Stop, 0, 6),
+        (1, Event::Restore, 0, 0),
+        (1, Event::Stall, 1, 6),
+    ] {
+        assert_eq!(world.leader(), Some(leader), "before {event:?}");
+        assert!(events::happen(&mut world, event, at, at), "{event:?} is not allowed");
+        events::wait(&mut world, ticks)?;
+    }
+    events::recover(&mut world)
+}
+
+#[test]
+fn an_old_copy_that_returns_after_an_election_loses_nothing() {
+    assert!(is_loss(old_copy_after_an_election(Mistake::OnlyThisTermCounts)));
+    assert_eq!(old_copy_after_an_election(Mistake::None), Ok(()));
 }

@@ -29,6 +29,8 @@ pub(crate) struct Machine {
     pub(crate) process: Option<Process>,
     /// Whether it is cut off from all other machines.
     pub(crate) cut: bool,
+    /// Whether its link is so slow that heartbeats and votes arrive, but no entries.
+    pub(crate) lags: bool,
     /// Whether its settings name the others; those of the first machine do not.
     pub(crate) joins: bool,
     /// How far its clock is off, in milliseconds.
@@ -40,13 +42,18 @@ pub(crate) struct Machine {
 #[derive(Default)]
 pub(crate) struct Process {
     listened: u32,
-    asked: bool,
+    /// The nodes that have told it how far its log must reach.
+    pub(crate) answered: BTreeSet<u64>,
+    /// Whether it is frozen: it does nothing and answers nobody, but keeps its memory.
+    pub(crate) stalled: bool,
+    /// The end of the committed log, as leaders have reported it.
+    pub(crate) heard_commit: End,
     pub(crate) leads: bool,
     heard: u64,
     /// Addresses that other nodes have announced.
-    said: BTreeMap<u64, String>,
+    pub(crate) said: BTreeMap<u64, String>,
     /// On the leader: what followers have acknowledged, since when nodes have been silent, and which have caught up.
-    acknowledged: BTreeMap<u64, End>,
+    pub(crate) acknowledged: BTreeMap<u64, End>,
     silent: BTreeMap<u64, u64>,
     steady: Steady,
     /// Whether another cluster has claimed its place.
@@ -89,6 +96,9 @@ impl World {
         if machine.process.is_none() {
             machine.process = Some(Process { heard: self.tick, ..Process::default() });
             self.begin_time(at);
+            // A node asks before it takes part.
+            self.meet(at);
+            self.recall(at);
         }
     }
 
@@ -103,9 +113,11 @@ impl World {
         (machine.folder, machine.copy, machine.incarnation) = (None, None, incarnation);
     }
 
+    /// The latest leader. A stalled one may not know that it has been replaced.
     pub(crate) fn leader(&self) -> Option<usize> {
         (0..self.machines.len())
-            .find(|at| self.process(*at).is_some_and(|process| process.leads && !process.closed))
+            .filter(|at| self.process(*at).is_some_and(|process| process.leads && !process.closed))
+            .max_by_key(|at| self.folder(*at).map(|folder| folder.vote))
     }
 
     /// Describes every machine, to help find a mistake.
@@ -139,9 +151,16 @@ impl World {
         self.machines[at].folder.as_ref()
     }
 
-    /// Whether a leader has told this machine's node what it had acknowledged.
-    pub(crate) fn has_asked(&self, at: usize) -> bool {
-        self.process(at).is_some_and(|process| process.asked)
+    /// Whether the machine's node runs, and others can reach it.
+    pub(crate) fn answers(&self, at: usize) -> bool {
+        !self.machines[at].cut && self.process(at).is_some_and(|process| !process.stalled)
+    }
+
+    /// Whether the machine's folder has all entries that its cluster has committed.
+    pub(crate) fn is_complete(&self, at: usize) -> bool {
+        self.folder(at).is_some_and(|folder| {
+            self.committed.get(&folder.cluster).is_none_or(|committed| folder.log.starts_with(committed))
+        })
     }
 
     /// Whether the cluster knows this machine's node at its present address.
@@ -159,7 +178,7 @@ impl World {
             .machines
             .iter()
             .position(|machine| machine.address == address && machine.process.is_some())?;
-        (there != from && !self.machines[from].cut && !self.machines[there].cut).then_some(there)
+        (there != from && self.answers(from) && self.answers(there)).then_some(there)
     }
 
     /// Where a node believes another node to be.
@@ -181,7 +200,7 @@ impl World {
     pub(crate) fn pass(&mut self) -> Result<(), String> {
         self.tick += 1;
         for at in 0..self.machines.len() {
-            if self.machines[at].process.is_none() {
+            if self.process(at).is_none_or(|process| process.stalled) {
                 continue;
             }
             if self.machines[at].folder.is_none() {
@@ -286,9 +305,7 @@ impl World {
     fn take_part(&mut self, at: usize) -> Result<(), String> {
         self.meet(at);
         self.keep_time(at);
-        if self.process(at).is_some_and(|process| !process.asked) {
-            self.recall(at);
-        }
+        self.recall(at);
         self.yield_to_others(at);
         let Some(process) = self.process(at) else { return Ok(()) };
         if process.leads {
@@ -299,31 +316,6 @@ impl World {
             self.stand(at)?;
         }
         Ok(())
-    }
-
-    /// Asks the leader what this node had acknowledged, until a leader has answered.
-    fn recall(&mut self, at: usize) {
-        let Some(folder) = self.folder(at) else { return };
-        let (id, end) = (folder.id, folder.end());
-        let (nodes, ..) = folder.group();
-        let met = self.process(at).into_iter().flat_map(|process| process.said.keys());
-        let others: BTreeSet<usize> =
-            nodes.keys().chain(met).filter_map(|other| self.reach(at, *other)).collect();
-        for other in others {
-            let Some(process) = self.machines[other].process.as_mut().filter(|process| process.leads) else {
-                continue;
-            };
-            let known = process.acknowledged.get(&id).copied().filter(|known| *known > end);
-            if self.mistake != Mistake::OldCopiesVote
-                && known.is_some()
-                && let Some(folder) = self.machines[at].folder.as_mut()
-            {
-                folder.hold = folder.hold.max(known);
-            }
-            if let Some(process) = self.machines[at].process.as_mut() {
-                process.asked = true;
-            }
-        }
     }
 
     /// Nodes of one cluster that can reach each other announce their addresses, whether they found each other through their
@@ -383,14 +375,13 @@ impl World {
             let (Some(theirs), Some(process)) = (self.folder(there), self.process(there)) else { continue };
             newest = newest.max(theirs.vote);
             let content = !process.leads && self.tick > process.heard + PATIENCE;
-            if content && !theirs.holds_its_vote() && theirs.end() <= end {
+            if content && theirs.end().max(theirs.hold.unwrap_or_default()) <= end {
                 granted.push((*voter, there));
             }
         }
         if !folder.decides(&granted.iter().map(|(voter, _)| *voter).collect()) {
             return Ok(());
         }
-        let cluster = folder.cluster;
         for (_, there) in granted {
             if let Some(folder) = self.machines[there].folder.as_mut() {
                 folder.vote = (newest.0 + 1, id);
@@ -399,23 +390,12 @@ impl World {
         if let Some(process) = self.machines[at].process.as_mut() {
             let (heard, said, closed) = (self.tick, std::mem::take(&mut process.said), process.closed);
             let (clock, settled) = (process.clock.take(), process.settled);
-            *process = Process {
-                asked: true,
-                leads: true,
-                heard,
-                said,
-                closed,
-                clock,
-                settled,
-                ..Process::default()
-            };
+            let answered = std::mem::take(&mut process.answered);
+            *process =
+                Process { leads: true, heard, said, answered, closed, clock, settled, ..Process::default() };
         }
         self.begin_time(at);
-        let known = self.committed.get(&cluster).map_or(0, Vec::len);
-        let lost = self
-            .folder(at)
-            .is_some_and(|folder| folder.log.get(..known) != self.committed.get(&cluster).map(Vec::as_slice));
-        if known > 0 && lost {
+        if !self.is_complete(at) {
             return Err(format!("node {id} leads without an entry that was committed"));
         }
         self.write(at, What::Blank);
@@ -432,24 +412,27 @@ impl World {
         let mut whole = BTreeSet::from([leader.id]);
         for (id, there) in reached.iter().filter(|(_, there)| **there != at) {
             let Some(mut follower) = self.machines[*there].folder.take() else { continue };
-            let process = self.machines[at].process.as_mut();
-            if follower.vote > leader.vote {
-                if let Some(process) = process {
-                    process.leads = false;
-                }
-            } else {
+            let accepts = follower.accepts(leader.vote);
+            let takes_entries = accepts && !self.machines[*there].lags;
+            if takes_entries {
                 follower.follow(&leader)?;
                 if follower.end() == leader.end() {
                     whole.insert(*id);
                 }
-                if let Some(process) = process {
+            }
+            if let Some(process) = self.machines[at].process.as_mut() {
+                process.leads &= follower.vote <= leader.vote;
+                if takes_entries {
                     process.acknowledged.insert(*id, follower.end());
                 }
             }
-            self.machines[*there].folder = Some(follower);
-            if let Some(process) = self.machines[*there].process.as_mut() {
-                (process.heard, process.leads) = (self.tick, false);
+            if accepts && let Some(process) = self.machines[*there].process.as_mut() {
+                follower.vote = leader.vote;
+                process.heard = self.tick;
+                process.leads = false;
+                process.heard_commit = process.heard_commit.max(leader.commit_end());
             }
+            self.machines[*there].folder = Some(follower);
         }
         let tick = self.tick;
         let decided = leader.decides(&whole);

@@ -46,7 +46,8 @@ pub(crate) struct Folder {
     pub(crate) vote: Vote,
     pub(crate) log: Vec<Entry>,
     pub(crate) committed: usize,
-    /// The end of the log that the node had acknowledged before. It does not vote until its log is that long again.
+    /// The end of the log that the node may have acknowledged before. Until its log is that long again, it does not stand for
+    /// election, and votes as if it were.
     pub(crate) hold: Option<End>,
 }
 
@@ -57,6 +58,11 @@ impl Folder {
 
     pub(crate) fn end(&self) -> End {
         (self.log.last().map_or((0, 0), |entry| entry.vote), self.log.len())
+    }
+
+    /// The end of the committed part of the log.
+    pub(crate) fn commit_end(&self) -> End {
+        (self.log[..self.committed].last().map_or((0, 0), |entry| entry.vote), self.committed)
     }
 
     /// The group according to the last entry about it, and whether that entry is committed.
@@ -105,6 +111,11 @@ impl Folder {
 
     pub(crate) fn holds_its_vote(&self) -> bool {
         self.hold.is_some_and(|until| self.end() < until)
+    }
+
+    /// Whether it accepts this leadership.
+    pub(crate) fn accepts(&self, leader: Vote) -> bool {
+        leader >= self.vote && self.hold.is_none_or(|(held, _)| leader >= held)
     }
 
     /// Takes more of the leader's log. `Err` if this contradicts what is committed here.
