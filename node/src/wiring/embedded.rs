@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::control::{Formats, State};
+use hub_core::error::code;
 use hub_core::message::LIFT;
 use hub_core::port::Group;
 use hub_node_runtime::control_port::disk_check;
@@ -54,6 +55,8 @@ pub async fn open(
     groups::watch_failure(base, Group::Messages, &group);
     // The messages are often newer than the control state. If hub time were behind them, retries would not wait.
     base.clock.reach(reader.clock().await);
+    stop_if_damaged(base, reader.clone());
+    let database = reader.clone();
     let log = group.clone();
     let ports = StorePorts {
         log_surplus: Arc::new(move || log.surplus_log_bytes()),
@@ -74,7 +77,9 @@ pub async fn open(
     transport.answer_copies(Arc::clone(&store) as _);
     disk::watch_messages(base, transport, folder, &group, &store);
     let room = transport.rooms().own();
-    let checks = Arc::new(move || vec![disk_check(*room.borrow())]);
+    let checks = Arc::new(move || {
+        std::iter::once(disk_check(*room.borrow())).chain(database.damage_check()).collect()
+    });
     Ok(MessagePlane {
         transactions: Arc::clone(&store) as _,
         audit: Arc::clone(&store) as _,
@@ -84,6 +89,14 @@ pub async fn open(
         copies: None,
         checks,
     })
+}
+
+/// Stops the node as soon as its database turns out to be damaged. An idle node would otherwise stay ready until its next write.
+fn stop_if_damaged(base: &Base, reader: sqlite::Reader) {
+    let kind = TaskKind { name: "message_database", on_cancel: OnCancel::Drop, ..KIND };
+    base.tasks.once(kind, |_| async move {
+        Err(CodedError::new(code::DAMAGED, reader.found_damage().await).into())
+    });
 }
 
 fn store_options(base: &Base, folder: &DataFolder) -> StoreOptions {

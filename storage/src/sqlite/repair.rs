@@ -16,6 +16,7 @@ use super::apply::write_open;
 use super::database;
 use super::fault::Fault;
 use super::folder::Folder;
+use super::record::id_of;
 use super::row::{self, Open, blob, open_columns};
 
 const DURING: &str = "repairing the database";
@@ -24,6 +25,9 @@ const DURING: &str = "repairing the database";
 const RENEWED: &str = "the record of its delivery was damaged: it may have arrived before";
 
 const OPEN: &str = concat!("SELECT ", open_columns!(), " FROM deliveries d");
+/// The id of the message with a sequence number, if another id belongs to no message.
+const TRUE_ID: &str =
+    "SELECT m.id FROM messages m WHERE m.seq = ?1 AND NOT EXISTS (SELECT 1 FROM messages x WHERE x.id = ?2)";
 
 /// Open messages that are not held.
 macro_rules! open_messages {
@@ -104,11 +108,16 @@ async fn renew(connection: &mut SqliteConnection, clock: Timestamp) -> Result<Ve
     if damaged.is_empty() {
         return Ok(Vec::new());
     }
-    // The indexes still have the values from before the damage, so they would not find the damaged rows.
-    run(connection, "REINDEX deliveries").await?;
-    for (id, _) in &damaged {
-        let deleted = sqlx::query("DELETE FROM deliveries WHERE id = ?").bind(id.as_slice());
-        deleted.execute(&mut *connection).await.map_err(Fault::sql(DURING))?;
+    // A search would miss damaged rows: the indexes still have their old values, and a wrong id is out of order in the table.
+    run(connection, "CREATE TEMP TABLE intact AS SELECT * FROM deliveries").await?;
+    for (id, seq) in &damaged {
+        let deleted = sqlx::query("DELETE FROM intact WHERE id = ?1 AND (?2 IS NULL OR seq = ?2)");
+        deleted.bind(id.as_slice()).bind(*seq).execute(&mut *connection).await.map_err(Fault::sql(DURING))?;
+    }
+    for statement in
+        ["DELETE FROM deliveries", "INSERT INTO deliveries SELECT * FROM intact", "DROP TABLE intact"]
+    {
+        run(connection, statement).await?;
     }
     let mut renewed = Vec::with_capacity(damaged.len());
     for (id, seq) in &damaged {
@@ -123,13 +132,27 @@ async fn renew(connection: &mut SqliteConnection, clock: Timestamp) -> Result<Ve
     Ok(renewed)
 }
 
-/// Fails if the row of an open message is damaged.
+/// Fails if the row of an open message is damaged. Names the message by its sequence number if the id is what is wrong.
 pub(super) async fn check_open(connection: &mut SqliteConnection) -> Result<(), Fault> {
-    let mut rows = sqlx::query(OPEN).fetch(connection);
-    while let Some(found) = rows.try_next().await.map_err(Fault::sql("checking open messages"))? {
-        Open::read(&found, 0)?;
-    }
-    Ok(())
+    let during = "checking open messages";
+    let mut rows = sqlx::query(OPEN).fetch(&mut *connection);
+    let (found, fault) = loop {
+        let Some(found) = rows.try_next().await.map_err(Fault::sql(during))? else { return Ok(()) };
+        if let Err(fault) = Open::read(&found, 0) {
+            break (found, fault);
+        }
+    };
+    drop(rows);
+    let named = sqlx::query(TRUE_ID)
+        .bind(row::get::<i64>(&found, 1, "seq")?)
+        .bind(row::get::<&[u8]>(&found, 0, "id")?);
+    let named = named.fetch_optional(connection).await.map_err(Fault::sql(during))?;
+    Err(match named.and_then(|named| id_of(&named, 0)) {
+        Some(id) => Fault::Corrupt(format!(
+            "the record of waiting message {id} has a damaged id (on a lone node, `message-hub cluster recover` repairs it)"
+        )),
+        None => fault,
+    })
 }
 
 /// The ids and sequence numbers in the damaged rows of open messages.

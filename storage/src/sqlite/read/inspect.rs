@@ -1,14 +1,16 @@
-//! Checks every page of a large database in the background. This is not done at start, where it could take minutes.
+//! Checks every page of a large database, and the rows of open messages, in the background. This is not done at start, where it
+//! could take minutes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use hub_core::port::{Check, CheckStatus};
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{Connection, SqliteConnection};
 
 use super::Reader;
-use crate::sqlite::database;
 use crate::sqlite::fault::Fault;
+use crate::sqlite::{database, repair};
 
 /// Number of database instructions after which to see whether the check is still wanted.
 const INSTRUCTIONS: i32 = 10_000;
@@ -31,6 +33,37 @@ impl Reader {
             return Ok(());
         }
         let found = look_over(&options).await;
+        self.condemn_if_current(&options, found)
+    }
+
+    /// Reads the row of every open message, and reports damage like [`Self::inspect`]. A claim notices most damage by itself, but
+    /// silently passes over a row with a wrong id. The node cannot just restore the id: it may have applied entries without that
+    /// row, and would then differ from the other nodes.
+    pub(in crate::sqlite) async fn inspect_open(&self) -> Result<(), Fault> {
+        let pool = self.pool();
+        let mut connection = pool.acquire().await.map_err(Fault::sql("checking open messages"))?;
+        let found = repair::check_open(&mut connection).await;
+        self.condemn_if_current(&pool.connect_options(), found)
+    }
+
+    /// The check that names single messages whose copy is damaged; `None` if none is known.
+    #[must_use]
+    pub fn damage_check(&self) -> Option<Check> {
+        let damaged = self.damaged().all();
+        let which = match damaged.as_slice() {
+            [] => return None,
+            [id] => format!("message {id}"),
+            [id, ..] => format!("{} messages, such as {id},", damaged.len()),
+        };
+        let detail = format!("this node's copy of {which} is damaged, and no other node has replaced it");
+        Some(Check { name: "damage", status: CheckStatus::Degraded, detail })
+    }
+
+    fn condemn_if_current(
+        &self,
+        options: &SqliteConnectOptions,
+        found: Result<(), Fault>,
+    ) -> Result<(), Fault> {
         // Damage no longer matters if a copy has replaced the database in the meantime.
         if self.pool().connect_options().get_filename() == options.get_filename() {
             found.inspect_err(|fault| self.condemn(fault))

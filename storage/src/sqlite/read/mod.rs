@@ -18,7 +18,7 @@ pub(super) use audit::record as read_audit;
 pub(super) use holding::read_hold;
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
@@ -27,6 +27,7 @@ use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
 use sqlx::sqlite::{SqlitePool, SqlitePoolOptions, SqliteRow};
 use sqlx::{ConnectOptions, SqliteConnection};
+use tokio::sync::SetOnce;
 
 use super::damaged::Damaged;
 use super::database;
@@ -43,7 +44,7 @@ pub struct Reader {
     /// `None` if nothing writes.
     writer: Option<Writer>,
     /// A description of damage to the database, once found.
-    damage: Arc<OnceLock<String>>,
+    damage: Arc<SetOnce<String>>,
     spare: Spare,
     /// Individual damaged messages.
     damaged: Damaged,
@@ -134,11 +135,17 @@ impl Reader {
         self.damage.get().map(String::as_str)
     }
 
+    /// Waits until a check in the background finds damage to the database, and describes it.
+    pub async fn found_damage(&self) -> &str {
+        self.damage.wait().await
+    }
+
     /// Records damage.
     pub(super) fn condemn(&self, fault: &Fault) {
         if let Fault::Corrupt(reason) = fault {
             tracing::error!(%reason, "the message database is damaged; this node stops");
-            self.damage.get_or_init(|| reason.clone());
+            // The first reason is kept.
+            let _first = self.damage.set(reason.clone());
         }
     }
 

@@ -1,5 +1,6 @@
 //! Repairs isolated damage in the background. The search runs soon after the start and then once a day. Indexes that have
-//! lost entries are rebuilt from their tables. A damaged message is fetched from another node.
+//! lost entries are rebuilt from their tables. A damaged message is fetched from another node. A damaged row of an open
+//! message stops the node.
 
 use std::time::Duration;
 
@@ -64,6 +65,7 @@ async fn mend_message(inner: &Inner, id: MessageId) {
 }
 
 async fn mend(reader: &Reader) -> Result<(), Fault> {
+    reader.inspect_open().await?;
     reader.mend_keys().await?;
     for index in reader.lacking_indexes().await? {
         tracing::error!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hub_core::id::{NodeId, RequestId, ServiceName};
 use hub_core::message::{Filter, Fingerprint, Hold, IdempotencyKey, Record, Status};
-use hub_core::port::{BacklogLimits, Entry, StateMachine, Submitted, Want};
+use hub_core::port::{BacklogLimits, CheckStatus, Entry, StateMachine, Submitted, Want};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;
@@ -278,6 +278,38 @@ async fn a_repair_makes_damaged_rows_of_open_messages_again() {
     assert!(matches!(&replies[0][0], Reply::Claimed(granted) if granted.len() == 5), "{replies:?}");
 }
 
+#[tokio::test]
+async fn a_flipped_id_in_the_row_of_an_open_message_is_named_and_a_repair_makes_the_row_again() {
+    for byte in [0, 7, 15] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut machine = open(folder.path()).await.unwrap();
+        apply(&mut machine, 1..=9).await;
+        machine.checkpoint().await.unwrap();
+        machine.reader().inspect_open().await.unwrap();
+        assert_eq!(machine.reader().damage_check(), None);
+        close(machine).await;
+        // Without free space in pages, the file has the row only once.
+        change(folder.path(), "VACUUM").await;
+        let database = Folder::open(folder.path()).unwrap().database();
+        let mut bytes = std::fs::read(&database).unwrap();
+        let row = [id(2).0.as_bytes().as_slice(), b"\x02target"].concat();
+        let at = bytes.windows(row.len()).position(|window| window == row).unwrap();
+        bytes[at + byte] ^= 0x20;
+        std::fs::write(&database, bytes).unwrap();
+
+        // A large database starts without a check.
+        let reader = Reader::open(&database, 1, None);
+        assert!(matches!(reader.inspect_open().await, Err(Fault::Corrupt(_))), "byte {byte}");
+        let damage = reader.found_damage().await;
+        assert!(damage.contains(&format!("message {} has a damaged id", id(2))), "{damage}");
+
+        assert_eq!(repair(folder.path(), true).await.unwrap().renewed, [id(2)], "byte {byte}");
+        let machine = open(folder.path()).await.unwrap();
+        machine.reader().inspect_open().await.unwrap();
+        assert_eq!(machine.reader().backlog(&"target".parse().unwrap()).await.unwrap().depth, 9);
+    }
+}
+
 /// Five messages. The third is cancelled after an attempt.
 async fn five(folder: &Path) -> SqliteMachine {
     let mut machine = open(folder).await.unwrap();
@@ -423,6 +455,7 @@ async fn a_flipped_id_is_restored_before_an_index_takes_it_over() {
         let (reader, whole) = with_flipped_id(folder.path(), byte).await;
         assert!(reader.lacking_indexes().await.unwrap().is_empty());
         assert_eq!(reader.damaged().all(), [id(3)], "byte {byte}");
+        assert!(reader.damage_check().is_some_and(|check| check.status == CheckStatus::Degraded));
         change_file(&folder.path().join("flipped"), "REINDEX messages").await;
         assert_eq!(reader.record(id(3)).await.unwrap(), Some(whole), "byte {byte}");
     }
