@@ -1,5 +1,6 @@
 //! `cluster upgrade`: which versions the nodes run, and may run.
 
+use hub_core::control::Formats;
 use message_hub_client::{Call, Client, ClusterView, UpgradeView};
 
 use super::output::{Output, note};
@@ -10,6 +11,12 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
         let answer = client.send(Call::post("/api/v1/cluster/upgrade/finish")).await?;
         let upgrade: UpgradeView = answer.json()?;
         note(&format!("finished: from now on every node runs {} or newer", upgrade.oldest_version));
+        if Formats::read_by(&upgrade.oldest_version) < Formats::NEWEST {
+            let newest = Formats::NEWEST.since();
+            note(&format!(
+                "the node that answered runs an older version: it cannot finish an upgrade to {newest}"
+            ));
+        }
         return Ok(());
     }
     let cluster: ClusterView = client.send(Call::get("/api/v1/cluster")).await?.json()?;
@@ -36,8 +43,20 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
         note("the node that answered runs 0.1: ask one of the new version how far the upgrade is");
         return Err(Failure::Told(Exit::Failed));
     };
-    note(&next_step(&upgrade));
+    if is_outdated(&upgrade, cluster.nodes.iter().map(|node| node.version.as_str())) {
+        note(
+            "the node that answered runs the old version: ask one of the new version how far the upgrade is",
+        );
+    } else {
+        note(&next_step(&upgrade));
+    }
     Ok(())
+}
+
+/// Whether the node that answered does not know the formats of one of these versions, and so nothing about the upgrade to it.
+fn is_outdated<'a>(upgrade: &UpgradeView, mut versions: impl Iterator<Item = &'a str>) -> bool {
+    let known = Formats::read_by(&upgrade.next_oldest_version);
+    versions.any(|version| Formats::read_by(version) > known)
 }
 
 /// The operator's next step.
@@ -71,5 +90,16 @@ mod tests {
         assert!(step("0.1.0", &[1, 3]).ends_with("0.2.0 or newer: 1, 3"));
         assert!(step("0.1.0", &[]).contains("--finish"));
         assert!(step("0.2.0", &[]).starts_with("nothing to finish"));
+    }
+
+    #[test]
+    fn an_old_node_that_has_nothing_to_finish_is_not_believed_beside_a_new_one() {
+        let answer = UpgradeView {
+            oldest_version: "0.2.0".to_owned(),
+            next_oldest_version: "0.2.0".to_owned(),
+            outdated_nodes: Vec::new(),
+        };
+        assert!(!is_outdated(&answer, ["0.2.0", "0.2.1"].into_iter()));
+        assert!(is_outdated(&answer, ["0.2.0", "0.3.0"].into_iter()));
     }
 }

@@ -9,16 +9,16 @@ use crate::rig::{Call, Rig};
 async fn an_upgrade_is_finished_once_no_node_is_old() {
     let rig = Rig::new();
     let finish = async || rig.call(Call::post("/api/v1/cluster/upgrade/finish").admin()).await;
-    rig.admit(1, "0.1.0");
-    rig.admit(2, "0.2.0");
+    rig.admit(1, "0.2.0");
+    rig.admit(2, "0.3.0");
     let refused = finish().await.expect(409).refused(code::OLD_NODES).json();
     let detail = refused["detail"].as_str().unwrap();
-    assert!(detail.ends_with("or remove them: 1 (0.1.0)"), "{detail}");
-    rig.admit(1, "0.2.0");
+    assert!(detail.ends_with("to 0.3.0 or newer, or remove them: 1 (0.2.0)"), "{detail}");
+    rig.admit(1, "0.3.0");
     for _ in 0..2 {
         let finished = finish().await.expect(200).json();
         let nothing_left =
-            json!({"oldest_version": "0.2.0", "next_oldest_version": "0.2.0", "outdated_nodes": []});
+            json!({"oldest_version": "0.3.0", "next_oldest_version": "0.3.0", "outdated_nodes": []});
         assert_eq!(finished, nothing_left);
     }
 }

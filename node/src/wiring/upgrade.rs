@@ -76,30 +76,78 @@ mod tests {
 
     use super::*;
 
+    /// A control state, and the number of entries that it has applied, one a second.
+    #[derive(Default)]
+    struct Cluster {
+        machine: Machine,
+        index: u64,
+    }
+
+    impl Cluster {
+        /// Returns whether the upgrade can be finished afterwards, and the formats.
+        fn apply(&mut self, command: Command) -> (bool, Formats) {
+            self.index += 1;
+            let commands =
+                vec![Submitted { request: RequestId(Uuid::from_u128(self.index.into())), command }];
+            let now = Timestamp::EPOCH.plus(Duration::from_secs(self.index));
+            self.machine.apply(&Entry { index: self.index, term: 1, now, commands });
+            (can_finish(self.machine.state()), self.machine.state().formats)
+        }
+
+        /// A node joins, or comes back with this version.
+        fn admit(&mut self, node: u64, version: &str) -> (bool, Formats) {
+            self.apply(Command::Admit {
+                node: (node == 1).then_some(NodeId(1)),
+                incarnation: node.into(),
+                raft_addr: "10.0.0.1:8300".into(),
+                rest_url: "http://10.0.0.1:8200".into(),
+                version: version.into(),
+            })
+        }
+    }
+
     #[test]
     fn an_upgrade_can_be_finished_once_no_old_node_is_left() {
-        let mut machine = Machine::default();
-        let mut index = 0;
-        let mut apply = |command| {
-            index += 1;
-            let commands = vec![Submitted { request: RequestId(Uuid::nil()), command }];
-            machine.apply(&Entry { index, term: 1, now: Timestamp::EPOCH, commands });
-            (can_finish(machine.state()), machine.state().formats)
-        };
-        let admit = |node: u64, known: bool, version: &str| Command::Admit {
-            node: known.then_some(NodeId(node)),
-            incarnation: node.into(),
-            raft_addr: "10.0.0.1:8300".into(),
-            rest_url: "http://10.0.0.1:8200".into(),
-            version: version.into(),
-        };
-        let (old, new) = (Formats::V0_1, Formats::V0_2);
-        assert_eq!(apply(admit(1, true, "0.1.0")), (false, old));
-        assert_eq!(apply(admit(2, false, "0.1.0")), (false, old));
-        assert_eq!(apply(admit(1, true, "0.2.0")), (false, old));
-        assert_eq!(apply(Command::FinishUpgrade(new)), (false, old));
-        assert_eq!(apply(admit(2, true, "0.2.0")), (true, old));
-        assert_eq!(apply(Command::FinishUpgrade(new)), (false, new));
-        assert_eq!(apply(Command::FinishUpgrade(old)), (false, new));
+        let mut cluster = Cluster::default();
+        let old = Formats::V0_2;
+        let new = Formats::V0_3;
+        assert_eq!(cluster.admit(1, "0.2.0"), (false, old));
+        assert_eq!(cluster.admit(2, "0.2.0"), (false, old));
+        assert_eq!(cluster.admit(1, "0.3.0"), (false, old));
+        assert_eq!(cluster.apply(Command::FinishUpgrade(new)), (false, old));
+        assert_eq!(cluster.admit(2, "0.3.0"), (true, old));
+        assert_eq!(cluster.apply(Command::FinishUpgrade(new)), (false, new));
+        assert_eq!(cluster.apply(Command::FinishUpgrade(old)), (false, new));
+    }
+
+    #[test]
+    fn a_cluster_that_this_version_founds_has_nothing_to_finish() {
+        assert_eq!(Cluster::default().admit(1, env!("CARGO_PKG_VERSION")), (false, Formats::NEWEST));
+    }
+
+    #[test]
+    fn one_step_finishes_two_upgrades_and_starts_the_grace_period_of_dead_letters() {
+        let mut cluster = Cluster::default();
+        cluster.admit(1, "0.1.0");
+        cluster.admit(1, "0.2.0");
+        assert_eq!(cluster.admit(1, "0.3.0"), (true, Formats::V0_1));
+        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_3)), (false, Formats::V0_3));
+        let state = cluster.machine.state();
+        assert_eq!(state.upgraded_at, Some(state.clock));
+    }
+
+    #[test]
+    fn the_upgrade_from_0_2_starts_no_grace_period_of_dead_letters() {
+        for founder in ["0.1.0", "0.2.0"] {
+            let mut cluster = Cluster::default();
+            cluster.admit(1, founder);
+            cluster.admit(1, "0.2.0");
+            cluster.apply(Command::FinishUpgrade(Formats::V0_2));
+            let before = cluster.machine.state().upgraded_at;
+            assert_eq!(before.is_some(), founder == "0.1.0");
+            cluster.admit(1, "0.3.0");
+            assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_3)), (false, Formats::V0_3));
+            assert_eq!(cluster.machine.state().upgraded_at, before, "{founder}");
+        }
     }
 }
