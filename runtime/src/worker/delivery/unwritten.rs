@@ -132,7 +132,11 @@ impl Unwritten {
 
     /// Records why the store has not taken the result under this claim. Returns whether it refuses those of only a few messages.
     pub(super) fn refused(&self, claim: &Claim, error: &StoreError, now: Timestamp) -> bool {
-        self.state().refused.record(claim, error.to_string(), now)
+        let reason = match error {
+            StoreError::Unavailable { reason, .. } => reason.clone(),
+            error => error.to_string(),
+        };
+        self.state().refused.record(claim, reason, now)
     }
 
     /// The store has taken these results.

@@ -107,6 +107,29 @@ async fn a_result_is_still_written_if_its_lease_ended_while_the_tables_were_lock
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_result_that_breaks_a_constraint_is_refused_for_good_and_the_others_can_be_written() {
+    let base = Base::migrated().await;
+    let node = Node::start(&base.url, 1);
+    for _ in 0..2 {
+        node.accept(node.message("target")).await.unwrap();
+    }
+    let ends: Vec<_> = node.claim("target", 2).await.iter().map(|one| delivered(&node, one)).collect();
+    let id = ends[0].claim.message;
+    base.sql(&format!(
+        "ALTER TABLE messages ADD CONSTRAINT picky CHECK (id <> '{id}' OR status <> 'delivered')"
+    ))
+    .await;
+    let refused = node.store.settle(ends.clone(), deadline()).await;
+    assert!(
+        matches!(&refused, Err(StoreError::Unavailable { reason, retryable: false }) if reason.contains("picky")),
+        "{refused:?}"
+    );
+    assert_eq!(node.store.settle(ends[1..].to_vec(), deadline()).await.unwrap(), [true]);
+    assert_eq!(node.store.trouble(), None, "it still accepts messages");
+    node.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_that_is_gone_is_named_and_holds_nobody_up() {
     let server = Server::launch(Kind::Postgres).await.unwrap();
     let base = Base { url: server.url() };
