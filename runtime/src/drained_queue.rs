@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::control::State;
@@ -75,6 +75,15 @@ impl DeliveryQueue for DrainedQueue {
         self.inner.claim(wants, deadline).await
     }
 
+    async fn claim_untried(
+        &self,
+        target: &ServiceName,
+        lease: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Claimed>, StoreError> {
+        self.inner.claim_untried(target, lease, deadline).await
+    }
+
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {
         self.inner.settle(settlements, deadline).await
     }
@@ -94,8 +103,6 @@ impl DeliveryQueue for DrainedQueue {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use hub_core::control::Member;
     use tokio::sync::{Mutex, mpsc};
 
@@ -114,6 +121,14 @@ mod tests {
         }
         async fn claim(&self, _: Vec<Want>, _: Instant) -> Result<Vec<Claimed>, StoreError> {
             Ok(Vec::new())
+        }
+        async fn claim_untried(
+            &self,
+            _: &ServiceName,
+            _: Duration,
+            _: Instant,
+        ) -> Result<Option<Claimed>, StoreError> {
+            Ok(None)
         }
         async fn settle(&self, _: Vec<Settlement>, _: Instant) -> Result<Vec<bool>, StoreError> {
             Ok(Vec::new())

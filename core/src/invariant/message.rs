@@ -25,6 +25,8 @@ pub struct Stored {
     pub status: Status,
     /// When it was finished.
     pub processed_at: Option<Timestamp>,
+    /// When it is due, while it is open.
+    pub due: Option<Timestamp>,
     /// Counted retries since it was accepted, or replayed.
     pub retry_count: u32,
     /// Number of the last attempt that was claimed.
@@ -74,7 +76,12 @@ pub fn message_step(before: &Stored, after: &Stored) -> Result<(), String> {
     holds(before.attempt <= after.attempt, "its attempts went back")?;
     holds(after.may_have_arrived || !before.may_have_arrived, "it may have arrived")?;
     let replayed = *status == Status::DeadLetter;
-    holds(before.retry_count <= after.retry_count || replayed, "its retries went back")?;
+    // A retry that the hub brings forward is given back to the message.
+    let refund = u32::from(after.due.is_some() && after.due < before.due);
+    holds(
+        before.retry_count <= after.retry_count.saturating_add(refund) || replayed,
+        "its retries went back",
+    )?;
     let kept = before.attempts.iter().all(|(number, outcome)| after.attempts.get(number) == Some(outcome));
     holds(kept, "an attempt was changed")
 }
@@ -137,6 +144,7 @@ mod tests {
             bytes: 3,
             status,
             processed_at: (!status.is_open()).then_some(Timestamp::EPOCH),
+            due: None,
             retry_count: 0,
             attempt: 2,
             may_have_arrived: false,
@@ -189,6 +197,10 @@ mod tests {
             mistake(&mut after);
             assert!(message_step(&retrying, &after).is_err(), "mistake {number}");
         }
+        let planned = Stored { due: Some(Timestamp::MAX), retry_count: 2, ..retrying };
+        let early = |retry_count| Stored { due: Some(Timestamp::EPOCH), retry_count, ..planned.clone() };
+        assert_eq!(message_step(&planned, &early(1)), Ok(()));
+        assert!(message_step(&planned, &early(0)).is_err(), "only one retry is given back");
         for status in [Status::Delivered, Status::Cancelled, Status::Expired, Status::Discarded] {
             assert!(message_step(&stored(status), &stored(Status::Pending)).is_err(), "{status}");
         }

@@ -21,6 +21,8 @@ pub struct Claimed {
     pub message: Message,
     /// Counted retries so far.
     pub retry_count: u32,
+    /// Why its previous attempt failed; `None` if none has.
+    pub last_error: Option<Arc<str>>,
 }
 
 /// Free slots for one target.
@@ -73,6 +75,16 @@ pub trait DeliveryQueue: Send + Sync + 'static {
 
     /// Claims due messages in one durable step, within a target by priority and waiting time.
     async fn claim(&self, wants: Vec<Want>, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
+
+    /// Claims the newest due message of `target` that has not failed yet, whatever its priority: of all messages, it is the least
+    /// likely to be the cause of the target's failures. `None` if there is none, or if the store cannot do this until an upgrade
+    /// is finished.
+    async fn claim_untried(
+        &self,
+        target: &ServiceName,
+        lease: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Claimed>, StoreError>;
 
     /// Settles attempts. `false` for each that came too late: its claim no longer holds, and nothing changed.
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError>;

@@ -1,11 +1,9 @@
 //! The embedded message store: SQLite on each node under the group `messages`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
 use hub_core::error::code;
-use hub_core::message::LIFT;
 use hub_core::port::Group;
 use hub_node_runtime::control_port::disk_check;
 use hub_node_runtime::groups::{message_proposals, open_messages};
@@ -60,7 +58,7 @@ pub async fn open(
     let log = group.clone();
     let ports = StorePorts {
         log_surplus: Arc::new(move || log.surplus_log_bytes()),
-        lift: Arc::new(move || if state.borrow().formats < Formats::V0_2 { Duration::ZERO } else { LIFT }),
+        formats: Arc::new(move || state.borrow().formats),
         copies: Arc::new(CopyCalls::new(transport)),
         replicator: message_proposals(&group),
         reader,

@@ -1,11 +1,11 @@
 //! Claims due messages, and ends claims whose leases have expired.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::Claim;
-use hub_core::id::ServiceName;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::LIFT;
 use hub_core::port::{Claimed, StoreError, Want};
 use hub_core::time::Timestamp;
@@ -20,6 +20,11 @@ pub(super) const CLAIM: &str = include_str!("sql/claim.sql");
 pub(super) const LAPSE: &str = include_str!("sql/lapse.sql");
 /// Returns a row for each target with waiting messages, and one without a target for the first end of a lease.
 pub(super) const DUE: &str = include_str!("sql/due.sql");
+
+/// The newest due message of a target that has not failed yet.
+pub(super) const UNTRIED: &str = "SELECT d.id FROM deliveries d \
+     WHERE d.target = $1 AND d.owner IS NULL AND d.id > '00000000-0000-0000-0000-000000000000' AND d.due <= hub_now() \
+      AND d.error_message IS NULL AND (d.expires_at IS NULL OR d.expires_at > hub_now()) ORDER BY d.id DESC LIMIT 1";
 
 /// Maximum number of leases that one search ends.
 const LAPSES: i64 = 1_000;
@@ -137,6 +142,17 @@ pub(super) async fn claim(
     Ok(claimed)
 }
 
+/// Finds the newest due message of a target that has not failed yet.
+pub(super) async fn untried(
+    inner: &Inner,
+    target: &ServiceName,
+    deadline: Instant,
+) -> Result<Option<MessageId>, Fault> {
+    let query = || sqlx::query(UNTRIED).bind(target.as_str());
+    let rows = inner.work.read("looking for a message that has not failed", deadline, query).await?;
+    rows.first().map(|found| row::message_id(found, 0)).transpose()
+}
+
 /// Runs a claiming statement. Its column 13 is the position in `leases`, counted from 1, of the message's lease.
 pub(super) async fn grant(
     inner: &Inner,
@@ -197,7 +213,8 @@ fn read(inner: &Inner, found: &PgRow, lease_end: Timestamp) -> Result<Claimed, F
         attempt: row::count(found, 11)?,
         lease_end,
     };
-    Ok(Claimed { claim, message, retry_count: row::count(found, 12)? })
+    let last_error = row::get::<Option<&str>>(found, 15)?.map(Arc::from);
+    Ok(Claimed { claim, message, retry_count: row::count(found, 12)?, last_error })
 }
 
 /// Returns the targets with due messages, and when the next message becomes due, by this node's clock.

@@ -21,8 +21,9 @@ use super::{
 use crate::listing::{Path, walks};
 use crate::suite::RealClock;
 
-const STATEMENTS: [(&str, &str); 40] = [
+const STATEMENTS: [(&str, &str); 41] = [
     ("claim", claim::CLAIM),
+    ("untried", claim::UNTRIED),
     ("lapse", claim::LAPSE),
     ("due", claim::DUE),
     ("claim these", outbox::CLAIM_THESE),

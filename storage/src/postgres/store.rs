@@ -24,6 +24,7 @@ use super::setup::MAY_NOT_MAKE;
 use super::surplus;
 use super::sweep;
 use super::{list, operator, record, settle};
+use crate::rabbitmq::{Rows, Wanted};
 
 /// The store and delivery queue of this node; cheap to clone. Accepting messages and signals require its
 /// [`Service`](super::Service) to run. Reads see only committed rows, so [`Consistency`] makes no difference.
@@ -184,6 +185,17 @@ impl DeliveryQueue for Store {
 
     async fn claim(&self, wants: Vec<Want>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
         claim::claim(&self.inner, wants, deadline).await
+    }
+
+    async fn claim_untried(
+        &self,
+        target: &ServiceName,
+        lease: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Claimed>, StoreError> {
+        let found = claim::untried(&self.inner, target, deadline).await.map_err(Fault::of_read)?;
+        let Some(id) = found else { return Ok(None) };
+        Ok(self.claim_these(vec![Wanted { id, lease }], deadline).await?.pop())
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
@@ -98,7 +98,7 @@ impl DeliveryQueue for Queue {
         let shared = &self.shared;
         for one in &claimed {
             if let Some(Taken { target, tag, .. }) = taken.remove(&one.claim.message) {
-                let old = shared.shelves.hold(&one.claim, &target, tag);
+                let old = shared.shelves.hold(&one.claim, &target, Some(tag));
                 shared.acknowledge(old);
             }
         }
@@ -108,6 +108,21 @@ impl DeliveryQueue for Queue {
             if shared.shelves.waiting(&target) > 0 {
                 shared.signals.due(&target);
             }
+        }
+        Ok(claimed)
+    }
+
+    /// Claims it in the store, because the broker delivers only in its own order. The broker's copy is dropped when it arrives.
+    async fn claim_untried(
+        &self,
+        target: &ServiceName,
+        lease: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Claimed>, StoreError> {
+        let claimed = self.store.claim_untried(target, lease, deadline).await?;
+        if let Some(one) = &claimed {
+            let old = self.shared.shelves.hold(&one.claim, target, None);
+            self.shared.acknowledge(old);
         }
         Ok(claimed)
     }

@@ -173,10 +173,10 @@ impl Shelves {
     }
 
     /// Records that a taken message was claimed. Returns the tag of an earlier, lapsed claim on the same message, to
-    /// acknowledge it.
-    pub(super) fn hold(&self, claim: &Claim, target: &ServiceName, tag: Tag) -> Option<Tag> {
+    /// acknowledge it. A message that was claimed past the broker has no `tag`.
+    pub(super) fn hold(&self, claim: &Claim, target: &ServiceName, tag: Option<Tag>) -> Option<Tag> {
         let mut state = self.state();
-        let tag = (tag.epoch == state.epoch).then_some(tag);
+        let tag = tag.filter(|tag| tag.epoch == state.epoch);
         let held = Held { target: target.clone(), attempt: claim.attempt, tag, lease_end: claim.lease_end };
         let old = state.held.insert(claim.message, held);
         if old.is_none() {
@@ -436,8 +436,8 @@ mod tests {
         let mut taken = shelves.take(&target, 3, now);
         let (third, second, first) = (taken.pop().unwrap(), taken.pop().unwrap(), taken.pop().unwrap());
         let (claim_1, claim_2) = (claim(first.0.id, 1), claim(second.0.id, 1));
-        shelves.hold(&claim_1, &target, first.1);
-        shelves.hold(&claim_2, &target, second.1);
+        shelves.hold(&claim_1, &target, Some(first.1));
+        shelves.hold(&claim_2, &target, Some(second.1));
         assert_eq!(shelves.release(&claim_2), Some((target.clone(), Some(second.1))));
         shelves.renew();
         assert_eq!(shelves.put_back(&target, third, now), None);
@@ -455,7 +455,7 @@ mod tests {
         let tag = Tag { epoch, number: 1 };
         shelves.arrive(&target, place(4, 1), tag, now);
         let taken = shelves.take(&target, 1, now);
-        shelves.hold(&claim(taken[0].0.id, 1), &target, tag);
+        shelves.hold(&claim(taken[0].0.id, 1), &target, Some(tag));
         assert!(shelves.lapsed(Timestamp::from_millis(99)).is_empty());
         assert_eq!(shelves.counts(), (0, 1));
         assert_eq!(shelves.lapsed(Timestamp::from_millis(100)), [tag]);

@@ -36,12 +36,15 @@ struct Reservation {
 }
 
 /// A request for claims.
+#[derive(Default)]
 struct Asked {
     term: u64,
     /// The granted claims, once the request is applied.
     granted: Vec<Claim>,
     /// Their messages.
     messages: HashMap<MessageId, Message>,
+    /// The errors of their previous attempts.
+    last_errors: HashMap<MessageId, Arc<str>>,
     applied: bool,
     /// Whether the caller has stopped waiting for the answer.
     given_up: bool,
@@ -62,6 +65,13 @@ impl Expected<'_> {
             .get_mut(&self.request)
             .map(|asked| std::mem::take(&mut asked.messages))
             .unwrap_or_default()
+    }
+
+    /// The errors of the previous attempts, for messages that have one.
+    pub(super) fn last_errors(&self) -> HashMap<MessageId, Arc<str>> {
+        let mut state = self.feed.state();
+        let asked = state.asked.get_mut(&self.request);
+        asked.map(|asked| std::mem::take(&mut asked.last_errors)).unwrap_or_default()
     }
 
     /// Records that the claims are in use, or that there certainly are none.
@@ -191,9 +201,7 @@ impl Feed {
 
     /// Announces a request for claims, `request`, in `term`.
     pub(super) fn expect(&self, request: RequestId, term: u64) -> Expected<'_> {
-        let (granted, messages) = Default::default();
-        let asked = Asked { term, granted, messages, applied: false, given_up: false };
-        self.state().asked.insert(request, asked);
+        self.state().asked.insert(request, Asked { term, ..Asked::default() });
         Expected { feed: self, request }
     }
 
@@ -282,9 +290,10 @@ impl State {
     }
 
     /// Handles an applied request for claims of this node. An unknown one was made by an earlier process.
-    fn granted(&mut self, Grant { request, claims, messages }: Grant) {
+    fn granted(&mut self, Grant { request, claims, messages, last_errors }: Grant) {
         let Some(asked) = self.asked.get_mut(&request) else { return };
         (asked.applied, asked.granted, asked.messages) = (true, claims, messages);
+        asked.last_errors = last_errors;
         if asked.given_up {
             let claims = std::mem::take(&mut asked.granted);
             self.asked.remove(&request);

@@ -13,12 +13,16 @@ use super::{Failure, Stage, Verdict, ensure, ensure_eq};
 const HOUR: Duration = Duration::from_secs(3_600);
 
 impl Stage {
-    async fn hasten(&self, target: &str, retries: Retries, limit: u32) -> Result<u32, Failure> {
+    pub(super) async fn hasten(&self, target: &str, retries: Retries, limit: u32) -> Result<u32, Failure> {
         Ok(self.store.hasten(&service(target)?, retries, limit, self.deadline()).await?)
     }
 
     /// Sends a message that fails and waits an hour for its retry.
-    async fn fail_for_an_hour(&self, target: &str, error_class: Option<&str>) -> Result<MessageId, Failure> {
+    pub(super) async fn fail_for_an_hour(
+        &self,
+        target: &str,
+        error_class: Option<&str>,
+    ) -> Result<MessageId, Failure> {
         // So that it gets an id of its own.
         self.advance(Duration::from_millis(5)).await?;
         let id = self.send_one(target).await?;
@@ -54,15 +58,15 @@ pub(super) async fn makes_planned_retries_due(stage: &Stage) -> Verdict {
     let record = stage.get(id).await?;
     ensure_eq!(
         (record.status, record.retry_count, record.retry_at),
-        (Status::Retrying, 1, Some(stage.now())),
-        "state"
+        (Status::Retrying, 0, Some(stage.now())),
+        "state, with the retry given back"
     );
     ensure_eq!(stage.hasten("one", Retries::Planned, 10).await?, 0, "a second time");
     ensure_eq!(stage.queue.due().await?.0, [service("one")?], "targets with due messages");
     let claimed = stage.claim_one("one").await?;
     ensure_eq!(
         (claimed.message.id, claimed.claim.attempt, claimed.retry_count),
-        (id, 2, 1),
+        (id, 2, 0),
         "second attempt"
     );
     ensure_eq!(stage.hasten("one", Retries::All, 10).await?, 0, "while an attempt runs");

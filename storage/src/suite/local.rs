@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::codec::{Reply as _, decode_batch, encode_batch};
+use hub_core::control::Formats;
 use hub_core::id::NodeId;
-use hub_core::message::LIFT;
 use hub_core::port::{
     AppliedMark, Clock, Committed, Entry, Leadership, NoCopies, ProposeError, ReadError, Replicator, Stamper,
     StateMachine, Submitted,
@@ -32,7 +32,7 @@ pub fn store_ports(
         clock,
         ids: Arc::new(Ids::default()),
         log_surplus: Arc::new(|| 0),
-        lift: Arc::new(|| LIFT),
+        formats: Arc::new(|| Formats::NEWEST),
         copies: Arc::new(NoCopies),
     }
 }

@@ -18,6 +18,7 @@ mod kit;
 mod listing;
 mod local;
 mod operating;
+mod probing;
 mod settling;
 pub mod sharing;
 
@@ -163,6 +164,9 @@ pub fn cases() -> Vec<Case> {
         hastening::makes_planned_retries_due,
         hastening::leaves_times_that_others_have_set,
         hastening::does_a_part_at_a_time,
+        probing::a_probe_is_the_newest_due_message_that_has_not_failed,
+        probing::a_message_that_was_a_probe_is_not_claimed_again,
+        probing::a_claim_carries_the_error_of_the_previous_attempt,
         ending::expires,
         ending::buries_the_old,
         ending::prunes_what_is_final,

@@ -16,7 +16,7 @@ use hub_core::port::{
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_storage::sqlite::command::{
-    ClaimDue, Ended, ForgetArchived, ForgetAudits, Given, Granted, Insert, Item, Sweep,
+    ClaimDue, ClaimOne, Ended, ForgetArchived, ForgetAudits, Given, Granted, Insert, Item, Sweep,
 };
 use hub_storage::sqlite::{Command, Reply};
 use uuid::Uuid;
@@ -151,6 +151,7 @@ fn commands() -> Vec<(&'static str, Command)> {
     let limits = BacklogLimits { count: 100_000, bytes: 1 << 30, age: Some(Duration::from_secs(9)) };
     let insert = Insert::new(items, true, limits);
     let want = Want { target: "world".parse().unwrap(), count: 50, lease: Duration::from_secs(20) };
+    let claim_one = ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease };
     let claim = ClaimDue { owner: NodeId(300), term: 7, wants: vec![want], lift: Duration::ZERO };
     let sweep = Sweep {
         limit: 1_000,
@@ -182,6 +183,8 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("archive", Command::Archive(vec![ended])),
         ("forget_archived", Command::ForgetArchived(ForgetArchived { before: at(9), limit: 1_000 })),
         ("hasten", Command::Hasten(vec![id(1), id(2)])),
+        ("expedite", Command::Expedite(vec![id(1), id(2)])),
+        ("claim_one", Command::ClaimOne(claim_one)),
         ("drop_dead_letters", Command::DropDeadLetters(vec![id(1), id(2)])),
         ("forget_audits", Command::ForgetAudits(ForgetAudits { before: at(9), limit: 1_000 })),
     ]
@@ -236,9 +239,12 @@ fn replies() -> Vec<(&'static str, Reply)> {
 }
 
 fn golden(name: &str) -> Bytes {
-    // Those that version 0.2 added have a folder of their own.
-    let new = ["claim_v2", "drop_dead_letters", "hasten", "insert_v4"];
-    let release = if new.contains(&name) { "0.2.0" } else { "0.1.0" };
+    // Each is in the folder of the version that added it.
+    let release = match name {
+        "claim_one" | "expedite" => "0.3.0",
+        "claim_v2" | "drop_dead_letters" | "hasten" | "insert_v4" => "0.2.0",
+        _ => "0.1.0",
+    };
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release);
     let path = folder.join(format!("{name}.bin"));
     if std::env::var_os("HUB_WRITE_GOLDEN").is_some() && !path.exists() {

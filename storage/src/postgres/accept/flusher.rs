@@ -321,7 +321,12 @@ fn hand_over(inner: &Inner, batch: &mut Batch, started: Timestamp) {
         }
         if let Some(lease) = row.lease.filter(|_| ours) {
             let claim = claim(inner, row, started, lease);
-            claimed.push(Claimed { claim, message: row.message.to_message(), retry_count: 0 });
+            claimed.push(Claimed {
+                claim,
+                message: row.message.to_message(),
+                retry_count: 0,
+                last_error: None,
+            });
             continue;
         }
         // If the message existed, an earlier try has usually written it, and only the answer was lost.

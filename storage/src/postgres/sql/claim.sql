@@ -42,7 +42,7 @@ claimed AS (
     UPDATE deliveries d SET status = 'delivering', attempt = d.attempt + 1, owner = $4, claimed_at = m.now,
         lease_end = m.now + p.lease * interval '1 millisecond', publish_after = NULL
     FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id])
-    RETURNING d.id, d.target, d.attempt, d.retry_count, d.claimed_at, p.rank, p.place
+    RETURNING d.id, d.target, d.attempt, d.retry_count, d.claimed_at, d.error_message, p.rank, p.place
 ),
 counted AS (
     INSERT INTO backlog AS b (target, slot, in_flight, touched_at)
@@ -52,6 +52,6 @@ counted AS (
 )
 SELECT m.id, m.sender_service, m.target_service, m.message_type, m.content::text, m.metadata_text, m.priority,
     hub_millis(m.created_at), hub_millis(m.expires_at), m.max_retries, m.traceparent, c.attempt, c.retry_count, c.place,
-    hub_millis(c.claimed_at)
+    hub_millis(c.claimed_at), c.error_message
 FROM claimed c JOIN messages m ON m.id = ANY (ARRAY[c.id])
 ORDER BY c.rank

@@ -1,5 +1,5 @@
 -- Makes messages of a target due now if they wait for a later retry. If the target itself asked for the wait (error class $3),
--- does so only if $2 is true.
+-- does so only if $2 is true. Each gets one retry back, so that the early attempt uses none.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now),
 picked AS MATERIALIZED (
     SELECT x.id FROM moment m CROSS JOIN generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (
@@ -13,6 +13,6 @@ picked AS MATERIALIZED (
     ) AS x
     LIMIT $4
 )
-UPDATE deliveries d SET due = m.now
+UPDATE deliveries d SET due = m.now, retry_count = greatest(d.retry_count - 1, 0)
 FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id])
 RETURNING d.id

@@ -58,6 +58,15 @@ impl DeliveryQueue for Patient {
         self.queue.claim(wants, deadline).await
     }
 
+    async fn claim_untried(
+        &self,
+        target: &ServiceName,
+        lease: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Claimed>, StoreError> {
+        self.queue.claim_untried(target, lease, deadline).await
+    }
+
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {
         self.queue.settle(settlements, deadline).await
     }

@@ -11,7 +11,7 @@ use hub_core::time::Timestamp;
 
 use super::Grant;
 use super::work::{Ending, Work};
-use crate::sqlite::command::{ClaimDue, Granted};
+use crate::sqlite::command::{ClaimDue, ClaimOne, Granted};
 use crate::sqlite::fault::Fault;
 use crate::sqlite::row::{self, Hold, Open, blob, open_columns};
 
@@ -70,12 +70,39 @@ impl Work<'_> {
         for (target, (count, lease)) in wants {
             self.claim_of(&target, count, lease, &mut round).await?;
         }
-        let granted = round.granted;
-        if owner == self.node {
-            let claims = granted.iter().map(|one| one.claim(owner, term)).collect();
-            self.effects.granted.push(Grant { request, claims, messages: HashMap::new() });
+        self.report_grant(request, owner, term, &round.granted);
+        Ok(round.granted)
+    }
+
+    /// Claims the message that the command names, if it is due and unclaimed.
+    pub(super) fn claim_named(&mut self, claim: ClaimOne, request: RequestId) -> Vec<Granted> {
+        let ClaimOne { owner, term, message, lease } = claim;
+        let clock = self.clock();
+        let open = self.set.slots.get(&message).and_then(|slot| slot.open.as_ref());
+        let mut granted = Vec::new();
+        if open.is_some_and(|open| open.hold.is_none() && open.due <= clock) {
+            let hold = Hold { owner, term, claimed_at: clock, lease_end: clock.plus(lease) };
+            granted.extend(self.claim_one(message, hold, &mut 1));
         }
-        Ok(granted)
+        self.report_grant(request, owner, term, &granted);
+        granted
+    }
+
+    /// Passes granted claims to the delivery queue, if they are for this node.
+    fn report_grant(&mut self, request: RequestId, owner: NodeId, term: u64, granted: &[Granted]) {
+        if owner != self.node {
+            return;
+        }
+        let last_error = |one: &Granted| {
+            let open = self.set.slots.get(&one.message)?.open.as_ref()?;
+            Some((one.message, open.error.clone()?))
+        };
+        self.effects.granted.push(Grant {
+            request,
+            claims: granted.iter().map(|one| one.claim(owner, term)).collect(),
+            messages: HashMap::new(),
+            last_errors: granted.iter().filter_map(last_error).collect(),
+        });
     }
 
     /// Removes claims whose leases have expired; returns how many.

@@ -19,4 +19,13 @@ impl Work<'_> {
         self.waits(&target, clock, clock);
         true
     }
+
+    /// Like [`Self::hasten`], and gives the message one retry back, so that the early attempt uses none.
+    pub(super) fn expedite(&mut self, id: MessageId) -> bool {
+        let is_hastened = self.hasten(id);
+        if is_hastened {
+            self.change(id, |open| open.retry_count = open.retry_count.saturating_sub(1));
+        }
+        is_hastened
+    }
 }

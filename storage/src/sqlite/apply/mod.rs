@@ -13,6 +13,7 @@ mod sweep;
 mod work;
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
@@ -53,6 +54,8 @@ pub(super) struct Grant {
     pub(super) claims: Vec<Claim>,
     /// Their messages, as far as they are intact.
     pub(super) messages: HashMap<MessageId, Message>,
+    /// The errors of the previous attempts, for messages that have one.
+    pub(super) last_errors: HashMap<MessageId, Arc<str>>,
 }
 
 impl Effects {
@@ -67,7 +70,7 @@ impl Effects {
     fn inserted(&mut self, node: NodeId, item: &Item) {
         if let Some(claim) = item.claim.as_ref().filter(|claim| claim.owner == node) {
             let message = item.message.to_message();
-            self.claimed.push(Claimed { claim: claim.clone(), message, retry_count: 0 });
+            self.claimed.push(Claimed { claim: claim.clone(), message, retry_count: 0, last_error: None });
         }
     }
 
@@ -101,6 +104,7 @@ pub(super) async fn entries(
                 Command::Discard(id) => Reply::DeadLetter(work.discard(id, submitted.request)),
                 Command::Settle(all) => Reply::Settled(work.settle(all).await?),
                 Command::Claim(claim) => Reply::Claimed(work.claim(claim, submitted.request).await?),
+                Command::ClaimOne(claim) => Reply::Claimed(work.claim_named(claim, submitted.request)),
                 Command::Sweep(sweep) => Reply::Swept(work.sweep(sweep).await?),
                 Command::Audit(records) => {
                     work.set.audits.extend(records);
@@ -122,6 +126,9 @@ pub(super) async fn entries(
                     Reply::Archived
                 }
                 Command::Hasten(ids) => Reply::Settled(ids.into_iter().map(|id| work.hasten(id)).collect()),
+                Command::Expedite(ids) => {
+                    Reply::Settled(ids.into_iter().map(|id| work.expedite(id)).collect())
+                }
                 Command::DropDeadLetters(ids) => Reply::Settled(work.drop_dead_letters(ids).await?),
             });
         }

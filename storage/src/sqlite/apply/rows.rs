@@ -18,7 +18,7 @@ use crate::sqlite::command::{Command, Ended};
 use crate::sqlite::fault::Fault;
 use crate::sqlite::row::{self, KeyRow, Open, blob, key_columns, open_columns};
 
-/// Only open rows, which is enough to settle or hasten.
+/// Only open rows, which is enough to settle, hasten or claim.
 static FIND_OPEN: Bulk = Bulk::new(
     "reading open messages",
     concat!("SELECT ", open_columns!(), " FROM deliveries d WHERE d.id IN ("),
@@ -83,7 +83,8 @@ impl Needs {
                     needs.whole.extend(seen.insert(*id).then_some(*id));
                 }
                 Command::Settle(all) => settled.extend(all.iter().map(|one| one.claim.message)),
-                Command::Hasten(ids) => settled.extend(ids),
+                Command::Hasten(ids) | Command::Expedite(ids) => settled.extend(ids),
+                Command::ClaimOne(claim) => settled.push(claim.message),
                 Command::DropDeadLetters(ids) => {
                     needs.whole.extend(ids.iter().copied().filter(|id| seen.insert(*id)));
                 }

@@ -1,6 +1,7 @@
 //! The commands of the `messages` group and their replies. Released wire shapes are frozen in `shape`.
 
 mod audit;
+mod claim_one;
 mod holding;
 mod ids;
 mod reply;
@@ -35,6 +36,7 @@ const KIND_ARCHIVE: Kind = 110;
 const KIND_FORGET_ARCHIVED: Kind = 111;
 const KIND_HASTEN: Kind = 112;
 const KIND_DROP_DEAD_LETTERS: Kind = 113;
+const KIND_CLAIM_ONE: Kind = 114;
 
 /// What can be proposed to the `messages` group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +51,8 @@ pub enum Command {
     Discard(MessageId),
     /// Claim due messages for a node.
     Claim(ClaimDue),
+    /// Claim one message for a node, if it is due. Answers `Claimed`. Needs the formats of version 0.3.
+    ClaimOne(ClaimOne),
     /// End attempts.
     Settle(Vec<Settlement>),
     /// End messages that have expired or are too old, and delete data past its retention.
@@ -65,6 +69,8 @@ pub enum Command {
     ForgetArchived(ForgetArchived),
     /// Make messages due now that wait for a retry. Answers `Settled`. Version 0.1 does not know it.
     Hasten(Vec<MessageId>),
+    /// Like `Hasten`, and give each message one retry back, so that the early attempt uses none. Needs the formats of version 0.3.
+    Expedite(Vec<MessageId>),
     /// Delete dead letters. Answers `Settled`; messages that are no dead letters stay. Version 0.1 does not know it.
     DropDeadLetters(Vec<MessageId>),
 }
@@ -164,6 +170,19 @@ pub struct ClaimDue {
     pub lift: Duration,
 }
 
+/// A node's request for the claim on one message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClaimOne {
+    /// The node that will attempt the message.
+    pub owner: NodeId,
+    /// The term of the requesting leader.
+    pub term: u64,
+    /// The message.
+    pub message: MessageId,
+    /// How long the claim lasts.
+    pub lease: Duration,
+}
+
 /// One pass that ends messages and deletes old data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sweep {
@@ -195,6 +214,7 @@ impl codec::Command for Command {
                 Envelope::required(KIND_CLAIM, 1, &shape::ClaimDueV1::of(claim))
             }
             Self::Claim(claim) => Envelope::required(KIND_CLAIM, 2, &shape::ClaimDueV2::of(claim)),
+            Self::ClaimOne(claim) => Envelope::required(KIND_CLAIM_ONE, 1, &claim_one::ClaimOneV1::of(claim)),
             Self::Settle(all) => Envelope::required(KIND_SETTLE, 1, &shape::SettleV1::of(all)),
             Self::Sweep(sweep) => Envelope::required(KIND_SWEEP, 1, &shape::SweepV1::of(sweep)),
             Self::Audit(all) => Envelope::required(KIND_AUDIT, 1, &audit::AuditV1::of(all)),
@@ -209,6 +229,7 @@ impl codec::Command for Command {
                 Envelope::required(KIND_FORGET_ARCHIVED, 1, &holding::ForgetArchivedV1::of(*old))
             }
             Self::Hasten(ids) => Envelope::required(KIND_HASTEN, 1, &ids::IdsV1::of(ids)),
+            Self::Expedite(ids) => Envelope::required(KIND_HASTEN, 2, &ids::IdsV1::of(ids)),
             Self::DropDeadLetters(ids) => Envelope::required(KIND_DROP_DEAD_LETTERS, 1, &ids::IdsV1::of(ids)),
         }
     }
@@ -225,6 +246,7 @@ impl codec::Command for Command {
             (KIND_DISCARD, 1) => Self::Discard(shape::decode_message_id(body)?),
             (KIND_CLAIM, 1) => Self::Claim(shape::decode_claim_v1(body)?),
             (KIND_CLAIM, 2) => Self::Claim(shape::decode_claim(body)?),
+            (KIND_CLAIM_ONE, 1) => Self::ClaimOne(claim_one::decode(body)?),
             (KIND_SETTLE, 1) => Self::Settle(shape::decode_settle(body)?),
             (KIND_SWEEP, 1) => Self::Sweep(shape::decode_sweep(body)?),
             (KIND_AUDIT, 1) => Self::Audit(audit::decode(body)?),
@@ -233,6 +255,7 @@ impl codec::Command for Command {
             (KIND_ARCHIVE, 1) => Self::Archive(holding::decode_archive(body)?),
             (KIND_FORGET_ARCHIVED, 1) => Self::ForgetArchived(holding::decode_forget(body)?),
             (KIND_HASTEN, 1) => Self::Hasten(ids::decode(body)?),
+            (KIND_HASTEN, 2) => Self::Expedite(ids::decode(body)?),
             (KIND_DROP_DEAD_LETTERS, 1) => Self::DropDeadLetters(ids::decode(body)?),
             _ => return envelope.unknown(),
         }))
@@ -247,8 +270,9 @@ impl codec::Command for Command {
             Self::Audit(all) => all.iter().map(audit::size).sum(),
             Self::EndHold(hold_ends) => 64 + 40 * hold_ends.len(),
             Self::Archive(ended) => ended.iter().map(Ended::size).sum(),
-            Self::Hasten(ids) | Self::DropDeadLetters(ids) => 64 + 16 * ids.len(),
+            Self::Hasten(ids) | Self::Expedite(ids) | Self::DropDeadLetters(ids) => 64 + 16 * ids.len(),
             Self::Cancel(_)
+            | Self::ClaimOne(_)
             | Self::Replay(_)
             | Self::Discard(_)
             | Self::ForgetAudits(_)

@@ -157,7 +157,7 @@ pub(super) struct SweepV1<S> {
     gone: Vec<S>,
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 

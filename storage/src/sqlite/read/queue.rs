@@ -35,6 +35,11 @@ const RETRIES: &str = "SELECT d.id FROM (SELECT 9 AS priority UNION ALL SELECT 8
       AND (?3 OR NOT EXISTS (SELECT 1 FROM attempts a WHERE a.id = d.id AND a.number = d.attempt AND a.error_class = ?4)) \
      LIMIT ?5";
 
+/// The newest due message of a target that has not failed yet.
+const UNTRIED: &str = "SELECT d.id FROM deliveries d INDEXED BY deliveries_target \
+     WHERE d.target = ?1 AND d.owner IS NULL AND d.due <= ?2 AND d.error_message IS NULL \
+      AND (d.expires_at IS NULL OR d.expires_at > ?2) ORDER BY d.id DESC LIMIT 1";
+
 /// The messages that a sweep would end.
 #[derive(Debug)]
 pub(in crate::sqlite) struct Endings {
@@ -71,6 +76,21 @@ impl Reader {
             Some(writer) => writer.first_due().await,
             None => Ok(Vec::new()),
         }
+    }
+
+    /// The newest message of a target that is due at `now` and has not failed yet.
+    pub(in crate::sqlite) async fn untried(
+        &self,
+        target: &ServiceName,
+        now: Timestamp,
+    ) -> Result<Option<MessageId>, Fault> {
+        let found = sqlx::query(UNTRIED)
+            .bind(target.as_str())
+            .bind(now.as_millis())
+            .fetch_optional(&self.current().await?)
+            .await
+            .map_err(Fault::sql("looking for a message that has not failed"))?;
+        found.map(|found| row::message_id(row::get(&found, 0, "id")?)).transpose()
     }
 
     /// Up to `limit` messages of a target that wait for a retry after `now`.

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use hub_core::control::Formats;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Record;
 use hub_core::port::{Retries, StoreError};
@@ -24,8 +25,8 @@ impl Inner {
         limit: u32,
         deadline: Instant,
     ) -> Result<u32, StoreError> {
-        // Version 0.1 knows neither this command nor how priorities rise.
-        if (self.ports.lift)().is_zero() {
+        // Version 0.1 does not know this command.
+        if !self.writes(Formats::V0_2) {
             return Ok(0);
         }
         // Services register all the time, and most have nothing waiting. The leader knows that without asking anybody.
@@ -38,7 +39,9 @@ impl Inner {
             return Ok(0);
         }
         let found = u32::try_from(waiting.len()).unwrap_or(u32::MAX);
-        match self.propose(Command::Hasten(waiting), deadline).await? {
+        let command =
+            if self.writes(Formats::V0_3) { Command::Expedite(waiting) } else { Command::Hasten(waiting) };
+        match self.propose(command, deadline).await? {
             Reply::Settled(_) => Ok(found),
             other => Err(unexpected(&other)),
         }
@@ -49,7 +52,7 @@ impl Inner {
     pub(super) async fn resume(&self, id: MessageId, deadline: Instant) {
         let ports = &self.ports;
         // Version 0.1 does not know this command.
-        if ports.reader.damaged().contains(id) || (ports.lift)().is_zero() {
+        if ports.reader.damaged().contains(id) || !self.writes(Formats::V0_2) {
             return;
         }
         if !matches!(ports.reader.record(id).await, Ok(Some(record)) if is_put_off(&record)) {

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::join_all;
+use hub_core::control::Formats;
 use hub_core::current::Current;
 use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, ServiceName};
@@ -62,9 +63,8 @@ pub struct StorePorts {
     pub reader: Reader,
     /// Bytes of the group's log that are about to be deleted.
     pub log_surplus: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// The waiting time that raises a message by one priority; zero while a node may run a version that does not support
-    /// this.
-    pub lift: Arc<dyn Fn() -> Duration + Send + Sync>,
+    /// The formats that the cluster writes. The store proposes no command that needs newer ones.
+    pub formats: Arc<dyn Fn() -> Formats + Send + Sync>,
     /// Copies of messages on other nodes.
     pub copies: Arc<dyn MessageCopies>,
     /// The feed that receives the machine's effects and stamps entries for the group.
@@ -111,6 +111,11 @@ impl StoreOptions {
 }
 
 impl Inner {
+    /// Whether every node can read commands of these formats.
+    fn writes(&self, formats: Formats) -> bool {
+        (self.ports.formats)() >= formats
+    }
+
     fn room(&self) -> Result<Room, StoreError> {
         let spare = || self.ports.reader.spare().bytes().saturating_add((self.ports.log_surplus)());
         self.disk.room(self.ports.clock.instant(), spare)

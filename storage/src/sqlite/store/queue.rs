@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::join_all;
+use hub_core::control::Formats;
 use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
-use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::Attempt;
+use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::message::{Attempt, LIFT};
 use hub_core::port::{Claimed, DeliveryQueue, ProposeError, QueueSignal, StoreError, Submitted, Want};
 use hub_core::time::Timestamp;
 
 use super::{COMMAND_BYTES, Inner, PAUSE, Store, failed, unexpected, whole};
-use crate::sqlite::command::{ClaimDue, Command, Reply, settlement_size};
+use crate::sqlite::command::{ClaimDue, ClaimOne, Command, Reply, settlement_size};
 
 /// How long to postpone a message that is damaged on this node. By then, a node with an intact copy may lead. The message is due
 /// earlier if this node's copy is repaired.
@@ -22,6 +23,57 @@ pub(super) const DAMAGED: &str = "damaged";
 const AT_ONCE: usize = 512;
 
 impl Store {
+    /// Proposes the claiming command that `command` makes for this node and its term, and returns the claimed messages.
+    async fn propose_claim(
+        &self,
+        command: impl FnOnce(NodeId, u64) -> Command,
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError> {
+        let inner = &self.inner;
+        let Some(term) = inner.leads() else {
+            return Err(StoreError::Unavailable {
+                reason: "this node does not lead the group".to_owned(),
+                retryable: true,
+            });
+        };
+        let owner = inner.ports.feed.node();
+        let request = inner.ports.ids.request_id();
+        let command = command(owner, term);
+        // From here on, claims that are granted but not returned are released.
+        let expected = inner.ports.feed.expect(request, term);
+        let granted = match inner.propose_in_term(term, Submitted { request, command }, deadline).await {
+            Ok(Reply::Claimed(granted)) => granted,
+            Ok(other) => return Err(unexpected(&other)),
+            Err(error) => {
+                if !matches!(error, StoreError::Unknown(_)) {
+                    expected.taken();
+                }
+                return Err(error);
+            }
+        };
+        let mut messages = expected.messages();
+        let mut last_errors = expected.last_errors();
+        let (mut claimed, mut damaged) = (Vec::with_capacity(granted.len()), Vec::new());
+        for one in granted {
+            let claim = one.claim(owner, term);
+            match messages.remove(&one.message) {
+                Some(message) => {
+                    let last_error = last_errors.remove(&one.message);
+                    claimed.push(Claimed { claim, message, retry_count: one.retry_count, last_error });
+                }
+                None => damaged.push(self.put_off(claim)),
+            }
+        }
+        let put_off: Vec<MessageId> = damaged.iter().map(|settlement| settlement.claim.message).collect();
+        if !damaged.is_empty() {
+            inner.settle(damaged, deadline).await?;
+        }
+        expected.taken();
+        // They may have been repaired before they were put off.
+        join_all(put_off.into_iter().map(|id| inner.resume(id, deadline))).await;
+        Ok(claimed)
+    }
+
     /// The settlement that postpones a claimed message which this node cannot read.
     fn put_off(&self, claim: Claim) -> Settlement {
         let now = self.inner.ports.clock.now();
@@ -49,45 +101,24 @@ impl DeliveryQueue for Store {
     }
 
     async fn claim(&self, wants: Vec<Want>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        let inner = &self.inner;
-        let Some(term) = inner.leads() else {
-            return Err(StoreError::Unavailable {
-                reason: "this node does not lead the group".to_owned(),
-                retryable: true,
-            });
-        };
-        let owner = inner.ports.feed.node();
-        let request = inner.ports.ids.request_id();
-        let command = Command::Claim(ClaimDue { owner, term, wants, lift: (inner.ports.lift)() });
-        // From here on, claims that are granted but not returned are released.
-        let expected = inner.ports.feed.expect(request, term);
-        let granted = match inner.propose_in_term(term, Submitted { request, command }, deadline).await {
-            Ok(Reply::Claimed(granted)) => granted,
-            Ok(other) => return Err(unexpected(&other)),
-            Err(error) => {
-                if !matches!(error, StoreError::Unknown(_)) {
-                    expected.taken();
-                }
-                return Err(error);
-            }
-        };
-        let mut messages = expected.messages();
-        let (mut claimed, mut damaged) = (Vec::with_capacity(granted.len()), Vec::new());
-        for one in granted {
-            let claim = one.claim(owner, term);
-            match messages.remove(&one.message) {
-                Some(message) => claimed.push(Claimed { claim, message, retry_count: one.retry_count }),
-                None => damaged.push(self.put_off(claim)),
-            }
+        let lift = if self.inner.writes(Formats::V0_2) { LIFT } else { Duration::ZERO };
+        self.propose_claim(|owner, term| Command::Claim(ClaimDue { owner, term, wants, lift }), deadline)
+            .await
+    }
+
+    async fn claim_untried(
+        &self,
+        target: &ServiceName,
+        lease: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Claimed>, StoreError> {
+        if !self.inner.writes(Formats::V0_3) {
+            return Ok(None);
         }
-        let put_off: Vec<MessageId> = damaged.iter().map(|settlement| settlement.claim.message).collect();
-        if !damaged.is_empty() {
-            inner.settle(damaged, deadline).await?;
-        }
-        expected.taken();
-        // They may have been repaired before they were put off.
-        join_all(put_off.into_iter().map(|id| inner.resume(id, deadline))).await;
-        Ok(claimed)
+        let ports = &self.inner.ports;
+        let Some(message) = ports.reader.untried(target, ports.clock.now()).await? else { return Ok(None) };
+        let command = |owner, term| Command::ClaimOne(ClaimOne { owner, term, message, lease });
+        Ok(self.propose_claim(command, deadline).await?.pop())
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use hub_core::control::Formats;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::ServiceName;
 use hub_core::membership::room::Room;
@@ -72,7 +73,7 @@ async fn measure(inner: &Inner, stop: &CancellationToken) {
     let look = |targets: Vec<ServiceName>| async move {
         let mut lines = HashMap::new();
         // Version 0.1 cannot read the places of messages in a line.
-        if (inner.ports.lift)().is_zero() {
+        if !inner.writes(Formats::V0_2) {
             return Ok(lines);
         }
         for target in targets {

@@ -136,6 +136,7 @@ impl FakeQueue {
             let waits = row.message.target == *target && row.status == Status::Retrying && row.due > now;
             if waits && count < limit && (retries == Retries::All || !asked(row)) {
                 row.due = now;
+                row.retry_count = row.retry_count.saturating_sub(1);
                 count += 1;
             }
         }
@@ -214,7 +215,11 @@ fn claim(row: &mut Row, lease_end: Timestamp) -> Claimed {
     row.status = Status::Delivering;
     let claim = Claim { message: row.message.id, owner: NODE, term: 1, attempt: row.attempt, lease_end };
     row.claim = Some(claim.clone());
-    Claimed { claim, message: row.message.clone(), retry_count: row.retry_count }
+    Claimed { claim, message: row.message.clone(), retry_count: row.retry_count, last_error: last_error(row) }
+}
+
+fn last_error(row: &Row) -> Option<Arc<str>> {
+    row.ends.iter().rev().find_map(|end| end.error.clone())
 }
 
 fn take_one(count: &AtomicU32) -> bool {
@@ -255,6 +260,21 @@ impl DeliveryQueue for FakeQueue {
             claimed.extend(rows.map(|row| claim(row, now.plus(want.lease))));
         }
         Ok(claimed)
+    }
+
+    async fn claim_untried(
+        &self,
+        target: &ServiceName,
+        lease: Duration,
+        _deadline: Instant,
+    ) -> Result<Option<Claimed>, StoreError> {
+        tokio::task::yield_now().await;
+        let now = self.clock.now();
+        let mut state = self.state.lock().unwrap();
+        let is_untried = |row: &&mut Row| {
+            is_open(row) && row.message.target == *target && row.due <= now && last_error(row).is_none()
+        };
+        Ok(state.rows.values_mut().rfind(is_untried).map(|row| claim(row, now.plus(lease))))
     }
 
     async fn settle(

@@ -33,6 +33,7 @@ fn stored(row: &SqliteRow) -> Stored {
         bytes: row.get::<i64, _>(10).cast_unsigned(),
         status: row.get::<String, _>(3).parse().unwrap(),
         processed_at: time(row, 4),
+        due: time(row, 11),
         retry_count: row.get(5),
         attempt: row.get(6),
         may_have_arrived: row.get(7),
@@ -49,7 +50,7 @@ pub(crate) async fn messages(folder: &Path) -> BTreeMap<MessageId, Stored> {
         "SELECT m.id, m.target_service, m.created_at, coalesce(d.status, m.status), m.processed_at, \
          coalesce(d.retry_count, m.retry_count), coalesce(d.attempt, m.attempt), \
          coalesce(d.may_have_arrived, m.may_have_arrived), m.dead_reason, d.owner, \
-         octet_length(m.content) + coalesce(octet_length(m.metadata), 0) \
+         octet_length(m.content) + coalesce(octet_length(m.metadata), 0), d.due \
          FROM messages m LEFT JOIN deliveries d USING (id)",
     )
     .fetch_all(&mut connection)

@@ -8,7 +8,7 @@ use hub_core::message::{Attempt, Fingerprint, Hold, IdempotencyKey, NewMessage, 
 use hub_core::port::{BacklogLimits, Want};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
-use hub_storage::sqlite::command::{ClaimDue, Given, Insert, Item, Sweep};
+use hub_storage::sqlite::command::{ClaimDue, ClaimOne, Given, Insert, Item, Sweep};
 use hub_storage::sqlite::{Command, Reply};
 use hub_storage::suite::{TestSlots, plain_message};
 use proptest::prelude::*;
@@ -49,6 +49,8 @@ pub(crate) enum Op {
     Discard(u8, u8),
     /// Claims for these targets this many messages each, by this node.
     Claim(Vec<(u8, u8)>, u8),
+    /// Claims the message with this number.
+    ClaimOne(u8),
     /// Settles known claims: the number of each, its outcome, and that of its attempt.
     Settle(Vec<(u8, u8, u8)>),
     /// Sweeps, with this limit.
@@ -57,6 +59,8 @@ pub(crate) enum Op {
     HoldEnd(Vec<(u8, bool)>),
     /// Makes retries due, by number of the message.
     Hasten(Vec<u8>),
+    /// The same, and gives a retry back.
+    Expedite(Vec<u8>),
     /// Deletes dead letters, by number of the message.
     Drop(Vec<u8>),
 }
@@ -93,6 +97,8 @@ fn op() -> impl Strategy<Value = Op> {
         2 => (0_u8..5).prop_map(Op::Sweep),
         3 => prop::collection::vec((0_u8..20, any::<bool>()), 1..8).prop_map(Op::HoldEnd),
         2 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Hasten),
+        2 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Expedite),
+        3 => (0_u8..20).prop_map(Op::ClaimOne),
         1 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Drop),
     ]
 }
@@ -181,6 +187,11 @@ impl World {
                 Command::EndHold(all.iter().map(given).collect())
             }
             Op::Hasten(all) => Command::Hasten(all.iter().copied().map(id).collect()),
+            Op::Expedite(all) => Command::Expedite(all.iter().copied().map(id).collect()),
+            Op::ClaimOne(number) => {
+                let lease = Duration::from_secs(8);
+                Command::ClaimOne(ClaimOne { owner: NodeId(1), term: 1, message: id(*number), lease })
+            }
             Op::Drop(all) => Command::DropDeadLetters(all.iter().copied().map(id).collect()),
         })
     }

@@ -72,6 +72,23 @@ fn status(word: &str) -> Status {
 }
 
 impl Row {
+    fn claim_for(&mut self, owner: u64, now: i64) -> Option<Granted> {
+        if self.expires <= now {
+            self.end(now, "expired");
+            return None;
+        }
+        self.attempt += 1;
+        self.word = "delivering";
+        self.claimed_at = now;
+        self.claim = Some((owner, now + 8_000));
+        Some(Granted {
+            message: self.new.id,
+            attempt: self.attempt,
+            lease_end: Timestamp::from_millis(now + 8_000),
+            retry_count: self.retries,
+        })
+    }
+
     fn open(&self) -> bool {
         ["pending", "delivering", "retrying"].contains(&self.word)
     }
@@ -118,6 +135,11 @@ impl Model {
             Command::EndHold(all) => Reply::Given(all.iter().map(|given| self.word(now, given)).collect()),
             Command::Archive(_) | Command::ForgetArchived(_) => Reply::Archived,
             Command::Hasten(all) => Reply::Settled(all.iter().map(|id| self.hasten(now, *id)).collect()),
+            Command::Expedite(all) => Reply::Settled(all.iter().map(|id| self.expedite(now, *id)).collect()),
+            Command::ClaimOne(claim) => {
+                let row = self.rows.get_mut(&claim.message).filter(|row| row.waits() && row.due <= now);
+                Reply::Claimed(row.and_then(|row| row.claim_for(claim.owner.0, now)).into_iter().collect())
+            }
             Command::DropDeadLetters(all) => {
                 Reply::Settled(all.iter().map(|id| self.drop_dead_letter(*id)).collect())
             }
@@ -310,21 +332,10 @@ impl Model {
                 if left == 0 {
                     break;
                 }
-                if row.expires <= now {
-                    row.end(now, "expired");
-                    continue;
+                if let Some(one) = row.claim_for(claim.owner.0, now) {
+                    left -= 1;
+                    granted.push(one);
                 }
-                left -= 1;
-                row.attempt += 1;
-                row.word = "delivering";
-                row.claimed_at = now;
-                row.claim = Some((claim.owner.0, now + 8_000));
-                granted.push(Granted {
-                    message: row.new.id,
-                    attempt: row.attempt,
-                    lease_end: Timestamp::from_millis(now + 8_000),
-                    retry_count: row.retries,
-                });
             }
         }
         granted
@@ -333,6 +344,11 @@ impl Model {
     fn hasten(&mut self, now: i64, id: MessageId) -> bool {
         let row = self.rows.get_mut(&id).filter(|row| row.word == "retrying" && row.due > now);
         row.map(|row| row.due = now).is_some()
+    }
+
+    fn expedite(&mut self, now: i64, id: MessageId) -> bool {
+        let row = self.rows.get_mut(&id).filter(|row| row.word == "retrying" && row.due > now);
+        row.map(|row| (row.due, row.retries) = (now, row.retries.max(1) - 1)).is_some()
     }
 
     fn drop_dead_letter(&mut self, id: MessageId) -> bool {
