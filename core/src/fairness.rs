@@ -20,8 +20,8 @@ impl Sign {
         match evidence {
             Evidence::Success if slow => Self::Overloaded,
             Evidence::Success => Self::Well,
-            Evidence::Failure | Evidence::Throttle => Self::Overloaded,
-            Evidence::NotCounted => Self::Unknown,
+            Evidence::Failure | Evidence::Ambiguous | Evidence::Throttle => Self::Overloaded,
+            Evidence::Repeated | Evidence::NotCounted => Self::Unknown,
         }
     }
 }

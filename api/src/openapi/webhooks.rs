@@ -133,6 +133,11 @@ const ALL: [Webhook; 7] = [
                 None,
             ),
             (
+                "401",
+                "The signature is wrong: the message waits. It keeps its retries unless the service takes other messages.",
+                None,
+            ),
+            (
                 "410",
                 "Gone: deliveries to the service are paused until it registers again or is resumed.",
                 None,

@@ -23,14 +23,14 @@ const OTHERS_FIRST: Duration = Duration::from_secs(1);
 /// The outcome of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The target responded as it should.
+    /// The target is alive.
     Succeeded,
     /// It failed.
     Failed {
         /// How long it asked callers to wait, in milliseconds.
         retry_after_ms: Option<u64>,
     },
-    /// It asked for less traffic.
+    /// It asked for less traffic. Only versions before 0.3 report this.
     Throttled {
         /// How long it asked callers to wait, in milliseconds.
         retry_after_ms: Option<u64>,
@@ -41,13 +41,17 @@ pub enum Outcome {
 
 impl Outcome {
     /// The outcome of a call; `None` if the call says nothing about the target: the lease then continues.
+    ///
+    /// `after_success`: the previous probe succeeded. An ambiguous failure then counts as the message's. Otherwise, a service
+    /// whose backlog holds bad messages and a single good one would never close its breaker.
     #[must_use]
-    pub fn of(call: &Call) -> Option<Self> {
-        let retry_after_ms = call.retry_after.map(|wait| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
-        match call.evidence {
-            Evidence::Success => Some(Self::Succeeded),
-            Evidence::Failure => Some(Self::Failed { retry_after_ms }),
-            Evidence::Throttle => Some(Self::Throttled { retry_after_ms }),
+    pub const fn of(evidence: Evidence, after_success: bool) -> Option<Self> {
+        match evidence {
+            Evidence::Success | Evidence::Throttle => Some(Self::Succeeded),
+            Evidence::Ambiguous | Evidence::Repeated if after_success => Some(Self::Succeeded),
+            Evidence::Failure | Evidence::Ambiguous | Evidence::Repeated => {
+                Some(Self::Failed { retry_after_ms: None })
+            }
             Evidence::NotCounted => None,
         }
     }
@@ -73,7 +77,8 @@ impl Local {
         defaults: &Config,
         now: Timestamp,
     ) -> Option<Timestamp> {
-        if !matches!(call.evidence, Evidence::Failure | Evidence::Throttle) {
+        let after_success = matches!(pass, Pass::Probe { .. }) && self.is_recovering;
+        if !matches!(Outcome::of(call.evidence, after_success), Some(Outcome::Failed { .. })) {
             return None;
         }
         let next = match pass {
@@ -83,8 +88,7 @@ impl Local {
                 // Work out the open time that the cluster is about to set.
                 let config = record.settings(defaults);
                 let (epoch, trips) = (record.epoch.saturating_add(1), record.trip_count.saturating_add(1));
-                let asked = call.retry_after.unwrap_or_default().min(config.max_open());
-                now.plus(open_time(service, epoch, trips, &config).max(asked))
+                now.plus(open_time(service, epoch, trips, &config))
             }),
         };
         next.map(|at| at.plus(OTHERS_FIRST))

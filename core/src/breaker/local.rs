@@ -5,13 +5,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Call, Cause, Config, Counts, Mode, Outcome, Phase, Record, Refused, Stand, Window};
-use crate::delivery::Evidence;
+use super::streak::Streak;
+use super::{
+    Call, Cause, Config, Counts, Mode, Outcome, Phase, Record, Refused, Stand, Subject, Vote, Window,
+};
+use crate::delivery::{Evidence, Recurrence};
 use crate::id::NodeId;
 use crate::time::Timestamp;
 
 /// How long a node waits for an answer after asking for the probe.
 const ASK_EVERY: Duration = Duration::from_secs(1);
+/// How long a node keeps its verdict to itself if a burst of bad messages may have caused it. Meanwhile, it sends only trials.
+const CONFIRM_PERIOD: Duration = Duration::from_secs(3);
+/// The time between two of these trials, in which a good message may arrive.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An unhealthy verdict, with the evidence behind it. It holds until a delivery succeeds, not until the window is empty: a
 /// lack of data does not make a target healthy.
@@ -30,7 +37,7 @@ pub struct Latch {
 /// What follows from a finished delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Finished {
-    /// Whether the verdict turned unhealthy (`true`) or healthy (`false`); `None` if it did not change.
+    /// Whether the verdict turned unhealthy or became certain (`true`), or turned healthy (`false`); `None` if it did not change.
     pub turned: Option<bool>,
     /// The outcome to propose for the probe of this epoch.
     pub probed: Option<(u64, Outcome)>,
@@ -52,7 +59,12 @@ pub struct Started {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Local {
     pub(super) window: Window,
+    streak: Streak,
     pub(super) latch: Option<Latch>,
+    /// Until then, trials may still refute the verdict, and the node does not report it.
+    pub(super) confirm_until: Option<Timestamp>,
+    /// The last probe succeeded, but the breaker has not closed yet.
+    pub(super) is_recovering: bool,
     pub(super) asked_until: Option<Timestamp>,
     pub(super) reported_at: Option<Timestamp>,
     /// A probe or a trial is under way.
@@ -119,6 +131,17 @@ impl Local {
         &self.window
     }
 
+    /// The newest success that this node knows of. Unlike the window, it outlasts the closing of the breaker.
+    #[must_use]
+    pub const fn last_success(&self) -> Option<Timestamp> {
+        self.streak.last_success()
+    }
+
+    /// Records an ambiguous failure of `subject`, before its call is finished. The result decides whether it counts.
+    pub fn record_ambiguous(&mut self, subject: &Subject) -> Recurrence {
+        self.streak.record(subject)
+    }
+
     /// Most concurrent deliveries during the slow start.
     #[must_use]
     pub const fn limit(&self) -> Option<u16> {
@@ -131,7 +154,9 @@ impl Local {
         let epoch = record.map_or(0, |record| record.closed_epoch);
         let has_closed = epoch != self.closed_epoch;
         if has_closed {
+            let last_success = self.last_success().max(record.and_then(|record| record.last_success));
             *self = Self {
+                streak: Streak::after(last_success),
                 closed_epoch: epoch,
                 limit: Some(1),
                 trying: self.trying,
@@ -139,17 +164,32 @@ impl Local {
                 ..Self::default()
             };
         }
+        self.is_recovering = record.is_some_and(|record| record.successes > 0);
         let newest = record.and_then(newest_accusation);
         if newest != self.accused.map(|accused| accused.at) {
             self.accused = newest.map(|at| Accused { at, seen: now });
         }
+        if let Some(success) = record.and_then(newest_objection) {
+            self.refute(self.accused.map_or(success, |accused| accused.here(success)));
+        }
         has_closed
+    }
+
+    /// Drops a verdict that bad messages can explain, if the target has succeeded on another node since its failures began.
+    fn refute(&mut self, success: Timestamp) {
+        if self.latch.is_some_and(|latch| latch.cause.is_ambiguous(&latch.counts) && latch.since <= success) {
+            self.latch = None;
+            self.confirm_until = None;
+            self.window = Window::default();
+            self.streak = Streak::after(Some(success));
+        }
     }
 
     /// Forgets the counted calls, because they went to instances that are gone. Keeps them if an unhealthy verdict rests on them.
     pub fn forget_calls(&mut self) {
         if self.latch.is_none() {
             self.window = Window::default();
+            self.streak = Streak::after(self.last_success());
         }
     }
 
@@ -160,10 +200,16 @@ impl Local {
             Pass::Probe { .. } => self.trying = true,
             Pass::Trial => {
                 self.trying = true;
-                self.trial_at = Some(now.plus(config.reset_timeout()));
+                self.trial_at = Some(self.next_trial(config, now));
             }
         }
         Started { pass, closed_epoch: self.closed_epoch }
+    }
+
+    /// When the trial after one that begins at `now` may begin.
+    fn next_trial(&self, config: &Config, now: Timestamp) -> Timestamp {
+        let soon = now.plus(CONFIRM_INTERVAL);
+        if self.confirm_until > Some(soon) { soon } else { now.plus(config.reset_timeout()) }
     }
 
     /// Returns the pass of a delivery that did not take place: another message may use the probe or trial.
@@ -227,24 +273,50 @@ impl Local {
         }
         let probed = match pass {
             Pass::Plain | Pass::Trial => None,
-            Pass::Probe { epoch, .. } => Outcome::of(call).map(|outcome| (epoch, outcome)),
+            Pass::Probe { epoch, .. } => {
+                Outcome::of(call.evidence, self.is_recovering).map(|outcome| (epoch, outcome))
+            }
         };
         self.probed = probed.or(self.probed);
         if let Some(wait) = call.retry_after.filter(|_| call.evidence != Evidence::NotCounted) {
             self.asked_until = self.asked_until.max(Some(now.plus(wait)));
         }
         let slow = config.is_slow(call.took);
-        let well = call.evidence == Evidence::Success;
+        // A target that throttles a trial is alive.
+        let well = call.evidence == Evidence::Success
+            || (call.evidence == Evidence::Throttle && pass != Pass::Plain);
         if pass != Pass::Plain && well && !slow {
             // The trial has answered the earlier failures: they must not count again.
             self.window = Window::default();
+            self.streak = Streak::after(self.last_success());
         }
         self.window.count(call, config, now);
+        self.streak.count(call.evidence, now);
         if call.evidence == Evidence::Success || !any_works {
             self.climb(call.evidence);
         }
         let mends = well && !(slow && self.latch.is_some_and(|latch| latch.cause == Cause::SlowRate));
-        Finished { turned: self.judge(mends, any_works, config, now), probed }
+        let was_confirming = self.confirm_until.is_some();
+        let mut turned = self.judge(mends, any_works, config, now);
+        if turned == Some(true) {
+            self.begin_confirmation(call, config, now);
+        } else if was_confirming && call.evidence == Evidence::Failure {
+            // No message causes such a failure, so the verdict is due at once.
+            self.confirm_until = None;
+            self.trial_at = Some(now.plus(config.reset_timeout()));
+            turned = Some(true);
+        }
+        Finished { turned, probed }
+    }
+
+    /// Gives trials the time to refute a new verdict, if bad messages may have caused it. `call` is the one that turned it.
+    fn begin_confirmation(&mut self, call: &Call, config: &Config, now: Timestamp) {
+        let is_by_streak = self.latch.is_some_and(|latch| latch.cause == Cause::Consecutive);
+        let is_in_doubt = is_by_streak && self.streak.is_ambiguous(config.window() + call.took, now);
+        self.confirm_until = is_in_doubt.then(|| now.plus(CONFIRM_PERIOD));
+        if is_in_doubt {
+            self.trial_at = Some(now);
+        }
     }
 
     fn judge(&mut self, mends: bool, any_works: bool, config: &Config, now: Timestamp) -> Option<bool> {
@@ -262,6 +334,7 @@ impl Local {
             (Some(_), None) if mends => {
                 // Keep the time of the next trial: the cluster's breaker may still be open.
                 self.latch = None;
+                self.confirm_until = None;
                 Some(false)
             }
             _ => None,
@@ -272,7 +345,9 @@ impl Local {
         self.limit = match (self.limit, evidence) {
             (Some(limit), Evidence::Success) if limit + 1 >= Self::FULL_SPEED => None,
             (Some(limit), Evidence::Success) => Some(limit + 1),
-            (Some(limit), Evidence::Failure | Evidence::Throttle) if limit > 1 => Some(limit / 2),
+            (Some(limit), Evidence::Failure | Evidence::Ambiguous | Evidence::Throttle) if limit > 1 => {
+                Some(limit / 2)
+            }
             (limit, _) => limit,
         };
     }
@@ -282,6 +357,16 @@ fn newest_accusation(record: &Record) -> Option<Timestamp> {
     let Phase::Closed(closed) = &record.phase else { return None };
     let accuses = closed.votes.values().filter(|vote| matches!(vote.stand, Stand::Unhealthy { .. }));
     accuses.map(|vote| vote.at).max()
+}
+
+/// The newest success that a node has set against an accusation, by the leader's clock.
+fn newest_objection(record: &Record) -> Option<Timestamp> {
+    let Phase::Closed(closed) = &record.phase else { return None };
+    let success = |vote: &Vote| match vote.stand {
+        Stand::Healthy { success } => success,
+        Stand::Unhealthy { .. } => None,
+    };
+    closed.votes.values().filter_map(success).max()
 }
 
 /// What lets a delivery through.

@@ -122,7 +122,8 @@ impl Local {
             let fresh = self.window.sight(config, now).last_failure;
             let fresh = fresh.is_some_and(|seen| now.since(seen) <= config.window());
             let accuses = !said && fresh;
-            return accuses.then_some((Stand::Unhealthy { cause, since: age(latch.since) }, now));
+            let not_before = self.confirm_until.unwrap_or(now);
+            return accuses.then_some((Stand::Unhealthy { cause, since: age(latch.since) }, not_before));
         }
         let sight = self.window.sight(config, now);
         let success = sight.last_success.map(age);

@@ -145,6 +145,9 @@ pub struct Context<'a> {
     pub delivery_timeout: Duration,
     /// The cluster's default settings.
     pub defaults: &'a Config,
+    /// Whether one objection outweighs any number of accusations that rest on ambiguous failures alone. Versions before 0.3 count
+    /// them like all others.
+    pub discounts_ambiguous: bool,
 }
 
 /// How long a breaker stays open after it has opened `trips` times: doubled each time up to the maximum, plus up to 20 % of

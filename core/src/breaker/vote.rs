@@ -51,7 +51,8 @@ impl Record {
         let aged = |age: Option<u64>| age.map(|age| cx.clock.minus(Duration::from_millis(age)));
         self.last_failure = self.last_failure.max(aged(report.failure_age_ms));
         self.last_success = self.last_success.max(aged(report.success_age_ms));
-        if self.accusers() > cx.nodes / 2 {
+        let enough = if self.yields_to_one_objection(cx) { cx.nodes } else { cx.nodes / 2 + 1 };
+        if self.accusers() >= enough {
             self.decide(cx);
         }
         Ok(true)
@@ -92,16 +93,27 @@ impl Record {
         }
     }
 
+    /// Whether bad messages can explain every accusation. A success on any node then shows that the service works.
+    fn yields_to_one_objection(&self, cx: &Context<'_>) -> bool {
+        let Phase::Closed(closed) = &self.phase else { return false };
+        let is_ambiguous = |vote: &Vote| match vote.stand {
+            Stand::Unhealthy { cause, .. } => cause.is_ambiguous(&vote.counts),
+            Stand::Healthy { .. } => true,
+        };
+        cx.discounts_ambiguous && closed.votes.values().all(is_ambiguous)
+    }
+
     /// Counts the votes. The breaker opens if more votes are for opening than against; otherwise only the accusing nodes stop
     /// sending.
     fn decide(&mut self, cx: &Context<'_>) {
+        let yields = self.yields_to_one_objection(cx);
         let config = self.settings(cx.defaults);
         let Phase::Closed(closed) = &mut self.phase else { return };
         closed.decide_at = None;
         let accused = || closed.votes.values().filter(|vote| vote.accuses());
         let unhealthy = u32::try_from(accused().count()).unwrap_or(u32::MAX);
         let objections = u32::try_from(closed.objections(&config, cx.clock)).unwrap_or(u32::MAX);
-        if unhealthy <= objections {
+        if unhealthy <= objections || (yields && objections > 0) {
             return;
         }
         let failures = accused().fold(0, |sum: u32, vote| {

@@ -15,6 +15,8 @@ const BUCKETS: usize = 10;
 struct Bucket {
     calls: u32,
     failures: u32,
+    /// Calls that failed in any way, or were throttled.
+    unsuccessful: u32,
     slow: u32,
 }
 
@@ -38,11 +40,13 @@ impl Window {
             return;
         }
         self.turn(config, now);
-        let bad = call.evidence != Evidence::Success;
+        let failed = call.evidence == Evidence::Failure;
         let slow = config.is_slow(call.took);
         if let Some(bucket) = self.bucket(self.newest) {
             bucket.calls = bucket.calls.saturating_add(1);
-            bucket.failures = bucket.failures.saturating_add(u32::from(bad));
+            bucket.failures = bucket.failures.saturating_add(u32::from(failed));
+            bucket.unsuccessful =
+                bucket.unsuccessful.saturating_add(u32::from(call.evidence != Evidence::Success));
             bucket.slow = bucket.slow.saturating_add(u32::from(slow));
         }
         match call.evidence {
@@ -51,18 +55,28 @@ impl Window {
                 self.streak_began = None;
                 self.last_success = Some(now);
             }
-            Evidence::Failure => {
+            Evidence::Failure | Evidence::Ambiguous => {
                 self.consecutive = self.consecutive.saturating_add(1);
                 self.streak_began = self.streak_began.or(Some(now));
                 self.last_failure = Some(now);
             }
-            Evidence::Throttle | Evidence::NotCounted => self.last_failure = Some(now),
+            Evidence::Repeated | Evidence::Throttle | Evidence::NotCounted => self.last_failure = Some(now),
         }
     }
 
     /// What the node knows at `now`.
     #[must_use]
     pub fn sight(&self, config: &Config, now: Timestamp) -> Sight {
+        self.sum(config, now, |bucket| bucket.failures)
+    }
+
+    /// The same for display: its `failures` are all calls that did not succeed, whether or not they count towards a verdict.
+    #[must_use]
+    pub fn summary(&self, config: &Config, now: Timestamp) -> Sight {
+        self.sum(config, now, |bucket| bucket.unsuccessful)
+    }
+
+    fn sum(&self, config: &Config, now: Timestamp, failures: impl Fn(&Bucket) -> u32) -> Sight {
         let mut turned = self.clone();
         turned.turn(config, now);
         let mut counts = Counts { consecutive: turned.consecutive, ..Counts::default() };
@@ -72,9 +86,9 @@ impl Window {
             let began = Timestamp::from_millis(number.saturating_mul(turned.width));
             let Some(bucket) = turned.bucket(number) else { continue };
             counts.calls = counts.calls.saturating_add(bucket.calls);
-            counts.failures = counts.failures.saturating_add(bucket.failures);
+            counts.failures = counts.failures.saturating_add(failures(bucket));
             counts.slow = counts.slow.saturating_add(bucket.slow);
-            if bucket.failures > 0 || bucket.slow > 0 {
+            if failures(bucket) > 0 || bucket.slow > 0 {
                 bad_since = bad_since.or(Some(began));
             }
         }
@@ -87,7 +101,7 @@ impl Window {
         }
     }
 
-    /// Failures since the last success, without throttles.
+    /// Failures since the last success, without throttles and repeats.
     #[must_use]
     pub const fn consecutive(&self) -> u32 {
         self.consecutive
@@ -118,6 +132,7 @@ impl Window {
             let sum = self.buckets.iter().fold(Bucket::default(), |sum, bucket| Bucket {
                 calls: sum.calls.saturating_add(bucket.calls),
                 failures: sum.failures.saturating_add(bucket.failures),
+                unsuccessful: sum.unsuccessful.saturating_add(bucket.unsuccessful),
                 slow: sum.slow.saturating_add(bucket.slow),
             });
             (self.buckets, self.newest, self.width) = ([Bucket::default(); BUCKETS], number, width);
@@ -162,11 +177,11 @@ impl Call {
 pub struct Counts {
     /// Calls that say something about the target.
     pub calls: u32,
-    /// Those that failed or were throttled.
+    /// Those that failed in a way that no message can cause.
     pub failures: u32,
     /// Those that took too long, whatever their outcome.
     pub slow: u32,
-    /// Failures since the last success, without throttles. Not limited to the window.
+    /// Failures since the last success, without throttles and repeats. Not limited to the window.
     pub consecutive: u32,
 }
 
@@ -177,7 +192,7 @@ pub struct Sight {
     pub counts: Counts,
     /// First failure since the last success.
     pub streak_began: Option<Timestamp>,
-    /// Earliest time in the window at which a call may have been bad (failed, throttled or slow).
+    /// Earliest time in the window at which a call may have been bad (failed or slow).
     pub bad_since: Option<Timestamp>,
     /// Newest success.
     pub last_success: Option<Timestamp>,
@@ -214,6 +229,12 @@ impl Cause {
             return Some(Self::SlowRate);
         }
         None
+    }
+
+    /// Whether a verdict of this cause rests on ambiguous failures alone, so that bad messages can explain it.
+    #[must_use]
+    pub fn is_ambiguous(self, counts: &Counts) -> bool {
+        self == Self::Consecutive && counts.failures == 0
     }
 
     /// Whether counts with a fresh success contradict a verdict of this cause. One success ends a streak, but says nothing

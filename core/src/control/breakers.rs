@@ -40,6 +40,7 @@ fn with<T>(
         nodes: state.members.len(),
         delivery_timeout: Duration::from_millis(registered.delivery.timeout_ms.into()),
         defaults: state.breaker_base(service),
+        discounts_ambiguous: state.formats >= Formats::V0_3,
     };
     // Its epochs are higher than those of any earlier record of this name.
     let blank = Record { epoch: state.revision, ..Record::default() };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{BreakerCommand, Formats, JobCommand, TransactionCommand};
 use crate::breaker;
 use crate::delivery::RetryPolicy;
-use crate::id::{InstanceId, NodeId, ServiceName};
+use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
 use crate::registry::{DeliverySettings, Health, HealthCheck, KeyForm};
 use crate::time::Timestamp;
 
@@ -231,6 +231,8 @@ pub enum Command {
     },
     /// Pauses deliveries to a service that accepts no more, until it registers again. Replies with `Changed`.
     Gone(Gone),
+    /// Like `Gone`, and the pause names the message that got the answer. Needs [`Formats::V0_3`].
+    GoneForMessage(Gone, MessageId),
     /// Puts an instance into maintenance, or takes it out. Replies with `Service`.
     SetMaintenance {
         /// The service.

@@ -89,7 +89,8 @@ impl Machine {
             Command::Pause { service, by, comment } => {
                 pauses::ask(state, index, service, by, comment.as_ref())
             }
-            Command::Gone(gone) => Ok(pauses::gone(state, index, gone)),
+            Command::Gone(gone) => Ok(pauses::gone(state, index, gone, None)),
+            Command::GoneForMessage(gone, message) => Ok(pauses::gone(state, index, gone, Some(*message))),
             Command::SetMaintenance { service, instance, maintenance } => {
                 decisions::set_maintenance(state, index, service, instance, *maintenance)
             }

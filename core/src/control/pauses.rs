@@ -7,7 +7,7 @@ use super::services::{find, put, refuse, shown};
 use super::{Gone, Refusal, State, revivals};
 use crate::breaker::is_remark;
 use crate::error::FieldError;
-use crate::id::ServiceName;
+use crate::id::{MessageId, ServiceName};
 use crate::registry::{Pause, PauseCause, Service};
 
 /// `SetPaused`.
@@ -47,14 +47,15 @@ pub(super) fn ask(
 }
 
 /// `Gone`: only if the service has not changed since the instance was called. If it has, the answer to the next delivery decides.
-pub(super) fn gone(state: &mut State, index: u64, gone: &Gone) -> Told {
+pub(super) fn gone(state: &mut State, index: u64, gone: &Gone, message: Option<MessageId>) -> Told {
     let Some(old) = state.services.get(&gone.service).cloned() else { return Told::Changed(0) };
     let is_there = old.instances.get(&gone.instance).is_some_and(|instance| instance.url == gone.url);
     if old.paused || !is_there || old.updated_at != gone.as_of {
         return Told::Changed(0);
     }
     let by = gone.instance.as_str().into();
-    let pause = Pause { cause: PauseCause::Gone, by, comment: None, since: state.clock };
+    let comment = message.map(|id| format!("message {id}").into());
+    let pause = Pause { cause: PauseCause::Gone, by, comment, since: state.clock };
     put(state, index, &old, Service { paused: true, pause: Some(pause), ..(*old).clone() });
     Told::Changed(1)
 }

@@ -8,7 +8,7 @@ mod retry;
 pub use admission::{Admission, may_call};
 pub use attempt::{Claim, SettleOutcome, Settlement};
 pub use outcome::{
-    AttemptOutcome, CertificateFault, DeadReason, Evidence, Outcome, Reaction, TargetAnswer, TransportError,
-    UnknownReason, answered,
+    AttemptOutcome, CertificateFault, DeadReason, Evidence, Outcome, Reaction, Recurrence, TargetAnswer,
+    TransportError, UnknownReason, answered,
 };
 pub use retry::RetryPolicy;

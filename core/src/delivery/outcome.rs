@@ -155,19 +155,58 @@ pub enum TargetAnswer {
 pub enum Evidence {
     /// It is alive and answers.
     Success,
-    /// It fails.
+    /// It fails, whatever the message: no connection, 502, 504, or 503 without `Retry-After`.
     Failure,
-    /// It asks for less traffic.
+    /// The attempt failed, and the message may be the cause: a 500 or a timeout, for example. It counts towards the failures in a
+    /// row, but not towards their rate.
+    Ambiguous,
+    /// An ambiguous failure of a message that has counted once already.
+    Repeated,
+    /// It is alive, and asks for less traffic.
     Throttle,
     /// The attempt says nothing about it.
     NotCounted,
 }
 
 impl Evidence {
+    /// What it proves about one of several instances. Its siblings show whether the message is the cause, so every failure counts.
+    #[must_use]
+    pub const fn at_instance(self) -> Self {
+        match self {
+            Self::Ambiguous | Self::Repeated => Self::Failure,
+            other => other,
+        }
+    }
+
     /// What an answer, or its absence, proves about the target.
     #[must_use]
     pub fn of(answer: &TargetAnswer) -> Self {
         classify(answer, &RetryPolicy::default()).evidence
+    }
+}
+
+/// How an ambiguous failure of a message relates to the earlier calls to its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recurrence {
+    /// It has not counted yet.
+    First,
+    /// It has counted already, and nothing has succeeded since.
+    InStreak,
+    /// It has failed like this before, and other messages have succeeded in its lifetime.
+    AfterSuccess {
+        /// Whether no failure has counted since the last success.
+        is_isolated: bool,
+    },
+}
+
+impl Recurrence {
+    /// What the failure proves about the target.
+    #[must_use]
+    pub const fn evidence(self) -> Evidence {
+        match self {
+            Self::First => Evidence::Ambiguous,
+            Self::InStreak | Self::AfterSuccess { .. } => Evidence::Repeated,
+        }
     }
 }
 
@@ -252,6 +291,8 @@ pub struct Reaction {
     pub cooldown: Option<Duration>,
     /// What went wrong, as readable text.
     pub error: Option<Arc<str>>,
+    /// The target refused the hub's credentials or signature (401).
+    is_unauthorized: bool,
 }
 
 impl Reaction {
@@ -283,6 +324,20 @@ impl Reaction {
         Self::after(class, Some(DEFERRED.into()), policy, (retries_done, max_retries), now, below)
     }
 
+    /// Takes into account how an ambiguous failure relates to earlier calls.
+    ///
+    /// A 401 is the service's failure, unless the service takes other messages. So its repeats count against the service, and the
+    /// message keeps its retries and waits until `backoff_end`.
+    #[must_use]
+    pub fn given(self, recurrence: Recurrence, backoff_end: impl FnOnce() -> Timestamp) -> Self {
+        if !self.is_unauthorized || recurrence == (Recurrence::AfterSuccess { is_isolated: true }) {
+            return Self { evidence: recurrence.evidence(), ..self };
+        }
+        let evidence =
+            if recurrence == Recurrence::InStreak { Evidence::Failure } else { recurrence.evidence() };
+        Self { evidence, outcome: Outcome::RetryAt { at: backoff_end(), counted: false }, ..self }
+    }
+
     fn after(
         class: Class,
         error: Option<Arc<str>>,
@@ -291,7 +346,7 @@ impl Reaction {
         now: Timestamp,
         below: impl FnOnce(u64) -> u64,
     ) -> Self {
-        let Class { attempt, evidence, end, asked } = class;
+        let Class { attempt, evidence, end, asked, is_unauthorized } = class;
         let retry_after = asked.map(|wait| wait.min(policy.patience()));
         let counted = attempt != AttemptOutcome::HubFault;
         let outcome = match end {
@@ -306,8 +361,8 @@ impl Reaction {
         let cooldown = (evidence == Evidence::Throttle).then(|| retry_after.unwrap_or(base));
         let asks_for_time = evidence == Evidence::Throttle && asked.is_some();
         let fails = attempt == AttemptOutcome::Failed && !asks_for_time;
-        let at_instance = if fails { Evidence::Failure } else { evidence };
-        Self { outcome, attempt, evidence, at_instance, cooldown, error }
+        let at_instance = if fails { Evidence::Failure } else { evidence.at_instance() };
+        Self { outcome, attempt, evidence, at_instance, cooldown, error, is_unauthorized }
     }
 }
 
@@ -323,17 +378,17 @@ struct Class {
     end: Option<Outcome>,
     /// How long the target asked to be left alone.
     asked: Option<Duration>,
+    is_unauthorized: bool,
 }
 
 impl Class {
     const fn retry(attempt: AttemptOutcome, evidence: Evidence, asked: Option<Duration>) -> Self {
-        Self { attempt, evidence, end: None, asked }
+        Self { attempt, evidence, end: None, asked, is_unauthorized: false }
     }
 
     /// The target is alive, and another try would not help.
     const fn last(outcome: Outcome) -> Self {
-        let end = Some(outcome);
-        Self { attempt: AttemptOutcome::Rejected, evidence: Evidence::Success, end, asked: None }
+        Self { end: Some(outcome), ..Self::retry(AttemptOutcome::Rejected, Evidence::Success, None) }
     }
 }
 
@@ -342,7 +397,7 @@ fn classify(answer: &TargetAnswer, policy: &RetryPolicy) -> Class {
     let (status, retry_after) = match answer {
         TargetAnswer::Http { status, retry_after } => (*status, *retry_after),
         TargetAnswer::Failed(TransportError::Broken | TransportError::Timeout) => {
-            return Class::retry(A::NoAnswer, Evidence::Failure, None);
+            return Class::retry(A::NoAnswer, Evidence::Ambiguous, None);
         }
         TargetAnswer::Failed(TransportError::Guarded | TransportError::Local) => {
             return Class::retry(A::HubFault, Evidence::NotCounted, None);
@@ -353,17 +408,21 @@ fn classify(answer: &TargetAnswer, policy: &RetryPolicy) -> Class {
     let class = match status {
         200..=299 => {
             let end = Some(Outcome::Delivered);
-            return Class { attempt: A::Delivered, evidence: Evidence::Success, end, asked: None };
+            return Class { end, ..Class::retry(A::Delivered, Evidence::Success, None) };
         }
         429 => Class::retry(A::Failed, Evidence::Throttle, retry_after),
         503 if retry_after.is_some() => Class::retry(A::Failed, Evidence::Throttle, retry_after),
         410 if !is_listed => Class::last(Outcome::Gone),
         // The target has refused the content, and a retry would send the same content again.
         400 | 413 | 415 | 422 if !is_listed => Class::last(Outcome::DeadLetter(DeadReason::Rejected)),
-        // The target is alive. It may answer like this for a moment during a deployment or a change of secrets.
+        401 if !policy.never_on.contains(&status) => {
+            Class { is_unauthorized: true, ..Class::retry(A::Failed, Evidence::Ambiguous, retry_after) }
+        }
+        // The target is alive. It may answer like this for a moment during a deployment.
         300..=407 | 409..=499 => Class::retry(A::Failed, Evidence::Success, retry_after),
-        // 408, 5xx, and invalid status codes.
-        _ => Class::retry(A::Failed, Evidence::Failure, retry_after),
+        502..=504 => Class::retry(A::Failed, Evidence::Failure, retry_after),
+        // 408, the other 5xx, and invalid status codes.
+        _ => Class::retry(A::Failed, Evidence::Ambiguous, retry_after),
     };
     if !policy.never_on.contains(&status) {
         return class;

@@ -42,7 +42,8 @@ pub struct BreakerConfigInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 3_600)]
     pub reset_timeout_s: Option<u32>,
-    /// Consecutive failures that make a node call the target unhealthy; default 5.
+    /// Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts once for
+    /// each message.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 1_000)]
     pub failure_threshold: Option<u32>,
@@ -55,6 +56,7 @@ pub struct BreakerConfigInput {
     #[schema(minimum = 1, maximum = 10_000)]
     pub min_calls: Option<u32>,
     /// Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.5.
+    /// A 500, a timeout or a 429 does not count as failed here.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 0.001, maximum = 1)]
     pub failure_rate: Option<f64>,

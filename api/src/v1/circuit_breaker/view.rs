@@ -276,13 +276,15 @@ pub struct BreakerConfigView {
 pub struct BreakerSettings {
     /// How long the breaker first stays open, in seconds.
     pub reset_timeout_s: u32,
-    /// Consecutive failures that make a node call the target unhealthy.
+    /// Consecutive failures that make a node call the target unhealthy. A 500 or a timeout counts once for
+    /// each message.
     pub failure_threshold: u32,
     /// Window over which rates are measured, in seconds.
     pub window_s: u32,
     /// Minimum number of calls in the window before rates count.
     pub min_calls: u32,
     /// Share of failed calls in the window that makes a node call the target unhealthy.
+    /// A 500, a timeout or a 429 does not count as failed here.
     #[schema(example = 0.5)]
     pub failure_rate: f64,
     /// A call that takes longer than this is slow, in milliseconds. If absent, no call is slow.

@@ -198,7 +198,8 @@ pub(crate) fn obstacle(name: &ServiceName, state: &State, now: Timestamp) -> Opt
 fn paused(name: &ServiceName, pause: Option<&Pause>) -> String {
     match pause {
         Some(pause) if pause.cause == PauseCause::Gone => {
-            format!("deliveries to {name} are paused: its instance {} has answered 410", pause.by)
+            let cause = pause.comment.as_deref().map(|comment| format!(" ({comment})")).unwrap_or_default();
+            format!("deliveries to {name} are paused: its instance {} has answered 410{cause}", pause.by)
         }
         Some(pause) => {
             let why = pause.comment.as_deref().map(|comment| format!(": {comment}")).unwrap_or_default();
@@ -250,8 +251,11 @@ fn time(
         .action(reset),
         (None, Some(planned)) => own_time(record, planned),
         (None, None) => {
-            WaitingFor::new("turn", format!("it is due, and waits its turn among the messages for {name}"))
-                .action(format!("services backlog {name}"))
+            let explanation = format!(
+                "it is due, and waits for a delivery slot: other messages for {name} are ahead of it, or the node has none free \
+                 (`delivery.slots`)"
+            );
+            WaitingFor::new("turn", explanation).action(format!("services backlog {name}"))
         }
     }
 }

@@ -103,7 +103,7 @@ pub struct ServicePause {
     pub reason: &'static str,
     /// Who paused them, or the instance that answered 410.
     pub by: String,
-    /// What they said about it (`Hub-Reason`).
+    /// What they said about it (`Hub-Reason`), or the message that got the 410.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
     /// Since when.

@@ -14,7 +14,7 @@ use super::{
 use super::{breaker_command, job, registration, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
 use crate::control::{Command, Expired, Formats, Gone, HealthChange, ServiceChange};
-use crate::id::{InstanceId, NodeId, ServiceName};
+use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
 use crate::time::Timestamp;
 
 #[derive(Serialize, Deserialize)]
@@ -102,6 +102,13 @@ frozen!(struct SetPausedV3 of Gone {
     as_of: Timestamp,
 });
 
+/// The same, with the message that got the answer.
+#[derive(Serialize, Deserialize)]
+struct SetPausedV4 {
+    gone: SetPausedV3,
+    message: MessageId,
+}
+
 #[derive(Serialize, Deserialize)]
 struct SetMaintenanceV1 {
     service: ServiceName,
@@ -174,6 +181,10 @@ fn later(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
             Some(Command::Pause { service, by, comment })
         }
         (KIND_SET_PAUSED, 3) => Some(Command::Gone(decode_body::<SetPausedV3>(body)?.into())),
+        (KIND_SET_PAUSED, 4) => {
+            let SetPausedV4 { gone, message } = decode_body(body)?;
+            Some(Command::GoneForMessage(gone.into(), message))
+        }
         _ => match registration::decode(envelope)? {
             Some(registration) => Some(Command::Register(Box::new(registration))),
             None => transaction_command::later(envelope)?.map(Command::Transaction),
@@ -285,6 +296,10 @@ fn deregister_at(service: &ServiceName, force: bool, revision: u64) -> Envelope 
     Envelope::required(KIND_DEREGISTER, 3, &DeregisterV3 { service: service.clone(), force, revision })
 }
 
+fn gone_for_message(gone: &Gone, message: MessageId) -> Envelope {
+    Envelope::required(KIND_SET_PAUSED, 4, &SetPausedV4 { gone: gone.clone().into(), message })
+}
+
 impl codec::Command for Command {
     fn encode(&self) -> Envelope {
         match self {
@@ -320,6 +335,7 @@ impl codec::Command for Command {
                 Envelope::required(KIND_SET_PAUSED, 2, &SetPausedV2 { service, by, comment })
             }
             Self::Gone(gone) => Envelope::required(KIND_SET_PAUSED, 3, &SetPausedV3::from(gone.clone())),
+            Self::GoneForMessage(gone, message) => gone_for_message(gone, *message),
             Self::SetMaintenance { service, instance, maintenance } => {
                 let (service, instance) = (service.clone(), instance.clone());
                 let body = SetMaintenanceV1 { service, instance, maintenance: *maintenance };
@@ -414,7 +430,7 @@ impl codec::Command for Command {
             Self::Breaker(command) => breaker_command::size_hint(command),
             Self::Transaction(command) => transaction_command::size_hint(command),
             Self::Job(command) => job::size_hint(command),
-            Self::Gone(gone) => 256 + gone.url.len(),
+            Self::Gone(gone) | Self::GoneForMessage(gone, _) => 256 + gone.url.len(),
             Self::ChangeAt { revisions, .. } => 512 + 9 * revisions.len(),
             Self::OwnChange { revisions, .. } => 512 + 9 * revisions.as_ref().map_or(0, Vec::len),
             _ => 256,

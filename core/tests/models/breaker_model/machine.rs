@@ -107,6 +107,7 @@ impl Replica {
             nodes,
             delivery_timeout: Duration::from_secs(2),
             defaults: &config(),
+            discounts_ambiguous: true,
         };
         let before = self.record.clone();
         let mut command = entry.command.clone();

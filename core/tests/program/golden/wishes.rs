@@ -5,9 +5,10 @@ use std::sync::Arc;
 use hub_core::codec::Command as _;
 use hub_core::control::{Command, Formats, Gone, Machine, Registration, Reply, ServiceChange};
 use hub_core::delivery::RetryPolicy;
-use hub_core::id::NodeId;
+use hub_core::id::{MessageId, NodeId};
 use hub_core::port::{Entry, MemoryMachine as _};
 use hub_core::registry::{DeliverySettings, HealthCheck, KeyForm, Pause, PauseCause, Service};
+use uuid::Uuid;
 
 use super::{
     at, breaker_config, golden, instance_id, limited, name, registration, secret, service, snapshot_bytes,
@@ -49,7 +50,8 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
         ("register_wishes", Command::Register(Box::new(wishing()))),
         ("register_all_wishes", Command::Register(Box::new(wishing_for_all()))),
         ("pause", Command::Pause { service, by, comment: Some("Wartung".into()) }),
-        ("gone", Command::Gone(gone)),
+        ("gone", Command::Gone(gone.clone())),
+        ("gone_for_message", Command::GoneForMessage(gone, MessageId(Uuid::from_u128(7)))),
     ]
 }
 

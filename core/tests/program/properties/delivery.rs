@@ -39,10 +39,11 @@ proptest! {
             200..=299 => (Evidence::Success, false),
             429 => (Evidence::Throttle, true),
             503 if after.is_some() => (Evidence::Throttle, true),
-            408 => (Evidence::Failure, true),
+            401 | 408 => (Evidence::Ambiguous, true),
             400 | 410 | 413 | 415 | 422 => (Evidence::Success, listed),
             300..=499 => (Evidence::Success, true),
-            _ => (Evidence::Failure, true),
+            502..=504 => (Evidence::Failure, true),
+            _ => (Evidence::Ambiguous, true),
         };
         prop_assert_eq!(reaction.evidence, evidence);
         let wait = Duration::from_secs(after.unwrap_or(0).min(300));
@@ -54,7 +55,9 @@ proptest! {
             _ => Outcome::DeadLetter(DeadReason::Rejected),
         };
         prop_assert_eq!(reaction.outcome, outcome);
-        // A service can forbid another try. What the answer says about the target stays the same.
+        // A service can forbid another try. What the answer says about the target stays the same, but a 401 then is an
+        // ordinary refusal.
+        let evidence = if status == 401 { Evidence::Success } else { evidence };
         let never = RetryPolicy { never_on: vec![status], ..policy };
         let last = Reaction::to(&answer, &never, done, most, NOW, |_| 0);
         let outcome = match status {
@@ -90,7 +93,13 @@ fn faults_of_the_hub_are_never_counted() {
             Outcome::RetryAt { at: NOW, counted: false }
         };
         assert_eq!(reaction.outcome, expected, "{error:?}");
-        assert_eq!(reaction.evidence == Evidence::Failure, counted, "{error:?}");
+        let evidence = match attempt {
+            AttemptOutcome::NotSent => Evidence::Failure,
+            AttemptOutcome::NoAnswer => Evidence::Ambiguous,
+            _ => Evidence::NotCounted,
+        };
+        assert_eq!(reaction.evidence, evidence, "{error:?}");
+        assert_eq!(reaction.at_instance == Evidence::Failure, counted, "{error:?}");
     }
 }
 

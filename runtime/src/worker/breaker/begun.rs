@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use hub_core::breaker::{Call, Pass, Started};
-use hub_core::delivery::Evidence;
+use hub_core::breaker::{Call, Pass, Started, Subject};
+use hub_core::delivery::{Evidence, Recurrence};
 use hub_core::fairness::{Mark, Sign};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::outlier::{Cooldown, Load, Seek, Turn, Visit, any_instance};
@@ -55,9 +55,16 @@ impl Begun {
         self.visit.get_or_init(visit);
     }
 
+    /// Records that the call about `subject` has failed ambiguously. Call this before you finish, with the evidence that follows
+    /// from the result.
+    #[must_use]
+    pub fn record_ambiguous(&self, service: &Service, subject: &Subject) -> Recurrence {
+        self.shared.with(service, |_, target, _| target.local.record_ambiguous(subject))
+    }
+
     /// Records the result. Returns when the message may be tried again, if the target's other messages should go first.
     pub fn finish(self, call: &Call) -> Option<Timestamp> {
-        self.finish_at(call, call.evidence)
+        self.finish_at(call, call.evidence.at_instance())
     }
 
     /// The same, if the result says something else about the instance than about the whole target.
@@ -73,7 +80,7 @@ impl Begun {
         let is_plain = self.open.as_ref().is_some_and(|open| open.started.pass == Pass::Plain);
         let is_counted = !is_plain || call.evidence == Evidence::Success;
         let evidence = if is_counted { call.evidence } else { Evidence::NotCounted };
-        self.finish_at(&Call { evidence, ..*call }, call.evidence)
+        self.finish_at(&Call { evidence, ..*call }, call.evidence.at_instance())
     }
 }
 
@@ -164,7 +171,8 @@ pub(super) fn finish(
     let turn = target.outliers.finish(service, visit, &there, &seen.config, seen.now);
     let any_works = target.outliers.any_works(service, &seen.config);
     // The repeated failure of one instance says nothing about the load of the others.
-    let is_its_own = any_works && call.evidence == Evidence::Failure && target.outliers.fails(visit);
+    let has_failed = call.evidence.at_instance() == Evidence::Failure;
+    let is_its_own = any_works && has_failed && target.outliers.fails(visit);
     Ended { any_works, sign: if is_its_own { Sign::Unknown } else { sign }, turn }
 }
 

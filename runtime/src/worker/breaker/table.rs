@@ -204,6 +204,12 @@ impl Handle {
         })
     }
 
+    /// When a call to the service last succeeded, as far as this node knows.
+    #[must_use]
+    pub fn last_success(&self, service: &Service) -> Option<Timestamp> {
+        self.0.with(service, |_, target, _| target.local.last_success())
+    }
+
     /// Books a retry. Returns how long it has to wait at least, because of the target's other retries.
     #[must_use]
     pub fn book_retry(&self, service: &Service) -> Duration {
@@ -267,7 +273,7 @@ impl BreakerView for Handle {
         Some(LiveBreaker {
             verdict: latch.map(|latch| latch.cause),
             since: latch.map(|latch| latch.since),
-            sight: target.local.window().sight(&config, now),
+            sight: target.local.window().summary(&config, now),
             limit: most(target),
             cooldowns: target.outliers.cooldowns(now).map(|(id, cooldown)| (id.clone(), cooldown)).collect(),
             cooldown: registered.and_then(|service| target.outliers.cooldown(service, now)),

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use hub_core::breaker;
+use hub_core::breaker::{self, Subject};
 use hub_core::current::Current;
 use hub_core::delivery::{
     Admission, AttemptOutcome, DeadReason, Evidence, Outcome, Reaction, SettleOutcome, Settlement,
@@ -22,9 +22,10 @@ use hub_outbound::{Answer, Call, Outbound, answered, asked, retry_after};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 
-use super::gone::Teller;
+use super::gone::{Teller, Verdict};
 use super::metrics::Metrics;
 use super::shared::{AtInstance, Held, Shared};
+use super::slots::Response;
 use crate::worker::breaker::Begun;
 use crate::worker::dead_letters::DeadLetters;
 
@@ -34,10 +35,6 @@ const FAULT_PAUSE: Duration = Duration::from_secs(5);
 
 /// How long a message waits after its target has answered 410 (Gone). By then, the target is paused.
 const GONE_PAUSE: Duration = Duration::from_secs(1);
-
-/// An attempt gets this much time even if its message expires earlier. Otherwise, the target would count as failing only because
-/// the hub did not wait for its answer.
-const MIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Attempter {
     pub(super) shared: Arc<Shared>,
@@ -102,22 +99,23 @@ impl Attempter {
     /// Checks once more whether to send the request, because time may have passed since the claim was requested.
     fn prepare(&self, claimed: &Claimed, held: &Held) -> Result<(Ready, Begun), NotStarted> {
         let now = self.shared.clock.now();
-        let time_left = claimed.message.expires_at.map(|end| end.since(now));
-        if time_left == Some(Duration::ZERO) {
+        if claimed.message.expires_at.is_some_and(|end| end <= now) {
             return Err(NotStarted::Expired);
         }
         let service = self.shared.service(held.target()).ok_or(NotStarted::Released)?;
         if self.abort.is_cancelled() || self.shared.may_call(&service) != Admission::Yes {
             return Err(NotStarted::Released);
         }
+        // The attempt gets its full time even if the message expires meanwhile. Otherwise, the target would count as failing only
+        // because the hub did not wait for its answer.
         let timeout = Duration::from_millis(u64::from(service.delivery.timeout_ms));
-        let timeout = time_left.map_or(timeout, |left| left.max(MIN_TIMEOUT).min(timeout));
         // After the end of the lease, another node could deliver the same message.
         if claimed.claim.lease_end.since(now) < timeout {
             return Err(NotStarted::Released);
         }
         // Like a retry, a test adds nothing to the budget of retries, and is not the trial of an instance.
-        let is_retry = claimed.retry_count > 0 || claimed.message.id.is_test();
+        let is_retry =
+            claimed.retry_count > 0 || claimed.last_error.is_some() || claimed.message.id.is_test();
         let begun = self.shared.breakers.begin(&service, is_retry).ok_or(NotStarted::Released)?;
         let timeout = begun.end_by().map_or(timeout, |end| end.since(now).min(timeout));
         let instance = self.choose(&service, claimed, &begun).ok_or(NotStarted::Released)?;
@@ -149,7 +147,9 @@ impl Attempter {
         let took = self.shared.clock.instant().saturating_duration_since(left_at);
         self.metrics.in_flight.dec();
         match (&answer, &mut at) {
-            (Some(Ok(_)), Some(at)) => at.answered(took),
+            (Some(Ok(answer)), Some(at)) => {
+                at.answered(Response { took, is_success: (200..300).contains(&answer.status) });
+            }
             // The other requests at this instance will probably get no answer either.
             (Some(Err(TransportError::Timeout)), Some(at)) if at.is_lost(&ready.service) => {
                 self.shared.breakers.leave_out(&ready.service, &ready.instance);
@@ -241,6 +241,56 @@ impl Attempter {
         }
     }
 
+    /// Decides whether an ambiguous failure counts against the service, by what the message and the service did before.
+    fn attribute(
+        &self,
+        reaction: Reaction,
+        claimed: &Claimed,
+        service: &Service,
+        begun: &Begun,
+        now: Timestamp,
+    ) -> Reaction {
+        let subject = Subject {
+            id: claimed.message.id.0,
+            created_at: claimed.message.created_at,
+            is_repeat: claimed.last_error == reaction.error,
+        };
+        // The count of retries may stand still, so the backoff grows with the attempts.
+        let step = claimed.claim.attempt.saturating_sub(1);
+        let backoff_end = || now.plus(service.retry.delay(step, None, |bound| self.ids.below(bound)));
+        reaction.given(begun.record_ambiguous(service, &subject), backoff_end)
+    }
+
+    /// Decides what a 410 means for its message, and pauses the service if it is gone.
+    fn on_gone(
+        &self,
+        claimed: &Claimed,
+        ready: &Ready,
+        reaction: &Reaction,
+        now: Timestamp,
+    ) -> SettleOutcome {
+        let message = &claimed.message;
+        let is_repeat = claimed.last_error == reaction.error;
+        let last_success = self.shared.breakers.last_success(&ready.service);
+        match Verdict::of(&ready.service, message.created_at, is_repeat, last_success, now) {
+            Verdict::Undecided { until } => SettleOutcome::RetryAt { at: until, counted: false },
+            Verdict::Service
+                if self.gone.pause(&self.shared, &ready.service, &ready.instance, message.id) =>
+            {
+                SettleOutcome::RetryAt { at: now.plus(GONE_PAUSE), counted: false }
+            }
+            Verdict::Service | Verdict::Message => self.give_up(&ready.service, DeadReason::Gone, reaction),
+        }
+    }
+
+    /// Makes the message a dead letter, and logs that.
+    fn give_up(&self, service: &Service, reason: DeadReason, reaction: &Reaction) -> SettleOutcome {
+        let service = service.name.clone();
+        // The receiver outlives every attempt.
+        let _ = self.dead.send(DeadLetters { service, reason, count: 1, error: reaction.error.clone() });
+        SettleOutcome::Dead(reason)
+    }
+
     /// Applies an answer or a failure to the message and to the target. A test does not affect the target, and has a `begun`
     /// only if it is the breaker's probe.
     fn ended(
@@ -259,11 +309,16 @@ impl Attempter {
             },
             Err(error) => TargetAnswer::Failed(*error),
         };
-        let reaction = self.react(claimed, &ready.service, &answer, &heard, now);
+        let mut reaction = self.react(claimed, &ready.service, &answer, &heard, now);
         let policy = &ready.service.retry;
         let asked = if let TargetAnswer::Http { retry_after, .. } = heard { retry_after } else { None };
         let is_test = claimed.message.id.is_test();
-        let evidence = |said| if is_test { Evidence::NotCounted } else { said };
+        if let Some(begun) = begun.as_ref().filter(|_| !is_test && reaction.evidence == Evidence::Ambiguous) {
+            reaction = self.attribute(reaction, claimed, &ready.service, begun, now);
+        }
+        // A 410 pauses the service, and must not pass for a success after the service is resumed.
+        let is_counted = !is_test && reaction.outcome != Outcome::Gone;
+        let evidence = |said| if is_counted { said } else { Evidence::NotCounted };
         let call = breaker::Call::new(evidence(reaction.evidence), took, asked, policy);
         let after_others = begun.and_then(|begun| begun.finish_at(&call, evidence(reaction.at_instance)));
         if !is_test {
@@ -285,23 +340,16 @@ impl Attempter {
                 waits_as_asked = for_all && asked.is_some();
                 let below = |bound| self.ids.below(bound);
                 let at = if for_all { at } else { now.plus(policy.delay(claimed.retry_count, None, below)) };
-                let in_budget = counted.then(|| now.plus(self.shared.breakers.book_retry(&ready.service)));
+                let has_called = reaction.attempt != AttemptOutcome::HubFault;
+                let in_budget = has_called.then(|| now.plus(self.shared.breakers.book_retry(&ready.service)));
                 let at = [in_budget, after_others].into_iter().flatten().fold(at, Timestamp::max);
                 SettleOutcome::RetryAt { at, counted }
             }
-            Outcome::Gone if !is_test && self.gone.pause(&self.shared, &ready.service, &ready.instance) => {
-                SettleOutcome::RetryAt { at: now.plus(GONE_PAUSE), counted: false }
-            }
-            Outcome::Gone => SettleOutcome::Dead(DeadReason::Gone),
             // A failed test leaves no dead letter, so there is nothing to log.
+            Outcome::Gone if is_test => SettleOutcome::Dead(DeadReason::Gone),
             Outcome::DeadLetter(reason) if is_test => SettleOutcome::Dead(reason),
-            Outcome::DeadLetter(reason) => {
-                let service = ready.service.name.clone();
-                // The receiver outlives every attempt.
-                let _ =
-                    self.dead.send(DeadLetters { service, reason, count: 1, error: reaction.error.clone() });
-                SettleOutcome::Dead(reason)
-            }
+            Outcome::Gone => self.on_gone(claimed, &ready, &reaction, now),
+            Outcome::DeadLetter(reason) => self.give_up(&ready.service, reason, &reaction),
         };
         let mut attempt = self.row(claimed, ready, reaction.attempt, answer, took);
         if waits_as_asked {

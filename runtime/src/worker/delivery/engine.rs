@@ -21,6 +21,7 @@ use super::attempt::Attempter;
 use super::pace::{self, Pay};
 use super::parked::{Parked, earlier};
 use super::shared::{Held, Shared};
+use super::slots::SlotTable;
 
 /// Time limit for a call to the queue.
 const CALL: Duration = Duration::from_secs(5);
@@ -32,14 +33,44 @@ const DUE_SPACING: Duration = Duration::from_millis(20);
 const AGAIN: Duration = Duration::from_secs(1);
 /// Minimum interval between requests for the same probe.
 const PROBE_SPACING: Duration = Duration::from_secs(1);
+/// How often a target that has no free slot is checked for attempts that have stalled.
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How many deliveries a target gets beyond its adaptive limit while all its attempts are stalled.
+const EXTRA_WHILE_STALLED: u16 = 2;
 /// Maximum number of messages in one claim.
 const CLAIM_AT_MOST: u32 = 1_000;
 
 /// The result of a call to the queue or the cache.
 enum Done {
     Claimed { slots: Vec<Held>, result: Result<Vec<Claimed>, StoreError> },
+    ClaimedOne { slot: Held, result: Result<Vec<Claimed>, StoreError> },
     Due(Result<(Vec<ServiceName>, Option<Timestamp>), StoreError>),
     Bought { target: ServiceName, permits: u32, ruling: Result<Ruling, CacheError> },
+}
+
+/// What may be claimed for a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Allowance {
+    /// Up to this many messages, in their order.
+    InOrder(u32),
+    /// One message that shows whether the target works: if possible, one that has not failed yet.
+    Probe,
+}
+
+impl Allowance {
+    const NONE: Self = Self::InOrder(0);
+
+    /// A probe if one of `free` slots is there for it.
+    const fn probe(free: u32) -> Self {
+        if free > 0 { Self::Probe } else { Self::NONE }
+    }
+
+    const fn count(self) -> u32 {
+        match self {
+            Self::InOrder(count) => count,
+            Self::Probe => 1,
+        }
+    }
 }
 
 /// See the module.
@@ -96,6 +127,8 @@ impl Engine {
         let mut signals = std::pin::pin!(signals);
         let mut registry = self.shared.registry();
         let shared = Arc::clone(&self.shared);
+        let services = registry.borrow().services.len();
+        shared.table().share_among(services);
         loop {
             let draining = drain.is_cancelled();
             self.shared.set_delivering(self.leads && !draining);
@@ -114,6 +147,7 @@ impl Engine {
                 Ok(()) = registry.changed() => {
                     let state = registry.borrow_and_update().clone();
                     self.shared.pace.follow(&state);
+                    self.shared.table().share_among(state.services.len());
                     if self.parked.follow(state) {
                         self.unpark();
                     }
@@ -173,6 +207,7 @@ impl Engine {
                 self.claiming = false;
                 self.on_claimed(slots, result);
             }
+            Done::ClaimedOne { slot, result } => self.on_claimed(vec![slot], result),
             Done::Bought { target, permits, ruling } => {
                 self.shared.pace.bought(&target, permits, ruling, self.shared.clock.now());
             }
@@ -330,6 +365,26 @@ impl Engine {
         );
     }
 
+    /// Claims one message that has not failed yet or, if there is none, the next in order.
+    fn claim_probe(&self, want: Want, slot: Held) {
+        let queue = Arc::clone(&self.queue);
+        let deadline = self.shared.clock.instant() + CALL;
+        self.calls.push(
+            async move {
+                let result = match queue.claim_untried(&want.target, want.lease, deadline).await {
+                    Ok(Some(claimed)) => Ok(vec![claimed]),
+                    Ok(None) => queue.claim(vec![want], deadline).await,
+                    Err(error) => Err(error),
+                };
+                if result.is_err() {
+                    tokio::time::sleep(PAUSE).await;
+                }
+                Done::ClaimedOne { slot, result }
+            }
+            .boxed(),
+        );
+    }
+
     /// Requests permits for a target with a rate limit.
     fn buy(&self, target: ServiceName, ask: Ask) {
         let cache = Arc::clone(&self.permits);
@@ -353,7 +408,7 @@ impl Engine {
         }
     }
 
-    /// Chooses the claims to request, and takes slots for them. Also returns when to try again with the targets left out.
+    /// Chooses the claims to request, and takes slots for them. Requests those for probes itself. Also returns when to try again with the targets left out.
     fn choose_claims(&mut self, now: Timestamp) -> (Vec<Want>, Vec<Held>, Option<Timestamp>) {
         let (mut wants, mut slots, mut retry_at) = (Vec::new(), Vec::new(), None::<Timestamp>);
         let mut room = CLAIM_AT_MOST;
@@ -375,20 +430,11 @@ impl Engine {
             }
             let Some((pass, limit)) = self.let_through(&service, now) else { continue };
             let mut table = self.shared.table();
-            let instant = self.shared.clock.instant();
-            table.reclaim(&target, instant);
-            let free = match pass {
-                Pass::Plain => table.free(&target, table.limit(&service, limit, instant)),
-                // A probe must be the only delivery in progress.
-                _ if table.holds_any(&target) => 0,
-                _ => table.free(&target, limit),
-            };
-            let count = free.min(room);
+            let allowance = self.allowance(&mut table, &service, pass, limit);
+            let count = allowance.count().min(room);
             if count == 0 {
-                // When an instance goes quiet, its slots become available without a notification.
-                if service.instances.len() > 1 {
-                    retry_at = earlier(retry_at, now.plus(AGAIN));
-                }
+                // When attempts stall or an instance goes quiet, slots become available without a notification.
+                retry_at = earlier(retry_at, now.plus(STALL_POLL_INTERVAL));
                 continue;
             }
             let (count, later) = self.paced(&service, count, now);
@@ -402,11 +448,46 @@ impl Engine {
             table.clear_waiting(&target);
             drop(table);
             room -= count;
-            slots.push(Held::new(Arc::clone(&self.shared), target.clone(), count));
-            wants.push(Want { target: target.clone(), count, lease: Shared::lease(&service) });
+            let held = Held::new(Arc::clone(&self.shared), target.clone(), count);
+            let want = Want { target: target.clone(), count, lease: Shared::lease(&service) };
+            if allowance == Allowance::Probe {
+                self.claim_probe(want, held);
+            } else {
+                slots.push(held);
+                wants.push(want);
+            }
             self.last_served = Some(target);
         }
         (wants, slots, retry_at)
+    }
+
+    /// What the slots allow for a service whose breaker lets `limit` deliveries through with this pass.
+    fn allowance(&self, table: &mut SlotTable, service: &Service, pass: Pass, limit: u16) -> Allowance {
+        let target = &service.name;
+        let now = self.shared.clock.instant();
+        table.reclaim(target, now);
+        let max_concurrency = service.delivery.max_concurrency;
+        match pass {
+            Pass::Plain => {
+                let limit = table.limit(service, limit, now);
+                let free = table.free(target, limit);
+                if free > 0
+                    || !table.is_stalled(target, now)
+                    || self.shared.breakers.last_success(service).is_none()
+                {
+                    return Allowance::InOrder(free);
+                }
+                // A service that has worked answers none of its deliveries. One more shows whether their messages are the cause.
+                let limit = limit.saturating_add(EXTRA_WHILE_STALLED).min(max_concurrency);
+                Allowance::probe(table.free(target, limit))
+            }
+            Pass::Trial if table.is_stalled(target, now) => {
+                Allowance::probe(table.free(target, max_concurrency))
+            }
+            // Otherwise, a probe or trial must be the only delivery in progress.
+            Pass::Trial | Pass::Probe { .. } if table.holds_any(target) => Allowance::NONE,
+            Pass::Trial | Pass::Probe { .. } => Allowance::probe(table.free(target, limit)),
+        }
     }
 
     /// Whether none of the target's messages is in progress here, and a slot is free.

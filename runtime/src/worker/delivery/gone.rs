@@ -1,11 +1,14 @@
-//! Pauses a service when one of its instances answers 410 (Gone). Its messages then wait.
+//! Pauses a service when one of its instances answers 410 (Gone). Its messages then wait. Tells a service that is gone from a
+//! single message that gets this answer.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::control::{Command, Formats, Gone, Reply};
+use hub_core::id::MessageId;
 use hub_core::port::{Committed, IdSource, Replicator, Submitted};
 use hub_core::registry::{Instance, Service};
+use hub_core::time::Timestamp;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::sync::CancellationToken;
 
@@ -14,12 +17,52 @@ use super::shared::Shared;
 /// Time limit for telling the cluster.
 const TELL: Duration = Duration::from_secs(5);
 
+/// What an answer 410 is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The service takes no more messages.
+    Service,
+    /// Only this message: since it was resumed, the service has taken others.
+    Message,
+    /// The service was just resumed. Its other messages go first, and this one waits.
+    Undecided { until: Timestamp },
+}
+
+impl Verdict {
+    /// Judges the answer to a message that was accepted at `created_at`. `is_repeat`: its previous attempt got 410, too.
+    pub(super) fn of(
+        service: &Service,
+        created_at: Timestamp,
+        is_repeat: bool,
+        last_success: Option<Timestamp>,
+        now: Timestamp,
+    ) -> Self {
+        // Resuming changes the service. Without a change, the first 410 has not paused it yet.
+        let resumed_at = service.updated_at;
+        if !is_repeat || resumed_at <= created_at {
+            return Self::Service;
+        }
+        if last_success > Some(resumed_at) {
+            return Self::Message;
+        }
+        // By then, the first of the other messages has its answer.
+        let until = resumed_at.plus(Shared::lease(service));
+        if now < until { Self::Undecided { until } } else { Self::Service }
+    }
+}
+
 /// Takes reports of services that are gone.
-pub(super) struct Teller(UnboundedSender<Gone>);
+pub(super) struct Teller(UnboundedSender<(Gone, MessageId)>);
 
 impl Teller {
     /// Pauses the service soon. Returns `false` while the cluster has older nodes that do not know this command.
-    pub(super) fn pause(&self, shared: &Shared, service: &Service, instance: &Instance) -> bool {
+    pub(super) fn pause(
+        &self,
+        shared: &Shared,
+        service: &Service,
+        instance: &Instance,
+        message: MessageId,
+    ) -> bool {
         if shared.registry().borrow().formats < Formats::V0_2 {
             return false;
         }
@@ -30,7 +73,7 @@ impl Teller {
             as_of: service.updated_at,
         };
         // The receiver may have ended because the node stops. The next attempt will report it again.
-        let _ = self.0.send(gone);
+        let _ = self.0.send((gone, message));
         true
     }
 }
@@ -45,23 +88,23 @@ pub(super) struct Pauser {
 
 impl Pauser {
     /// Creates the channel between attempts and the pauser.
-    pub(super) fn channel() -> (Teller, UnboundedReceiver<Gone>) {
+    pub(super) fn channel() -> (Teller, UnboundedReceiver<(Gone, MessageId)>) {
         let (sender, receiver) = unbounded_channel();
         (Teller(sender), receiver)
     }
 
     /// Runs until the last attempt has ended.
-    pub(super) async fn run(self, mut news: UnboundedReceiver<Gone>) {
+    pub(super) async fn run(self, mut news: UnboundedReceiver<(Gone, MessageId)>) {
         let abort = self.abort.clone();
         let tell = async {
-            while let Some(gone) = news.recv().await {
-                self.tell(gone).await;
+            while let Some((gone, message)) = news.recv().await {
+                self.tell(gone, message).await;
             }
         };
         abort.run_until_cancelled(tell).await;
     }
 
-    async fn tell(&self, gone: Gone) {
+    async fn tell(&self, gone: Gone, message: MessageId) {
         // Many attempts may get this answer at the same time.
         let is_news = self
             .shared
@@ -71,17 +114,44 @@ impl Pauser {
             return;
         }
         let (service, instance) = (gone.service.clone(), gone.instance.clone());
-        let proposal = Submitted { request: self.ids.request_id(), command: Command::Gone(gone) };
+        let can_name = self.shared.registry().borrow().formats >= Formats::V0_3;
+        let command = if can_name { Command::GoneForMessage(gone, message) } else { Command::Gone(gone) };
+        let proposal = Submitted { request: self.ids.request_id(), command };
         let deadline = self.shared.clock.instant() + TELL;
         match self.control.propose(proposal, deadline).await {
             Ok(Committed { reply: Reply::Changed(1), .. }) => tracing::warn!(
-                %service, %instance,
+                %service, %instance, message_id = %message,
                 "an instance answered 410: deliveries are paused until the service registers again, or is resumed"
             ),
             Ok(_) => {}
             Err(error) => {
                 tracing::warn!(%service, %error, "a service that is gone could not be paused; the next attempt reports it again");
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::worker::delivery::tests::service;
+
+    #[test]
+    fn a_message_is_blamed_only_if_others_succeeded_after_a_resume() {
+        let at = |second: i64| Timestamp::from_millis(second * 1_000);
+        let resumed = Service { updated_at: at(100), ..service("shop", &["http://10.0.0.1"]) };
+        let undecided = Verdict::Undecided { until: at(120) };
+        for (created, is_repeat, success, now, verdict) in [
+            (50, false, Some(101), 102, Verdict::Service),
+            (50, true, Some(101), 102, Verdict::Message),
+            (50, true, Some(99), 102, undecided),
+            (50, true, None, 119, undecided),
+            (50, true, None, 120, Verdict::Service),
+            // The pause has not taken effect yet.
+            (110, true, Some(111), 112, Verdict::Service),
+        ] {
+            let found = Verdict::of(&resumed, at(created), is_repeat, success.map(at), at(now));
+            assert_eq!(found, verdict, "{created} {is_repeat} {success:?} {now}");
         }
     }
 }

@@ -85,7 +85,7 @@ impl Instances {
     }
 
     /// How long an instance may take to answer before it counts as quiet in any case.
-    fn patience(&self) -> Duration {
+    pub(super) fn patience(&self) -> Duration {
         PATIENCE.max(self.usual * TIMES)
     }
 }

@@ -21,6 +21,7 @@ mod parked;
 mod settler;
 mod shared;
 mod slots;
+mod stalls;
 mod unwritten;
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hub_core::breaker::{Gate, Pass};
 use hub_core::delivery::{Admission, Settlement, may_call};
@@ -13,7 +13,7 @@ use hub_core::time::Timestamp;
 use tokio::sync::Notify;
 
 use super::pace::Pace;
-use super::slots::SlotTable;
+use super::slots::{Response, SlotTable};
 use super::unwritten::Unwritten;
 use crate::worker::{Registry, breaker};
 
@@ -249,14 +249,15 @@ impl Drop for Held {
 pub(super) struct AtInstance<'a> {
     held: &'a Held,
     instance: InstanceId,
-    /// How long the answer took.
-    answered: Option<Duration>,
+    started: Instant,
+    response: Option<Response>,
 }
 
 impl<'a> AtInstance<'a> {
     pub(super) fn start(held: &'a Held, instance: InstanceId) -> Self {
-        held.shared.table().start_at(&held.target, &instance, held.shared.clock.instant());
-        Self { held, instance, answered: None }
+        let started = held.shared.clock.instant();
+        held.shared.table().start_at(&held.target, &instance, started);
+        Self { held, instance, started, response: None }
     }
 
     /// Whether the instance has stopped answering while another one still answers.
@@ -269,14 +270,14 @@ impl<'a> AtInstance<'a> {
     }
 
     /// Records that the instance has answered, whatever the answer.
-    pub(super) const fn answered(&mut self, took: Duration) {
-        self.answered = Some(took);
+    pub(super) const fn answered(&mut self, response: Response) {
+        self.response = Some(response);
     }
 }
 
 impl Drop for AtInstance<'_> {
     fn drop(&mut self) {
         let Held { shared, target, .. } = self.held;
-        shared.table().end_at(target, &self.instance, shared.clock.instant(), self.answered);
+        shared.table().end_at(target, &self.instance, self.started, shared.clock.instant(), self.response);
     }
 }

@@ -10,6 +10,7 @@ use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::Service;
 
 use super::instances::Instances;
+use super::stalls::Stalls;
 
 /// The slots in use for one target.
 #[derive(Debug, Default)]
@@ -21,6 +22,7 @@ pub(super) struct Target {
     running: u32,
     /// Attempts in progress at each instance.
     pub(super) instances: Instances,
+    stalls: Stalls,
 }
 
 impl Target {
@@ -43,10 +45,20 @@ impl Target {
     }
 }
 
+/// The response that ended an attempt.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Response {
+    pub(super) took: Duration,
+    /// Whether its status is 2xx.
+    pub(super) is_success: bool,
+}
+
 /// All slots of this node.
 #[derive(Debug)]
 pub(super) struct SlotTable {
     capacity: u32,
+    /// The number of registered services.
+    services: u32,
     used: u32,
     targets: HashMap<ServiceName, Target>,
     waiting: BTreeSet<ServiceName>,
@@ -54,12 +66,28 @@ pub(super) struct SlotTable {
 
 impl SlotTable {
     pub(super) fn new(capacity: u32) -> Self {
-        Self { capacity: capacity.max(1), used: 0, targets: HashMap::new(), waiting: BTreeSet::new() }
+        Self {
+            capacity: capacity.max(1),
+            services: 1,
+            used: 0,
+            targets: HashMap::new(),
+            waiting: BTreeSet::new(),
+        }
     }
 
     /// Changes the number of slots. Slots in use stay in use.
     pub(super) fn resize(&mut self, capacity: u32) {
         self.capacity = capacity.max(1);
+    }
+
+    /// Changes the number of services that share the slots.
+    pub(super) fn share_among(&mut self, services: usize) {
+        self.services = u32::try_from(services).unwrap_or(u32::MAX).max(1);
+    }
+
+    /// The slots that each service gets however many the others hold: an equal part of a quarter of all slots, and at least one.
+    fn guaranteed(&self) -> u32 {
+        (self.capacity / 4 / self.services).max(1)
     }
 
     /// The number of slots in use.
@@ -69,13 +97,23 @@ impl SlotTable {
 
     /// How many more slots a target with this concurrency limit may take. So that a few slow targets do not shut out all others,
     /// a target gets at most a quarter of the node's slots, and leaves at least as many free as it holds. Its first slot is
-    /// exempt from the second rule.
+    /// exempt from the second rule. So that many slow targets do not either, the slots that are guaranteed to the services, up to
+    /// half of all, go only to targets that hold fewer than their guarantee.
     pub(super) fn free(&self, target: &ServiceName, limit: u16) -> u32 {
         let limit = u32::from(limit).min(self.capacity / 4).max(1);
         let held = self.targets.get(target).map_or(0, Target::held);
         let left = self.capacity.saturating_sub(self.used);
         let share = (left.saturating_sub(held) / 2).max(u32::from(held == 0));
-        limit.saturating_sub(held).min(share).min(left)
+        let set_aside = self.guaranteed().saturating_mul(self.services).min(self.capacity / 2);
+        let available = left.saturating_sub(set_aside).max(self.guaranteed().saturating_sub(held));
+        limit.saturating_sub(held).min(share).min(available).min(left)
+    }
+
+    /// Whether the target holds slots, and all of them for attempts that take far longer than usual.
+    pub(super) fn is_stalled(&self, target: &ServiceName, now: Instant) -> bool {
+        self.targets.get(target).is_some_and(|held| {
+            held.held() > 0 && held.stalls.stalled(held.instances.patience(), now) == held.held()
+        })
     }
 
     /// Whether no target can get a slot.
@@ -161,30 +199,34 @@ impl SlotTable {
 
     /// Records the start of an attempt at `instance`.
     pub(super) fn start_at(&mut self, target: &ServiceName, instance: &InstanceId, now: Instant) {
-        self.entry(target).instances.start(instance, now);
+        let held = self.entry(target);
+        held.instances.start(instance, now);
+        held.stalls.start(now);
     }
 
-    /// Records the end of an attempt at `instance`; see [`Instances::end`].
+    /// Records the end of an attempt at `instance` that began at `started`.
     pub(super) fn end_at(
         &mut self,
         target: &ServiceName,
         instance: &InstanceId,
+        started: Instant,
         now: Instant,
-        answered: Option<Duration>,
+        response: Option<Response>,
     ) {
         if let Some(held) = self.targets.get_mut(target) {
-            held.instances.end(instance, now, answered);
+            held.instances.end(instance, now, response.map(|response| response.took));
+            held.stalls.end(started, response.is_some_and(|response| response.is_success));
         }
     }
 
     /// How many deliveries to a service may be in progress: as many as its instances can handle at present (`capacity`), not
-    /// counting attempts at instances that no longer answer, but never more than configured.
+    /// counting attempts at instances that no longer answer, or that hang while later ones succeed, but never more than configured.
     pub(super) fn limit(&self, service: &Service, capacity: u16, now: Instant) -> u16 {
         let configured = service.delivery.max_concurrency;
-        let lost = self
-            .targets
-            .get(&service.name)
-            .map_or(0, |target| target.instances.lost(service.deliverable().count(), now));
+        let lost = self.targets.get(&service.name).map_or(0, |target| {
+            let overtaken = target.stalls.overtaken(target.instances.patience(), now);
+            target.instances.lost(service.deliverable().count(), now).max(overtaken)
+        });
         capacity.saturating_add(u16::try_from(lost).unwrap_or(u16::MAX)).min(configured)
     }
 
@@ -303,7 +345,9 @@ mod tests {
                         let most = u32::from(limit).min(capacity / 4).max(1);
                         let mine = if model.waiting { most / 2 } else { most };
                         let is_fair = model.held() == 0 || model.held() + 2 <= capacity.saturating_sub(total);
-                        let fits = model.held() < mine && total < capacity && is_fair;
+                        let guaranteed = (capacity / 4).max(1);
+                        let is_available = model.held() < guaranteed || total + guaranteed.min(capacity / 2) < capacity;
+                        let fits = model.held() < mine && total < capacity && is_fair && is_available;
                         let granted = table.reserve(name, limit, now, LEASE);
                         // If other messages wait, their share is kept free on a full node, too, so a refusal may come earlier.
                         prop_assert!(!granted || fits);
@@ -384,6 +428,20 @@ mod tests {
         assert_eq!((table.free(&slow[0], 200), table.free(other, 200)), (0, 14));
         table.finish(&slow[0], 100);
         assert_eq!((table.free(&slow[0], 200), table.free(other, 200)), (14, 64));
+    }
+
+    #[test]
+    fn every_service_gets_its_guaranteed_slots_however_many_others_hang() {
+        for (services, guaranteed) in [(16, 16), (121, 2), (500, 1)] {
+            let mut table = SlotTable::new(1_024);
+            table.share_among(services);
+            for number in (1..services).chain(1..services) {
+                let hanging = format!("hanging-{number}").parse().unwrap();
+                table.take(&hanging, table.free(&hanging, 200));
+            }
+            assert!(table.used() >= 512, "{services} services use {}", table.used());
+            assert_eq!(table.free(&names()[0], 200), guaranteed, "{services} services");
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hub_core::breaker::{Call as Seen, Gate, Mode};
+use hub_core::breaker::{Call as Seen, Gate, Mode, Subject};
 use hub_core::control::State;
 use hub_core::delivery::{Evidence, TargetAnswer};
 use hub_core::id::ServiceName;
@@ -256,7 +256,8 @@ impl Caller {
         let request = |service: &Service, instance: &Instance, timeout| {
             Some((check_back(held, path, (service, instance), self.clock.moment(), timeout)?, None))
         };
-        let reached = self.reach(&held.sender, TIMEOUT, Aim::Check, request).await;
+        let subject = Subject { id: held.id.0, created_at: held.created_at, is_repeat: true };
+        let reached = self.reach(&held.sender, TIMEOUT, Aim::Check, subject, request).await;
         reached.map_or(Answer::Silence("not_registered"), |reached| reached.answer)
     }
 
@@ -291,7 +292,12 @@ impl Caller {
             Some((callback.request(timeout)?, span))
         };
         let span = tracing::debug_span!("participant", transaction = %task.transaction.id, branch = %participant.id, phase);
-        let reached = self.reach(&participant.service, limit, aim, request);
+        let subject = Subject {
+            id: task.transaction.id.0,
+            created_at: task.transaction.created_at,
+            is_repeat: aim != Aim::Vote { failed: false },
+        };
+        let reached = self.reach(&participant.service, limit, aim, subject, request);
         let reached = reached.instrument(span.clone()).await?;
         let answer = &reached.answer;
         span.in_scope(|| tracing::debug!(?answer, "called"));
@@ -310,6 +316,7 @@ impl Caller {
         name: &ServiceName,
         limit: Duration,
         aim: Aim,
+        subject: Subject,
         request: impl FnOnce(&Service, &Instance, Duration) -> Option<Request>,
     ) -> Result<Reached, Unregistered> {
         if aim != Aim::Decision {
@@ -340,12 +347,15 @@ impl Caller {
         let Some(request) = request(&service, instance, timeout) else {
             return Ok(Reached::not_sent("no_address"));
         };
-        let (answer, seen, retry_after) = self.send(&service, request).await;
+        let (answer, mut seen, retry_after) = self.send(&service, request).await;
         if let Some(bypass) = bypass {
             bypass.ended(seen.evidence == Evidence::Success);
         }
-        let failed = begun.is_some() && matches!(seen.evidence, Evidence::Failure | Evidence::Throttle);
+        let failed = begun.is_some() && !matches!(seen.evidence, Evidence::Success | Evidence::NotCounted);
         if let Some(begun) = begun {
+            if seen.evidence == Evidence::Ambiguous {
+                seen.evidence = begun.record_ambiguous(&service, &subject).evidence();
+            }
             // A transaction does not need to know when the service's messages may be tried again.
             let _ = match aim {
                 Aim::Vote { failed: true } => begun.finish_repeat(&seen),

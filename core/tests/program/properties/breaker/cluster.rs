@@ -141,6 +141,7 @@ impl World {
                 nodes: self.nodes.len(),
                 delivery_timeout: TIMEOUT,
                 defaults: &self.config,
+                discounts_ambiguous: true,
             };
             let node = self.nodes[from].id;
             let before = self.record.clone();

@@ -34,7 +34,7 @@ fn service() -> ServiceName {
 
 fn cx<'a>(service: &'a ServiceName, defaults: &'a Config, millis: i64) -> Context<'a> {
     let delivery_timeout = Duration::from_secs(2);
-    Context { service, clock: at(millis), nodes: 5, delivery_timeout, defaults }
+    Context { service, clock: at(millis), nodes: 5, delivery_timeout, defaults, discounts_ambiguous: true }
 }
 
 fn order() -> Order {

@@ -5,4 +5,5 @@ mod cluster;
 mod local;
 mod plain;
 mod record;
+mod streak;
 mod window;

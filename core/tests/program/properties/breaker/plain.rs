@@ -230,7 +230,8 @@ impl Plain {
         let bad = votes.values().filter(|vote| matches!(vote.say, Say::Bad { .. })).count();
         let later = |held: Option<i64>, age: Option<i64>| held.max(age.map(|age| now - age));
         self.seen = (later(self.seen.0, ages.0), later(self.seen.1, ages.1));
-        if 2 * bad > nodes {
+        let is_enough = if only_ambiguous(votes) { bad == nodes } else { 2 * bad > nodes };
+        if is_enough {
             self.counts_votes(set, now);
         }
         true
@@ -242,7 +243,7 @@ impl Plain {
         let bad: Vec<Vote> =
             votes.values().copied().filter(|vote| matches!(vote.say, Say::Bad { .. })).collect();
         let objections = votes.values().filter(|vote| contradicts(vote, votes, set)).count();
-        if bad.len() <= objections {
+        if bad.len() <= objections || (objections > 0 && only_ambiguous(votes)) {
             return;
         }
         self.failures = bad.iter().map(|vote| vote.numbers.1.max(vote.numbers.2)).sum();
@@ -442,6 +443,11 @@ impl Is {
             other => other,
         }
     }
+}
+
+/// Whether every accusation is of failures in a row, none of which counts towards the rate.
+fn only_ambiguous(votes: &BTreeMap<u64, Vote>) -> bool {
+    !votes.values().any(|vote| matches!(vote.say, Say::Bad { by_rate, .. } if by_rate || vote.numbers.1 > 0))
 }
 
 /// Without accusations there is nothing to decide, and the target is healthy.

@@ -11,6 +11,8 @@ fn call() -> impl Strategy<Value = (i64, Evidence, u64)> {
     let evidence = prop_oneof![
         3 => Just(Evidence::Success),
         3 => Just(Evidence::Failure),
+        2 => Just(Evidence::Ambiguous),
+        1 => Just(Evidence::Repeated),
         1 => Just(Evidence::Throttle),
         1 => Just(Evidence::NotCounted),
     ];
@@ -38,16 +40,18 @@ proptest! {
             let inside: Vec<_> = seen.iter().filter(|(at, ..)| now / width - at / width < 10).collect();
             let bad = |evidence: Evidence| evidence != Evidence::Success;
             prop_assert_eq!(sight.counts.calls as usize, inside.len());
-            prop_assert_eq!(sight.counts.failures as usize, inside.iter().filter(|(_, what, _)| bad(*what)).count());
+            prop_assert_eq!(sight.counts.failures as usize, inside.iter().filter(|(_, what, _)| *what == Evidence::Failure).count());
+            let shown = window.summary(&config, Timestamp::from_millis(now)).counts.failures;
+            prop_assert_eq!(shown as usize, inside.iter().filter(|(_, what, _)| bad(*what)).count());
             prop_assert_eq!(sight.counts.slow as usize, inside.iter().filter(|(.., took)| *took > 100).count());
             let since_success: Vec<_> = seen.iter().rev().take_while(|(_, what, _)| *what != Evidence::Success).collect();
-            let streak: Vec<_> = since_success.iter().filter(|(_, what, _)| *what == Evidence::Failure).collect();
+            let streak: Vec<_> = since_success.iter().filter(|(_, what, _)| matches!(what, Evidence::Failure | Evidence::Ambiguous)).collect();
             prop_assert_eq!(sight.counts.consecutive as usize, streak.len());
             prop_assert_eq!(sight.streak_began.map(Timestamp::as_millis), streak.last().map(|(at, ..)| *at));
             let newest = |well: bool| seen.iter().rev().find(|(_, what, _)| bad(*what) != well).map(|(at, ..)| *at);
             prop_assert_eq!(sight.last_success.map(Timestamp::as_millis), newest(true));
             prop_assert_eq!(sight.last_failure.map(Timestamp::as_millis), newest(false));
-            let first_bad = inside.iter().find(|(_, what, took)| bad(*what) || *took > 100).map(|(at, ..)| at / width * width);
+            let first_bad = inside.iter().find(|(_, what, took)| *what == Evidence::Failure || *took > 100).map(|(at, ..)| at / width * width);
             prop_assert_eq!(sight.bad_since.map(Timestamp::as_millis), first_bad);
         }
     }

@@ -27,7 +27,7 @@ impl Bench {
         }
     }
 
-    fn set_breaker(&self, name: &str, record: Record) {
+    pub(super) fn set_breaker(&self, name: &str, record: Record) {
         self.registry.send_modify(|state| {
             state.breakers.insert(name.parse().unwrap(), Arc::new(record));
         });
@@ -43,7 +43,7 @@ fn closed(epoch: u64) -> Record {
     Record { epoch, closed_epoch: epoch, ..Record::default() }
 }
 
-fn half_open(bench: &Bench, epoch: u64, node: hub_core::id::NodeId) -> Record {
+pub(super) fn half_open(bench: &Bench, epoch: u64, node: hub_core::id::NodeId) -> Record {
     let now = bench.clock.now();
     let (begin_before, lease_until) = (now.plus(HOUR), now.plus(2 * HOUR));
     let probe = Probe { node, granted_at: now, begin_before, lease_until };
@@ -103,7 +103,14 @@ async fn a_target_that_asks_for_hours_gets_five_minutes_or_less_after_a_reset() 
 
     let mut record = Record::default();
     let (defaults, clock) = (Config::default(), bench.clock.now());
-    let cx = Context { service: &name, clock, nodes: 1, delivery_timeout: HOUR, defaults: &defaults };
+    let cx = Context {
+        service: &name,
+        clock,
+        nodes: 1,
+        delivery_timeout: HOUR,
+        defaults: &defaults,
+        discounts_ambiguous: true,
+    };
     record.reset(&cx, &Order { actor: "test".into(), reason: None, if_epoch: None }).unwrap();
     bench.set_breaker("busy", record);
     bench.wait_status(second, Status::Delivered).await;
@@ -115,7 +122,7 @@ async fn a_target_that_asks_for_hours_gets_five_minutes_or_less_after_a_reset() 
 async fn a_breaker_waits_for_no_pause_that_came_with_a_success() {
     let target = Target::start(|number| match number {
         0 => Answer::With(202, "retry-after", "3600".to_owned()),
-        _ => Answer::Status(500),
+        _ => Answer::Status(502),
     })
     .await;
     let bench = Bench::start(Options::default()).await;
@@ -151,7 +158,7 @@ async fn a_failed_test_is_not_logged_as_a_dead_letter() {
 
 #[tokio::test]
 async fn a_node_stops_by_itself_the_moment_its_verdict_turns() {
-    let target = Target::start(|_| Answer::Status(500)).await;
+    let target = Target::start(|_| Answer::Status(502)).await;
     let bench = Bench::start(Options::default()).await;
     bench.registry.send_modify(|state| {
         state.breaker_defaults = Config { failure_threshold: 3, ..Config::default() };

@@ -118,24 +118,16 @@ async fn a_failed_message_goes_to_another_instance_next() {
 }
 
 #[tokio::test]
-async fn an_expired_message_is_not_sent_and_a_timeout_is_cut_to_the_end() {
+async fn an_expired_message_is_not_sent() {
     let target = Target::start(|_| Answer::WhenOpened).await;
     let bench = Bench::start(Options::default()).await;
-    let mut silent = service("silent", &[&target.url]);
-    silent.delivery.timeout_ms = 60_000;
-    silent.retry.max_retries = Some(0);
-    bench.register(silent);
+    bench.register(service("silent", &[&target.url]));
     let mut over = bench.message("silent");
     over.expires_at = Some(bench.clock.now());
     let over = bench.send(over);
     let row = bench.wait_status(over, Status::Expired).await;
     assert!(row.ends[0].attempt.is_none());
-    let mut soon = bench.message("silent");
-    soon.expires_at = Some(bench.clock.now().plus(Duration::from_millis(500)));
-    let soon = bench.send(soon);
-    let row = bench.wait_status(soon, Status::DeadLetter).await;
-    assert!(row.ends[0].attempt.as_ref().unwrap().duration_ms <= 30_000, "not the service's 60 s");
-    assert_eq!(target.got().len(), 1);
+    assert!(target.got().is_empty());
     bench.finish().await;
 }
 

@@ -1,6 +1,8 @@
 //! A service that answers that it is gone, and one that asks for keys in quotes.
 
 use hub_core::control::{Command, Formats};
+use hub_core::delivery::{DeadReason, SettleOutcome};
+use hub_core::port::Retries;
 use hub_core::registry::{HealthCheck, KeyForm, PauseCause};
 
 use super::target::{Answer, Target};
@@ -27,6 +29,32 @@ async fn a_service_that_is_gone_is_paused_until_it_registers_again() {
     assert_eq!(target.got().len(), 1);
     bench.control.register("combat", &target.url, HealthCheck::default());
     bench.wait_status(id, Status::Delivered).await;
+    bench.finish().await;
+}
+
+#[tokio::test]
+async fn a_message_that_gets_410_again_after_a_resume_lets_the_others_go_first_and_is_given_up() {
+    let target = Target::failing_bad(Answer::Status(410)).await;
+    let bench = Bench::start(Options::default()).await;
+    bench.control.apply(Command::FinishUpgrade(Formats::V0_3));
+    bench.control.register("combat", &target.url, HealthCheck::default());
+    let name: ServiceName = "combat".parse().unwrap();
+    let bad = bench.send_bad("combat");
+    let mut registry = bench.registry.subscribe();
+    let paused = registry.wait_for(|state| state.services[&name].paused);
+    drop(tokio::time::timeout(Duration::from_secs(60), paused).await.unwrap().unwrap());
+    let pause = registry.borrow().services[&name].pause.clone().unwrap();
+    assert_eq!(pause.comment.as_deref(), Some(format!("message {bad}").as_str()));
+    bench.wait_status(bad, Status::Retrying).await;
+
+    bench.control.apply(Command::SetPaused { service: name.clone(), paused: false });
+    bench.queue.wait("the second 410", |rows| rows.iter().any(|row| row.ends.len() == 2)).await;
+    let good = bench.send(bench.message("combat"));
+    bench.wait_status(good, Status::Delivered).await;
+    bench.queue.hasten(&name, Retries::Planned, 1);
+    let row = bench.wait_status(bad, Status::DeadLetter).await;
+    assert_eq!(row.ends.last().unwrap().outcome, SettleOutcome::Dead(DeadReason::Gone));
+    assert!(!bench.registry.borrow().services[&name].paused);
     bench.finish().await;
 }
 

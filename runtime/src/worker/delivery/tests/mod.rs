@@ -5,6 +5,7 @@ mod breakers;
 mod flow;
 mod gone;
 mod instances;
+mod isolation;
 pub(crate) mod lines;
 mod odd;
 mod pacing;

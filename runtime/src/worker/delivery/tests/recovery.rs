@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hub_core::breaker::{Config, Context, Mode, Order, Phase, Probe, Record};
 use hub_core::control::{BreakerChange, BreakerCommand, Command, Formats, HealthChange};
-use hub_core::port::Leadership;
+use hub_core::port::{Leadership, Retries};
 use hub_core::registry::{CheckKind, Health, HealthCheck};
 
 use super::store::{ENDLESS, Store};
@@ -134,7 +134,14 @@ async fn a_reset_brings_the_message_of_the_failed_probe_forward() {
     assert!(due > now.plus(Duration::from_secs(30)), "the breaker keeps it until {due}");
 
     let (defaults, clock) = (Config::default(), bench.clock.now());
-    let cx = Context { service: &name, clock, nodes: 1, delivery_timeout: HOUR, defaults: &defaults };
+    let cx = Context {
+        service: &name,
+        clock,
+        nodes: 1,
+        delivery_timeout: HOUR,
+        defaults: &defaults,
+        discounts_ambiguous: true,
+    };
     record.reset(&cx, &Order { actor: "operator".into(), reason: None, if_epoch: None }).unwrap();
     set(&record);
     bench.wait_status(id, Status::Delivered).await;
@@ -161,6 +168,25 @@ async fn a_target_that_asked_for_time_gets_it_unless_an_operator_resets() {
     assert_eq!(bench.queue.row(id).due, row.due);
     bench.control.apply(ordered(BreakerChange::Reset));
     bench.wait_status(id, Status::Delivered).await;
+    bench.finish().await;
+}
+
+#[tokio::test]
+async fn an_attempt_that_was_brought_forward_uses_no_retry() {
+    let target = Target::start(|_| Answer::Status(502)).await;
+    let bench = Bench::start(Options::default()).await;
+    let mut looping = service("looping", &[&target.url]);
+    looping.retry.base_ms = u32::MAX;
+    looping.retry.cap_ms = u32::MAX;
+    looping.retry.max_retries = Some(1);
+    bench.register(looping.clone());
+    let id = bench.send(bench.message("looping"));
+    for attempts in 1..=5 {
+        bench.queue.wait("an attempt", |rows| rows.iter().any(|row| row.ends.len() == attempts)).await;
+        let row = bench.queue.row(id);
+        assert_eq!((row.status, row.retry_count), (Status::Retrying, 1), "after {attempts} attempts");
+        assert_eq!(bench.queue.hasten(&looping.name, Retries::Planned, 1), 1);
+    }
     bench.finish().await;
 }
 

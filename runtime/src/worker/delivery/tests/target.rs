@@ -32,7 +32,7 @@ pub(super) enum Answer {
     WhenOpened,
 }
 
-type Script = Arc<dyn Fn(usize) -> Answer + Send + Sync>;
+type Script = Arc<dyn Fn(usize, &str) -> Answer + Send + Sync>;
 
 #[derive(Clone)]
 struct Shared {
@@ -49,6 +49,11 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) async fn start(script: impl Fn(usize) -> Answer + Send + Sync + 'static) -> Self {
+        Self::by_request(move |number, _| script(number)).await
+    }
+
+    /// A target whose script also sees the body of the request.
+    pub(super) async fn by_request(script: impl Fn(usize, &str) -> Answer + Send + Sync + 'static) -> Self {
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let shared =
@@ -93,14 +98,14 @@ async fn answer(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
+    let body = String::from_utf8(body.to_vec()).unwrap();
     let number = {
         let mut got = shared.got.lock().unwrap();
-        let body = String::from_utf8(body.to_vec()).unwrap();
-        got.push(Got { path: uri.path().to_owned(), headers, body, from });
+        got.push(Got { path: uri.path().to_owned(), headers, body: body.clone(), from });
         got.len() - 1
     };
     let status = |code| StatusCode::from_u16(code).unwrap();
-    match (shared.script)(number) {
+    match (shared.script)(number, &body) {
         Answer::Status(code) => status(code).into_response(),
         Answer::With(code, name, value) => (status(code), [(name, value)], "why").into_response(),
         Answer::WhenOpened => {
