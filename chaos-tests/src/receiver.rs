@@ -1,6 +1,6 @@
 //! A service that receives messages: it records every arrival, answers slowly, and can be made to fail.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,6 +24,9 @@ use crate::address;
 /// The host of all receivers of a test; each has its own port.
 const HOST: u8 = 9;
 
+/// The type of the messages that a receiver answers with 500, whatever its mood.
+pub const POISON: &str = "chaos.poison";
+
 /// How a receiver answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mood {
@@ -31,7 +34,7 @@ pub enum Mood {
     Well,
     /// With this status, and this `Retry-After`, in seconds.
     Refuses(u16, Option<u64>),
-    /// With 500 for the first two of every three calls.
+    /// With 503 for the first two of every three calls.
     Flaps,
     /// Never.
     Hangs,
@@ -67,8 +70,6 @@ struct Book {
     refused: HashMap<String, usize>,
     /// Message ids of deliveries that have arrived but are not answered yet.
     under_way: Vec<String>,
-    /// Messages that are always answered with 500.
-    poison: HashSet<String>,
     /// When the first unsuccessful call since the last change of mood arrived.
     turned_away: Option<Instant>,
     /// Calls since the last reset of the count.
@@ -153,11 +154,6 @@ impl Receiver {
     pub fn set_mood(&self, mood: Mood) {
         self.state.book().turned_away = None;
         self.state.mood.send_replace(mood);
-    }
-
-    /// Answers these messages with 500, whatever its mood.
-    pub fn cannot_stand(&self, ids: &[String]) {
-        self.state.book().poison.extend(ids.iter().cloned());
     }
 
     /// When the first unsuccessful call since the last change of mood arrived.
@@ -272,11 +268,11 @@ impl InFlight {
     }
 
     /// How to answer this call.
-    fn mood(&self) -> Mood {
+    fn mood(&self, is_poison: bool) -> Mood {
         let mut book = self.0.book();
         let mood = match *self.0.mood.borrow() {
-            _ if book.poison.contains(&self.1) => Mood::Refuses(500, None),
-            Mood::Flaps if !book.calls.all.is_multiple_of(3) => Mood::Refuses(500, None),
+            _ if is_poison => Mood::Refuses(500, None),
+            Mood::Flaps if !book.calls.all.is_multiple_of(3) => Mood::Refuses(503, None),
             Mood::Flaps => Mood::Well,
             mood => mood,
         };
@@ -316,7 +312,8 @@ async fn answer(request: Request<Incoming>, state: Arc<State>) -> Result<Respons
     if in_flight.is_none() {
         state.book().checks += 1;
     }
-    let mood = in_flight.as_ref().map_or(Mood::Well, InFlight::mood);
+    let is_poison = header("ce-type").is_some_and(|kind| kind == POISON);
+    let mood = in_flight.as_ref().map_or(Mood::Well, |call| call.mood(is_poison));
     let mut changes = state.mood.subscribe();
     let _ = request.into_body().collect().await;
     tokio::time::sleep(Duration::from_millis(state.delay.load(Ordering::Relaxed))).await;

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::support::{Http, TestNode, USUAL_TIMING, serving, stop_all, three_with, until};
 
-/// A target that answers 500 until it is well. It counts its calls.
+/// A target that answers 503 until it is well. It counts its calls.
 struct Moody {
     url: String,
     well: Arc<AtomicBool>,
@@ -32,7 +32,7 @@ impl Moody {
         let (well, calls) = (Arc::new(AtomicBool::new(well)), Arc::<AtomicUsize>::default());
         let take = |State((well, calls)): State<(Arc<AtomicBool>, Arc<AtomicUsize>)>| async move {
             calls.fetch_add(1, Ordering::SeqCst);
-            if well.load(Ordering::SeqCst) { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR }
+            if well.load(Ordering::SeqCst) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
         };
         let state = (Arc::clone(&well), Arc::clone(&calls));
         let router = Router::new().route("/messages", post(take)).with_state(state);

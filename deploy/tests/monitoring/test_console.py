@@ -118,16 +118,18 @@ def test_a_wrong_secret(browser: Browser, nodes: list[Node]) -> None:
     post(
         nodes[0], "/services/register", {"name": "invoices", "url": service.url, "retry": {"max_retries": 0}}
     )
-    message = send(nodes[0], "invoices")
-    until("the hub gives up", lambda: status(nodes[0], message) == "dead_letter")
-    visitor = overview(browser, nodes[0], "gave up on a message for invoices")
+    messages = [send(nodes[0], "invoices") for _ in range(16)]
+    show = ("breakers", "show", "invoices", "--output", "json")
+    until("the breaker opens", lambda: json.loads(command(nodes[0], *show))["state"] != "closed")
+    visitor = overview(browser, nodes[0], "Deliveries to invoices fail")
     expect(visitor.page.locator(".why")).to_contain_text("did not accept the hub's signature")
     visitor.button("Make a new secret")
     visitor.confirm()
     expect(visitor.page.locator("main")).to_contain_text("whsec_")
     answers[0] = 200
-    visitor.button("Send all again")
-    arrives(nodes[0], message)
+    command(nodes[0], "breakers", "reset", "invoices")
+    for message in messages:
+        arrives(nodes[0], message)
     assert visitor.clicks <= 4
 
 

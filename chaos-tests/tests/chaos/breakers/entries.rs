@@ -56,7 +56,7 @@ fn trips_cost_little_and_deliveries_and_open_breakers_nothing() -> anyhow::Resul
         anyhow::ensure!(before == after, "{count} deliveries: {before:?} became {after:?}");
         say(format!("{count} deliveries: 0 entries"))?;
 
-        arena.sick.set_mood(Mood::Refuses(500, None));
+        arena.sick.set_mood(Mood::Refuses(503, None));
         let parked = arena.posts(arena.nodes(), SICK, 8).await?;
         arena.until(arena.nodes(), "open everywhere", |view| !view.is_closed()).await?;
         let tripped = written(&arena).await?;

@@ -74,7 +74,7 @@ async fn trip(arena: &Arena) -> anyhow::Result<Vec<Duration>> {
     let watched = try_join_all(arena.nodes().map(|node| watch(arena, node, None))).await?;
     let watches = watched.into_iter().zip(arena.nodes());
     let watches = watches.map(|((index, _), node)| opened(arena, node, index));
-    arena.sick.set_mood(Mood::Refuses(500, None));
+    arena.sick.set_mood(Mood::Refuses(503, None));
     let posts = try_join_all(arena.nodes().map(|node| arena.posts(node..node + 1, SICK, EACH)));
     let (opened, _) = try_join(try_join_all(watches), posts).await?;
     let first = arena.sick.turned_away().context("no call failed")?;

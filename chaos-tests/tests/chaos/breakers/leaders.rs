@@ -71,7 +71,7 @@ async fn killed_while_undecided(arena: &mut Arena) -> anyhow::Result<Vec<String>
         let leader = arena.cluster.control_leader().await?;
         let asked = (leader + 1) % arena.cluster.nodes.len();
         let before = arena.breaker(asked, SICK).await?.epoch;
-        arena.sick.set_mood(Mood::Refuses(500, None));
+        arena.sick.set_mood(Mood::Refuses(503, None));
         sent.extend(arena.posts(arena.nodes(), SICK, 3).await?);
         let accused = |view: &Breaker| !view.votes.is_empty() || view.epoch > before;
         arena.until(asked..asked + 1, "a node has voted against the target", accused).await?;

@@ -3,6 +3,7 @@
 
 mod arena;
 mod bad_input;
+mod bad_messages;
 mod cut_way;
 mod entries;
 mod knowing;

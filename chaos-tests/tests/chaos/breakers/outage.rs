@@ -4,8 +4,6 @@ use anyhow::Context;
 use hub_chaos_tests::folder::Folder;
 use hub_chaos_tests::receiver::Mood;
 use hub_chaos_tests::{scenario, sizes, wait};
-use hyper::Method;
-use serde_json::json;
 
 use super::arena::{Arena, MOVED, SICK, Store, WELL, say};
 use super::view::{Breaker, Events};
@@ -20,41 +18,44 @@ enum Illness {
 }
 
 const HANGS: Illness = Illness::Answers(Mood::Hangs);
-const BUSY: Illness = Illness::Answers(Mood::Refuses(429, Some(1)));
-const OVERLOADED: Illness = Illness::Answers(Mood::Refuses(503, Some(1)));
+const ERRS: Illness = Illness::Answers(Mood::Refuses(500, None));
 const FLAPS: Illness = Illness::Answers(Mood::Flaps);
+
+/// So many throttled calls that at least one of the three nodes has seen `min_calls` of them.
+const THROTTLED: usize = 60;
 
 #[test]
 fn a_sick_target_is_left_alone() -> anyhow::Result<()> {
     scenario::run_beside("breakers-outage", async |folder| {
-        let illnesses = of_this_run(&[HANGS, BUSY, FLAPS]);
-        Box::pin(outages(folder, Store::Embedded, illnesses)).await
+        let illnesses = of_this_run(&[HANGS, FLAPS]);
+        Box::pin(outages(folder, Store::Embedded, 429, illnesses)).await
     })
 }
 
 #[test]
 fn a_sick_target_is_left_alone_where_every_node_delivers() -> anyhow::Result<()> {
     scenario::run_beside("breakers-outage-postgres", async |folder| {
-        let illnesses = of_this_run(&[Illness::Away, OVERLOADED, FLAPS]);
-        Box::pin(outages(folder, Store::Postgres, illnesses)).await
+        let illnesses = of_this_run(&[Illness::Away, ERRS, FLAPS]);
+        Box::pin(outages(folder, Store::Postgres, 503, illnesses)).await
     })
 }
 
 /// All illnesses in a long run, otherwise only these.
 fn of_this_run(short: &'static [Illness]) -> &'static [Illness] {
-    let all = &[HANGS, Illness::Away, BUSY, OVERLOADED, FLAPS];
+    let all = &[HANGS, Illness::Away, ERRS, FLAPS];
     if sizes::of_this_run().every_illness { all } else { short }
 }
 
-async fn outages(folder: &Folder, store: Store, illnesses: &[Illness]) -> anyhow::Result<()> {
+/// `busy` is the status with which the target throttles.
+async fn outages(folder: &Folder, store: Store, busy: u16, illnesses: &[Illness]) -> anyhow::Result<()> {
     let mut arena = Arena::calm(folder, store).await?;
     arena.send(arena.nodes())?;
     let first = arena.posts(arena.nodes(), SICK, 5).await?;
     arena.taken(&arena.sick, &first).await?;
+    throttles(&arena, Mood::Refuses(busy, Some(1))).await?;
     for illness in illnesses {
         outage(&mut arena, *illness).await.with_context(|| format!("{illness:?}"))?;
     }
-    poisoned(&arena).await?;
     arena.close_books().await.map(drop)
 }
 
@@ -64,7 +65,6 @@ async fn outage(arena: &mut Arena, illness: Illness) -> anyhow::Result<()> {
         Illness::Away => arena.sick.close().await,
         Illness::Answers(mood) => arena.sick.set_mood(mood),
     }
-    // Send many at once: a target that asks to be left alone is not called again for a while after its first answer.
     let mut ids = arena.posts(arena.nodes(), SICK, 8).await?;
     arena.until(arena.nodes(), "open everywhere", |view| !view.is_closed() && view.epoch > before).await?;
     // When the first probe has ended, so have all calls that began before the breaker opened.
@@ -109,7 +109,7 @@ fn illness_flaps(illness: Illness) -> bool {
 
 /// Probes that failed after an epoch.
 fn failed(events: &Events, epoch: u64) -> usize {
-    events.since(epoch, "probe_failed") + events.since(epoch, "probe_throttled")
+    events.since(epoch, "probe_failed")
 }
 
 /// Waits until every node shows that each of these messages waits, and until when.
@@ -145,34 +145,20 @@ async fn left_alone(arena: &Arena, parked: &[String], epoch: u64) -> anyhow::Res
     Ok(format!("{probes} probes, {} calls, {} at a time, {attempts} attempts spent", calls.all, calls.peak))
 }
 
-/// The target always refuses one message, which is ahead of all others and due again at once: the next probe must take another.
-async fn poisoned(arena: &Arena) -> anyhow::Result<()> {
-    let before = arena.breaker(0, SICK).await?.epoch;
-    arena.sick.set_mood(Mood::Refuses(500, None));
-    let mut ids = arena.posts(arena.nodes(), SICK, 8).await?;
-    arena.until(arena.nodes(), "open everywhere", |view| !view.is_closed() && view.epoch > before).await?;
-    let body = json!({
-        "target_service": SICK, "message_type": "chaos.poison", "content": 1, "priority": 9, "max_retries": 50,
-    });
-    let answer = arena.call(0, Method::POST, "messages", Some(&body)).await?.success()?;
-    let poison = answer.text("id")?.to_owned();
-    arena.sick.cannot_stand(std::slice::from_ref(&poison));
-    ids.extend(arena.posts(arena.nodes(), SICK, 3).await?);
-    wait::until("the poison message is a probe", MOVED, async || {
-        Ok((arena.sick.arrived(&poison) > 0).then_some(()))
+/// The target asks for a pause whenever it is called. It is alive, so its breaker stays closed.
+async fn throttles(arena: &Arena, mood: Mood) -> anyhow::Result<()> {
+    let before = arena.breaker(0, SICK).await?;
+    wait::until("no call is under way", MOVED, async || Ok(arena.sick.count_anew())).await?;
+    arena.sick.set_mood(mood);
+    let ids = arena.posts(arena.nodes(), SICK, 8).await?;
+    wait::until("it throttles more than `min_calls` calls", MOVED, async || {
+        let calls = arena.sick.calls();
+        Ok((calls.all - calls.taken > THROTTLED).then_some(()))
     })
     .await?;
-    anyhow::ensure!(!arena.breaker(0, SICK).await?.is_closed(), "it was not a probe: the breaker is closed");
-    let arrived = arena.sick.arrived(&poison);
     arena.sick.set_mood(Mood::Well);
-    arena.until(arena.nodes(), "closed everywhere", Breaker::is_closed).await?;
-    let probes = arena.sick.arrived(&poison) - arrived;
-    // It may be a probe again if no other message is ready in time, but not again and again.
-    anyhow::ensure!(
-        probes <= 2,
-        "it was a probe {probes} more times before a message that the target accepts"
-    );
-    say(format!("the poison message was a probe, and {probes} more times before the breaker closed"))?;
-    arena.withdraw(&poison).await?;
-    arena.taken(&arena.sick, &ids).await
+    arena.taken(&arena.sick, &ids).await?;
+    let after = arena.breaker(0, SICK).await?;
+    anyhow::ensure!(after.epoch == before.epoch, "{before:?} became {after:?}");
+    Ok(())
 }

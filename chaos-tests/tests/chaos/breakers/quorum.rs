@@ -19,7 +19,7 @@ const TRIES: usize = 3;
 fn without_a_quorum_a_node_tries_little_and_forgets_nothing() -> anyhow::Result<()> {
     scenario::run_beside("breakers-quorum", async |folder| {
         let mut arena = Box::pin(Arena::start(folder, Store::Postgres)).await?;
-        arena.sick.set_mood(Mood::Refuses(500, None));
+        arena.sick.set_mood(Mood::Refuses(503, None));
         let parked = arena.posts(arena.nodes(), SICK, 8).await?;
         arena.until(arena.nodes(), "open everywhere", |view| !view.is_closed()).await?;
         for node in [0, 1] {
@@ -30,7 +30,7 @@ fn without_a_quorum_a_node_tries_little_and_forgets_nothing() -> anyhow::Result<
         anyhow::ensure!(!agreed.is_closed(), "the cluster had agreed that it is open: {agreed:?}");
         let id = arena.cluster.view(LEFT).await?.node_id;
         let since = arena.sql("SELECT clock_timestamp()").await?;
-        arena.sick.set_mood(Mood::Refuses(500, None));
+        arena.sick.set_mood(Mood::Refuses(503, None));
         let before = tries(&arena, id, SICK, &since).await?.len();
         wait::until("it tries by itself", MOVED, async || {
             Ok((tries(&arena, id, SICK, &since).await?.len() > before + TRIES).then_some(()))
@@ -38,7 +38,7 @@ fn without_a_quorum_a_node_tries_little_and_forgets_nothing() -> anyhow::Result<
         .await?;
 
         // Another target fails meanwhile: the node decides by itself to stop sending.
-        arena.well.set_mood(Mood::Refuses(500, None));
+        arena.well.set_mood(Mood::Refuses(503, None));
         arena.posts(LEFT..LEFT + 1, WELL, 8).await?;
         wait::until("it has its own verdict", MOVED, async || {
             Ok(arena.breaker(LEFT, WELL).await?.is_shunned_by(id).then_some(()))
