@@ -44,6 +44,8 @@ pub(super) struct FakeQueue {
     clock: Arc<dyn Clock>,
     /// This many of the next settles fail, certainly without effect.
     pub(super) refuse_settles: AtomicU32,
+    /// A settle fails for good if it has the result of one of these messages.
+    pub(super) refused_results: Mutex<Vec<MessageId>>,
     /// This many of the next settles take effect, but their answer is lost.
     pub(super) lose_settle_answers: AtomicU32,
     /// Settling panics.
@@ -68,6 +70,7 @@ impl FakeQueue {
             taken: tokio::sync::Mutex::new(taken),
             clock,
             refuse_settles: AtomicU32::new(0),
+            refused_results: Mutex::default(),
             lose_settle_answers: AtomicU32::new(0),
             panics: AtomicBool::new(false),
             refuse_claims: AtomicU32::new(0),
@@ -286,6 +289,10 @@ impl DeliveryQueue for FakeQueue {
         assert!(!self.panics.load(Ordering::SeqCst), "on purpose");
         if take_one(&self.refuse_settles) {
             return Err(StoreError::Unavailable { reason: "test".to_owned(), retryable: true });
+        }
+        if settlements.iter().any(|end| self.refused_results.lock().unwrap().contains(&end.claim.message)) {
+            self.changes.send_modify(|change| *change += 1);
+            return Err(StoreError::Unavailable { reason: "a constraint".to_owned(), retryable: false });
         }
         let mut state = self.state.lock().unwrap();
         state.settles.push(settlements.len());

@@ -36,3 +36,34 @@ async fn results_that_the_queue_waits_for_are_written_at_once() {
     assert_eq!(bench.queue.settles(), [1, 1]);
     bench.finish().await;
 }
+
+#[tokio::test]
+async fn a_result_that_the_store_refuses_is_named_and_holds_up_no_other() {
+    let (bench, target) = after_a_write(Options { settle_batch: 8, ..Options::default() }).await;
+    let messages: Vec<_> = (0..4).map(|_| bench.message("combat")).collect();
+    let refused = messages[1].clone();
+    bench.queue.refused_results.lock().unwrap().push(refused.id);
+    for message in messages {
+        bench.send(message);
+    }
+    let is_over = |rows: &[queue::Row]| {
+        let delivered = rows.iter().filter(|row| row.status == Status::Delivered);
+        delivered.count() == 4 && bench.metric("hub_delivery_lost_settles_total") == 1.0
+    };
+    bench.queue.wait("the other results are written", is_over).await;
+    assert_eq!(target.got().len(), 5);
+    let check = bench.handle.results_check().unwrap();
+    assert!(
+        check.detail.contains(&refused.id.to_string()) && check.detail.ends_with("a constraint"),
+        "{check:?}"
+    );
+    bench.clock.pass(Duration::from_secs(30));
+    assert!(!bench.handle.owes_results(), "claims do not wait for it");
+
+    bench.queue.refused_results.lock().unwrap().clear();
+    bench.send(refused);
+    target.wait_for(6).await;
+    let handle = bench.handle.clone();
+    bench.finish().await;
+    assert_eq!(handle.results_check(), None, "its next result was written");
+}
