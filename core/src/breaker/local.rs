@@ -447,6 +447,8 @@ impl Local {
     fn trial(&self, config: &Config, now: Timestamp) -> Gate {
         match self.trial_at {
             Some(at) if at > now => Gate::ParkedUntil(at),
+            // A trial that hangs may be one more bad message, and must not use up the time for the others.
+            _ if self.confirm_until > Some(now) => Gate::Go(Pass::Trial),
             // The current trial has outlasted the pause between trials: check again after another pause.
             _ if self.trying => Gate::ParkedUntil(now.plus(config.reset_timeout())),
             _ => Gate::Go(Pass::Trial),

@@ -211,6 +211,18 @@ fn a_target_that_begins_to_fail_every_message_gets_three_trials_before_its_break
 }
 
 #[test]
+fn a_trial_that_hangs_does_not_keep_the_next_one_from_refuting_the_verdict() {
+    let mut node = Node::new();
+    node.attempt_new(1, &status(200));
+    node.attempt_new(5, &TIMEOUT);
+    let _hanging = node.local.begin(Pass::Trial, &Config::default(), node.now);
+    assert!(matches!(node.gate(), Gate::ParkedUntil(_)));
+    node.pass(Duration::from_secs(1));
+    node.attempt_new(1, &status(200));
+    assert_eq!(node.gate(), Gate::Go(Pass::Plain));
+}
+
+#[test]
 fn a_trial_that_finds_the_target_down_opens_the_breaker_at_once() {
     let mut node = Node::new();
     node.attempt_new(1, &status(200));
