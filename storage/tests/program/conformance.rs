@@ -1,13 +1,20 @@
 //! The conformance suite over SQLite with a direct replicator.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use hub_core::id::NodeId;
-use hub_storage::sqlite::{DiskLimit, Feed, Options, StoreOptions};
-use hub_storage::suite::{self, BACKLOG, LocalReplicator, ManualClock, Stage, TestSlots, store_ports};
+use hub_core::control::Formats;
+use hub_core::delivery::{SettleOutcome, Settlement};
+use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::port::{AcceptMode, Clock, Retries, Want};
+use hub_storage::sqlite::{DiskLimit, Feed, Options, StoreOptions, StorePorts};
+use hub_storage::suite::{
+    self, BACKLOG, LocalReplicator, ManualClock, Stage, TestSlots, Verdict, plain_message, store_ports,
+};
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
-async fn on_fresh_stage(case: &suite::Case) {
+async fn on_fresh_stage(formats: Formats, case: impl AsyncFnOnce(&Stage) -> Verdict) -> Verdict {
     let folder = tempfile::tempdir().unwrap();
     let (clock, slots) = (Arc::new(ManualClock::default()), Arc::new(TestSlots::default()));
     let feed = Feed::new(NodeId(1), slots.clone());
@@ -19,7 +26,7 @@ async fn on_fresh_stage(case: &suite::Case) {
     options.backlog = BACKLOG.into();
     options.disk_limit = DiskLimit { bytes: 0, percent: 0 }.into();
     let ports = store_ports(Arc::new(replicator), reader, feed, clock.clone());
-    let (service, store) = options.build(ports);
+    let (service, store) = options.build(StorePorts { formats: Arc::new(move || formats), ..ports });
     let stop = CancellationToken::new();
     let stage = Stage {
         store: Arc::new(store.clone()),
@@ -32,21 +39,44 @@ async fn on_fresh_stage(case: &suite::Case) {
         has_broker: false,
     };
     let run = async {
-        let verdict = (case.run)(&stage).await;
+        let verdict = case(&stage).await;
         stop.cancel();
         verdict
     };
     let ((), verdict) = tokio::join!(service.run(stop.clone()), run);
-    if let Err(failure) = verdict {
-        panic!("{}: {failure}", case.name);
-    }
+    verdict
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sqlite_passes_every_case() {
     let cases = suite::cases();
     for case in &cases {
-        on_fresh_stage(case).await;
+        if let Err(failure) = on_fresh_stage(Formats::NEWEST, async |stage| (case.run)(stage).await).await {
+            panic!("{}: {failure}", case.name);
+        }
     }
     println!("{} cases of the message store on SQLite", cases.len());
+}
+
+/// A node of version 0.2 could apply neither of these commands.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn before_the_upgrade_is_finished_sqlite_claims_no_untried_message_and_gives_no_retry_back() {
+    let case = async |stage: &Stage| {
+        let lease = Duration::from_secs(20);
+        let deadline = stage.clock.instant() + Duration::from_secs(60);
+        let now = stage.clock.now();
+        let target: ServiceName = "target".parse().unwrap();
+        let message = plain_message(MessageId(Uuid::from_u128(1)), target.clone(), target.clone(), now);
+        stage.store.accept(vec![message], AcceptMode::Each, deadline).await?;
+        assert_eq!(stage.queue.claim_untried(&target, lease, deadline).await?, None);
+
+        let want = || vec![Want { target: target.clone(), count: 1, lease }];
+        let claim = stage.queue.claim(want(), deadline).await?.remove(0).claim;
+        let outcome = SettleOutcome::RetryAt { at: now.plus(lease), counted: true };
+        stage.queue.settle(vec![Settlement { claim, outcome, attempt: None, error: None }], deadline).await?;
+        assert_eq!(stage.store.hasten(&target, Retries::Planned, 1, deadline).await?, 1);
+        assert_eq!(stage.queue.claim(want(), deadline).await?.remove(0).retry_count, 1);
+        Ok(())
+    };
+    on_fresh_stage(Formats::V0_2, case).await.unwrap();
 }
