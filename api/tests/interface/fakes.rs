@@ -17,8 +17,8 @@ use hub_core::port::{
     CancelOutcome, Check, CheckReport, CheckResult, CheckStatus, Clock, ClusterControl, ClusterError,
     ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Group, GroupStatus, HealthReports,
     HeartbeatError, Heartbeats, IdSource, Leadership, LiveBreaker, MemoryMachine, MessageStore, NodeStatus,
-    ProposeError, QuorumCheck, ReadError, Readiness, Replicator, Retries, Role, StoreError, Submitted,
-    Surplus, SweepReport, Trouble, Unreported, Window,
+    ProposeError, QuorumCheck, ReadError, Readiness, Replicator, Retries, Role, Scheduled, StoreError,
+    Submitted, Surplus, SweepReport, Trouble, Unreported, Window,
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
@@ -301,6 +301,10 @@ impl MessageStore for FakeStore {
         Ok(Backlog { depth, oldest, ..Backlog::default() })
     }
 
+    async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
+        panic!("no request does this")
+    }
+
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
         self.check()?;
         let mut backlogs: BTreeMap<ServiceName, Backlog> = BTreeMap::new();
@@ -335,6 +339,7 @@ impl MessageStore for FakeStore {
 
     async fn dead_letter_sizes(
         &self,
+        _: &ServiceName,
         _: Option<MessageId>,
         _: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {

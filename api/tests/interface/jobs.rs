@@ -116,6 +116,7 @@ async fn a_job_is_begun_shown_and_stopped() {
         left: Vec::new(),
         next: vec![item(9), item(8)],
         place,
+        deferred: Default::default(),
         waits_for: None,
     };
     let tally = Tally { done: 1, skipped: 1, failed: 0 };

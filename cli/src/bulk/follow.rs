@@ -68,7 +68,7 @@ impl Job {
     /// The text beside the progress bar.
     fn remark(&self) -> String {
         match &self.waiting_for {
-            Some(service) => format!("waits until the backlog of {service} is less than half full"),
+            Some(service) => format!("waits until the backlog of {service} has room"),
             None if self.matched.is_none() => "counting".to_owned(),
             None => String::new(),
         }

@@ -12,7 +12,8 @@ use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, MessageStore, Replicator, Retries, StoreError, Submitted, Surplus, SweepReport,
+    DeadLetterOutcome, MessageStore, Replicator, Retries, Scheduled, StoreError, Submitted, Surplus,
+    SweepReport,
 };
 use hub_raft::{
     Card, ClusterKey, ControlGroup, Group, GroupOptions, Joiner, KeeperOptions, MemoryOptions, Transport,
@@ -236,6 +237,10 @@ impl MessageStore for Through {
         self.leader.backlog(target).await
     }
 
+    async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {
+        self.leader.scheduled(target).await
+    }
+
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
         self.leader.backlogs().await
     }
@@ -256,10 +261,11 @@ impl MessageStore for Through {
 
     async fn dead_letter_sizes(
         &self,
+        target: &ServiceName,
         before: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {
-        self.leader.dead_letter_sizes(before, limit).await
+        self.leader.dead_letter_sizes(target, before, limit).await
     }
 
     async fn drop_dead_letters(

@@ -17,6 +17,9 @@ pub(super) fn perform(state: &mut State, command: &JobCommand) -> Result<Told, R
             order.check().map_err(refuse)?;
             state.jobs.begin((**order).clone()).map(Told::Job).ok_or(Refusal::TooManyJobs)
         }
+        JobCommand::Turn(turn) if !turn.deferred.is_empty() && state.formats < Formats::V0_3 => {
+            Err(refuse(FieldError::invalid("", Formats::V0_3.needed())))
+        }
         JobCommand::Turn(turn) => Ok(Told::Changed(state.jobs.take(turn).into())),
         JobCommand::Stop { job, by, at } => {
             if !is_remark(by) {
@@ -41,6 +44,7 @@ pub(super) fn stop_all(state: &mut State) {
         state.jobs.put(Job {
             page: Default::default(),
             ended_at: Some(at),
+            deferred: Default::default(),
             waits_for: None,
             ..(*job).clone()
         });

@@ -16,5 +16,5 @@ pub use again::again;
 pub use fate::{Verdict, settled};
 pub use find::{Found, find};
 pub use order::{Action, Choice, MAX_IDS, MAX_PER_SECOND, Order};
-pub use record::{Item, Job, Place, Status, Tally, Turn};
+pub use record::{Deferred, Item, Job, Place, Status, Tally, Turn};
 pub use table::{JobId, Jobs, KEPT, MAX_RUNNING};

@@ -1,5 +1,6 @@
 //! How far a job has come, and what its leader reports.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,7 @@ use crate::time::Timestamp;
 pub enum Status {
     /// It is running.
     Running,
-    /// The backlog of a target is more than half full: it goes on when there is room.
+    /// It cannot go on before the backlog of a target has room.
     Waiting,
     /// It was stopped, and finishes the page that it has begun.
     Stopping,
@@ -91,6 +92,10 @@ pub struct Place {
     pub after: Option<MessageId>,
 }
 
+/// The targets that a job has passed over because their backlogs had no room, each with its own place, or `None` once it is
+/// done. The job's common place skips the messages of all of them.
+pub type Deferred = BTreeMap<ServiceName, Option<Place>>;
+
 /// A job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
@@ -106,8 +111,10 @@ pub struct Job {
     pub tally: Tally,
     /// The messages that are being worked on.
     pub page: Arc<[Item]>,
-    /// Where the next page begins; `None` if `page` is the last.
+    /// Where the next page begins; `None` if only deferred targets can have messages after `page`.
     pub place: Option<Place>,
+    /// The targets that have their own places. Empty before [`Formats::V0_3`](crate::control::Formats::V0_3).
+    pub deferred: Deferred,
     /// The target whose backlog it waits for.
     pub waits_for: Option<ServiceName>,
     /// Who stopped it.
@@ -133,8 +140,10 @@ pub struct Turn {
     pub left: Vec<Item>,
     /// The next page.
     pub next: Vec<Item>,
-    /// Where the page after that begins; `None` if there is none.
+    /// Where the page after that begins; `None` if only deferred targets can have one.
     pub place: Option<Place>,
+    /// The same for the deferred targets.
+    pub deferred: Deferred,
     /// The target whose backlog the job waits for.
     pub waits_for: Option<ServiceName>,
 }
@@ -151,6 +160,7 @@ impl Job {
             tally: Tally::default(),
             page: Arc::default(),
             place: Some(Place::default()),
+            deferred: Deferred::new(),
             waits_for: None,
             stopped_by: None,
             ended_at: None,
@@ -189,7 +199,9 @@ impl Job {
         let next = if self.stopped_by.is_none() { turn.next.as_slice() } else { &[] };
         self.page = turn.left.iter().chain(next).copied().collect();
         self.place = turn.place;
-        if self.page.is_empty() && (self.place.is_none() || self.stopped_by.is_some()) {
+        self.deferred.clone_from(&turn.deferred);
+        let has_read_all = self.place.is_none() && self.deferred.values().all(Option::is_none);
+        if self.page.is_empty() && (has_read_all || self.stopped_by.is_some()) {
             self.end(turn.at);
         }
         true
@@ -209,6 +221,7 @@ impl Job {
     fn end(&mut self, at: Timestamp) {
         self.ended_at = Some(at);
         self.waits_for = None;
+        self.deferred.clear();
         if self.stopped_by.is_none() {
             // The rest had changed or ended before the job got to them.
             self.tally.skipped = self.tally.skipped.saturating_add(self.remaining().unwrap_or_default());
@@ -272,7 +285,18 @@ pub(super) mod tests {
         let tally = Tally { done: job.page.len() as u64, ..Tally::default() };
         let (job, turn, at) = (job.id, job.turn, Timestamp::from_millis(20_000));
         let (left, next) = (Vec::new(), Vec::new());
-        Turn { job, turn, at, matched: None, tally, left, next, place: None, waits_for: None }
+        Turn {
+            job,
+            turn,
+            at,
+            matched: None,
+            tally,
+            left,
+            next,
+            place: None,
+            deferred: Deferred::new(),
+            waits_for: None,
+        }
     }
 
     fn running() -> Job {
@@ -307,6 +331,16 @@ pub(super) mod tests {
         // The other three were gone when their page came.
         assert_eq!(job.tally, Tally { done: 2, skipped: 3, failed: 0 });
         assert_eq!((job.remaining(), job.status()), (Some(0), Status::Finished));
+    }
+
+    #[test]
+    fn a_job_does_not_end_before_its_deferred_targets() {
+        let mut job = running();
+        let deferred = |place| Deferred::from([("stock".parse().unwrap(), place)]);
+        assert!(job.take(&Turn { deferred: deferred(Some(Place::default())), ..turn(&job) }));
+        assert_eq!((job.status(), job.remaining()), (Status::Running, Some(3)));
+        assert!(job.take(&Turn { deferred: deferred(None), ..turn(&job) }));
+        assert_eq!(job.status(), Status::Finished);
     }
 
     #[test]

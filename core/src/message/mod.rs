@@ -1,6 +1,7 @@
 //! Messages: what a sender gives, what the hub keeps, and how a message moves between its states.
 
 mod dead_group;
+mod dead_letter_budget;
 mod draft;
 mod filter;
 mod line;
@@ -10,6 +11,7 @@ mod state;
 mod turn;
 
 pub use dead_group::{DeadGroup, DeadGroups};
+pub use dead_letter_budget::DeadLetterBudget;
 pub use draft::{CheckBack, Draft};
 pub use filter::{Cursor, Filter, PAGE_BYTES, Page};
 pub use line::{Line, Lines};

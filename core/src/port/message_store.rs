@@ -210,6 +210,15 @@ pub struct Backlog {
     pub dead_letters: u64,
 }
 
+/// The part of a backlog that its senders have scheduled for later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Scheduled {
+    /// How many messages.
+    pub count: u64,
+    /// Bytes of their contents and metadata.
+    pub bytes: u64,
+}
+
 /// What one sweep did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SweepReport {
@@ -232,17 +241,17 @@ pub struct SweepReport {
 pub struct DeadLetterLimits {
     /// Those that are not older than this. No limit if `None`.
     pub age: Option<Duration>,
-    /// The newest, up to this many bytes together. No limit if `None`.
+    /// Up to this many bytes together; see [`DeadLetterBudget`](crate::message::DeadLetterBudget). No limit if `None`.
     pub bytes: Option<u64>,
 }
 
 /// Dead letters that are no longer kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Surplus {
     /// Those that became dead letters at least this long ago.
     Older(Duration),
-    /// This message and all that were accepted before it.
-    UpTo(MessageId),
+    /// Those of one target: this message and all that were accepted before it.
+    UpTo(ServiceName, MessageId),
 }
 
 /// The messages of a target that wait only for their next retry.
@@ -311,6 +320,9 @@ pub trait MessageStore: Send + Sync + 'static {
     /// A target's backlog, from counters; may lag.
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError>;
 
+    /// Counts a target's messages whose `deliver_at` has not come yet. Reads all its messages that are not due; may lag.
+    async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError>;
+
     /// The backlogs of all targets that have one or had one; may lag.
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError>;
 
@@ -328,10 +340,11 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<SweepReport, StoreError>;
 
-    /// The next `limit` dead letters with ids below `before`, newest first, each with the bytes of its content and metadata as
-    /// the store keeps them; may lag behind writes.
+    /// A target's next `limit` dead letters with ids below `before`, newest first, each with the bytes of its content and
+    /// metadata as the store keeps them; may lag behind writes.
     async fn dead_letter_sizes(
         &self,
+        target: &ServiceName,
         before: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError>;

@@ -34,7 +34,7 @@ pub use health::{
 pub use message_copies::{MessageCopies, NoCopies};
 pub use message_store::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogBound, BacklogLimits, CancelOutcome, Consistency,
-    DeadLetterLimits, DeadLetterOutcome, MessageStore, Retries, StoreError, Surplus, SweepReport,
+    DeadLetterLimits, DeadLetterOutcome, MessageStore, Retries, Scheduled, StoreError, Surplus, SweepReport,
 };
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};
 pub use shared_cache::{CacheError, SharedCache, can_be_shared};

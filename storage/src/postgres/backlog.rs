@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use hub_core::id::ServiceName;
-use hub_core::port::Backlog;
+use hub_core::port::{Backlog, Scheduled};
 use sqlx::postgres::PgRow;
 
 use super::fault::Fault;
@@ -43,6 +43,12 @@ macro_rules! sums {
 
 pub(super) const ALL: &str = sums!("");
 pub(super) const ONE: &str = sums!("WHERE b.target = $1");
+
+/// Looks up each priority, so that the index skips the messages that are due.
+pub(super) const SCHEDULED: &str = "SELECT sum(x.count)::int8, coalesce(sum(x.bytes), 0)::int8 \
+     FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT count(*), sum(d.bytes) AS bytes FROM deliveries d \
+      WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
+      AND d.due > (SELECT hub_now()) AND d.status = 'pending') AS x";
 
 /// Merges parts that have not been used for a while.
 pub(super) const FOLD: &str = "WITH old AS (DELETE FROM backlog b WHERE b.slot <> 0 \
@@ -93,6 +99,21 @@ pub(super) async fn one(link: &Link, target: &ServiceName, deadline: Instant) ->
         .read("reading a backlog", deadline, || sqlx::query(ONE).bind(target.as_str().to_owned()))
         .await?;
     rows.first().map_or_else(|| Ok(Backlog::default()), backlog)
+}
+
+/// One target's messages that are scheduled for later.
+pub(super) async fn scheduled(
+    link: &Link,
+    target: &ServiceName,
+    deadline: Instant,
+) -> Result<Scheduled, Fault> {
+    let query = || sqlx::query(SCHEDULED).bind(target.as_str().to_owned());
+    let rows = link.read("counting scheduled messages", deadline, query).await?;
+    let Some(found) = rows.first() else { return Ok(Scheduled::default()) };
+    Ok(Scheduled {
+        count: row::get::<i64>(found, 0)?.cast_unsigned(),
+        bytes: row::get::<i64>(found, 1)?.cast_unsigned(),
+    })
 }
 
 /// All targets' counters.

@@ -21,7 +21,7 @@ use super::{
 use crate::listing::{Path, walks};
 use crate::suite::RealClock;
 
-const STATEMENTS: [(&str, &str); 41] = [
+const STATEMENTS: [(&str, &str); 43] = [
     ("claim", claim::CLAIM),
     ("untried", claim::UNTRIED),
     ("lapse", claim::LAPSE),
@@ -54,7 +54,9 @@ const STATEMENTS: [(&str, &str); 41] = [
     ("dead groups", groups::ALL),
     ("dead groups of one", groups::OF_TARGET),
     ("dead letter sizes", surplus::SIZES),
-    ("drop dead letters", surplus::DROP),
+    ("drop old dead letters", surplus::DROP_OLDER),
+    ("drop dead letters of one", surplus::DROP_UP_TO),
+    ("scheduled", backlog::SCHEDULED),
     ("sizes", list::SIZES),
     ("loads", load::LOADS_OF),
     ("end a hold", holding::END_HOLD),
@@ -219,8 +221,10 @@ async fn each_query_uses_the_index_that_fits_its_filter() {
         (groups::MORE.to_owned(), "endings_status"),
         (groups::OF_TARGET.to_owned(), "endings_dead"),
         (groups::MORE_OF_TARGET.to_owned(), "endings_dead"),
-        (surplus::SIZES.to_owned(), "endings_status"),
-        (surplus::DROP.to_owned(), "endings_status"),
+        (surplus::SIZES.to_owned(), "endings_dead"),
+        (surplus::DROP_OLDER.to_owned(), "endings_status"),
+        (surplus::DROP_UP_TO.to_owned(), "endings_dead"),
+        (backlog::SCHEDULED.to_owned(), "deliveries_due"),
     ];
     for (filter, index) in lists() {
         let walks = walks(&filter);

@@ -9,7 +9,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Claimed, Consistency, DeadLetterOutcome,
-    DeliveryQueue, MessageStore, QueueSignal, Retries, StoreError, Surplus, SweepReport, Want,
+    DeliveryQueue, MessageStore, QueueSignal, Retries, Scheduled, StoreError, Surplus, SweepReport, Want,
 };
 use hub_core::time::Timestamp;
 
@@ -138,6 +138,10 @@ impl MessageStore for Store {
         backlog::one(&self.inner.reads, target, self.inner.soon()).await.map_err(Fault::of_read)
     }
 
+    async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {
+        backlog::scheduled(&self.inner.reads, target, self.inner.soon()).await.map_err(Fault::of_read)
+    }
+
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
         backlog::all(&self.inner.reads, self.inner.soon()).await.map_err(Fault::of_read)
     }
@@ -160,10 +164,13 @@ impl MessageStore for Store {
     #[inline] // rarely used
     async fn dead_letter_sizes(
         &self,
+        target: &ServiceName,
         before: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {
-        surplus::sizes(&self.inner.reads, before, limit, self.inner.soon()).await.map_err(Fault::of_read)
+        surplus::sizes(&self.inner.reads, target, before, limit, self.inner.soon())
+            .await
+            .map_err(Fault::of_read)
     }
 
     #[inline] // rarely used

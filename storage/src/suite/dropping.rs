@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
 use hub_core::id::MessageId;
-use hub_core::message::Status;
+use hub_core::message::{DeadLetterBudget, NewMessage, Status};
 use hub_core::port::{Consistency, DeadLetterOutcome, Surplus};
 
 use super::kit::service;
@@ -70,7 +70,11 @@ pub(super) async fn drops_old_dead_letters(stage: &Stage) -> Verdict {
 pub(super) async fn an_old_message_that_died_lately_is_no_old_dead_letter(stage: &Stage) -> Verdict {
     let ids = stage.bury_hourly(&["a", "a"]).await?;
     stage.store.replay(ids[0], stage.deadline()).await?;
-    ensure_eq!(stage.drop_some(Surplus::UpTo(ids[0]), 10).await?, counted(&[]), "one that waits again");
+    ensure_eq!(
+        stage.drop_some(Surplus::UpTo(service("a")?, ids[0]), 10).await?,
+        counted(&[]),
+        "one that waits again"
+    );
     let claim = stage.claim_one("a").await?.claim;
     let dead = SettleOutcome::Dead(DeadReason::Exhausted);
     ensure!(stage.settle(&claim, dead, AttemptOutcome::Failed).await?, "a burial");
@@ -80,21 +84,51 @@ pub(super) async fn an_old_message_that_died_lately_is_no_old_dead_letter(stage:
 }
 
 pub(super) async fn drops_the_first_dead_letters_up_to_one(stage: &Stage) -> Verdict {
-    let ids = stage.bury_hourly(&["a", "b", "a", "b"]).await?;
-    let newest_first: Vec<_> = ids.iter().rev().copied().collect();
-    let sizes = stage.store.dead_letter_sizes(None, 10).await?;
-    ensure_eq!(sizes.iter().map(|(id, _)| *id).collect::<Vec<_>>(), newest_first, "all");
+    let ids = stage.bury_hourly(&["a", "b", "a", "a", "a"]).await?;
+    let a = service("a")?;
+    let sizes = stage.store.dead_letter_sizes(&a, None, 10).await?;
+    ensure_eq!(
+        sizes.iter().map(|(id, _)| *id).collect::<Vec<_>>(),
+        [ids[4], ids[3], ids[2], ids[0]],
+        "all of one"
+    );
     // {"number":0}, and what a store needs to keep it.
     ensure!(sizes.iter().all(|(_, bytes)| (12..20).contains(bytes)), "sizes {sizes:?}");
-    let page = stage.store.dead_letter_sizes(Some(ids[2]), 1).await?;
-    ensure_eq!(page.first().map(|(id, _)| *id), Some(ids[1]), "the next");
+    let page = stage.store.dead_letter_sizes(&a, Some(ids[3]), 1).await?;
+    ensure_eq!(page.first().map(|(id, _)| *id), Some(ids[2]), "the next");
     ensure_eq!(page.len(), 1, "how many");
 
-    let dropped = stage.drop_some(Surplus::UpTo(ids[2]), 2).await?;
-    ensure_eq!(dropped, counted(&[("a", 1), ("b", 1)]), "the first two");
-    ensure_eq!(stage.drop_some(Surplus::UpTo(ids[2]), 2).await?, counted(&[("a", 1)]), "the rest");
-    ensure_eq!(stage.left(&ids).await?, [false, false, false, true], "what is left");
+    let surplus = Surplus::UpTo(a, ids[3]);
+    ensure_eq!(stage.drop_some(surplus.clone(), 2).await?, counted(&[("a", 2)]), "the first two");
+    ensure_eq!(stage.left(&ids).await?, [false, true, false, true, true], "after the first two");
+    ensure_eq!(stage.drop_some(surplus, 2).await?, counted(&[("a", 1)]), "the rest");
+    ensure_eq!(stage.left(&ids).await?, [false, true, false, false, true], "what is left");
+    ensure_eq!(stage.backlog("a").await?.dead_letters, 1, "the counter");
     let dead = service("b")?;
     ensure_eq!(stage.store.dead_groups(Some(&dead), None, 10).await?.groups.len(), 1, "groups");
+    Ok(())
+}
+
+pub(super) async fn the_target_with_the_most_bytes_loses_its_dead_letters_first(stage: &Stage) -> Verdict {
+    const PAGE: u32 = 3;
+    let mut ids = stage.bury_hourly(&["small"; 4]).await?;
+    for number in 4..8 {
+        // Too short for a store to compress it.
+        let content = format!("\"{}\"", "x".repeat(1_000)).into();
+        ids.push(stage.accept(NewMessage { content, ..stage.message(number, "sender", "large")? }).await?.id);
+        let claim = stage.claim_one("large").await?.claim;
+        let dead = SettleOutcome::Dead(DeadReason::Exhausted);
+        ensure!(stage.settle(&claim, dead, AttemptOutcome::Failed).await?, "a burial");
+    }
+    let targets = stage.store.backlogs().await?.into_iter().map(|(target, _)| target);
+    let mut budget = DeadLetterBudget::new(2_500, targets);
+    while let Some((target, before)) = budget.next_page() {
+        let sizes = stage.store.dead_letter_sizes(target, before, PAGE).await?;
+        budget.add_page(sizes, PAGE);
+    }
+    for surplus in budget.surplus() {
+        ensure_eq!(stage.drop_some(surplus, 10).await?, counted(&[("large", 2)]), "dropped");
+    }
+    ensure_eq!(stage.left(&ids).await?, [true, true, true, true, false, false, true, true], "what is left");
     Ok(())
 }

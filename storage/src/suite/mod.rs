@@ -19,6 +19,7 @@ mod listing;
 mod local;
 mod operating;
 mod probing;
+mod scheduling;
 mod settling;
 pub mod sharing;
 
@@ -173,6 +174,8 @@ pub fn cases() -> Vec<Case> {
         dropping::drops_old_dead_letters,
         dropping::an_old_message_that_died_lately_is_no_old_dead_letter,
         dropping::drops_the_first_dead_letters_up_to_one,
+        dropping::the_target_with_the_most_bytes_loses_its_dead_letters_first,
+        scheduling::counts_scheduled_messages_until_they_are_due,
         grouping::groups_by_cause,
         grouping::groups_only_the_newest,
         listing::pages_newest_first,

@@ -33,8 +33,8 @@ const MAX_BODY: usize = 128 << 10;
 /// Replay or discard many dead letters
 ///
 /// The job takes the dead letters that match and died before it began, newest first, and each only once. It survives the end
-/// of any node. While the backlog of a target is more than half full, it waits. With `dry_run`, the answer is 200 with the
-/// number of matches and the newest of them, and nothing changes.
+/// of any node. It fills at most half of the space that scheduled messages leave in a target's backlog, and waits for room
+/// with the rest. With `dry_run`, the answer is 200 with the number of matches and the newest of them, and nothing changes.
 #[operation(
     post,
     path = "/dead-letters/jobs",

@@ -133,7 +133,7 @@ pub struct JobView {
     pub filter: JobFilter,
     /// Maximum rate.
     pub rate_per_second: u32,
-    /// Its state. A `waiting` job goes on when the backlog of `waiting_for` is less than half full.
+    /// Its state. A `waiting` job goes on when the backlog of `waiting_for` has room.
     #[schema(value_type = String, example = "running")]
     pub status: &'static str,
     /// The service whose backlog it waits for.

@@ -8,8 +8,8 @@ use super::frozen::frozen;
 use super::shared::HealthV1;
 use super::{
     KIND_ADMIT, KIND_CHANGE_AT, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE, KIND_FINISH_UPGRADE, KIND_FOUND,
-    KIND_OWN_CHANGE, KIND_OWN_DEREGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET,
-    KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
+    KIND_JOB_TURN, KIND_OWN_CHANGE, KIND_OWN_DEREGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME,
+    KIND_ROTATE_SECRET, KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
 };
 use super::{breaker_command, job, registration, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
@@ -185,6 +185,7 @@ fn later(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
             let SetPausedV4 { gone, message } = decode_body(body)?;
             Some(Command::GoneForMessage(gone.into(), message))
         }
+        (KIND_JOB_TURN, 2) => Some(Command::Job(job::decode_turn_v2(body)?)),
         _ => match registration::decode(envelope)? {
             Some(registration) => Some(Command::Register(Box::new(registration))),
             None => transaction_command::later(envelope)?.map(Command::Transaction),

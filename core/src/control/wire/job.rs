@@ -9,7 +9,7 @@ use super::{KIND_JOB_BEGIN, KIND_JOB_STOP, KIND_JOB_TURN, KIND_SNAPSHOT_JOB};
 use crate::codec::{CodecError, Envelope, Kind, decode_body};
 use crate::control::JobCommand;
 use crate::id::{MessageId, ServiceName};
-use crate::job::{Action, Choice, Item, Job, JobId, Order, Place, Tally, Turn};
+use crate::job::{Action, Choice, Deferred, Item, Job, JobId, Order, Place, Tally, Turn};
 use crate::time::Timestamp;
 
 frozen!(enum ActionV1 of Action { Replay {}, Discard {}, Cancel {}, Resend {} });
@@ -68,6 +68,31 @@ struct TurnV1 {
     waits_for: Option<ServiceName>,
 }
 
+/// Adds the deferred targets to a job or a turn. Without any, the first version is written.
+#[derive(Serialize, Deserialize)]
+struct WithDeferredV2<V1> {
+    first: V1,
+    deferred: Vec<(ServiceName, Option<PlaceV1>)>,
+}
+
+impl<V1: Serialize> WithDeferredV2<V1> {
+    fn envelope(kind: Kind, first: V1, deferred: &Deferred) -> Envelope {
+        if deferred.is_empty() {
+            return Envelope::required(kind, 1, &first);
+        }
+        let deferred =
+            deferred.iter().map(|(target, place)| (target.clone(), place.map(PlaceV1::from))).collect();
+        Envelope::required(kind, 2, &Self { first, deferred })
+    }
+
+    fn split(self) -> (V1, Deferred) {
+        (
+            self.first,
+            self.deferred.into_iter().map(|(target, place)| (target, place.map(Place::from))).collect(),
+        )
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 struct StopV1 {
     job: u64,
@@ -114,9 +139,22 @@ impl From<ChoiceV1> for Choice {
     }
 }
 
+/// Leaves out the deferred targets. A reply does not need them: only the leader's own state guides the work.
 impl From<Job> for JobV1 {
     fn from(job: Job) -> Self {
-        let Job { id, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at } = job;
+        let Job {
+            id,
+            order,
+            turn,
+            matched,
+            tally,
+            page,
+            place,
+            deferred: _,
+            waits_for,
+            stopped_by,
+            ended_at,
+        } = job;
         let (order, tally, place) = (order.into(), tally.into(), place.map(PlaceV1::from));
         let page = each(page.iter().copied());
         Self { id: id.0, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at }
@@ -128,13 +166,26 @@ impl From<JobV1> for Job {
         let JobV1 { id, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at } = job;
         let (order, tally, place) = (order.into(), tally.into(), place.map(Place::from));
         let page = each::<_, Item>(page).into();
-        Self { id: JobId(id), order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at }
+        let deferred = Deferred::new();
+        Self {
+            id: JobId(id),
+            order,
+            turn,
+            matched,
+            tally,
+            page,
+            place,
+            deferred,
+            waits_for,
+            stopped_by,
+            ended_at,
+        }
     }
 }
 
 impl From<Turn> for TurnV1 {
     fn from(turn: Turn) -> Self {
-        let Turn { job, turn, at, matched, tally, left, next, place, waits_for } = turn;
+        let Turn { job, turn, at, matched, tally, left, next, place, deferred: _, waits_for } = turn;
         let (left, next, place) = (each(left), each(next), place.map(PlaceV1::from));
         Self { job: job.0, turn, at, matched, tally: tally.into(), left, next, place, waits_for }
     }
@@ -144,14 +195,29 @@ impl From<TurnV1> for Turn {
     fn from(turn: TurnV1) -> Self {
         let TurnV1 { job, turn, at, matched, tally, left, next, place, waits_for } = turn;
         let (left, next, place) = (each(left), each(next), place.map(Place::from));
-        Self { job: JobId(job), turn, at, matched, tally: tally.into(), left, next, place, waits_for }
+        let deferred = Deferred::new();
+        Self {
+            job: JobId(job),
+            turn,
+            at,
+            matched,
+            tally: tally.into(),
+            left,
+            next,
+            place,
+            deferred,
+            waits_for,
+        }
     }
 }
 
 pub(super) fn encode(command: &JobCommand) -> Envelope {
     match command.clone() {
         JobCommand::Begin(order) => Envelope::required(KIND_JOB_BEGIN, 1, &OrderV1::from(*order)),
-        JobCommand::Turn(turn) => Envelope::required(KIND_JOB_TURN, 1, &TurnV1::from(*turn)),
+        JobCommand::Turn(mut turn) => {
+            let deferred = std::mem::take(&mut turn.deferred);
+            WithDeferredV2::envelope(KIND_JOB_TURN, TurnV1::from(*turn), &deferred)
+        }
         JobCommand::Stop { job, by, at } => {
             Envelope::required(KIND_JOB_STOP, 1, &StopV1 { job: job.0, by, at })
         }
@@ -171,16 +237,31 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<JobCommand>, Code
     }))
 }
 
+/// Reads the second version of a turn.
+pub(super) fn decode_turn_v2(body: &[u8]) -> Result<JobCommand, CodecError> {
+    let (first, deferred) = decode_body::<WithDeferredV2<TurnV1>>(body)?.split();
+    Ok(JobCommand::Turn(Box::new(Turn { deferred, ..first.into() })))
+}
+
+/// Reads the second version of a job in a snapshot.
+pub(super) fn decode_part_v2(body: &[u8]) -> Result<Job, CodecError> {
+    let (first, deferred) = decode_body::<WithDeferredV2<JobV1>>(body)?.split();
+    Ok(Job { deferred, ..first.into() })
+}
+
 /// A job as a snapshot stores it.
 pub(super) fn part(job: &Job) -> Envelope {
-    Envelope::required(KIND_SNAPSHOT_JOB, 1, &JobV1::from(job.clone()))
+    WithDeferredV2::envelope(KIND_SNAPSHOT_JOB, JobV1::from(job.clone()), &job.deferred)
 }
 
 pub(super) fn size_hint(command: &JobCommand) -> usize {
     const ITEM: usize = 32;
     match command {
         JobCommand::Begin(order) => 2_048 + order.choice.ids.len() * ITEM,
-        JobCommand::Turn(turn) => 512 + (turn.left.len() + turn.next.len()) * ITEM,
+        JobCommand::Turn(turn) => {
+            let deferred: usize = turn.deferred.keys().map(|target| target.as_str().len() + ITEM).sum();
+            512 + (turn.left.len() + turn.next.len()) * ITEM + deferred
+        }
         JobCommand::Stop { .. } => 512,
     }
 }

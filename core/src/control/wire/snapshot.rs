@@ -324,6 +324,7 @@ fn take_part(state: &mut State, requests: &mut RequestTable, envelope: &Envelope
                 Formats::from_number(number).ok_or(CodecError::Unknown { kind: envelope.kind, version })?;
         }
         (KIND_SNAPSHOT_JOB, 1) => state.jobs.put(decode_body::<JobV1>(&envelope.body)?.into()),
+        (KIND_SNAPSHOT_JOB, 2) => state.jobs.put(job::decode_part_v2(&envelope.body)?),
         (KIND_SNAPSHOT_ORIGINS, 1) => {
             state.origins = decode_body::<OriginsV1>(&envelope.body)?.clusters.into();
         }

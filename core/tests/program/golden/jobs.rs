@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hub_core::control::{Command, Formats, JobCommand, Machine, Refusal, Reply};
 use hub_core::id::MessageId;
-use hub_core::job::{Action, Choice, Item, Job, JobId, Order, Place, Tally, Turn};
+use hub_core::job::{Action, Choice, Deferred, Item, Job, JobId, Order, Place, Tally, Turn};
 use hub_core::message::Status;
 use hub_core::port::{Entry, MemoryMachine as _};
 use uuid::Uuid;
@@ -56,8 +56,17 @@ fn turn() -> Turn {
         left: Vec::new(),
         next: vec![item(1), item(2)],
         place: Some(place()),
+        deferred: Deferred::new(),
         waits_for: Some(name()),
     }
+}
+
+fn deferred() -> Deferred {
+    Deferred::from([(name(), Some(place())), ("shop".parse().unwrap(), None)])
+}
+
+fn deferring() -> JobCommand {
+    JobCommand::Turn(Box::new(Turn { deferred: deferred(), ..turn() }))
 }
 
 pub(super) fn commands() -> Vec<(&'static str, Command)> {
@@ -79,6 +88,7 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
         ("job_begin_cancel", begin(plain(Action::Cancel))),
         ("job_turn", JobCommand::Turn(Box::new(turn()))),
         ("job_turn_later", JobCommand::Turn(Box::new(later))),
+        ("job_turn_deferred", deferring()),
         ("job_stop", JobCommand::Stop { job: JobId(300), by: "ops".into(), at: at(6) }),
     ];
     commands.into_iter().map(|(name, command)| (name, Command::Job(command))).collect()
@@ -105,20 +115,41 @@ pub(super) fn replies() -> Vec<(&'static str, Reply)> {
     ]
 }
 
-fn snapshot() -> Vec<u8> {
+/// A cluster with these formats after the job's first report, and the reply to that.
+fn reported(formats: Formats, report: JobCommand) -> (Machine, Vec<Reply>) {
     let mut machine = Machine::decode(golden("snapshot", snapshot_bytes)).unwrap();
     // The only node runs the first version.
     let commands = [
         Command::Remove { node: hub_core::id::NodeId(2) },
-        Command::FinishUpgrade(Formats::V0_2),
+        Command::FinishUpgrade(formats),
         Command::Job(JobCommand::Begin(Box::new(order()))),
-        Command::Job(JobCommand::Turn(Box::new(turn()))),
+        Command::Job(report),
     ];
+    let mut replies = Vec::new();
     for (index, command) in (7..).zip(commands) {
         let commands = vec![submitted(u128::from(index), command)];
-        machine.apply(&Entry { index, term: 1, now: at(i64::try_from(index).unwrap()), commands });
+        replies = machine.apply(&Entry { index, term: 1, now: at(i64::try_from(index).unwrap()), commands });
     }
-    machine.encode()
+    (machine, replies)
+}
+
+fn snapshot() -> Vec<u8> {
+    reported(Formats::V0_2, JobCommand::Turn(Box::new(turn()))).0.encode()
+}
+
+#[test]
+fn snapshots_with_deferred_targets_are_read() {
+    let bytes = golden("snapshot_jobs_deferred", || reported(Formats::V0_3, deferring()).0.encode());
+    let machine = Machine::decode(bytes).unwrap();
+    assert_eq!(**machine.state().jobs.get(JobId(1)).unwrap(), Job { deferred: deferred(), ..job() });
+    assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);
+}
+
+#[test]
+fn no_target_is_deferred_before_the_upgrade_is_finished() {
+    let (machine, replies) = reported(Formats::V0_2, deferring());
+    assert!(matches!(replies[..], [Reply::Refused(Refusal::Invalid { .. })]), "{replies:?}");
+    assert_eq!(machine.state().jobs.get(JobId(1)).unwrap().turn, 0);
 }
 
 #[test]

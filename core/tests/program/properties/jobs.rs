@@ -86,6 +86,7 @@ impl Bench {
             left: Vec::new(),
             next: Vec::new(),
             place: job.place,
+            deferred: job.deferred.clone(),
             waits_for: None,
         }
     }

@@ -1,10 +1,11 @@
 //! Bulk jobs: the node that leads `control` carries them out.
 //!
-//! This file starts and ends that work. `job` works on one job during one term, `page` on the messages of one page, and `room`
-//! says how many more messages fit into a target's backlog. The control state says how far each job has come: see
-//! [`hub_core::job`].
+//! This file starts and ends that work. `job` works on one job during one term, `next_page` chooses the messages of a page,
+//! `page` works on them, and `room` says how many more messages fit into a target's backlog. The control state says how far each
+//! job has come: see [`hub_core::job`].
 
 mod job;
+mod next_page;
 mod page;
 mod room;
 #[cfg(test)]

@@ -15,12 +15,13 @@ use hub_core::message::{
 };
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock as _, Consistency,
-    DeadLetterOutcome, MessageStore, Retries, StoreError, Surplus, SweepReport,
+    DeadLetterOutcome, MessageStore, Retries, Scheduled, StoreError, Surplus, SweepReport,
 };
 use hub_core::time::Timestamp;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
+use super::next_page::PageReader;
 use super::{Jobs, Ports};
 use crate::clock::HubClock;
 use crate::control_port::Seen;
@@ -35,7 +36,10 @@ struct Letters {
     records: Mutex<BTreeMap<MessageId, Record>>,
     /// How often each was sent.
     sent: Mutex<BTreeMap<MessageId, u32>>,
+    /// The backlog of `stock`, the scheduled part of it, and how long it has been waiting. Other targets have none.
     depth: AtomicU64,
+    scheduled: AtomicU64,
+    waited: Mutex<Option<Duration>>,
     /// Steps so far, and the one at which the node dies.
     steps: AtomicU32,
     fatal: u32,
@@ -59,6 +63,10 @@ impl Letters {
             pending::<()>().await;
         }
     }
+}
+
+fn stock() -> ServiceName {
+    "stock".parse().unwrap()
 }
 
 fn letter(id: MessageId) -> Record {
@@ -111,7 +119,9 @@ impl MessageStore for Letters {
         self.step().await;
         let records = self.records.lock().unwrap();
         let found = records.values().rev().filter(|record| {
-            filter.status == Some(record.status) && after.is_none_or(|after| record.message.id < after.0)
+            filter.status == Some(record.status)
+                && filter.target.as_ref().is_none_or(|target| *target == record.message.target)
+                && after.is_none_or(|after| record.message.id < after.0)
         });
         let items: Vec<Record> = found.take(limit as usize).cloned().collect();
         let next = items.last().filter(|_| items.len() == limit as usize);
@@ -149,8 +159,13 @@ impl MessageStore for Letters {
         panic!("nothing is made due")
     }
 
-    async fn backlog(&self, _: &ServiceName) -> Result<Backlog, StoreError> {
-        Ok(Backlog { depth: self.depth.load(Ordering::SeqCst), ..Backlog::default() })
+    async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError> {
+        let depth = if *target == stock() { self.depth.load(Ordering::SeqCst) } else { 0 };
+        Ok(Backlog { depth, ..Backlog::default() })
+    }
+
+    async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
+        Ok(Scheduled { count: self.scheduled.load(Ordering::SeqCst), bytes: 0 })
     }
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
@@ -158,11 +173,12 @@ impl MessageStore for Letters {
     }
 
     async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
-        Ok(Vec::new())
+        Ok(self.waited.lock().unwrap().map(|waited| (stock(), waited)).into_iter().collect())
     }
 
     async fn dead_letter_sizes(
         &self,
+        _: &ServiceName,
         _: Option<MessageId>,
         _: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {
@@ -198,12 +214,16 @@ struct Stage {
 impl Stage {
     /// A job that sends five letters a second.
     fn new(fatal: u32) -> Self {
+        Self::of(Action::Replay, Formats::V0_2, fatal)
+    }
+
+    fn of(action: Action, formats: Formats, fatal: u32) -> Self {
         let clock = Arc::new(HubClock::default());
         let control = Control::new(NodeId(1), &clock);
-        control.apply(Command::FinishUpgrade(Formats::V0_2));
+        control.apply(Command::FinishUpgrade(formats));
         let order = Order {
-            action: Action::Replay,
-            choice: Choice::default(),
+            action,
+            choice: Choice { sender: Some("shop".parse().unwrap()), ..Choice::default() },
             per_second: 5,
             by: "ops".into(),
             reason: None,
@@ -214,21 +234,40 @@ impl Stage {
         Self { store: Letters::new(fatal), control, clock }
     }
 
+    /// Gives every third letter to `billing`, whose backlog is empty. The newest stays with `stock`.
+    fn with_billing(self) -> Self {
+        for record in self.store.records.lock().unwrap().values_mut().step_by(3) {
+            record.message.target = "billing".parse().unwrap();
+        }
+        self
+    }
+
     /// Leads in the current term, until dropped.
     async fn lead(&self) {
         let seen = Seen { leadership: *self.control.leadership.borrow(), leaderless: None };
         let (_leads, leadership) = watch::channel(seen);
-        let jobs = Jobs::new(Ports {
+        Jobs::new(self.ports(leadership)).follow().await;
+    }
+
+    /// Leads until the job has this status.
+    async fn lead_until(&self, status: JobStatus) -> Arc<Job> {
+        tokio::select! {
+            () = self.lead() => panic!("ended by itself"),
+            job = tokio::time::timeout(Duration::from_secs(60), self.reaches(status)) => job.unwrap(),
+        }
+    }
+
+    fn ports(&self, leadership: watch::Receiver<Seen>) -> Ports {
+        Ports {
             state: self.control.state.subscribe(),
             leadership,
             control: self.control.clone(),
             store: self.store.clone(),
-            backlog: BacklogLimits { count: 10, ..BacklogLimits::NONE }.into(),
+            backlog: BacklogLimits { count: 10, ..BacklogLimits::default() }.into(),
             max_age: Duration::from_secs(60).into(),
             clock: self.clock.clone(),
             ids: Arc::new(Ids::new()),
-        });
-        jobs.follow().await;
+        }
     }
 
     async fn reaches(&self, status: JobStatus) -> Arc<Job> {
@@ -308,4 +347,90 @@ async fn a_job_that_is_stopped_leaves_the_rest() {
             assert!(sent < u64::from(LETTERS), "all were sent");
         }
     }
+}
+
+#[tokio::test]
+async fn a_target_without_room_holds_up_no_other_and_the_next_leader_returns_to_it() {
+    let stage = Stage::of(Action::Replay, Formats::V0_3, 0).with_billing();
+    stage.store.depth.store(6, Ordering::SeqCst);
+    let job = stage.lead_until(JobStatus::Waiting).await;
+    assert_eq!((job.waits_for.clone(), job.tally.done, job.remaining()), (Some(stock()), 4, Some(8)));
+    let sent: Vec<u128> = stage.store.sent.lock().unwrap().keys().map(|id| id.0.as_u128()).collect();
+    assert_eq!(sent, [1, 4, 7, 10], "those of billing");
+
+    stage.control.leadership.send_modify(|leadership| leadership.term += 1);
+    stage.store.depth.store(0, Ordering::SeqCst);
+    let job = stage.lead_until(JobStatus::Finished).await;
+    assert_eq!(job.tally, Tally { done: u64::from(LETTERS), ..Tally::default() });
+    let sent = stage.store.sent.lock().unwrap().clone();
+    assert!(sent.len() == LETTERS as usize && sent.values().all(|times| *times == 1), "{sent:?}");
+}
+
+#[tokio::test]
+async fn before_the_upgrade_is_finished_a_job_waits_for_all_targets() {
+    let stage = Stage::new(0).with_billing();
+    stage.store.depth.store(6, Ordering::SeqCst);
+    let job = stage.lead_until(JobStatus::Waiting).await;
+    assert_eq!((job.tally.done, job.deferred.len()), (0, 0));
+}
+
+#[tokio::test]
+async fn scheduled_messages_do_not_block_a_replay() {
+    let stage = Stage::new(0);
+    stage.store.depth.store(6, Ordering::SeqCst);
+    stage.store.scheduled.store(6, Ordering::SeqCst);
+    assert_eq!(stage.lead_until(JobStatus::Finished).await.tally.done, u64::from(LETTERS));
+}
+
+/// Chooses pages for the stage's job without working on them, so that all its messages still match. `before_page` gets the number
+/// of each page. Returns the pages, until the job waits or has read everything.
+async fn pages(stage: &Stage, before_page: impl Fn(u64)) -> Vec<Vec<u128>> {
+    let seen = Seen { leadership: *stage.control.leadership.borrow(), leaderless: None };
+    let ports = stage.ports(watch::channel(seen).1);
+    let mut reader = PageReader::new(&ports);
+    let mut job = Job::clone(stage.control.state.borrow().jobs.get(JobId(1)).unwrap());
+    let mut pages = Vec::new();
+    while job.waits_for.is_none() && (job.place.is_some() || job.deferred.values().any(Option::is_some)) {
+        before_page(job.turn);
+        let next = reader.read(&job).await.unwrap();
+        pages.push(next.items.iter().map(|item| item.id.0.as_u128()).collect());
+        job = Job {
+            turn: job.turn + 1,
+            place: next.place,
+            deferred: next.deferred,
+            waits_for: next.waits_for,
+            ..job
+        };
+    }
+    pages
+}
+
+#[tokio::test]
+async fn each_message_is_chosen_once_whenever_its_target_has_room() {
+    for depths in 0..3_u64.pow(4) {
+        let stage = Stage::of(Action::Replay, Formats::V0_3, 0);
+        // More letters of billing than fit into one page.
+        for record in stage.store.records.lock().unwrap().values_mut().skip(1).take(8) {
+            record.message.target = "billing".parse().unwrap();
+        }
+        // Room for all, for one, or for two on each of the first pages.
+        let depth = |page: u64| {
+            [0, 5, 4][usize::try_from(depths / 3_u64.pow(page.min(4).try_into().unwrap()) % 3).unwrap()]
+        };
+        let pages = pages(&stage, |page| stage.store.depth.store(depth(page), Ordering::SeqCst)).await;
+        assert!(pages.iter().all(|page| page.len() <= 5), "{pages:?}");
+        let mut chosen = pages.concat();
+        chosen.sort_unstable();
+        assert!(chosen.into_iter().eq(1..=LETTERS.into()), "{depths}: {pages:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_resend_passes_over_a_target_whose_store_would_refuse_new_messages() {
+    let stage = Stage::of(Action::Resend, Formats::V0_3, 0).with_billing();
+    for record in stage.store.records.lock().unwrap().values_mut() {
+        record.status = Status::Delivered;
+    }
+    *stage.store.waited.lock().unwrap() = BacklogLimits::default().age;
+    assert_eq!(pages(&stage, |_| {}).await, [vec![10, 7, 4, 1], vec![]]);
 }

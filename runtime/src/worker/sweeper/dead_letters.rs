@@ -1,12 +1,13 @@
-//! How long dead letters are kept. A round first drops those that are too old. Then it adds up the others from the newest on:
-//! where they pass the limit, all older ones go.
+//! How long dead letters are kept. A round first drops those that are too old. Then it adds up the others: while they
+//! exceed the limit, the service with the most bytes loses its oldest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use hub_core::control::{Formats, State};
 use hub_core::current::Current;
-use hub_core::id::{MessageId, ServiceName};
+use hub_core::id::ServiceName;
+use hub_core::message::DeadLetterBudget;
 use hub_core::port::{DeadLetterLimits, StoreError, Surplus};
 use hub_core::time::Timestamp;
 use prometheus::{IntCounterVec, Opts};
@@ -18,22 +19,25 @@ use crate::lifecycle::Tokens;
 const EVERY: Duration = Duration::from_secs(60);
 /// The pause is at least this many times as long as the round worked.
 const REST: u32 = 100;
-/// How many dead letters are added up at a time.
+/// How many dead letters of a service are added up at a time: at most, and at least.
 const ADDED: u32 = 5_000;
+const MIN_ADDED: u32 = 100;
+/// How many sizes the pages of all services hold together, unless there are very many services.
+const SIZES_IN_MEMORY: usize = 100_000;
 /// Earlier versions kept dead letters forever. After an upgrade nothing is dropped for this long, so that operators can decide.
 const GRACE: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// How many services a log line names.
 const NAMED: usize = 10;
 
 /// The next step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 enum Step {
     /// Drop those that are too old.
     Old,
-    /// Add up those before this one. All newer ones together have this many bytes.
-    Add(Option<MessageId>, u64),
-    /// Drop this one and those that were accepted before it.
-    UpTo(MessageId),
+    /// Add up the next page, of this size.
+    Add(DeadLetterBudget, u32),
+    /// Drop those that exceed the limit on bytes.
+    Drop(VecDeque<Surplus>),
 }
 
 /// Whether the limits apply yet.
@@ -124,11 +128,9 @@ impl DeadLetters {
         match is_over {
             Ok(false) => return BREATH,
             Ok(true) => {}
-            Err(error) => {
-                tracing::debug!(%error, "old dead letters could not be dropped; trying again");
-                self.tell();
-            }
+            Err(error) => tracing::debug!(%error, "old dead letters could not be dropped; trying again"),
         }
+        self.tell();
         self.step = Step::Old;
         EVERY.max(std::mem::take(&mut self.worked) * REST)
     }
@@ -154,38 +156,47 @@ impl DeadLetters {
     /// Returns whether the round is over.
     async fn take_step(&mut self, ports: &Ports, most: u32) -> Result<bool, StoreError> {
         let DeadLetterLimits { age, bytes: limit } = *self.limits.get();
-        match self.step {
+        self.step = match std::mem::replace(&mut self.step, Step::Old) {
             Step::Old => {
                 if let Some(age) = age
                     && self.drop_some(ports, Surplus::Older(age), most).await?
                 {
                     return Ok(false);
                 }
-                self.step = Step::Add(None, 0);
-                Ok(limit.is_none())
-            }
-            Step::Add(before, mut sum) => {
+                self.tell();
                 let Some(limit) = limit else { return Ok(true) };
-                let sizes = ports.store.dead_letter_sizes(before, ADDED).await?;
-                for (id, bytes) in &sizes {
-                    sum = sum.saturating_add(*bytes);
-                    if sum > limit {
-                        self.step = Step::UpTo(*id);
-                        return Ok(false);
-                    }
-                }
-                self.step = Step::Add(sizes.last().map(|(id, _)| *id), sum);
-                Ok(sizes.len() < ADDED as usize)
+                let mut backlogs = ports.store.backlogs().await?;
+                backlogs.retain(|(_, backlog)| backlog.dead_letters > 0);
+                let share = u32::try_from(SIZES_IN_MEMORY / backlogs.len().max(1)).unwrap_or(ADDED);
+                let budget = DeadLetterBudget::new(limit, backlogs.into_iter().map(|(target, _)| target));
+                Step::Add(budget, share.clamp(MIN_ADDED, ADDED))
             }
-            Step::UpTo(id) => Ok(!self.drop_some(ports, Surplus::UpTo(id), most).await?),
-        }
+            // An operator has lifted the limit meanwhile.
+            Step::Add(..) | Step::Drop(_) if limit.is_none() => return Ok(true),
+            Step::Add(mut budget, page_size) => match budget.next_page() {
+                Some((target, before)) => {
+                    let sizes = ports.store.dead_letter_sizes(target, before, page_size).await?;
+                    budget.add_page(sizes, page_size);
+                    Step::Add(budget, page_size)
+                }
+                None => Step::Drop(budget.surplus().into()),
+            },
+            Step::Drop(mut surpluses) => {
+                let Some(surplus) = surpluses.front().cloned() else { return Ok(true) };
+                if !self.drop_some(ports, surplus, most).await? {
+                    surpluses.pop_front();
+                }
+                Step::Drop(surpluses)
+            }
+        };
+        Ok(false)
     }
 
     /// Drops one batch. Returns whether there may be more.
     async fn drop_some(&mut self, ports: &Ports, surplus: Surplus, most: u32) -> Result<bool, StoreError> {
         self.exceeded = match surplus {
             Surplus::Older(_) => "age",
-            Surplus::UpTo(_) => "bytes",
+            Surplus::UpTo(..) => "bytes",
         };
         let deadline: Instant = ports.clock.instant() + SWEEP;
         let dropped = ports.store.drop_dead_letters(surplus, most, deadline).await?;
@@ -194,11 +205,7 @@ impl DeadLetters {
         for (service, count) in dropped.into_iter().filter(|(_, count)| *count > 0) {
             *self.untold.entry(service).or_default() += count;
         }
-        let more = count >= u64::from(most.max(1));
-        if !more {
-            self.tell();
-        }
-        Ok(more)
+        Ok(count >= u64::from(most.max(1)))
     }
 
     /// Logs how many were dropped, in one line.

@@ -12,7 +12,7 @@ use hub_core::id::MessageId;
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, Leadership,
-    Retries, Surplus,
+    Retries, Scheduled, Surplus,
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -41,8 +41,14 @@ fn waits_for_the_next_end_within_bounds() {
 pub(super) struct Swept {
     told: mpsc::UnboundedSender<bool>,
     reports: std::sync::Mutex<Vec<Result<SweepReport, StoreError>>>,
-    /// Dead letters: how long they have been dead, and their sizes.
-    pub(super) dead: std::sync::Mutex<BTreeMap<MessageId, (Duration, u64)>>,
+    pub(super) dead: std::sync::Mutex<BTreeMap<MessageId, DeadLetter>>,
+}
+
+pub(super) struct DeadLetter {
+    pub(super) target: ServiceName,
+    /// How long it has been dead.
+    pub(super) age: Duration,
+    pub(super) bytes: u64,
 }
 
 fn never<T>() -> Result<T, StoreError> {
@@ -91,20 +97,30 @@ impl MessageStore for Swept {
     async fn backlog(&self, _: &ServiceName) -> Result<Backlog, StoreError> {
         never()
     }
-    async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
+    async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
         never()
+    }
+
+    async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
+        let mut backlogs = BTreeMap::<ServiceName, Backlog>::new();
+        for letter in self.dead.lock().unwrap().values() {
+            backlogs.entry(letter.target.clone()).or_default().dead_letters += 1;
+        }
+        Ok(backlogs.into_iter().collect())
     }
     async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
         never()
     }
     async fn dead_letter_sizes(
         &self,
+        target: &ServiceName,
         before: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {
         let dead = self.dead.lock().unwrap();
         let older = dead.iter().rev().filter(|(id, _)| before.is_none_or(|before| **id < before));
-        Ok(older.take(limit as usize).map(|(id, (_, bytes))| (*id, *bytes)).collect())
+        let own = older.filter(|(_, letter)| letter.target == *target);
+        Ok(own.take(limit as usize).map(|(id, letter)| (*id, letter.bytes)).collect())
     }
     async fn drop_dead_letters(
         &self,
@@ -113,14 +129,13 @@ impl MessageStore for Swept {
         _: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
         let mut dead = self.dead.lock().unwrap();
-        let goes = |id: &MessageId, age: Duration| match surplus {
-            Surplus::Older(least) => age >= least,
-            Surplus::UpTo(last) => *id <= last,
+        let goes = |id: &MessageId, letter: &DeadLetter| match &surplus {
+            Surplus::Older(least) => letter.age >= *least,
+            Surplus::UpTo(target, last) => letter.target == *target && id <= last,
         };
-        let old = dead.iter().filter(|(id, (age, _))| goes(id, *age)).map(|(id, _)| *id);
+        let old = dead.iter().filter(|(id, letter)| goes(id, letter)).map(|(id, _)| *id);
         let old: Vec<MessageId> = old.take(limit as usize).collect();
-        dead.retain(|id, _| !old.contains(id));
-        Ok(vec![("combat".parse().unwrap(), old.len() as u64)])
+        Ok(old.iter().map(|id| (dead.remove(id).unwrap().target, 1)).collect())
     }
     async fn sweep(
         &self,
@@ -161,7 +176,7 @@ impl AuditLog for Forgotten {
 }
 
 /// Ports over a store with these dead letters, and the sender of the control state.
-pub(super) fn ports(dead: BTreeMap<MessageId, (Duration, u64)>) -> (Arc<Swept>, watch::Sender<State>, Ports) {
+pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<Swept>, watch::Sender<State>, Ports) {
     let (told, _) = mpsc::unbounded_channel();
     let (registry, state) = watch::channel(State::default());
     let store = Arc::new(Swept { told, reports: std::sync::Mutex::default(), dead: dead.into() });

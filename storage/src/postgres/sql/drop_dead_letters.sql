@@ -1,14 +1,5 @@
--- Deletes up to $3 dead letters that died at least $1 milliseconds ago, with their attempts. Takes only ids up to $2. If that is
--- null, the age limits the ids, too, because no message is accepted after it has died. Returns the number for each target. $4 is
--- the part of the counters to change.
-WITH old AS MATERIALIZED (
-    SELECT e.id FROM endings e
-    WHERE (e.status, e.id) >= ('dead_letter', '00000000-0000-0000-0000-000000000000')
-        AND (e.status, e.id) <= ('dead_letter',
-            coalesce($2::uuid, hub_id_at(hub_now() - $1 * interval '1 millisecond' + interval '61 seconds')))
-        AND e.ended_at <= hub_now() - $1 * interval '1 millisecond'
-    ORDER BY e.status, e.id LIMIT $3
-),
+-- Continues a statement that has chosen up to $1 dead letters as `old`. Deletes them with their attempts, and returns the number
+-- for each target. $2 is the part of the counters to change.
 -- Skips messages that are being replayed or discarded: their rows are locked.
 picked AS MATERIALIZED (
     SELECT m.id, m.target_service FROM old o JOIN messages m ON m.id = ANY (ARRAY[o.id])
@@ -19,7 +10,7 @@ rare AS (DELETE FROM endings e USING picked p WHERE e.id = ANY (ARRAY[p.id])),
 noted AS (DELETE FROM attempts a USING picked p WHERE a.id = ANY (ARRAY[p.id])),
 counted AS (
     INSERT INTO backlog AS b (target, slot, dead_letters, touched_at)
-    SELECT p.target_service, $4::int8, -count(*), hub_now() FROM picked p GROUP BY p.target_service
+    SELECT p.target_service, $2::int8, -count(*), hub_now() FROM picked p GROUP BY p.target_service
     ON CONFLICT (target, slot) DO UPDATE SET dead_letters = b.dead_letters + excluded.dead_letters,
         touched_at = excluded.touched_at
 )

@@ -12,6 +12,7 @@ mod list;
 mod queue;
 mod record;
 mod replace;
+mod scheduled;
 mod surplus;
 
 pub(super) use audit::record as read_audit;

@@ -11,35 +11,27 @@ use crate::listing::SLACK;
 use crate::sqlite::fault::Fault;
 use crate::sqlite::row::{self, blob, first_id_at};
 
-/// Statuses are literals, or SQLite would not use the partial index.
-macro_rules! dead_letters {
-    ($columns:literal, $which:literal) => {
-        concat!(
-            "SELECT ",
-            $columns,
-            " FROM messages m INDEXED BY messages_rare \
-             WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = 'dead_letter' AND ",
-            $which
-        )
-    };
-}
-
-const SIZES: &str = dead_letters!(
-    "m.id, octet_length(m.content) + coalesce(octet_length(m.metadata), 0)",
-    "m.id < ?1 ORDER BY m.id DESC LIMIT ?2"
-);
-const SURPLUS: &str =
-    dead_letters!("m.id, m.target_service", "m.id <= ?1 AND m.processed_at <= ?2 ORDER BY m.id LIMIT ?3");
+// Statuses are literals, or SQLite would not use the partial indexes.
+const SIZES: &str = "SELECT m.id, octet_length(m.content) + coalesce(octet_length(m.metadata), 0) \
+     FROM messages m INDEXED BY messages_dead WHERE m.status = 'dead_letter' AND m.target_service = ?1 AND m.id < ?2 \
+     ORDER BY m.id DESC LIMIT ?3";
+const OLDER: &str = "SELECT m.id, m.target_service FROM messages m INDEXED BY messages_rare \
+     WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = 'dead_letter' \
+      AND m.id <= ?1 AND m.processed_at <= ?2 ORDER BY m.id LIMIT ?3";
+const UP_TO: &str = "SELECT m.id, m.target_service FROM messages m INDEXED BY messages_dead \
+     WHERE m.status = 'dead_letter' AND m.target_service = ?1 AND m.id <= ?2 ORDER BY m.id LIMIT ?3";
 
 impl Reader {
     /// The sizes of dead letters; see the port.
     pub(in crate::sqlite) async fn dead_letter_sizes(
         &self,
+        target: &ServiceName,
         before: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, Fault> {
         let before = before.map_or_else(|| vec![u8::MAX; 16], blob);
-        let rows = sqlx::query(SIZES).bind(before).bind(limit).fetch_all(&self.current().await?).await;
+        let query = sqlx::query(SIZES).bind(target.as_str()).bind(before).bind(limit);
+        let rows = query.fetch_all(&self.current().await?).await;
         let rows = rows.map_err(Fault::sql("adding up dead letters"))?;
         let size = |found| Ok(row::get::<i64>(found, 1, "size")?.cast_unsigned());
         rows.iter().map(|found| Ok((row::message_id(row::get(found, 0, "id")?)?, size(found)?))).collect()
@@ -52,20 +44,16 @@ impl Reader {
         now: Timestamp,
         limit: u32,
     ) -> Result<Vec<(MessageId, ServiceName)>, Fault> {
-        let (up_to, died_by) = match surplus {
-            // No message is accepted after it has died, so the age limits the ids, too.
+        let query = match &surplus {
             Surplus::Older(age) => {
-                let before = now.minus(age);
-                (first_id_at(before.plus(SLACK + Duration::from_millis(1))), before.as_millis())
+                let died_by = now.minus(*age);
+                // No message is accepted after it has died, so the age limits the ids, too.
+                let up_to = first_id_at(died_by.plus(SLACK + Duration::from_millis(1)));
+                sqlx::query(OLDER).bind(up_to).bind(died_by.as_millis())
             }
-            Surplus::UpTo(id) => (blob(id), i64::MAX),
+            Surplus::UpTo(target, id) => sqlx::query(UP_TO).bind(target.as_str()).bind(blob(*id)),
         };
-        let rows = sqlx::query(SURPLUS)
-            .bind(up_to)
-            .bind(died_by)
-            .bind(limit)
-            .fetch_all(&self.current().await?)
-            .await;
+        let rows = query.bind(limit).fetch_all(&self.current().await?).await;
         let rows = rows.map_err(Fault::sql("looking for old dead letters"))?;
         rows.iter()
             .map(|found| {

@@ -24,7 +24,7 @@ use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, 
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock, Consistency,
     DeadLetterOutcome, IdSource, MessageCopies, MessageStore, ProposeError, ReadError, Replicator, Retries,
-    StoreError, Submitted, Surplus, SweepReport,
+    Scheduled, StoreError, Submitted, Surplus, SweepReport,
 };
 
 use super::command::{Command, Insert, Item, Reply, Sweep};
@@ -244,6 +244,10 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.backlog(target).await?)
     }
 
+    async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {
+        Ok(self.inner.ports.reader.scheduled(target, self.inner.ports.clock.now()).await?)
+    }
+
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
         Ok(self.inner.ports.reader.backlogs().await?)
     }
@@ -292,10 +296,11 @@ impl MessageStore for Store {
     #[inline] // rarely used
     async fn dead_letter_sizes(
         &self,
+        target: &ServiceName,
         before: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {
-        Ok(self.inner.ports.reader.dead_letter_sizes(before, limit).await?)
+        Ok(self.inner.ports.reader.dead_letter_sizes(target, before, limit).await?)
     }
 
     #[inline] // rarely used

@@ -8,7 +8,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome,
-    MessageStore, Retries, StoreError, Surplus, SweepReport,
+    MessageStore, Retries, Scheduled, StoreError, Surplus, SweepReport,
 };
 
 use super::queue::FakeQueue;
@@ -70,6 +70,10 @@ impl MessageStore for Store {
     async fn backlog(&self, _: &ServiceName) -> Result<Backlog, StoreError> {
         never()
     }
+    async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
+        never()
+    }
+
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
         never()
     }
@@ -78,6 +82,7 @@ impl MessageStore for Store {
     }
     async fn dead_letter_sizes(
         &self,
+        _: &ServiceName,
         _: Option<MessageId>,
         _: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {

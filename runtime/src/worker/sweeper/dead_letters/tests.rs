@@ -1,10 +1,11 @@
 //! Which dead letters go, and when.
 
 use hub_core::control::Standstill;
+use hub_core::id::MessageId;
 use hub_core::port::Clock as _;
 use uuid::Uuid;
 
-use super::super::tests::ports;
+use super::super::tests::{DeadLetter, ports};
 use super::*;
 use crate::clock::HubClock;
 
@@ -30,10 +31,13 @@ fn nothing_is_dropped_before_an_upgrade_is_finished_nor_in_the_week_after() {
 }
 
 /// Dead letters of 10 bytes, the first the oldest: it died `count` hours ago.
-fn dead(count: u32) -> BTreeMap<MessageId, (Duration, u64)> {
-    (1..=count)
-        .map(|number| (MessageId(Uuid::from_u128(number.into())), (HOUR * (count + 1 - number), 10)))
-        .collect()
+fn dead(count: u32) -> BTreeMap<MessageId, DeadLetter> {
+    let letter = |number| DeadLetter {
+        target: "combat".parse().unwrap(),
+        age: HOUR * (count + 1 - number),
+        bytes: 10,
+    };
+    (1..=count).map(|number| (MessageId(Uuid::from_u128(number.into())), letter(number))).collect()
 }
 
 async fn round(limits: DeadLetterLimits, count: u32) -> (usize, [u64; 2]) {
@@ -65,6 +69,21 @@ async fn the_old_go_and_the_oldest_of_too_many() {
     ] {
         assert_eq!(round(limits, count).await, expected, "{limits:?} of {count}");
     }
+}
+
+#[tokio::test]
+async fn the_services_with_the_most_bytes_lose_their_oldest() {
+    let letter = |target: &str, bytes| DeadLetter { target: target.parse().unwrap(), age: HOUR, bytes };
+    let sizes = [("tiny", 1); 4].into_iter().chain([("large", 20); 9]).chain([("medium", 10); 6]);
+    let letters =
+        (0..).zip(sizes).map(|(at, (target, bytes))| (MessageId(Uuid::from_u128(at)), letter(target, bytes)));
+    let (store, registry, ports) = ports(letters.collect());
+    registry.send_replace(new_cluster());
+    let limits = DeadLetterLimits { age: None, bytes: Some(84) };
+    let mut dead_letters = DeadLetters::new(limits.into(), &ports.metrics).unwrap();
+    while dead_letters.go_on(&ports, 3).await == BREATH {}
+    let left: Vec<u128> = store.dead.lock().unwrap().keys().map(|id| id.0.as_u128()).collect();
+    assert_eq!(left, [0, 1, 2, 3, 11, 12, 15, 16, 17, 18]);
 }
 
 #[tokio::test]
