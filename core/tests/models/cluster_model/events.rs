@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::model::World;
+use super::raft::{Entry, Folder};
 
 /// A rule that is broken on purpose, to check that this is noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,6 +154,9 @@ struct Room {
     /// Whether a majority of the nodes answers without it, and one of them has all committed entries. Otherwise, nobody could
     /// tell it that its copy is old.
     witnessed: bool,
+    /// Whether another node waits for an entry that only this one has. If it is lost, nobody can tell whether it was
+    /// acknowledged, so the cluster rightly stops.
+    awaited: bool,
     /// Whether all nodes are well.
     well: bool,
     /// Whether the cluster knows the node at its present address: an empty folder elsewhere rightly founds a new cluster.
@@ -178,13 +182,24 @@ impl Room {
         let witnessed = !world.machines[at].cut
             && others.len() * 2 > nodes
             && others.iter().any(|other| world.is_complete(*other));
-        Self { few: unwell.len() * 2 < nodes, whole: (0..nodes).all(votes), witnessed, well, known, full }
+        let folders = || (0..nodes).filter(|other| *other != at).filter_map(|other| world.folder(other));
+        let awaited = folders().map(|folder| folder.hold).max() > Some(folders().map(Folder::end).max());
+        Self {
+            few: unwell.len() * 2 < nodes,
+            whole: (0..nodes).all(votes),
+            witnessed,
+            awaited,
+            well,
+            known,
+            full,
+        }
     }
 }
 
 /// Lets an event happen to the machine `at`. Returns `false` if it is not allowed now.
 pub(crate) fn happen(world: &mut World, event: Event, at: usize, other: usize) -> bool {
-    let Room { few, whole, witnessed, well, known, full } = Room::of(world, at, world.machines.len());
+    let Room { few, whole, witnessed, awaited, well, known, full } =
+        Room::of(world, at, world.machines.len());
     let machine = &mut world.machines[at];
     match event {
         Event::Start => {
@@ -204,7 +219,7 @@ pub(crate) fn happen(world: &mut World, event: Event, at: usize, other: usize) -
             world.restart(at);
         }
         Event::Copy => machine.copy = machine.folder.clone(),
-        Event::Restore if (few || whole) && witnessed && machine.copy.is_some() => {
+        Event::Restore if (few || whole) && witnessed && !awaited && machine.copy.is_some() => {
             machine.folder = machine.copy.clone();
             world.restart(at);
         }
@@ -248,7 +263,7 @@ fn nothing_is_lost(world: &World) -> Result<(), String> {
         .leader()
         .and_then(|leader| world.machines[leader].folder.as_ref())
         .ok_or("there is no leader")?;
-    let kept: BTreeSet<u64> = leader.log.iter().filter_map(super::raft::Entry::number).collect();
+    let kept: BTreeSet<u64> = leader.log.iter().filter_map(Entry::number).collect();
     match world.promised.iter().find(|number| !kept.contains(number)) {
         Some(number) => Err(format!("write {number} was acknowledged and is lost")),
         None => Ok(()),
