@@ -113,6 +113,8 @@ pub(super) struct Watched {
     is_write_pending: bool,
     /// Whether the layer above waits to read an end of the input that was held back.
     is_eof_deferred: bool,
+    /// Whether the last read found nothing during a request, and so started no timer.
+    needs_timer: bool,
 }
 
 impl Watched {
@@ -137,6 +139,7 @@ impl Watched {
             own: Vec::new(),
             is_write_pending: false,
             is_eof_deferred: false,
+            needs_timer: false,
         }
     }
 
@@ -179,7 +182,9 @@ impl Watched {
     /// would fire too late, not for every request.
     fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
-            let Some((deadline, reason)) = self.deadline() else { return Poll::Pending };
+            let deadline = self.deadline();
+            self.needs_timer = deadline.is_none();
+            let Some((deadline, reason)) = deadline else { return Poll::Pending };
             let now = self.clock.instant();
             if now >= deadline {
                 self.expire(cx, reason);
@@ -201,6 +206,16 @@ impl Watched {
             }
             let Some((sleep, _)) = &mut self.timer else { return Poll::Pending };
             ready!(sleep.as_mut().poll(cx));
+        }
+    }
+
+    /// After a response, the layer above reads again only when it is woken. The socket does not do that for an idle connection, nor
+    /// a second time for the end of the input.
+    fn resume_reading(&mut self, cx: &mut Context<'_>) {
+        let is_overdue = self.needs_timer && self.poll_overdue(cx).is_ready();
+        if is_overdue || (self.is_eof_deferred && !self.owes_response()) {
+            self.is_eof_deferred = false;
+            cx.waker().wake_by_ref();
         }
     }
 
@@ -309,11 +324,7 @@ impl AsyncWrite for Watched {
         ready!(self.poll_own(cx))?;
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         let flushed = self.unless_stalled(cx, flushed);
-        if self.is_eof_deferred && !self.owes_response() {
-            self.is_eof_deferred = false;
-            // The socket will not signal the end of the input again.
-            cx.waker().wake_by_ref();
-        }
+        self.resume_reading(cx);
         flushed
     }
 

@@ -39,7 +39,7 @@ use crate::router::{router, with_pages};
 pub(crate) use body::read_on;
 use body::{Heard, Streamed, Unread};
 pub(crate) use entry::Entrance;
-use io::{Activity, Watched};
+use io::{Activity, Busy, Watched};
 
 /// How connections are treated.
 #[derive(Clone, Debug)]
@@ -230,7 +230,13 @@ impl Server {
         let (server, work) = (Arc::clone(&self), Arc::clone(&activity));
         let service = service_fn(move |mut request: Request<Incoming>| {
             origin.map(|origin| request.extensions_mut().insert(origin));
-            Arc::clone(&server).answer(request, Arc::clone(&work))
+            let watches = ["/watch", "/outcome"].iter().any(|end| request.uri().path().ends_with(end));
+            if watches {
+                request.extensions_mut().insert(work.half_close.clone());
+            }
+            // Not within the future: the library may read the end of the input before it first polls that.
+            let busy = work.begin(watches);
+            Arc::clone(&server).answer(request, Arc::clone(&work), busy)
         });
         let builder = self.builder();
         let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
@@ -251,14 +257,10 @@ impl Server {
 
     async fn answer(
         self: Arc<Self>,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
         activity: Arc<Activity>,
+        busy: Busy,
     ) -> Result<Response<Body>, Infallible> {
-        let watches = ["/watch", "/outcome"].iter().any(|end| request.uri().path().ends_with(end));
-        if watches {
-            request.extensions_mut().insert(activity.half_close.clone());
-        }
-        let busy = activity.begin(watches);
         let (unread, waits) = (Unread::default(), request.headers().contains_key(EXPECT));
         let request = request.map(|body| Heard::new(body, Arc::clone(&activity), waits, unread.clone()));
         let closes = request.version() <= Version::HTTP_11;

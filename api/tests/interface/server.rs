@@ -94,6 +94,16 @@ async fn an_idle_connection_is_closed_without_a_word() {
 }
 
 #[tokio::test]
+async fn a_connection_is_closed_when_it_is_idle_after_a_long_request() {
+    let rig = Rig::new();
+    rig.register("a").await;
+    let running = serve(rig, |options| options.idle_timeout = Duration::from_millis(100)).await;
+    let mut stream = begin_watch(&running, "?index=1&wait=1", "application/json").await;
+    answer(&mut stream).await;
+    assert_eq!(all(&mut stream).await, "");
+}
+
+#[tokio::test]
 async fn headers_that_are_no_http_get_a_problem() {
     let running = serve(Rig::new(), |_| {}).await;
     let long = "y".repeat(200_000);
@@ -187,12 +197,15 @@ async fn a_client_that_has_said_all_gets_its_answer() {
     assert!(text.starts_with("HTTP/1.1 504 ") && text.contains("HUB-1402"), "{text}");
 }
 
-/// Sends a request and closes the sending side. The server runs on the same thread, so it finds both when it first reads. Returns
+/// Sends a request and closes the sending side. The server runs on the same thread, so it finds both at once. Returns
 /// everything up to the end of the connection.
 async fn half_closed(running: &Running, line: &str, rest: &str) -> String {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 << 10).unwrap();
     let mut stream = socket.connect(running.address).await.unwrap();
+    // After this, the server waits for the socket, and one event tells it of the request and of the end.
+    stream.write_all(PROBE).await.unwrap();
+    answer(&mut stream).await;
     let request = format!(
         "{line} HTTP/1.1\r\nhost: hub\r\nauthorization: Bearer {}\r\ncontent-type: application/json\r\n{rest}",
         admin()
