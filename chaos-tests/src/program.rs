@@ -18,7 +18,8 @@ pub fn message_hub() -> anyhow::Result<PathBuf> {
     })
 }
 
-/// The last released program, to upgrade from: `MESSAGE_HUB_RELEASED`, or otherwise the one that `.ci/released` unpacks or builds.
+/// The last released program, to upgrade from: `MESSAGE_HUB_RELEASED`, or otherwise the one that `.ci/released` unpacks or
+/// builds.
 ///
 /// # Errors
 /// The script fails.

@@ -169,7 +169,7 @@ settings! {
         retention: Duration = reload "7d",
         /// How long dead letters are kept, unless they are replayed or discarded; at least 1h. 0: forever.
         dead_letter_retention: Duration = reload "30d",
-        /// Limit on bytes of all dead letters, content and metadata; at least 16MiB. The service with the most loses its oldest. 0: no limit.
+        /// Limit on content and metadata of all dead letters; at least 16MiB. The largest service loses its oldest. 0: no limit.
         dead_letter_bytes: ByteSize = reload "4GiB",
         /// How long the record of what operators did is kept.
         audit_retention: Duration = reload "365d",

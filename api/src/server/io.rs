@@ -209,8 +209,8 @@ impl Watched {
         }
     }
 
-    /// After a response, the layer above reads again only when it is woken. The socket does not do that for an idle connection, nor
-    /// a second time for the end of the input.
+    /// After a response, the layer above reads again only when it is woken. The socket does not do that for an idle connection,
+    /// nor a second time for the end of the input.
     fn resume_reading(&mut self, cx: &mut Context<'_>) {
         let is_overdue = self.needs_timer && self.poll_overdue(cx).is_ready();
         if is_overdue || (self.is_eof_deferred && !self.owes_response()) {

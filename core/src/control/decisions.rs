@@ -3,29 +3,15 @@
 //! A service cannot end them, and they apply again if it removes itself or an instance and registers anew. What a service asks
 //! for itself comes as `OwnChange` or `OwnDeregister`; all other commands have an operator's authority.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-
-use serde::{Deserialize, Serialize};
 
 use super::requests::Told;
 use super::services::{self, refuse, shown};
-use super::{Formats, Refusal, ServiceChange, State, pauses};
+use super::{Decisions, Formats, Refusal, ServiceChange, State, pauses};
 use crate::breaker::{Mode, Record};
 use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{Pause, PauseCause, Service};
-
-/// The decisions about one service that its registration does not show. Recorded from [`Formats::V0_3`] on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decisions {
-    /// The instances that an operator put into maintenance, registered or not.
-    pub maintenance: BTreeSet<InstanceId>,
-    /// An operator's pause, while the service is not registered.
-    pub pause: Option<Pause>,
-    /// The breaker with an operator's mode or settings, while the service is not registered.
-    pub breaker: Option<Arc<Record>>,
-}
 
 impl State {
     /// The pause of a registered service, if an operator asked for it. A service's own pause bears its name.

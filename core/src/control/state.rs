@@ -1,16 +1,17 @@
 //! The state of the control group. Readers hold a clone: the maps are persistent, so a clone is cheap and consistent.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
-use super::{Decisions, Formats, Member, Revivals, Standstill};
+use super::{Formats, Member, Revivals, Standstill};
 use crate::breaker::{Config, Record};
-use crate::id::{NodeId, ServiceName};
+use crate::id::{InstanceId, NodeId, ServiceName};
 use crate::job::Jobs;
-use crate::registry::Service;
+use crate::registry::{Pause, Service};
 use crate::time::Timestamp;
 use crate::transaction::{TransactionId, Transactions};
 
@@ -53,6 +54,17 @@ pub struct State {
     /// Services that came back after an outage.
     #[serde(skip)]
     pub revivals: Revivals,
+}
+
+/// The decisions about one service that its registration does not show. Recorded from [`Formats::V0_3`] on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decisions {
+    /// The instances that an operator put into maintenance, registered or not.
+    pub maintenance: BTreeSet<InstanceId>,
+    /// An operator's pause, while the service is not registered.
+    pub pause: Option<Pause>,
+    /// The breaker with an operator's mode or settings, while the service is not registered.
+    pub breaker: Option<Arc<Record>>,
 }
 
 impl State {

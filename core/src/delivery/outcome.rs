@@ -169,7 +169,8 @@ pub enum Evidence {
 }
 
 impl Evidence {
-    /// What it proves about one of several instances. Its siblings show whether the message is the cause, so every failure counts.
+    /// What it proves about one of several instances. Its siblings show whether the message is the cause, so every failure
+    /// counts.
     #[must_use]
     pub const fn at_instance(self) -> Self {
         match self {

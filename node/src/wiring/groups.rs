@@ -9,7 +9,7 @@ use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{self, ClusterError, GroupStatus, Replicator, StateMachine};
-use hub_node_runtime::control_port::Steered;
+use hub_node_runtime::control_port::{Steered, StoreChecks};
 use hub_node_runtime::groups::{control_proposals, open_control};
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_runtime::worker::breaker;
@@ -141,6 +141,16 @@ fn fault(what: &str, error: &dyn std::fmt::Display) -> CodedError {
 }
 
 impl Groups {
+    /// The checks of the store, of the results of deliveries, and of the certificates.
+    pub(super) fn checks(&self, base: &Base) -> StoreChecks {
+        let store = Arc::clone(&self.messages.checks);
+        let delivery = self.delivery.clone();
+        let encryption = base.encryption.clone();
+        Arc::new(move || {
+            store().into_iter().chain(delivery.results_check()).chain(encryption.checks()).collect()
+        })
+    }
+
     /// Proposes control commands.
     #[must_use]
     pub fn proposals(&self) -> Arc<dyn Replicator<Command, Reply>> {

@@ -12,7 +12,7 @@ use hub_core::time::{Sample, Timestamp};
 use hub_node_runtime::clock::{
     Follower, HubClock, PATIENCE, Sampler, SamplerMetrics, wait_for_date, wrong_clock,
 };
-use hub_node_runtime::control_port::{ControlPort, Led, LedGroups, Parts, StoreChecks, follow, hand_over};
+use hub_node_runtime::control_port::{ControlPort, Led, LedGroups, Parts, follow, hand_over};
 use hub_node_runtime::groups::message_proposals;
 use hub_node_runtime::lifecycle::{Failure, OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_node_runtime::targets::Targets;
@@ -371,7 +371,7 @@ fn control(
         peers: Arc::new(Known(peers.clone())),
         clock: Arc::clone(&base.clock),
         ids: Arc::clone(&base.ids),
-        store: checks(base, groups, cache),
+        store: cache.checks(groups.checks(base)),
         claimed,
     }));
     // The port holds the groups, and these hold the transport: a strong reference would keep all of them alive.
@@ -380,14 +380,6 @@ fn control(
         weak_port.upgrade().map(|port| port.readiness().troubles()).unwrap_or_default()
     }));
     (port, led)
-}
-
-/// The checks of everything but the groups: store, cache, delivery and certificates.
-fn checks(base: &Base, groups: &Groups, cache: &Cache) -> StoreChecks {
-    let store = cache.checks(Arc::clone(&groups.messages.checks));
-    let delivery = groups.delivery.clone();
-    let encryption = base.encryption.clone();
-    Arc::new(move || store().into_iter().chain(delivery.results_check()).chain(encryption.checks()).collect())
 }
 
 fn led_group<M: StateMachine>(

@@ -16,7 +16,8 @@ pub(super) const SIZES: &str = "SELECT e.id, pg_column_size(m.content)::int8 + c
      FROM endings e JOIN messages m ON m.id = ANY (ARRAY[e.id]) \
      WHERE e.status = 'dead_letter' AND (e.target, e.id) >= ($1, '00000000-0000-0000-0000-000000000000') \
       AND (e.target, e.id) < ($1, $2::uuid) ORDER BY e.target DESC, e.id DESC LIMIT $3";
-/// Deletes those that died at least $3 milliseconds ago. No message is accepted after it has died, so the age limits the ids, too.
+/// Deletes those that died at least $3 milliseconds ago. No message is accepted after it has died, so the age limits the ids,
+/// too.
 pub(super) const DROP_OLDER: &str = concat!(
     "WITH old AS MATERIALIZED (SELECT e.id FROM endings e \
       WHERE (e.status, e.id) >= ('dead_letter', '00000000-0000-0000-0000-000000000000') \

@@ -140,9 +140,9 @@ impl ServiceRequest<'_> {
         Ok(Command::Deregister { service, force })
     }
 
-    /// Checks that the service is at an expected revision. Used only until the upgrade from 0.1 is finished, because its nodes know
-    /// no command that names a revision. A change at the same moment may go unnoticed, and a repeat is refused: the first request
-    /// has changed the revision.
+    /// Checks that the service is at an expected revision. Used only until the upgrade from 0.1 is finished, because its nodes
+    /// know no command that names a revision. A change at the same moment may go unnoticed, and a repeat is refused: the first
+    /// request has changed the revision.
     async fn check_revision(&self) -> Result<(), Problem> {
         let Some(revisions) = self.revisions() else { return Ok(()) };
         let state = self.hub.read_control(true, self.hub.deadline()).await?;

@@ -134,6 +134,12 @@ impl Handle {
         }
     }
 
+    /// When a call to the service last succeeded, as far as this node knows.
+    #[must_use]
+    pub fn last_success(&self, service: &Service) -> Option<Timestamp> {
+        self.shared().with(service, |_, target, _| target.local.last_success())
+    }
+
     /// How long the whole service is left alone, if all its instances are.
     #[must_use]
     pub fn cooldown(&self, service: &Service) -> Option<Cooldown> {

@@ -204,12 +204,6 @@ impl Handle {
         })
     }
 
-    /// When a call to the service last succeeded, as far as this node knows.
-    #[must_use]
-    pub fn last_success(&self, service: &Service) -> Option<Timestamp> {
-        self.0.with(service, |_, target, _| target.local.last_success())
-    }
-
     /// Books a retry. Returns how long it has to wait at least, because of the target's other retries.
     #[must_use]
     pub fn book_retry(&self, service: &Service) -> Duration {

@@ -17,11 +17,11 @@ use hub_core::time::Timestamp;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::allowance::Allowance;
 use super::attempt::Attempter;
 use super::pace::{self, Pay};
 use super::parked::{Parked, earlier};
 use super::shared::{Held, Shared};
-use super::slots::SlotTable;
 
 /// Time limit for a call to the queue.
 const CALL: Duration = Duration::from_secs(5);
@@ -35,8 +35,6 @@ const AGAIN: Duration = Duration::from_secs(1);
 const PROBE_SPACING: Duration = Duration::from_secs(1);
 /// How often a target that has no free slot is checked for attempts that have stalled.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How many deliveries a target gets beyond its adaptive limit while all its attempts are stalled.
-const EXTRA_WHILE_STALLED: u16 = 2;
 /// Maximum number of messages in one claim.
 const CLAIM_AT_MOST: u32 = 1_000;
 
@@ -46,31 +44,6 @@ enum Done {
     ClaimedOne { slot: Held, result: Result<Vec<Claimed>, StoreError> },
     Due(Result<(Vec<ServiceName>, Option<Timestamp>), StoreError>),
     Bought { target: ServiceName, permits: u32, ruling: Result<Ruling, CacheError> },
-}
-
-/// What may be claimed for a target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Allowance {
-    /// Up to this many messages, in their order.
-    InOrder(u32),
-    /// One message that shows whether the target works: if possible, one that has not failed yet.
-    Probe,
-}
-
-impl Allowance {
-    const NONE: Self = Self::InOrder(0);
-
-    /// A probe if one of `free` slots is there for it.
-    const fn probe(free: u32) -> Self {
-        if free > 0 { Self::Probe } else { Self::NONE }
-    }
-
-    const fn count(self) -> u32 {
-        match self {
-            Self::InOrder(count) => count,
-            Self::Probe => 1,
-        }
-    }
 }
 
 /// See the module.
@@ -408,7 +381,8 @@ impl Engine {
         }
     }
 
-    /// Chooses the claims to request, and takes slots for them. Requests those for probes itself. Also returns when to try again with the targets left out.
+    /// Chooses the claims to request, and takes slots for them. Requests those for probes itself. Also returns when to try again
+    /// with the targets left out.
     fn choose_claims(&mut self, now: Timestamp) -> (Vec<Want>, Vec<Held>, Option<Timestamp>) {
         let (mut wants, mut slots, mut retry_at) = (Vec::new(), Vec::new(), None::<Timestamp>);
         let mut room = CLAIM_AT_MOST;
@@ -430,7 +404,7 @@ impl Engine {
             }
             let Some((pass, limit)) = self.let_through(&service, now) else { continue };
             let mut table = self.shared.table();
-            let allowance = self.allowance(&mut table, &service, pass, limit);
+            let allowance = Allowance::of(&self.shared, &mut table, &service, pass, limit);
             let count = allowance.count().min(room);
             if count == 0 {
                 // When attempts stall or an instance goes quiet, slots become available without a notification.
@@ -459,35 +433,6 @@ impl Engine {
             self.last_served = Some(target);
         }
         (wants, slots, retry_at)
-    }
-
-    /// What the slots allow for a service whose breaker lets `limit` deliveries through with this pass.
-    fn allowance(&self, table: &mut SlotTable, service: &Service, pass: Pass, limit: u16) -> Allowance {
-        let target = &service.name;
-        let now = self.shared.clock.instant();
-        table.reclaim(target, now);
-        let max_concurrency = service.delivery.max_concurrency;
-        match pass {
-            Pass::Plain => {
-                let limit = table.limit(service, limit, now);
-                let free = table.free(target, limit);
-                if free > 0
-                    || !table.is_stalled(target, now)
-                    || self.shared.breakers.last_success(service).is_none()
-                {
-                    return Allowance::InOrder(free);
-                }
-                // A service that has worked answers none of its deliveries. One more shows whether their messages are the cause.
-                let limit = limit.saturating_add(EXTRA_WHILE_STALLED).min(max_concurrency);
-                Allowance::probe(table.free(target, limit))
-            }
-            Pass::Trial if table.is_stalled(target, now) => {
-                Allowance::probe(table.free(target, max_concurrency))
-            }
-            // Otherwise, a probe or trial must be the only delivery in progress.
-            Pass::Trial | Pass::Probe { .. } if table.holds_any(target) => Allowance::NONE,
-            Pass::Trial | Pass::Probe { .. } => Allowance::probe(table.free(target, limit)),
-        }
     }
 
     /// Whether none of the target's messages is in progress here, and a slot is free.

@@ -7,6 +7,7 @@
 //! `unwritten` counts those that wait for the store, `parked` knows when to look again at targets whose breakers are open, `gone`
 //! pauses services that no longer take messages, and `helpers` notices panics.
 
+mod allowance;
 mod attempt;
 mod direct;
 mod dispatcher;

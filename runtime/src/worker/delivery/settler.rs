@@ -134,7 +134,8 @@ impl Settler {
         }
     }
 
-    /// Shows the error under the first message of the batch. Returns whether the store refuses the results of only a few messages.
+    /// Shows the error under the first message of the batch. Returns whether the store refuses the results of only a few
+    /// messages.
     fn record_refusal(&self, batch: &[Settlement], error: &StoreError) -> bool {
         let now = self.shared.clock.now();
         batch.first().is_some_and(|first| self.shared.unwritten.refused(&first.claim, error, now))

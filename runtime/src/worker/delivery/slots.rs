@@ -220,7 +220,8 @@ impl SlotTable {
     }
 
     /// How many deliveries to a service may be in progress: as many as its instances can handle at present (`capacity`), not
-    /// counting attempts at instances that no longer answer, or that hang while later ones succeed, but never more than configured.
+    /// counting attempts at instances that no longer answer, or that hang while later ones succeed, but never more than
+    /// configured.
     pub(super) fn limit(&self, service: &Service, capacity: u16, now: Instant) -> u16 {
         let configured = service.delivery.max_concurrency;
         let lost = self.targets.get(&service.name).map_or(0, |target| {

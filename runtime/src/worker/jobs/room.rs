@@ -1,5 +1,5 @@
-//! How many messages a job may add to a target's backlog: it never fills more than half, so senders keep their part. Messages that
-//! are scheduled for later do not leave however long the job waits, so it takes half of the space beside them.
+//! How many messages a job may add to a target's backlog: it never fills more than half, so senders keep their part. Messages
+//! that are scheduled for later do not leave however long the job waits, so it takes half of the space beside them.
 
 use std::time::Duration;
 

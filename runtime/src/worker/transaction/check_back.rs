@@ -201,9 +201,9 @@ impl<'a> CheckBacks<'a> {
         }
     }
 
-    /// The last question about a message, unless the sender may give another answer by now: it was silent and has come back since,
-    /// or its registration has changed. Registering again without a change counts only if it was silent, because some services do
-    /// that all the time.
+    /// The last question about a message, unless the sender may give another answer by now: it was silent and has come back
+    /// since, or its registration has changed. Registering again without a change counts only if it was silent, because some
+    /// services do that all the time.
     fn backoff(&self, held: &Held) -> Option<&Undecided> {
         let last = self.undecided.get(&held.id)?;
         let state = self.ports.registry.borrow();

@@ -69,7 +69,8 @@ pub enum Command {
     ForgetArchived(ForgetArchived),
     /// Make messages due now that wait for a retry. Answers `Settled`. Version 0.1 does not know it.
     Hasten(Vec<MessageId>),
-    /// Like `Hasten`, and give each message one retry back, so that the early attempt uses none. Needs the formats of version 0.3.
+    /// Like `Hasten`, and give each message one retry back, so that the early attempt uses none. Needs the formats of version
+    /// 0.3.
     Expedite(Vec<MessageId>),
     /// Delete dead letters. Answers `Settled`; messages that are no dead letters stay. Version 0.1 does not know it.
     DropDeadLetters(Vec<MessageId>),

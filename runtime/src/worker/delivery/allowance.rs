@@ -1,0 +1,69 @@
+//! Decides what the dispatcher may claim for a target, from what its breaker lets through and the slots that are free.
+
+use hub_core::breaker::Pass;
+use hub_core::registry::Service;
+
+use super::shared::Shared;
+use super::slots::SlotTable;
+
+/// How many deliveries a target gets beyond its adaptive limit while all its attempts are stalled.
+const EXTRA_WHILE_STALLED: u16 = 2;
+
+/// What may be claimed for a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Allowance {
+    /// Up to this many messages, in their order.
+    InOrder(u32),
+    /// One message that shows whether the target works: if possible, one that has not failed yet.
+    Probe,
+}
+
+impl Allowance {
+    const NONE: Self = Self::InOrder(0);
+
+    /// The allowance of a service whose breaker lets `limit` deliveries through with this pass.
+    pub(super) fn of(
+        shared: &Shared,
+        table: &mut SlotTable,
+        service: &Service,
+        pass: Pass,
+        limit: u16,
+    ) -> Self {
+        let target = &service.name;
+        let now = shared.clock.instant();
+        table.reclaim(target, now);
+        let max_concurrency = service.delivery.max_concurrency;
+        match pass {
+            Pass::Plain => {
+                let limit = table.limit(service, limit, now);
+                let free = table.free(target, limit);
+                if free > 0
+                    || !table.is_stalled(target, now)
+                    || shared.breakers.last_success(service).is_none()
+                {
+                    return Self::InOrder(free);
+                }
+                // A service that has worked answers none of its deliveries. One more shows whether their messages are the cause.
+                let limit = limit.saturating_add(EXTRA_WHILE_STALLED).min(max_concurrency);
+                Self::probe(table.free(target, limit))
+            }
+            Pass::Trial if table.is_stalled(target, now) => Self::probe(table.free(target, max_concurrency)),
+            // Otherwise, a probe or trial must be the only delivery in progress.
+            Pass::Trial | Pass::Probe { .. } if table.holds_any(target) => Self::NONE,
+            Pass::Trial | Pass::Probe { .. } => Self::probe(table.free(target, limit)),
+        }
+    }
+
+    /// A probe, if any of `free` slots is there for it.
+    const fn probe(free: u32) -> Self {
+        if free > 0 { Self::Probe } else { Self::NONE }
+    }
+
+    /// The number of slots that it takes.
+    pub(super) const fn count(self) -> u32 {
+        match self {
+            Self::InOrder(count) => count,
+            Self::Probe => 1,
+        }
+    }
+}
