@@ -59,7 +59,7 @@ impl Known {
     /// Refuses a node that is configured to join another cluster: its folder or its settings are wrong. If its own cluster has
     /// other members, it starts all the same. It finds them without those settings, and the configured node may be the one at
     /// fault, because it has lost its data. A restored node starts, too: its settings may still name nodes of the old cluster,
-    /// which [`super::strangers`] reports.
+    /// which the module `strangers` reports.
     ///
     /// # Errors
     /// The node is the only member of its cluster, which was never restored or recovered.
