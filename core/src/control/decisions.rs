@@ -6,10 +6,9 @@
 use std::sync::Arc;
 
 use super::requests::Told;
-use super::services::{self, refuse, shown};
+use super::services::{self, shown};
 use super::{Decisions, Formats, Refusal, ServiceChange, State, pauses};
 use crate::breaker::{Mode, Record};
-use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{Pause, PauseCause, Service};
 
@@ -50,13 +49,6 @@ fn update<T>(state: &mut State, name: &ServiceName, change: impl FnOnce(&mut Dec
     result
 }
 
-fn check_formats(state: &State) -> Result<(), Refusal> {
-    if state.formats < Formats::V0_3 {
-        return Err(refuse(FieldError::invalid("", Formats::V0_3.needed())));
-    }
-    Ok(())
-}
-
 /// `OwnChange`. Asking for what an operator has decided already changes nothing, so the decision stays the operator's.
 pub(super) fn own_change(
     state: &mut State,
@@ -65,7 +57,7 @@ pub(super) fn own_change(
     revisions: Option<&[u64]>,
     change: &ServiceChange,
 ) -> Result<Told, Refusal> {
-    check_formats(state)?;
+    services::check_formats(state, Formats::V0_3)?;
     if let Some(revisions) = revisions {
         services::check_revision(state, name, revisions)?;
     }
@@ -98,7 +90,7 @@ pub(super) fn own_deregister(
     force: bool,
     revision: Option<u64>,
 ) -> Result<Told, Refusal> {
-    check_formats(state)?;
+    services::check_formats(state, Formats::V0_3)?;
     if let Some(revision) = revision {
         services::check_revision(state, name, &[revision])?;
     }

@@ -1,7 +1,7 @@
 //! Commands about bulk jobs.
 
 use super::requests::Told;
-use super::services::refuse;
+use super::services::{check_formats, refuse};
 use super::{Formats, JobCommand, Refusal, State};
 use crate::breaker::is_remark;
 use crate::error::FieldError;
@@ -11,16 +11,16 @@ use crate::job::Job;
 pub(super) fn perform(state: &mut State, command: &JobCommand) -> Result<Told, Refusal> {
     match command {
         JobCommand::Begin(order) => {
-            if state.formats < Formats::V0_2 {
-                return Err(refuse(FieldError::invalid("", Formats::V0_2.needed())));
-            }
+            check_formats(state, Formats::V0_2)?;
             order.check().map_err(refuse)?;
             state.jobs.begin((**order).clone()).map(Told::Job).ok_or(Refusal::TooManyJobs)
         }
-        JobCommand::Turn(turn) if !turn.deferred.is_empty() && state.formats < Formats::V0_3 => {
-            Err(refuse(FieldError::invalid("", Formats::V0_3.needed())))
+        JobCommand::Turn(turn) => {
+            if !turn.deferred.is_empty() {
+                check_formats(state, Formats::V0_3)?;
+            }
+            Ok(Told::Changed(state.jobs.take(turn).into()))
         }
-        JobCommand::Turn(turn) => Ok(Told::Changed(state.jobs.take(turn).into())),
         JobCommand::Stop { job, by, at } => {
             if !is_remark(by) {
                 let detail = "must be 1 to 200 bytes without control characters";

@@ -29,6 +29,14 @@ pub(super) fn refuse(error: FieldError) -> Refusal {
     Refusal::Invalid { field: error.pointer.into(), problem: error.detail.into() }
 }
 
+/// Refuses a command that needs later formats than the cluster writes.
+pub(super) fn check_formats(state: &State, formats: Formats) -> Result<(), Refusal> {
+    if state.formats < formats {
+        return Err(refuse(FieldError::invalid("", formats.needed())));
+    }
+    Ok(())
+}
+
 pub(super) fn find(state: &State, name: &ServiceName) -> Result<Arc<Service>, Refusal> {
     state.services.get(name).cloned().ok_or(Refusal::NoService)
 }
