@@ -60,6 +60,28 @@ impl Registration {
     }
 }
 
+#[cfg(test)]
+impl Registration {
+    /// A service without instances, with the default settings.
+    pub(super) fn named(name: &str) -> Self {
+        Self {
+            name: name.parse().unwrap(),
+            version: None,
+            instances: Vec::new(),
+            delivery: DeliverySettings::default(),
+            retry: RetryPolicy::default(),
+            health_check: HealthCheck::default(),
+            transactions_path: None,
+            breaker: None,
+            message_types: Vec::new(),
+            metadata: None,
+            tags: Vec::new(),
+            fresh_secret: format!("whsec_{:032}", 1).into(),
+            if_revision: None,
+        }
+    }
+}
+
 /// A change of an instance's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthChange {

@@ -345,10 +345,8 @@ mod tests {
     use super::*;
     use crate::control::machine::Machine;
     use crate::control::{Command, ServiceChange};
-    use crate::delivery::RetryPolicy;
     use crate::id::RequestId;
     use crate::port::{Entry, MemoryMachine, Submitted};
-    use crate::registry::DeliverySettings;
 
     const T: i64 = 1_800_000_000_000;
 
@@ -379,19 +377,9 @@ mod tests {
         fn register(&mut self, second: i64, kind: CheckKind) {
             let check = HealthCheck { kind, deregister_after_s: Some(60), ..HealthCheck::default() };
             let registration = Registration {
-                name: "combat".parse().unwrap(),
-                version: None,
                 instances: vec![("i".parse().unwrap(), "http://10.0.0.1".into(), 1)],
-                delivery: DeliverySettings::default(),
-                retry: RetryPolicy::default(),
                 health_check: check,
-                transactions_path: None,
-                breaker: None,
-                message_types: Vec::new(),
-                metadata: None,
-                tags: Vec::new(),
-                fresh_secret: format!("whsec_{:032}", 1).into(),
-                if_revision: None,
+                ..Registration::named("combat")
             };
             self.apply(second, Command::Register(Box::new(registration)));
         }

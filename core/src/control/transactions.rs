@@ -337,10 +337,8 @@ mod tests {
     use super::*;
     use crate::breaker::{Phase, Record};
     use crate::control::{Command, Machine, Registration, Reply};
-    use crate::delivery::RetryPolicy;
     use crate::id::{MessageId, ServiceName};
     use crate::port::{Entry, MemoryMachine as _, Submitted};
-    use crate::registry::{DeliverySettings, HealthCheck};
     use crate::transaction::{Asked, RECOVERY_TERMS, Status, Vote};
 
     /// A machine with one service, at second 0.
@@ -348,21 +346,7 @@ mod tests {
 
     impl Bench {
         fn new() -> Self {
-            let registration = Registration {
-                name: "bank".parse().unwrap(),
-                version: None,
-                instances: Vec::new(),
-                delivery: DeliverySettings::default(),
-                retry: RetryPolicy::default(),
-                health_check: HealthCheck::default(),
-                transactions_path: None,
-                breaker: None,
-                message_types: Vec::new(),
-                metadata: None,
-                tags: Vec::new(),
-                fresh_secret: format!("whsec_{:032}", 1).into(),
-                if_revision: None,
-            };
+            let registration = Registration::named("bank");
             let mut bench = Self(Machine::default(), 0);
             bench.at(0, Command::Found { cluster: 7 });
             let reply = bench.at(0, Command::Register(Box::new(registration)));

@@ -6,11 +6,9 @@ use super::*;
 use crate::breaker::{Config, Order};
 use crate::codec::{Command as _, Decoded};
 use crate::control::{BreakerChange, BreakerCommand, Command, Machine, Registration, Reply};
-use crate::delivery::RetryPolicy;
 use crate::id::RequestId;
 use crate::invariant;
 use crate::port::{Entry, MemoryMachine as _, Submitted};
-use crate::registry::{DeliverySettings, HealthCheck};
 use crate::time::Timestamp;
 
 const REFUSED: Reply = Reply::Refused(Refusal::OperatorDecision);
@@ -62,19 +60,8 @@ impl Cluster {
 
     fn register(&mut self) {
         let reply = self.apply(Command::Register(Box::new(Registration {
-            name: name(),
-            version: None,
             instances: vec![(instance(), "http://10.0.0.1".into(), 1)],
-            delivery: DeliverySettings::default(),
-            retry: RetryPolicy::default(),
-            health_check: HealthCheck::default(),
-            transactions_path: None,
-            breaker: None,
-            message_types: Vec::new(),
-            metadata: None,
-            tags: Vec::new(),
-            fresh_secret: format!("whsec_{:032}", 1).into(),
-            if_revision: None,
+            ..Registration::named(name().as_str())
         })));
         assert!(matches!(reply, Reply::Service { .. }), "{reply:?}");
     }
