@@ -1,5 +1,6 @@
 //! The `message-hub` binary: one file for each command, one that prints, and one that turns failures into exit codes.
 
+mod allocator;
 mod args;
 mod attempts;
 mod backup;

@@ -1,7 +1,4 @@
 //! The process that runs a node: its start, its wiring, and the commands that work on its data folder.
-//!
-//! This crate is compiled without optimisation, except for published programs. So are the generic functions and the `async fn`
-//! of other crates that it calls. What runs for each message belongs in [`hub_node_runtime`].
 
 mod authorities;
 pub mod backup;

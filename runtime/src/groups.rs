@@ -57,7 +57,6 @@ pub fn message_proposals(group: &MessageGroup) -> Arc<dyn Replicator<sqlite::Com
 
 #[async_trait]
 impl Work for Keeper<SqliteMachine> {
-    #[inline] // rarely used
     async fn run(self, _: Tokens) {
         Keeper::run(self).await;
     }

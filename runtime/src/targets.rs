@@ -83,7 +83,6 @@ impl Targets {
     }
 
     /// Starts to look up the names of nodes. From then on, no other name leads to them either.
-    #[inline] // rarely used
     pub fn follow_names(&self, tasks: &Tasks, resolver: Arc<dyn Resolver>) {
         let targets = self.clone();
         tasks.restarting(KIND, move |_| {

@@ -125,8 +125,6 @@ impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tracked {
 
 impl Server {
     /// A server whose connections run on `tasks`, over the router of this hub.
-    // Inline for the same reason as `router`.
-    #[inline]
     #[must_use]
     pub fn new(hub: Arc<Hub>, options: ServerOptions, clock: Arc<dyn Clock>, tasks: TaskTracker) -> Self {
         let (metrics, leaving) = (hub.metrics(), hub.leaving());

@@ -27,7 +27,6 @@ use crate::hub::Hub;
 macro_rules! areas {
     ($($area:ident),+) => {
         /// All calls.
-        #[inline] // rarely used
         pub(crate) fn routes() -> Router<Arc<Hub>> {
             Router::new()$(.merge($area::routes(PREFIX)))+
         }

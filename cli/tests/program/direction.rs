@@ -23,7 +23,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("hub-spans", &["hub-core", "hub-tls"]),
     // It checks settings with the parsers of the crates that use them.
     ("hub-config", &["hub-core", "hub-tls", "hub-storage", "hub-api", "hub-spans"]),
-    ("hub-node-runtime", &["hub-core", "hub-raft", "hub-storage", "hub-outbound"]),
+    // Their tests use a real store.
+    ("hub-node-runtime", &["hub-core", "hub-storage", "hub-outbound"]),
     (
         "hub-node",
         &[

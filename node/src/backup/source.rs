@@ -9,7 +9,6 @@ use bytes::Bytes;
 use hub_core::control::State;
 use hub_core::current::Current;
 use hub_core::port::{Backup, BackupError, Backups, Clock, StateMachineError, StoreError};
-use hub_node_runtime::groups::MessageGroup;
 use hub_raft::{ControlGroup, Copy};
 use hub_storage::postgres;
 use hub_storage::sqlite::DiskLimit;
@@ -22,6 +21,7 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::format::{Encoder, Header, MAX_FRAME, Name, Part, Position};
+use crate::wiring::message_plane::MessageGroup;
 
 /// Bytes per second. A disk can sustain this while the hub works.
 const RATE: u64 = 64 << 20;

@@ -1,24 +1,24 @@
 //! Changes which log lines are written while the process runs.
 
 use hub_core::error::chain;
-use hub_node_runtime::log::Reload;
 use tracing::warn;
+use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use crate::config::filter;
 
 /// Changes the log level while the process runs.
-pub struct Level(Reload);
+pub struct Level(reload::Handle<EnvFilter, Registry>);
 
 impl Level {
-    pub(super) fn new(reload: Reload) -> Self {
-        Self(reload)
+    pub(super) fn new(handle: reload::Handle<EnvFilter, Registry>) -> Self {
+        Self(handle)
     }
 
     /// Uses this level from now on. It was validated with the other settings.
     pub fn set(&self, level: &str) {
         let changed = filter(level)
             .map_err(|error| chain(&error))
-            .and_then(|filter| (self.0)(filter).map_err(|error| chain(&error)));
+            .and_then(|filter| self.0.reload(filter).map_err(|error| chain(&error)));
         if let Err(error) = changed {
             warn!(error, level, "the log level stays as it is");
         }

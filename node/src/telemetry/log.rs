@@ -1,8 +1,11 @@
 //! Sets up logging, and logs why the process ends.
 
+use std::io::{IsTerminal, stderr};
+
 use hub_core::error::chain;
-use hub_node_runtime::log;
 use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{fmt, reload};
 
 use super::Level;
 use crate::coded::CodedError;
@@ -32,12 +35,18 @@ pub fn tell(error: &CodedError) -> bool {
 /// # Errors
 /// The level is invalid, or logging was set up before.
 pub fn init(options: &Log) -> Result<Level, LogError> {
-    let installed = log::install(filter(&options.level)?, options.format.is_json());
-    let level = Level::new(installed.ok_or(LogError::Twice)?);
+    let (filter, handle) = reload::Layer::new(filter(&options.level)?);
+    let lines = fmt::layer().with_writer(stderr);
+    let lines = if options.format.is_json() {
+        lines.json().flatten_event(true).with_current_span(true).with_span_list(false).boxed()
+    } else {
+        lines.with_ansi(stderr().is_terminal()).boxed()
+    };
+    tracing_subscriber::registry().with(filter).with(lines).try_init().map_err(|_| LogError::Twice)?;
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let message = panic.payload_as_str().unwrap_or("no message");
         tracing::error!(place, message, "panic");
     }));
-    Ok(level)
+    Ok(Level::new(handle))
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::membership::room::{Room, takes_messages};
-use hub_node_runtime::groups::MessageGroup;
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{Rooms, Transport};
 use hub_storage::sqlite::Store;
 use tracing::{error, info, warn};
 
 use super::base::Base;
+use super::message_plane::MessageGroup;
 use crate::data_folder::DataFolder;
 use crate::telemetry::space;
 

@@ -6,7 +6,6 @@ use hub_core::control::State;
 use hub_core::error::code;
 use hub_core::port::Group;
 use hub_node_runtime::control_port::disk_check;
-use hub_node_runtime::groups::{message_proposals, open_messages};
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_runtime::worker::delivery::Handle;
 use hub_raft::{CopyCalls, Transport};
@@ -14,7 +13,7 @@ use hub_storage::sqlite::{self, Feed, StoreOptions, StorePorts};
 use tokio::sync::watch;
 
 use super::base::Base;
-use super::message_plane::MessagePlane;
+use super::message_plane::{MessageGroup, MessagePlane};
 use super::{disk, groups};
 use crate::coded::CodedError;
 use crate::data_folder::DataFolder;
@@ -49,7 +48,7 @@ pub async fn open(
     let mut options = groups::options(base, folder, Group::Messages);
     options.checkpoint_every = MESSAGE_ENTRIES;
     options.keep_entries = MESSAGE_ENTRIES;
-    let group = open_messages(options, machine, Arc::clone(&feed), transport, &base.registry).await?;
+    let group = MessageGroup::open(options, machine, transport, Some(feed.clone()), &base.registry).await?;
     groups::watch_failure(base, Group::Messages, &group);
     // The messages are often newer than the control state. If hub time were behind them, retries would not wait.
     base.clock.reach(reader.clock().await);
@@ -60,7 +59,7 @@ pub async fn open(
         log_surplus: Arc::new(move || log.surplus_log_bytes()),
         formats: Arc::new(move || state.borrow().formats),
         copies: Arc::new(CopyCalls::new(transport)),
-        replicator: message_proposals(&group),
+        replicator: Arc::new(group.clone()),
         reader,
         feed,
         clock: base.time(),

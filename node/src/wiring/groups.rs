@@ -10,7 +10,6 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{self, ClusterError, GroupStatus, Replicator, StateMachine};
 use hub_node_runtime::control_port::{Steered, StoreChecks};
-use hub_node_runtime::groups::{control_proposals, open_control};
 use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_runtime::worker::breaker;
 use hub_node_runtime::worker::delivery::Handle;
@@ -64,7 +63,7 @@ pub(super) async fn open(
     let built = tokio::task::spawn_blocking(move || memory.build::<Machine>()).await;
     let (machine, view) = built.map_err(|error| fault("control", &error))??;
     let options = options(base, folder, port::Group::Control);
-    let control = open_control(options, machine, transport, &base.registry).await?;
+    let control = ControlGroup::open(options, machine, transport, None, &base.registry).await?;
     watch_failure(base, port::Group::Control, &control);
     undo.push(control.clone().shutdown());
     let state = view.follow();
@@ -101,7 +100,7 @@ fn breakers(
     let ports = breaker::Ports {
         node,
         registry: state.clone(),
-        control: control_proposals(control),
+        control: Arc::new(control.clone()),
         clock: base.time(),
         ids: Arc::clone(&base.ids),
         metrics: base.registry.clone(),
@@ -154,7 +153,7 @@ impl Groups {
     /// Proposes control commands.
     #[must_use]
     pub fn proposals(&self) -> Arc<dyn Replicator<Command, Reply>> {
-        control_proposals(&self.control)
+        Arc::new(self.control.clone())
     }
 
     /// Leaves the groups and closes the logs.

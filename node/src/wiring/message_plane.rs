@@ -7,7 +7,11 @@ use hub_core::port::{
     AuditLog, BreakerCopies, DeliveryQueue, MessageStore, TransactionCopies, TransactionStore,
 };
 use hub_node_runtime::control_port::StoreChecks;
-use hub_node_runtime::groups::MessageGroup;
+use hub_raft::Group;
+use hub_storage::sqlite::SqliteMachine;
+
+/// The Raft group that stores messages on the nodes themselves.
+pub type MessageGroup = Group<SqliteMachine>;
 
 /// Stores copies of the state that the cluster has agreed on.
 pub struct Copies {

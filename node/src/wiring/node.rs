@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use hub_api::Leaving;
 use hub_core::control::State;
 use hub_core::error::code;
@@ -13,7 +14,6 @@ use hub_node_runtime::clock::{
     Follower, HubClock, PATIENCE, Sampler, SamplerMetrics, wait_for_date, wrong_clock,
 };
 use hub_node_runtime::control_port::{ControlPort, Led, LedGroups, Parts, follow, hand_over};
-use hub_node_runtime::groups::message_proposals;
 use hub_node_runtime::lifecycle::{Failure, OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_node_runtime::targets::Targets;
 use hub_node_runtime::worker::breaker_state::BreakerState;
@@ -342,7 +342,7 @@ fn keep_members(base: &Base, transport: &Transport, groups: &Groups, identity: &
     };
     let messages = groups.messages.group.as_ref();
     let keeper = options.build(transport, &groups.control, messages, &groups.view, groups.cluster.clone());
-    base.tasks.work(kind("membership"), keeper);
+    base.tasks.once(kind("membership"), |_| keeper.run().map(Ok));
 }
 
 /// The cluster as operators see it, and the groups whose leadership can be transferred.
@@ -356,11 +356,9 @@ fn control(
 ) -> (Arc<ControlPort>, LedGroups) {
     let led = LedGroups {
         control: led_group(base, Group::Control, &groups.control, &groups.proposals()),
-        messages: groups
-            .messages
-            .group
-            .as_ref()
-            .map(|group| led_group(base, Group::Messages, group, &message_proposals(group))),
+        messages: groups.messages.group.as_ref().map(|group| {
+            led_group(base, Group::Messages, group, &(Arc::new(group.clone()) as Arc<dyn Replicator<_, _>>))
+        }),
     };
     let port = Arc::new(ControlPort::new(Parts {
         node: transport.node(),

@@ -42,7 +42,6 @@ fn refused(reason: Reason, detail: impl Into<String>) -> pb::JoinReply {
 
 #[async_trait]
 impl Admission for Admitter {
-    #[inline] // rarely used
     async fn join(&self, mut request: pb::JoinRequest) -> pb::JoinReply {
         let transport = &self.control.core.transport;
         let cluster = id_from(&request.cluster);

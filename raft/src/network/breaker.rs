@@ -31,7 +31,6 @@ impl BreakerCalls {
 
 #[async_trait]
 impl BreakerNeighbours for BreakerCalls {
-    #[inline] // rarely used
     async fn window(&self, node: NodeId, service: &ServiceName, limit: Duration) -> Window {
         let client = self.0.inner.calls(node);
         let call = client.see_window(pb::WindowRequest { service: service.to_string() });
@@ -41,7 +40,6 @@ impl BreakerNeighbours for BreakerCalls {
         }
     }
 
-    #[inline] // rarely used
     async fn last_checks(
         &self,
         node: NodeId,

@@ -30,7 +30,6 @@ impl CopyCalls {
 
 #[async_trait]
 impl MessageCopies for CopyCalls {
-    #[inline] // rarely used
     async fn copy(&self, id: MessageId) -> Option<Record> {
         for (node, _) in self.0.inner.places() {
             if node == self.0.node() {

@@ -259,12 +259,10 @@ impl ClusterControl for ControlPort {
         })
     }
 
-    #[inline] // rarely used
     async fn quorum_without(&self, node: NodeId) -> Option<QuorumCheck> {
         without(&self.status_now().await, node)
     }
 
-    #[inline] // rarely used
     async fn transfer(
         &self,
         group: Group,
@@ -290,7 +288,6 @@ impl ClusterControl for ControlPort {
         led.steered.transfer(to, deadline).await
     }
 
-    #[inline] // rarely used
     async fn drain(&self, node: NodeId, deadline: Instant) -> Result<(), ClusterError> {
         if !self.parts.state.borrow().members.contains_key(&node) {
             return Err(ClusterError::NoNode);
@@ -310,12 +307,10 @@ impl ClusterControl for ControlPort {
         }
     }
 
-    #[inline] // rarely used
     async fn undrain(&self, node: NodeId, deadline: Instant) -> Result<(), ClusterError> {
         self.set_draining(node, false, deadline).await
     }
 
-    #[inline] // rarely used
     async fn remove(&self, node: NodeId, deadline: Instant) -> Result<(), ClusterError> {
         let status = self.status_now().await;
         let check = removal(&status, node).ok_or(ClusterError::NoNode)?;

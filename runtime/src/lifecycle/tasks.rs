@@ -131,12 +131,7 @@ impl Tasks {
 
     /// Starts a worker.
     pub fn work(&self, kind: TaskKind, worker: impl Work) {
-        self.run_work(kind, worker.run(self.tokens(kind.stage)));
-    }
-
-    /// Not generic, so that it is compiled in this crate.
-    fn run_work(&self, kind: TaskKind, work: BoxFuture<'static, ()>) {
-        self.run_once(kind, Box::pin(work.map(Ok)));
+        self.once(kind, |tokens| worker.run(tokens).map(Ok));
     }
 
     fn run_once(&self, kind: TaskKind, run: Run) {

@@ -88,7 +88,6 @@ impl BacklogGauges {
 #[async_trait]
 impl Work for BacklogGauges {
     /// Runs until `tokens.soft` is cancelled.
-    #[inline] // rarely used
     async fn run(self, tokens: Tokens) {
         let mut leadership = self.ports.leadership.clone();
         loop {

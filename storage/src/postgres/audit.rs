@@ -58,13 +58,11 @@ impl AuditLog for Store {
         settle::repeat(self.inner(), "writing the audit log", deadline, &mut false, query).await.map(drop)
     }
 
-    #[inline] // rarely used
     async fn page(&self, filter: &Filter, after: Option<Uuid>, limit: u32) -> Result<Page, StoreError> {
         let inner = self.inner();
         page(&inner.reads, filter, after, limit, inner.soon()).await.map_err(Fault::of_read)
     }
 
-    #[inline] // rarely used
     async fn forget(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError> {
         forget(&self.inner().work, retention, limit, deadline).await.map_err(Fault::of_read)
     }

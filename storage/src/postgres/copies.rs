@@ -108,7 +108,6 @@ fn failed(error: impl Into<StoreError>) -> CopyError {
 
 #[async_trait]
 impl BreakerCopies for Copies {
-    #[inline] // rarely used
     async fn write(
         &self,
         copies: Vec<BreakerCopy>,
@@ -140,7 +139,6 @@ impl BreakerCopies for Copies {
         Ok(())
     }
 
-    #[inline] // rarely used
     async fn finish(
         &self,
         kept: Option<Vec<ServiceName>>,
@@ -157,7 +155,6 @@ impl BreakerCopies for Copies {
     }
 
     /// The database may have lost rows, because it was restored or failed over to a standby that was behind.
-    #[inline] // rarely used
     async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, CopyError> {
         let query = || sqlx::query(LOOK).bind(revision.cast_signed()).bind(self.generation);
         let rows =

@@ -97,7 +97,6 @@ impl MessageStore for Store {
         list::list(&self.inner, filter, after, limit, deadline).await.map_err(Fault::of_read)
     }
 
-    #[inline] // rarely used
     async fn dead_groups(
         &self,
         target: Option<&ServiceName>,
@@ -108,22 +107,18 @@ impl MessageStore for Store {
         groups::dead_groups(&self.inner, target, visible_to, most, deadline).await.map_err(Fault::of_read)
     }
 
-    #[inline] // rarely used
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
         operator::cancel(&self.inner, id, deadline).await
     }
 
-    #[inline] // rarely used
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         operator::replay(&self.inner, id, deadline).await
     }
 
-    #[inline] // rarely used
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         operator::discard(&self.inner, id, deadline).await
     }
 
-    #[inline] // rarely used
     async fn hasten(
         &self,
         target: &ServiceName,
@@ -150,7 +145,6 @@ impl MessageStore for Store {
         claim::waits(&self.inner, self.inner.soon()).await.map_err(Fault::of_read)
     }
 
-    #[inline] // rarely used
     async fn sweep(
         &self,
         registered: &(dyn for<'t> Fn(&'t ServiceName) -> bool + Send + Sync),
@@ -161,7 +155,6 @@ impl MessageStore for Store {
         sweep::sweep(&self.inner, registered, retention, limit, deadline).await
     }
 
-    #[inline] // rarely used
     async fn dead_letter_sizes(
         &self,
         target: &ServiceName,
@@ -173,7 +166,6 @@ impl MessageStore for Store {
             .map_err(Fault::of_read)
     }
 
-    #[inline] // rarely used
     async fn drop_dead_letters(
         &self,
         surplus: Surplus,

@@ -151,7 +151,6 @@ fn failed(fault: &Fault) -> CopyError {
 
 #[async_trait]
 impl BreakerCopies for Copies {
-    #[inline] // rarely used
     async fn write(
         &self,
         copies: Vec<BreakerCopy>,
@@ -170,7 +169,6 @@ impl BreakerCopies for Copies {
         Ok(())
     }
 
-    #[inline] // rarely used
     async fn finish(
         &self,
         kept: Option<Vec<ServiceName>>,
@@ -193,7 +191,6 @@ impl BreakerCopies for Copies {
         self.run("finish", revision, last, deadline).await.map(drop)
     }
 
-    #[inline] // rarely used
     async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, CopyError> {
         let look = self.look(&[], revision, deadline).await?;
         let own = (self.redis.generation(), revision);

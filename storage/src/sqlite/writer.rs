@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use hub_core::codec::Command as _;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Line, Record};
@@ -144,24 +143,22 @@ impl Writer {
         Ok(Self { state: Arc::new(Mutex::new(state)), progress, steps: TaskTracker::new() })
     }
 
-    /// Applies entries. They become visible when anyone reads. The future is boxed, so that it is compiled in this crate.
-    pub(super) fn apply<'a>(
-        &'a self,
+    /// Applies entries. They become visible when anyone reads.
+    pub(super) async fn apply(
+        &self,
         node: NodeId,
         entries: Vec<Entry<Command>>,
-        mark: &'a AppliedMark,
-    ) -> BoxFuture<'a, Result<Applied, Fault>> {
-        Box::pin(async move {
-            let mut state = Arc::clone(&self.state).lock_owned().await;
-            state.begin_step()?;
-            let applied = state.apply(node, entries, mark).await?;
-            state.end_step();
-            if state.set.is_worth_writing() {
-                // The replies need not wait. If this fails, the next apply reports it.
-                drop(self.start(state, Step::Write));
-            }
-            Ok(applied)
-        })
+        mark: &AppliedMark,
+    ) -> Result<Applied, Fault> {
+        let mut state = Arc::clone(&self.state).lock_owned().await;
+        state.begin_step()?;
+        let applied = state.apply(node, entries, mark).await?;
+        state.end_step();
+        if state.set.is_worth_writing() {
+            // The replies need not wait. If this fails, the next apply reports it.
+            drop(self.start(state, Step::Write));
+        }
+        Ok(applied)
     }
 
     /// The newest time of any applied entry.

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
 use tokio::process::{Child, Command};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -81,13 +80,10 @@ pub(super) async fn puts(
     rate
 }
 
-/// Boxed, so that the load is compiled and optimised here, not in the crate that awaits it.
-fn measure(clients: &mut [Client], duration: Duration) -> LocalBoxFuture<'_, Result<f64, Error>> {
-    Box::pin(async move {
-        ready(clients).await?;
-        let outcome = Load { duration, rate: None }.run(clients).await?;
-        Ok(outcome.units as f64 / outcome.elapsed.as_secs_f64().max(f64::EPSILON))
-    })
+async fn measure(clients: &mut [Client], duration: Duration) -> Result<f64, Error> {
+    ready(clients).await?;
+    let outcome = Load { duration, rate: None }.run(clients).await?;
+    Ok(outcome.units as f64 / outcome.elapsed.as_secs_f64().max(f64::EPSILON))
 }
 
 fn member(

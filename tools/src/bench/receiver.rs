@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use futures::future::LocalBoxFuture;
 use http_body_util::{BodyExt as _, Full};
 use hub_core::transaction::Call;
 use hyper::body::Incoming;
@@ -49,9 +48,8 @@ impl Receiver {
     ///
     /// # Errors
     /// When it cannot listen.
-    // Boxed, so that it is compiled and optimised here, not in the crate that awaits it.
-    pub fn start(host: IpAddr, ledger: Arc<SharedLedger>) -> LocalBoxFuture<'static, Result<Self, Error>> {
-        Box::pin(Self::start_holding(host, ledger, watch::channel(false).1))
+    pub async fn start(host: IpAddr, ledger: Arc<SharedLedger>) -> Result<Self, Error> {
+        Self::start_holding(host, ledger, watch::channel(false).1).await
     }
 
     /// The same, but while `held` is true, deliveries get no answer and are not recorded.

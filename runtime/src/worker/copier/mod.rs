@@ -60,18 +60,14 @@ struct Done {
     finished: u64,
 }
 
-// One for each subject: a generic one would be compiled in the crate that starts it.
 #[async_trait]
-impl Work for Copier<Breakers> {
-    async fn run(self, tokens: Tokens) {
-        self.copy_until(tokens).await;
-    }
-}
-
-#[async_trait]
-impl Work for Copier<Transactions> {
-    async fn run(self, tokens: Tokens) {
-        self.copy_until(tokens).await;
+impl<S: Subject> Work for Copier<S> {
+    /// Runs until `tokens.soft` is cancelled. The next leader copies the rest.
+    async fn run(mut self, tokens: Tokens) {
+        tokio::select! {
+            () = tokens.soft.cancelled() => {}
+            () = self.copy_on() => {}
+        }
     }
 }
 
@@ -80,14 +76,6 @@ impl<S: Subject> Copier<S> {
     #[must_use]
     pub const fn new(ports: Ports<S>) -> Self {
         Self { ports, done: None, fails: false }
-    }
-
-    /// Runs until `tokens.soft` is cancelled. The next leader copies the rest.
-    async fn copy_until(mut self, tokens: Tokens) {
-        tokio::select! {
-            () = tokens.soft.cancelled() => {}
-            () = self.copy_on() => {}
-        }
     }
 
     async fn copy_on(&mut self) {

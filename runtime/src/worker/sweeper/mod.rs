@@ -128,7 +128,6 @@ pub struct Sweeper {
 #[async_trait]
 impl Work for Sweeper {
     /// Runs until `tokens.soft` is cancelled.
-    #[inline] // rarely used
     async fn run(self, tokens: Tokens) {
         let Self { sweeps, dead_letters } = self;
         let (dead, logged) = unbounded_channel();

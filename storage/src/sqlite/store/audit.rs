@@ -22,12 +22,10 @@ impl AuditLog for Store {
         }
     }
 
-    #[inline] // rarely used
     async fn page(&self, filter: &Filter, after: Option<Uuid>, limit: u32) -> Result<Page, StoreError> {
         Ok(self.inner.ports.reader.audits(filter, after, limit).await?)
     }
 
-    #[inline] // rarely used
     async fn forget(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError> {
         let Some(term) = self.inner.leads() else { return Ok(false) };
         let before = self.inner.ports.clock.now().minus(retention);

@@ -195,7 +195,6 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.list(filter, after, limit).await?)
     }
 
-    #[inline] // rarely used
     async fn dead_groups(
         &self,
         target: Option<&ServiceName>,
@@ -205,7 +204,6 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.dead_groups(target, visible_to, most).await?)
     }
 
-    #[inline] // rarely used
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
         match self.inner.propose(Command::Cancel(id), deadline).await? {
             Reply::Cancelled(outcome) => Ok(outcome),
@@ -213,7 +211,6 @@ impl MessageStore for Store {
         }
     }
 
-    #[inline] // rarely used
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         match self.inner.propose(Command::Replay(id), deadline).await? {
             Reply::DeadLetter(outcome) => Ok(outcome),
@@ -221,7 +218,6 @@ impl MessageStore for Store {
         }
     }
 
-    #[inline] // rarely used
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         match self.inner.propose(Command::Discard(id), deadline).await? {
             Reply::DeadLetter(outcome) => Ok(outcome),
@@ -229,7 +225,6 @@ impl MessageStore for Store {
         }
     }
 
-    #[inline] // rarely used
     async fn hasten(
         &self,
         target: &ServiceName,
@@ -293,7 +288,6 @@ impl MessageStore for Store {
         }
     }
 
-    #[inline] // rarely used
     async fn dead_letter_sizes(
         &self,
         target: &ServiceName,
@@ -303,7 +297,6 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.dead_letter_sizes(target, before, limit).await?)
     }
 
-    #[inline] // rarely used
     async fn drop_dead_letters(
         &self,
         surplus: Surplus,
