@@ -6,7 +6,7 @@ use tracing_subscriber::filter::{Directive, ParseError};
 /// Libraries that log too much at `info`. An error of `lapin` is a lost connection, and one of `openraft` is a stop or a
 /// change of leader: the hub itself logs what an operator must know about both.
 const QUIET: &str = "openraft=off,h2=warn,hyper=warn,tonic=warn,tower=warn,sqlx=warn,raft_log=error,chunked_wal=error,\
-     lapin=off";
+     lapin=off,rustls=warn";
 
 /// The filter for a level such as `debug` or `warn,hub_raft=debug`. What it does not name is logged at `info`, and libraries stay
 /// quiet.
@@ -18,7 +18,7 @@ pub fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     EnvFilter::builder().parse(format!("info,{QUIET},{}", directives.join(",")))
 }
 
-/// The program is built without lines at `trace`. A filter that asked for them would print advice for programmers into the log.
+/// At `trace`, libraries log the bytes that they send and receive, with credentials and the content of messages.
 fn at_most_debug(directive: &str) -> String {
     let whole = directive.parse::<Directive>().map(|parsed| parsed.to_string()).unwrap_or_default();
     whole.strip_suffix("trace").map_or_else(|| directive.to_owned(), |rest| format!("{rest}debug"))
@@ -32,6 +32,8 @@ mod tests {
     fn a_quiet_library_speaks_when_it_is_named() {
         let filter = |level| filter(level).unwrap().to_string();
         assert!(filter("info").contains("lapin=off"));
+        assert!(filter("debug").contains("rustls=warn"));
+        assert!(filter("info,rustls=debug").contains("rustls=debug"));
         assert!(!filter("info,lapin=error").contains("lapin=off"));
     }
 

@@ -158,8 +158,7 @@ fn what_examples_need_stays_out_of_the_program() -> anyhow::Result<()> {
 }
 
 /// Dependencies that only generated code uses, or that are listed only to turn on their features.
-const UNNAMED: [(&str, &str); 4] =
-    [("hub-raft", "tonic-prost"), ("hub-api", "flate2"), ("message-hub", "log"), ("message-hub", "tracing")];
+const UNNAMED: [(&str, &str); 2] = [("hub-raft", "tonic-prost"), ("hub-api", "flate2")];
 
 #[test]
 fn every_dependency_is_named_by_its_crate() -> anyhow::Result<()> {
