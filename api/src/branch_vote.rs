@@ -5,8 +5,7 @@ use std::sync::Arc;
 use hub_core::id::{BranchId, ServiceName};
 use hub_core::transaction::{Branch, Vote};
 use serde::Serialize;
-
-use crate::schema::ToSchema;
+use utoipa::ToSchema;
 
 /// One participant's vote.
 #[derive(Clone, Debug, Serialize, ToSchema)]

@@ -14,25 +14,29 @@ use hub_core::error::code;
 use hub_core::port::{CheckStatus, Readiness};
 use prometheus::{Encoder, TextEncoder};
 use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
-use crate::operations::{operation, operations};
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 
 /// How long to wait before checking again whether the node is ready.
 const RETRY: Duration = Duration::from_secs(1);
 
-operations! {
-    frequent: [livez, readyz, health, metrics],
-    rare: [],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(livez))
+        .routes(routes!(readyz))
+        .routes(routes!(health))
+        .routes(routes!(metrics))
 }
 
 /// Is the process alive?
 ///
 /// Depends on nothing else: after a failure, restart the process.
-#[operation(
+#[utoipa::path(
     get,
     path = "/livez",
     operation_id = "livez",
@@ -47,7 +51,7 @@ async fn livez() -> &'static str {
 ///
 /// A node is ready when it has caught up, or can serve from the last known state, but not while it drains. The first line is
 /// `ok` or `degraded`; with `verbose`, a line for each check follows.
-#[operation(
+#[utoipa::path(
     get,
     path = "/readyz",
     operation_id = "readyz",
@@ -125,7 +129,7 @@ pub struct CheckView {
 /// Show this node's health
 ///
 /// A summary for users. The status is always 200; load balancers use `/readyz`.
-#[operation(
+#[utoipa::path(
     get,
     path = "/health",
     operation_id = "health",
@@ -153,7 +157,7 @@ async fn health(State(hub): State<Arc<Hub>>) -> Json<HealthReport> {
 /// Metrics
 ///
 /// In Prometheus' text format.
-#[operation(
+#[utoipa::path(
     get,
     path = "/metrics",
     operation_id = "metrics",

@@ -12,13 +12,12 @@ mod hub;
 pub mod json;
 mod load;
 mod metrics;
-mod operations;
 mod options;
+mod parameters;
 pub mod problem;
 mod received;
 mod request_log;
 mod router;
-mod schema;
 mod server;
 mod startup;
 mod swagger;
@@ -34,8 +33,6 @@ pub use router::{document, router};
 pub use server::{Server, ServerOptions};
 pub use startup::{Reason, serve_startup};
 
-// They generate `openapi.json`.
+// It generates `openapi.json`.
 #[cfg(test)]
 mod openapi;
-#[cfg(test)]
-mod parameters;

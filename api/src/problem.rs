@@ -11,10 +11,10 @@ use hub_core::error::{CATALOGUE, Code, Explanation, FieldError, code};
 use hub_core::transaction::{Outcome, Status, Transaction, TransactionId};
 use serde::Serialize;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use crate::branch_vote::BranchVote;
 use crate::challenge::challenge;
-use crate::schema::ToSchema;
 
 /// The media type of problems.
 pub const PROBLEM_JSON: &str = "application/problem+json";

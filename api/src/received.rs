@@ -3,8 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-
-use crate::schema::ToSchema;
+use utoipa::ToSchema;
 
 /// A message, as its target gets it.
 #[derive(Clone, Debug, PartialEq, Deserialize, ToSchema)]

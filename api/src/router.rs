@@ -34,20 +34,11 @@ const FORM_FACTOR: usize = 10;
 const FORM_REST: usize = 256 << 10;
 
 /// The router for the whole API.
-// Inline, so that `v1::routes` is compiled in the crate that calls it.
-#[inline]
 pub fn router(hub: Arc<Hub>) -> Router {
-    around(v1::routes(), hub)
-}
-
-/// Adds the routes outside `/api`, and the layers.
-#[inline(never)]
-fn around(calls: Router<Arc<Hub>>, hub: Arc<Hub>) -> Router {
     let version = hub.options.get().version.clone();
     let served = Arc::new(LazyLock::new(move || Document::new(&version)));
     let serve = |State(hub): State<Arc<Hub>>, parts: Parts| async move { served.answer(&hub, &parts) };
-    let router = calls
-        .merge(health::routes(""))
+    let router = Router::from(v1::routes().merge(health::routes()))
         .route("/", get(home))
         .route("/openapi.json", get(serve))
         .merge(swagger::routes().layer(from_fn_with_state(Arc::clone(&hub), while_open)))

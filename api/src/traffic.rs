@@ -7,8 +7,7 @@ use hub_core::id::ServiceName;
 use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
 use serde::Serialize;
-
-use crate::schema::ToSchema;
+use utoipa::ToSchema;
 
 /// Samples for an hour, each a minute after the one before.
 const SAMPLES: usize = 61;

@@ -60,7 +60,7 @@ fn described() -> utoipa::openapi::OpenApi {
         .build();
     let components = document.components.get_or_insert_default();
     components.add_security_scheme("token", SecurityScheme::Http(scheme));
-    v1::describe(document.merge_from(health::Operations::openapi()))
+    document.merge_from(health::routes().merge(v1::routes()).into_openapi())
 }
 
 #[test]

@@ -11,23 +11,23 @@ use hub_core::audit::{Filter, Record};
 use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::control::{HUB_CONSISTENCY, word};
 use super::message::read_fault;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
-use crate::operations::{operation, operations};
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 
 const DEFAULT_LIMIT: u32 = 50;
 const MAX_LIMIT: u32 = 500;
 const TIME: &str = "a time as in 2026-11-23T08:55:00Z";
 
-operations! {
-    frequent: [],
-    rare: [list],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new().routes(routes!(list))
 }
 
 /// One action by an operator.
@@ -78,9 +78,9 @@ pub struct AuditPage {
 /// or `ACTION.refused` if not. If neither follows, the outcome is unknown. While the message store does not answer, operators
 /// can still act, but only the node's log records it. What a service does for itself is listed only if it concerns an
 /// operator's decision.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/audit",
+    path = "/api/v1/audit",
     operation_id = "listAudit",
     tag = "audit",
     params(

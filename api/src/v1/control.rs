@@ -20,7 +20,7 @@ use hub_core::id::{RequestId, ServiceName};
 use hub_core::port::Consistency;
 use hub_core::registry::Service;
 
-use super::prefix::PREFIX;
+use super::PREFIX;
 use crate::extract::{Caller, Params, no_condition, refuse_body, request_id};
 use crate::hub::Hub;
 use crate::problem::Problem;

@@ -15,22 +15,25 @@ use hub_core::id::MessageId;
 use hub_core::message::{Filter, Status};
 use hub_core::port::DeadLetterOutcome;
 use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
 use super::control::Change;
-#[cfg(test)]
 use super::message::{MessagePage, MessageView};
 use super::message::{READERS, changeable, conflict, find, id_view, list_query, page_answer, read_fault};
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
-use crate::operations::{operation, operations};
-#[cfg(test)]
 use crate::parameters::{Freshness, HubReason};
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 
-operations! {
-    frequent: [],
-    rare: [list, groups::groups, get, discard, replay],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(list))
+        .routes(routes!(groups::groups))
+        .routes(routes!(get))
+        .routes(routes!(discard))
+        .routes(routes!(replay))
 }
 
 /// A dead letter that was sent again or discarded.
@@ -48,9 +51,9 @@ pub struct DeadLetterView {
 ///
 /// Newest message first, without attempts. Lists may lag slightly behind writes. A page may hold fewer than `limit` messages
 /// although more follow (large messages, rare matches): only a null `next_cursor` marks the end.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/dead-letters",
+    path = "/api/v1/dead-letters",
     operation_id = "listDeadLetters",
     tag = "dead letters",
     params(
@@ -77,9 +80,9 @@ async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -
 }
 
 /// Show a dead letter
-#[operation(
+#[utoipa::path(
     get,
-    path = "/dead-letters/{id}",
+    path = "/api/v1/dead-letters/{id}",
     operation_id = "getDeadLetter",
     tag = "dead letters",
     params(
@@ -111,9 +114,9 @@ fn no_dead_letter() -> Problem {
 /// Send a dead letter again
 ///
 /// The message keeps its id and its attempts; `retry_count` starts again. Refused if the message has expired.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/dead-letters/{id}/replay",
+    path = "/api/v1/dead-letters/{id}/replay",
     operation_id = "replayDeadLetter",
     tag = "dead letters",
     params(
@@ -149,9 +152,9 @@ async fn replay(
 }
 
 /// Discard a dead letter
-#[operation(
+#[utoipa::path(
     delete,
-    path = "/dead-letters/{id}",
+    path = "/api/v1/dead-letters/{id}",
     operation_id = "discardDeadLetter",
     tag = "dead letters",
     params(

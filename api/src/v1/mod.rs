@@ -9,7 +9,6 @@ pub mod job;
 pub mod message;
 pub mod overview;
 mod page;
-mod prefix;
 pub mod service;
 pub(crate) mod session;
 pub mod transaction;
@@ -17,30 +16,27 @@ pub(crate) mod watch;
 
 use std::sync::Arc;
 
-use axum::Router;
-
-pub(crate) use prefix::PREFIX;
+use utoipa_axum::router::OpenApiRouter;
 
 use crate::hub::Hub;
 
-/// Lists the areas of the API once, for both the router and the OpenAPI document.
-macro_rules! areas {
-    ($($area:ident),+) => {
-        /// All calls.
-        pub(crate) fn routes() -> Router<Arc<Hub>> {
-            Router::new()$(.merge($area::routes(PREFIX)))+
-        }
+/// The prefix of every path of this version.
+pub(crate) const PREFIX: &str = "/api/v1";
 
-        /// Adds all calls to an OpenAPI document.
-        #[cfg(test)]
-        pub(crate) fn describe(document: utoipa::openapi::OpenApi) -> utoipa::openapi::OpenApi {
-            use utoipa::OpenApi as _;
-            document$(.nest(PREFIX, $area::Operations::openapi()))+
-        }
-    };
+/// All calls, with their descriptions.
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .merge(message::routes())
+        .merge(dead_letter::routes())
+        .merge(job::routes())
+        .merge(service::routes())
+        .merge(circuit_breaker::routes())
+        .merge(transaction::routes())
+        .merge(audit::routes())
+        .merge(cluster::routes())
+        .merge(overview::routes())
+        .merge(session::routes())
 }
-
-areas!(message, dead_letter, job, service, circuit_breaker, transaction, audit, cluster, overview, session);
 
 #[cfg(test)]
 mod tests;

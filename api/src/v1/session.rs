@@ -11,17 +11,17 @@ use axum::response::{IntoResponse, Response};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
 use crate::auth::Access;
 use crate::extract::{Caller, MAX_TOKEN, Params, bearer, refuse_body, session_cookie};
 use crate::hub::Hub;
-use crate::operations::{operation, operations};
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 
-operations! {
-    frequent: [],
-    rare: [who, sign_in, sign_out],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new().routes(routes!(who)).routes(routes!(sign_in)).routes(routes!(sign_out))
 }
 
 /// Who calls, and what they may do.
@@ -42,9 +42,9 @@ pub(super) struct SessionView {
 /// Show who calls
 ///
 /// The rights of the token that the call carries.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/session",
+    path = "/api/v1/session",
     operation_id = "getSession",
     tag = "sessions",
     responses((status = 200, description = "The caller.", body = SessionView)),
@@ -67,9 +67,9 @@ async fn who(
 ///
 /// Puts the token into a cookie that scripts cannot read. From then on, pages that this hub serves can leave the token out, as
 /// `EventSource` has to. The cookie has the token's rights, and ends with it.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/session",
+    path = "/api/v1/session",
     operation_id = "signIn",
     tag = "sessions",
     responses((status = 204, description = "Signed in.", headers(
@@ -96,9 +96,9 @@ async fn sign_in(
 /// Sign out
 ///
 /// Removes the cookie. The token itself stays valid until it ends.
-#[operation(
+#[utoipa::path(
     delete,
-    path = "/session",
+    path = "/api/v1/session",
     operation_id = "signOut",
     tag = "sessions",
     responses((status = 204, description = "Signed out.", headers(

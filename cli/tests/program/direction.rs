@@ -14,9 +14,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("base2histogram", &[]),
     ("hub-raft", &["hub-core", "hub-tls"]),
     ("hub-storage", &["hub-core", "hub-tls", "hub-storage", "hub-test-servers"]),
-    ("hub-api-macros", &[]),
     // Tests compare the document with what services get.
-    ("hub-api", &["hub-api-macros", "hub-core", "hub-tls", "hub-outbound"]),
+    ("hub-api", &["hub-core", "hub-tls", "hub-outbound"]),
     // It calls the API like any other client.
     ("hub-console", &[]),
     ("hub-outbound", &["hub-core", "hub-tls"]),

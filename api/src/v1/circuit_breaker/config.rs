@@ -9,16 +9,12 @@ use hub_core::breaker::Config;
 use hub_core::control::BreakerChange;
 use hub_core::error::{FieldError, code};
 
-#[cfg(test)]
 use super::input::BreakerConfigInput;
 use super::operate::{operated, order, propose, reason};
-#[cfg(test)]
 use super::view::BreakerDetail;
 use crate::extract::{Params, read_order};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::RepeatKey;
 use crate::problem::Problem;
 use crate::v1::control::{Change, read};
@@ -27,9 +23,9 @@ use crate::v1::control::{Change, read};
 ///
 /// Replaces all its settings, including those from the service's registration. Nodes keep the calls they have counted, and
 /// judge them by the new settings. To guard against concurrent changes, send the epoch in `If-Match`.
-#[operation(
+#[utoipa::path(
     put,
-    path = "/circuit-breakers/{service}/config",
+    path = "/api/v1/circuit-breakers/{service}/config",
     operation_id = "configureBreaker",
     tag = "circuit breakers",
     params(

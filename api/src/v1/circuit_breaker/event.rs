@@ -5,9 +5,9 @@ use std::sync::Arc;
 use hub_core::breaker::{Mode, Record, Transition, Who, Why};
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::view::{ModeView, StateView};
-use crate::schema::ToSchema;
 
 /// Why a breaker changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]

@@ -2,8 +2,7 @@
 //! mistake is reported.
 
 use serde::Serialize;
-
-use crate::schema::ToSchema;
+use utoipa::ToSchema;
 
 /// Why to set a mode, and for how long.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

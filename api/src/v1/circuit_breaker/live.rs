@@ -10,10 +10,10 @@ use hub_core::outlier::Cooldown;
 use hub_core::port::Window;
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::view::{CauseView, CountsView};
 use crate::hub::Hub;
-use crate::schema::ToSchema;
 
 /// How long to wait for other nodes: the call must answer promptly even while a node is down.
 const ANSWER: Duration = Duration::from_millis(500);

@@ -9,6 +9,11 @@ mod read;
 mod view;
 mod watch;
 
+use std::sync::Arc;
+
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
 pub(super) use config::{settings, told};
 pub use event::{BreakerEvent, BreakerEvents, EventSource, EventWhy};
 pub use input::{BreakerConfigInput, ModeInput, ResetInput};
@@ -21,20 +26,18 @@ pub use view::{
 };
 pub use watch::BreakersWatch;
 
-use crate::operations::operations;
+use crate::hub::Hub;
 
-operations! {
-    frequent: [],
-    rare: [
-        read::list,
-        watch::watch,
-        read::get,
-        read::events,
-        operate::reset,
-        operate::force_open,
-        operate::force_close,
-        operate::observe,
-        operate::auto,
-        config::configure,
-    ],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(read::list))
+        .routes(routes!(watch::watch))
+        .routes(routes!(read::get))
+        .routes(routes!(read::events))
+        .routes(routes!(operate::reset))
+        .routes(routes!(operate::force_open))
+        .routes(routes!(operate::force_close))
+        .routes(routes!(operate::observe))
+        .routes(routes!(operate::auto))
+        .routes(routes!(config::configure))
 }

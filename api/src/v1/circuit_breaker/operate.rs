@@ -15,17 +15,13 @@ use hub_core::id::ServiceName;
 use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
 
-#[cfg(test)]
 use super::input::{ModeInput, ResetInput};
 use super::live::resting;
 use super::read::{detail, record};
-#[cfg(test)]
 use super::view::BreakerDetail;
 use crate::extract::{Params, if_match, is_bare, read_order, refuse_untyped, service_name};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::RepeatKey;
 use crate::problem::Problem;
 use crate::v1::control::{Change, mark, submit, tag, unexpected, write_down};
@@ -95,9 +91,9 @@ pub(crate) async fn end_rests(hub: &Hub, change: &Change, service: &ServiceName)
 ///
 /// The breaker closes, returns to mode `auto`, and its counters are zeroed. Instances that asked for a pause get deliveries
 /// again.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/circuit-breakers/{service}/reset",
+    path = "/api/v1/circuit-breakers/{service}/reset",
     operation_id = "resetBreaker",
     tag = "circuit breakers",
     params(
@@ -128,9 +124,9 @@ pub(super) async fn reset(
 ///
 /// No deliveries go out; messages wait, and use up no attempts. When the mode ends, a probe decides whether the breaker
 /// closes.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/circuit-breakers/{service}/force-open",
+    path = "/api/v1/circuit-breakers/{service}/force-open",
     operation_id = "forceBreakerOpen",
     tag = "circuit breakers",
     params(
@@ -156,9 +152,9 @@ pub(super) async fn force_open(
 /// Hold a circuit breaker closed
 ///
 /// All deliveries go out, whatever nodes see.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/circuit-breakers/{service}/force-close",
+    path = "/api/v1/circuit-breakers/{service}/force-close",
     operation_id = "forceBreakerClosed",
     tag = "circuit breakers",
     params(
@@ -184,9 +180,9 @@ pub(super) async fn force_close(
 /// Observe a circuit breaker without effect
 ///
 /// All deliveries go out. The breaker only records in its events when it would have opened.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/circuit-breakers/{service}/observe",
+    path = "/api/v1/circuit-breakers/{service}/observe",
     operation_id = "observeBreaker",
     tag = "circuit breakers",
     params(
@@ -212,9 +208,9 @@ pub(super) async fn observe(
 /// Return a circuit breaker to automatic mode
 ///
 /// The cluster decides again, from what its nodes see. A breaker that was held open is probed before it closes.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/circuit-breakers/{service}/auto",
+    path = "/api/v1/circuit-breakers/{service}/auto",
     operation_id = "setBreakerAuto",
     tag = "circuit breakers",
     params(

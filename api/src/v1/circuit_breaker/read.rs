@@ -16,8 +16,6 @@ use super::view::{BreakerDetail, BreakerPage, BreakerView, StateView};
 use crate::edge::InMotion;
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::control::{Seen, read, tag};
@@ -44,9 +42,9 @@ pub(super) fn record(state: &control::State, name: &ServiceName) -> Arc<Record> 
 /// List circuit breakers
 ///
 /// One for each registered service, by name.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/circuit-breakers",
+    path = "/api/v1/circuit-breakers",
     operation_id = "listBreakers",
     tag = "circuit breakers",
     params(
@@ -112,9 +110,9 @@ pub(super) async fn detail(
 /// Show a circuit breaker
 ///
 /// The state agreed by the cluster, its reason, each node's view, and the backlog.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/circuit-breakers/{service}",
+    path = "/api/v1/circuit-breakers/{service}",
     operation_id = "getBreaker",
     tag = "circuit breakers",
     params(
@@ -143,9 +141,9 @@ pub(super) async fn get(
 /// Show a circuit breaker's history
 ///
 /// Its last 100 changes, newest first: when, why, and by whom.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/circuit-breakers/{service}/events",
+    path = "/api/v1/circuit-breakers/{service}/events",
     operation_id = "listBreakerEvents",
     tag = "circuit breakers",
     params(

@@ -8,9 +8,9 @@ use hub_core::id::{NodeId, ServiceName};
 use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::live::WindowView;
-use crate::schema::ToSchema;
 
 /// The state of a breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]

@@ -12,14 +12,13 @@ use hub_core::id::ServiceName;
 use hub_core::port::Clock;
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::read::{READERS, wanted_state};
 use super::view::{BreakerView, StateView};
 use crate::extract::{Caller, HalfClose, Params};
 use crate::hub::{Hub, Part};
-use crate::operations::operation;
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 use crate::v1::watch::{Query, Watched, watch as answer};
 
 /// The breakers that have ever changed and match the filter, at one log index.
@@ -76,9 +75,9 @@ impl Watched for Breakers {
 /// breaker has changed since. Otherwise it answers on the next change, or with the same list when `wait` is over. Send the
 /// answer's `index` with the next call, to any node. With `Accept: text/event-stream`, each change is an event `breakers`
 /// with the same content. Its `id` is the index; to resume, send it as `Last-Event-ID`.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/circuit-breakers/watch",
+    path = "/api/v1/circuit-breakers/watch",
     operation_id = "watchBreakers",
     tag = "circuit breakers",
     params(

@@ -16,8 +16,6 @@ use hub_core::port::BackupError;
 
 use crate::extract::Params;
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::Change;
@@ -46,9 +44,9 @@ impl From<BackupError> for Problem {
 /// One file with everything that was acknowledged before the call, for `message-hub backup verify` and `restore`. It holds
 /// the signing secrets of all services: protect it like a password. The hub sends the file while creating it, at a limited
 /// rate; verify it after the download.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/cluster/backup",
+    path = "/api/v1/cluster/backup",
     operation_id = "backUpCluster",
     tag = "cluster",
     params(HubReason),

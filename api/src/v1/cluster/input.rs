@@ -1,8 +1,7 @@
 //! Request bodies from operators, as the OpenAPI document describes them.
 
 use serde::Serialize;
-
-use crate::schema::ToSchema;
+use utoipa::ToSchema;
 
 /// Which node to drain.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

@@ -8,25 +8,28 @@ mod resume;
 mod upgrade;
 mod view;
 
+use std::sync::Arc;
+
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
 pub use input::{DrainInput, TransferInput};
 pub use view::{
     ClusterView, DrainView, GroupView, GroupsView, NodeView, QuorumView, ResumeView, StandstillView,
     TransferView, UpgradeView,
 };
 
-use crate::operations::operations;
+use crate::hub::Hub;
 
-operations! {
-    frequent: [],
-    rare: [
-        read::status,
-        read::quorum,
-        operate::drain,
-        operate::undrain,
-        operate::transfer,
-        operate::remove,
-        backup::save,
-        resume::resume,
-        upgrade::finish,
-    ],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(read::status))
+        .routes(routes!(read::quorum))
+        .routes(routes!(operate::drain))
+        .routes(routes!(operate::undrain))
+        .routes(routes!(operate::transfer))
+        .routes(routes!(operate::remove))
+        .routes(routes!(backup::save))
+        .routes(routes!(resume::resume))
+        .routes(routes!(upgrade::finish))
 }

@@ -10,14 +10,11 @@ use hub_core::access::Scope;
 use hub_core::id::NodeId;
 use hub_core::port::{ClusterError, Group};
 
-#[cfg(test)]
 use super::input::{DrainInput, TransferInput};
 use super::view::{DrainView, TransferView};
 use crate::extract::{Params, is_bare, no_condition, read_body, refuse_untyped};
 use crate::hub::Hub;
 use crate::json;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::Change;
@@ -29,9 +26,9 @@ const MAX_BODY: usize = 16 << 10;
 ///
 /// The node takes no more deliveries, hands over its leaderships and becomes unready, but keeps answering requests. The call
 /// returns when the node leads nothing.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/cluster/drain",
+    path = "/api/v1/cluster/drain",
     operation_id = "drainNode",
     tag = "cluster",
     params(HubReason),
@@ -48,9 +45,9 @@ pub(super) async fn drain(
 }
 
 /// End a node's drain
-#[operation(
+#[utoipa::path(
     post,
-    path = "/cluster/undrain",
+    path = "/api/v1/cluster/undrain",
     operation_id = "undrainNode",
     tag = "cluster",
     params(HubReason),
@@ -87,9 +84,9 @@ async fn set_draining(
 /// Hand over a leadership
 ///
 /// The call returns when another node leads.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/cluster/transfer-leader",
+    path = "/api/v1/cluster/transfer-leader",
     operation_id = "transferLeader",
     tag = "cluster",
     params(HubReason),
@@ -121,9 +118,9 @@ pub(super) async fn transfer(
 ///
 /// The node leaves the cluster for good and cannot rejoin. If it leads, it hands over first. Refused if the cluster would
 /// lose its majority.
-#[operation(
+#[utoipa::path(
     delete,
-    path = "/cluster/members/{id}",
+    path = "/api/v1/cluster/members/{id}",
     operation_id = "removeNode",
     tag = "cluster",
     params(

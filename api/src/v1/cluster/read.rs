@@ -11,7 +11,6 @@ use hub_core::id::NodeId;
 use super::view::{ClusterView, QuorumView};
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
-use crate::operations::operation;
 use crate::problem::Problem;
 
 /// Scopes that may read the cluster.
@@ -20,9 +19,9 @@ const READERS: [Scope; 2] = [Scope::ServicesRead, Scope::ClusterAdmin];
 /// Show the cluster
 ///
 /// Nodes, groups, their leaders and log positions, as the answering node knows them.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/cluster",
+    path = "/api/v1/cluster",
     operation_id = "getCluster",
     tag = "cluster",
     responses((status = 200, description = "The cluster.", body = ClusterView)),
@@ -42,9 +41,9 @@ pub(super) async fn status(
 }
 
 /// Check whether a node can be stopped
-#[operation(
+#[utoipa::path(
     get,
-    path = "/cluster/quorum",
+    path = "/api/v1/cluster/quorum",
     operation_id = "checkQuorum",
     tag = "cluster",
     params(("without" = u64, Query, description = "The node to stop.")),

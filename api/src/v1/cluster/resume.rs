@@ -11,8 +11,6 @@ use hub_core::control::Command;
 use super::view::ResumeView;
 use crate::extract::Params;
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::Change;
@@ -22,9 +20,9 @@ use crate::v1::control::Change;
 /// The cluster then delivers messages and checks the health of services again. Has no effect if the cluster was not restored,
 /// or was resumed before. Transactions that were open in the backup stay paused: start
 /// their participants, then resume transactions.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/cluster/resume",
+    path = "/api/v1/cluster/resume",
     operation_id = "resumeCluster",
     tag = "cluster",
     params(HubReason),

@@ -12,8 +12,6 @@ use hub_core::error::code;
 use super::view::UpgradeView;
 use crate::extract::Params;
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::Change;
@@ -22,9 +20,9 @@ use crate::v1::control::Change;
 ///
 /// The nodes then also write formats that only their new version can read, so no node can go back to the previous version.
 /// Until then, every node can. Has no effect if the upgrade is already finished.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/cluster/upgrade/finish",
+    path = "/api/v1/cluster/upgrade/finish",
     operation_id = "finishUpgrade",
     tag = "cluster",
     params(HubReason),

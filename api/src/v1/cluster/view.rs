@@ -6,10 +6,10 @@ use hub_core::control::Formats;
 use hub_core::port::{CheckStatus, ClusterStatus, GroupStatus, NodeStatus, Trouble};
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::health::CheckView;
-use crate::schema::ToSchema;
 
 /// The cluster, as one node knows it.
 #[derive(Debug, Serialize, ToSchema)]

@@ -9,12 +9,11 @@ use hub_core::id::MessageId;
 use hub_core::message::DeadGroup;
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
-use crate::operations::operation;
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 use crate::v1::message::{NAME, read_fault, visible_to};
 
 /// Limit on the dead letters counted, which bounds the time an answer takes.
@@ -96,9 +95,9 @@ pub(super) fn cause(params: &mut Params) -> (Option<DeadReason>, Option<Arc<str>
 ///
 /// By service, reason and error, so that you see what went wrong before you look at single messages. Counts the newest 10,000
 /// dead letters; may lag slightly behind writes.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/dead-letters/groups",
+    path = "/api/v1/dead-letters/groups",
     operation_id = "groupDeadLetters",
     tag = "dead letters",
     params(("service" = Option<String>, Query, description = "For this target.")),

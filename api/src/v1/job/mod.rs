@@ -8,26 +8,30 @@ mod preview;
 mod read;
 mod view;
 
+use std::sync::Arc;
+
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
 pub use view::{JobFilter, JobInput, JobPage, JobPreview, JobView};
 
 use hub_core::error::code;
 use hub_core::job::{Action, Job, JobId};
 
-use crate::operations::operations;
 use crate::problem::Problem;
 
-operations! {
-    frequent: [],
-    rare: [
-        operate::begin_with_letters,
-        read::list_of_letters,
-        operate::begin_with_messages,
-        read::list_of_messages,
-        read::get_of_letters,
-        operate::stop_with_letters,
-        read::get_of_messages,
-        operate::stop_with_messages,
-    ],
+use crate::hub::Hub;
+
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(operate::begin_with_letters))
+        .routes(routes!(read::list_of_letters))
+        .routes(routes!(operate::begin_with_messages))
+        .routes(routes!(read::list_of_messages))
+        .routes(routes!(read::get_of_letters))
+        .routes(routes!(operate::stop_with_letters))
+        .routes(routes!(read::get_of_messages))
+        .routes(routes!(operate::stop_with_messages))
 }
 
 /// The messages that a job is about. Each kind has its own calls.

@@ -16,12 +16,9 @@ use hub_core::job::{Action, Job, Order};
 use super::parse::{Giver, order};
 use super::preview::preview;
 use super::{About, JobView, job_id};
-#[cfg(test)]
 use super::{JobInput, JobPreview};
 use crate::extract::{Params, no_condition, read_body};
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::{HubReason, RepeatKey};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
@@ -35,9 +32,9 @@ const MAX_BODY: usize = 128 << 10;
 /// The job takes the dead letters that match and died before it began, newest first, and each only once. It survives the end
 /// of any node. It fills at most half of the space that scheduled messages leave in a target's backlog, and waits for room
 /// with the rest. With `dry_run`, the answer is 200 with the number of matches and the newest of them, and nothing changes.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/dead-letters/jobs",
+    path = "/api/v1/dead-letters/jobs",
     operation_id = "startDeadLetterJob",
     tag = "dead letters",
     params(
@@ -63,9 +60,9 @@ pub(super) async fn begin_with_letters(
 ///
 /// `cancel` takes messages that wait, `resend` sends messages that have ended again as new ones; `resent_from` in their
 /// metadata is the old id. Otherwise as for dead letters.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/messages/jobs",
+    path = "/api/v1/messages/jobs",
     operation_id = "startMessageJob",
     tag = "messages",
     params(
@@ -145,9 +142,9 @@ fn job(changed: Changed) -> Result<Arc<Job>, Problem> {
 /// Stop a job on dead letters
 ///
 /// It finishes what it has begun, about a second's worth; the rest stays as it is. A job that has ended is shown as it ended.
-#[operation(
+#[utoipa::path(
     delete,
-    path = "/dead-letters/jobs/{id}",
+    path = "/api/v1/dead-letters/jobs/{id}",
     operation_id = "stopDeadLetterJob",
     tag = "dead letters",
     params(
@@ -169,9 +166,9 @@ pub(super) async fn stop_with_letters(
 /// Stop a job on messages
 ///
 /// It finishes what it has begun, about a second's worth; the rest stays as it is. A job that has ended is shown as it ended.
-#[operation(
+#[utoipa::path(
     delete,
-    path = "/messages/jobs/{id}",
+    path = "/api/v1/messages/jobs/{id}",
     operation_id = "stopMessageJob",
     tag = "messages",
     params(

@@ -11,8 +11,6 @@ use hub_core::control::Refusal;
 use super::{About, JobPage, JobView, job_id};
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::control::read;
@@ -20,9 +18,9 @@ use crate::v1::control::read;
 /// List the jobs on dead letters
 ///
 /// Those that run, and the last ones that ended, newest first. The hub remembers the last 100 jobs.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/dead-letters/jobs",
+    path = "/api/v1/dead-letters/jobs",
     operation_id = "listDeadLetterJobs",
     tag = "dead letters",
     params(Freshness),
@@ -39,9 +37,9 @@ pub(super) async fn list_of_letters(
 /// List the jobs on messages
 ///
 /// Those that run, and the last ones that ended, newest first. The hub remembers the last 100 jobs.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/messages/jobs",
+    path = "/api/v1/messages/jobs",
     operation_id = "listMessageJobs",
     tag = "messages",
     params(Freshness),
@@ -66,9 +64,9 @@ async fn list(hub: &Hub, caller: &Caller, mut params: Params, about: About) -> R
 }
 
 /// Show a job on dead letters
-#[operation(
+#[utoipa::path(
     get,
-    path = "/dead-letters/jobs/{id}",
+    path = "/api/v1/dead-letters/jobs/{id}",
     operation_id = "getDeadLetterJob",
     tag = "dead letters",
     params(
@@ -87,9 +85,9 @@ pub(super) async fn get_of_letters(
 }
 
 /// Show a job on messages
-#[operation(
+#[utoipa::path(
     get,
-    path = "/messages/jobs/{id}",
+    path = "/api/v1/messages/jobs/{id}",
     operation_id = "getMessageJob",
     tag = "messages",
     params(

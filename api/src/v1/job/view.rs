@@ -6,8 +6,8 @@ use hub_core::id::MessageId;
 use hub_core::job::{Choice, Job, Order};
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::schema::ToSchema;
 use crate::v1::message::MessageView;
 
 /// A job for many messages. The fields are parsed one by one, so that every mistake is reported.

@@ -14,8 +14,8 @@ use hub_core::message::NewMessage;
 use hub_core::port::{AcceptMode, StoreError};
 use serde::Serialize;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
-#[cfg(test)]
 use super::BatchInput;
 use super::batch_body::{split_json, split_lines};
 use super::join::attach_taken;
@@ -26,9 +26,7 @@ use crate::extract::{Caller, Media, Params, Trace, idempotency_key, read_body};
 use crate::hub::Hub;
 use crate::json;
 use crate::load::Worth;
-use crate::operations::operation;
 use crate::problem::{self, Problem};
-use crate::schema::ToSchema;
 
 /// The error for an atomic batch with messages of different transactions.
 const MIXED: &str = "must belong to the same transaction, all or none of them, to be atomic";
@@ -39,9 +37,9 @@ const MIXED: &str = "must belong to the same transaction, all or none of them, t
 /// accepted or none. Each message counts under the rate limits. If the caller exceeds its limit, the whole batch is refused
 /// (429); if a target's limit is exceeded, only the messages for that target. With an `Idempotency-Key`, message `i` has the
 /// key `{key}#{i}`, unless it brings its own.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/messages/batch",
+    path = "/api/v1/messages/batch",
     operation_id = "sendMessages",
     tag = "messages",
     params(

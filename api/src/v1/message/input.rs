@@ -3,8 +3,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-
-use crate::schema::ToSchema;
+use utoipa::ToSchema;
 
 /// A message to send.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

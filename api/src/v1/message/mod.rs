@@ -13,6 +13,11 @@ mod two_phase;
 mod view;
 mod waiting;
 
+use std::sync::Arc;
+
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
 pub use batch::{BatchItem, BatchView};
 pub use input::{BatchInput, CheckInput, MessageInput};
 pub use send::AcceptedView;
@@ -27,9 +32,15 @@ pub(super) use read::{changeable, conflict, find, read_fault};
 pub(super) use send::REPLAYED;
 pub(super) use view::{id_view, page_answer, preview_answer};
 
-use crate::operations::operations;
+use crate::hub::Hub;
 
-operations! {
-    frequent: [send::send, read::list, batch::send_batch, read::get, two_phase::confirm, two_phase::discard],
-    rare: [read::cancel],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(send::send))
+        .routes(routes!(read::list))
+        .routes(routes!(batch::send_batch))
+        .routes(routes!(read::get))
+        .routes(routes!(two_phase::confirm))
+        .routes(routes!(two_phase::discard))
+        .routes(routes!(read::cancel))
 }

@@ -18,13 +18,10 @@ use uuid::Uuid;
 
 use super::filter::{READERS, list_query};
 use super::view::{CancelledView, id_view, page_answer, waiting_view};
-#[cfg(test)]
 use super::view::{MessagePage, MessageView};
 use super::waiting::{HeldBy, joined, obstacle, waiting_for};
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::resting;
@@ -115,9 +112,9 @@ pub(super) fn no_message() -> Problem {
 /// Show a message
 ///
 /// Includes its attempts. Every node shows a message by its id as soon as the sender has the answer.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/messages/{id}",
+    path = "/api/v1/messages/{id}",
     operation_id = "getMessage",
     tag = "messages",
     params(
@@ -221,9 +218,9 @@ async fn keep_ended(hub: &Hub, record: &Record) {
 ///
 /// Newest first, without attempts. Lists may lag slightly behind writes. A page may hold fewer than `limit` messages although
 /// more follow (large messages, rare matches): only a null `next_cursor` marks the end.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/messages",
+    path = "/api/v1/messages",
     operation_id = "listMessages",
     tag = "messages",
     params(
@@ -259,9 +256,9 @@ pub(super) async fn list(
 ///
 /// Possible only while no node has claimed it for delivery. A `held` message cannot be cancelled: its sender or its
 /// transaction decides. `may_have_arrived: false` guarantees that the target never gets the message.
-#[operation(
+#[utoipa::path(
     delete,
-    path = "/messages/{id}",
+    path = "/api/v1/messages/{id}",
     operation_id = "cancelMessage",
     tag = "messages",
     params(("id" = String, Path, description = "The message's id.", format = "uuid")),

@@ -20,8 +20,8 @@ use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use serde::Serialize;
+use utoipa::ToSchema;
 
-#[cfg(test)]
 use super::MessageInput;
 use super::join::{attach, tie, within_transaction};
 use super::rate::pass;
@@ -31,9 +31,7 @@ use crate::extract::{Caller, Params, Trace, fingerprint, idempotency_key, read_b
 use crate::hub::{Hub, describe};
 use crate::json;
 use crate::load::Worth;
-use crate::operations::operation;
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 use crate::v1::PREFIX;
 use crate::v1::transaction::may_send_in;
 
@@ -50,9 +48,9 @@ const BODY_SLACK: usize = 64 << 10;
 /// limits, like every valid and permitted message. Messages refused by a limit do not count.
 ///
 /// With a `transaction_id`, the message is `held`, and delivered only if that transaction commits.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/messages",
+    path = "/api/v1/messages",
     operation_id = "sendMessage",
     tag = "messages",
     params(

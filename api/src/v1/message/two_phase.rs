@@ -17,7 +17,6 @@ use super::read::{conflict, find, hold, no_message, read_fault, recorded};
 use super::view::HeldView;
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
-use crate::operations::operation;
 use crate::problem::Problem;
 use crate::v1::control::Change;
 
@@ -25,9 +24,9 @@ use crate::v1::control::Change;
 ///
 /// Call this when the sender's own work is done: the hub then delivers the message, which was sent with `?hold=true`. It is
 /// safe to repeat the call.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/messages/{id}/confirm",
+    path = "/api/v1/messages/{id}/confirm",
     operation_id = "confirmMessage",
     tag = "messages",
     params(("id" = String, Path, description = "The message's id.", format = "uuid")),
@@ -53,9 +52,9 @@ pub(super) async fn confirm(
 ///
 /// Call this when the sender's own work was not done: the hub then drops the message, which was sent with `?hold=true`. It is
 /// safe to repeat the call.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/messages/{id}/discard",
+    path = "/api/v1/messages/{id}/discard",
     operation_id = "discardMessage",
     tag = "messages",
     params(("id" = String, Path, description = "The message's id.", format = "uuid")),

@@ -12,11 +12,11 @@ use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
+use utoipa::ToSchema;
 
 use super::waiting::{WaitingFor, given_up};
 use crate::extract::Caller;
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 use crate::v1::control::{HUB_CONSISTENCY, word};
 
 /// A message with its current state.

@@ -9,8 +9,7 @@ use hub_core::registry::{Pause, PauseCause};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use serde::Serialize;
-
-use crate::schema::ToSchema;
+use utoipa::ToSchema;
 
 /// The error class of an attempt whose node did not report how it ended.
 const LEASE_EXPIRED: &str = "lease_expired";

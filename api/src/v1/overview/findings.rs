@@ -12,8 +12,8 @@ use hub_core::port::{Backlog, Check, ClusterStatus, NodeStatus, Readiness, Troub
 use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service};
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::schema::ToSchema;
 use crate::v1::message::{WaitingFor, held_open, obstacle};
 use crate::v1::service::ServiceStatus;
 

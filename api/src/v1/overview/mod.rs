@@ -15,14 +15,15 @@ use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Status};
 use hub_core::port::{Backlog, Check, CheckStatus, ClusterStatus, Consistency, Readiness, StoreError};
 use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
 use self::findings::{Finding, Seen, find, of_retries, seems_whole, sort};
 use super::control::read;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
-use crate::operations::{operation, operations};
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 use crate::traffic::MinuteView;
 
 /// Maximum number of findings shown.
@@ -34,9 +35,8 @@ const MOST_RETRIES: usize = 20;
 /// How many messages of a service are examined to find the one that was answered with 410.
 const MOST_GONE: u32 = 20;
 
-operations! {
-    frequent: [],
-    rare: [overview],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new().routes(routes!(overview))
 }
 
 /// The whole hub at a glance.
@@ -86,9 +86,9 @@ impl MessageCounts {
 /// Show what is wrong
 ///
 /// One finding for each cause, with its next step. Also the number of messages, and the traffic of the last hour.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/overview",
+    path = "/api/v1/overview",
     operation_id = "getOverview",
     tag = "cluster",
     responses((status = 200, description = "The overview.", body = OverviewView)),

@@ -19,14 +19,11 @@ use hub_core::registry::{CheckKind, MAX_INSTANCES, MAX_SERVICES, Service};
 use super::command::ServiceRequest;
 use super::headers;
 use super::heartbeat::registered_again;
-#[cfg(test)]
 use super::input::RegistrationInput;
 use super::parse::{self, Parsed};
 use super::view::{RegisteredView, ServiceView};
 use crate::extract::{Expected, Params, if_match, only_new, read_body, refuse_body, service_name};
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::{HubReason, RepeatKey};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
@@ -44,9 +41,9 @@ const DRAIN_LOOK: Duration = Duration::from_millis(100);
 /// Registering again is idempotent, and changes what differs; instances that are not named stay. A registration without any
 /// settings leaves those of the service as they are; one with settings replaces them all. `If-Match` with a revision guards
 /// an update. `secret` is shown only in the answer that made it.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/services/register",
+    path = "/api/v1/services/register",
     operation_id = "registerService",
     tag = "services",
     params(
@@ -264,9 +261,9 @@ pub(super) fn fresh_secret(hub: &Hub) -> Arc<str> {
 ///
 /// If a service removes itself, an operator's pause, maintenance and breaker settings apply again when it registers. A removal
 /// with the scope `cluster:admin` ends them.
-#[operation(
+#[utoipa::path(
     delete,
-    path = "/services/{name}",
+    path = "/api/v1/services/{name}",
     operation_id = "deregisterService",
     tag = "services",
     params(
@@ -341,9 +338,9 @@ async fn drained(hub: &Hub, service: &ServiceName, deadline: Instant) -> Result<
 ///
 /// If a service removes an instance that an operator put into maintenance, the instance is under maintenance again when it
 /// registers.
-#[operation(
+#[utoipa::path(
     delete,
-    path = "/services/{name}/instances/{id}",
+    path = "/api/v1/services/{name}/instances/{id}",
     operation_id = "deregisterInstance",
     tag = "services",
     params(

@@ -10,9 +10,9 @@ use hub_core::port::CheckResult;
 use hub_core::registry::{CheckKind, Health, Instance, Pause, Service};
 use hub_core::time::Timestamp;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::last_checks::LastChecks;
-use crate::schema::ToSchema;
 
 /// Health of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]

@@ -15,7 +15,6 @@ use hub_core::port::HeartbeatError;
 use super::change::owned;
 use crate::extract::Params;
 use crate::hub::Hub;
-use crate::operations::operation;
 use crate::problem::Problem;
 use crate::v1::control::Change;
 
@@ -28,9 +27,9 @@ const HEARD: Duration = Duration::from_secs(1);
 /// Send one every `interval_s`, to any node, if the service's health check is of kind `ttl`. After `unhealthy` intervals
 /// without a heartbeat, the instance becomes critical. One heartbeat makes it healthy again. On HUB-1307, register the
 /// instance again.
-#[operation(
+#[utoipa::path(
     put,
-    path = "/services/{name}/instances/{id}/heartbeat",
+    path = "/api/v1/services/{name}/instances/{id}/heartbeat",
     operation_id = "heartbeatInstance",
     tag = "services",
     params(

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
-
-use crate::schema::ToSchema;
+use utoipa::ToSchema;
 
 /// A service to register, or to update. `{"name", "url"}` is enough.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

@@ -19,8 +19,6 @@ use super::view::{BacklogView, RoutesView, ServicePage, ServiceView};
 use crate::edge::InMotion;
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::resting;
@@ -65,9 +63,9 @@ impl Filter {
 }
 
 /// List services
-#[operation(
+#[utoipa::path(
     get,
-    path = "/services",
+    path = "/api/v1/services",
     operation_id = "listServices",
     tag = "services",
     params(
@@ -107,9 +105,9 @@ async fn page<T>(
 }
 
 /// Show a service
-#[operation(
+#[utoipa::path(
     get,
-    path = "/services/{name}",
+    path = "/api/v1/services/{name}",
     operation_id = "getService",
     tag = "services",
     params(
@@ -155,9 +153,9 @@ async fn one(
 /// List a service's available instances
 ///
 /// The instances that may get deliveries, without those that are critical or under maintenance.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/services/{name}/routes",
+    path = "/api/v1/services/{name}/routes",
     operation_id = "getServiceRoutes",
     tag = "services",
     params(
@@ -179,9 +177,9 @@ pub(super) async fn routes(
 /// Show a service's health
 ///
 /// Each instance is checked by one node, which `checked_by` names. It is asked for the last result.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/services/{name}/health",
+    path = "/api/v1/services/{name}/health",
     operation_id = "getServiceHealth",
     tag = "services",
     params(
@@ -203,9 +201,9 @@ pub(super) async fn health(
 }
 
 /// List the health of all services
-#[operation(
+#[utoipa::path(
     get,
-    path = "/services/health",
+    path = "/api/v1/services/health",
     operation_id = "listServiceHealth",
     tag = "services",
     params(
@@ -230,9 +228,9 @@ pub(super) async fn health_of_all(
 /// Show a service's backlog
 ///
 /// The numbers come from counters, which may lag slightly behind writes. An unregistered service can have a backlog, too.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/services/{name}/backlog",
+    path = "/api/v1/services/{name}/backlog",
     operation_id = "getServiceBacklog",
     tag = "services",
     params(("name" = String, Path, description = "The service's name.")),

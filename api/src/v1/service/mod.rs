@@ -14,6 +14,11 @@ mod probe;
 mod view;
 mod watch;
 
+use std::sync::Arc;
+
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
 pub(super) use health_view::ServiceStatus;
 pub use health_view::{
     HealthSummary, HealthSummaryPage, InstanceCheck, InstanceHealth, InstanceRest, ServiceHealth,
@@ -28,20 +33,24 @@ pub use view::{
 };
 pub use watch::{ServiceChanges, ServicesWatch};
 
-use crate::operations::operations;
+use crate::hub::Hub;
 
-operations! {
-    frequent: [change::register, list::list, watch::watch, list::get, list::routes, heartbeat::heartbeat],
-    rare: [
-        list::health_of_all,
-        change::deregister,
-        list::health,
-        list::backlog,
-        operate::pause,
-        operate::resume,
-        operate::rotate_secret,
-        probe::test,
-        change::deregister_instance,
-        operate::maintenance,
-    ],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(change::register))
+        .routes(routes!(list::list))
+        .routes(routes!(watch::watch))
+        .routes(routes!(list::get))
+        .routes(routes!(list::routes))
+        .routes(routes!(heartbeat::heartbeat))
+        .routes(routes!(list::health_of_all))
+        .routes(routes!(change::deregister))
+        .routes(routes!(list::health))
+        .routes(routes!(list::backlog))
+        .routes(routes!(operate::pause))
+        .routes(routes!(operate::resume))
+        .routes(routes!(operate::rotate_secret))
+        .routes(routes!(probe::test))
+        .routes(routes!(change::deregister_instance))
+        .routes(routes!(operate::maintenance))
 }

@@ -12,14 +12,11 @@ use hub_core::id::ServiceName;
 
 use super::change::{bare, fresh_secret, instance_id, mark_changed, owned};
 use super::command::ServiceRequest;
-#[cfg(test)]
 use super::input::MaintenanceInput;
 use super::view::{SecretView, ServiceView};
 use crate::extract::{Params, if_match, read_body};
 use crate::hub::Hub;
 use crate::json;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::{HubReason, RepeatKey};
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::end_rests;
@@ -31,9 +28,9 @@ const MAX_BODY: usize = 16 << 10;
 /// Pause deliveries
 ///
 /// The hub still accepts messages for the service, and they wait. Attempts in progress are finished.
-#[operation(
+#[utoipa::path(
     put,
-    path = "/services/{name}/pause",
+    path = "/api/v1/services/{name}/pause",
     operation_id = "pauseService",
     tag = "services",
     params(
@@ -57,9 +54,9 @@ pub(super) async fn pause(
 ///
 /// Instances that asked to be left alone get deliveries at once, too. Ending an operator's pause needs the scope
 /// `cluster:admin`.
-#[operation(
+#[utoipa::path(
     put,
-    path = "/services/{name}/resume",
+    path = "/api/v1/services/{name}/resume",
     operation_id = "resumeService",
     tag = "services",
     params(
@@ -116,9 +113,9 @@ fn show(hub: &Hub, change: &Change, changed: Changed) -> Result<Response, Proble
 ///
 /// An instance under maintenance gets no deliveries, whatever the checks say. Ending a maintenance that an operator began needs
 /// the scope `cluster:admin`.
-#[operation(
+#[utoipa::path(
     put,
-    path = "/services/{name}/instances/{id}/maintenance",
+    path = "/api/v1/services/{name}/instances/{id}/maintenance",
     operation_id = "setInstanceMaintenance",
     tag = "services",
     params(
@@ -163,9 +160,9 @@ fn read_maintenance(body: &[u8]) -> Result<bool, Problem> {
 /// Change the signing secret
 ///
 /// Deliveries are signed with the new secret at once. For another 24 hours, they are also signed with the previous ones.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/services/{name}/secret/rotate",
+    path = "/api/v1/services/{name}/secret/rotate",
     operation_id = "rotateServiceSecret",
     tag = "services",
     params(

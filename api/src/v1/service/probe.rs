@@ -19,7 +19,6 @@ use super::change::owned;
 use super::view::TestView;
 use crate::extract::{Params, Trace};
 use crate::hub::Hub;
-use crate::operations::operation;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::resting;
 use crate::v1::control::{Change, no_service};
@@ -40,9 +39,9 @@ const LOOK: Duration = Duration::from_millis(25);
 /// failed test leaves no dead letter, and no answer to it holds back other messages. If the circuit breaker is open, all
 /// instances asked for a pause, or an answer 410 has paused the service, the message is still sent, but not stored. Nothing is
 /// sent while an operator has paused the service.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/services/{name}/test",
+    path = "/api/v1/services/{name}/test",
     operation_id = "testService",
     tag = "services",
     params(("name" = String, Path, description = "The service's name.")),

@@ -12,10 +12,10 @@ use hub_core::registry::{CheckKind, Instance, Service};
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use super::headers;
 use super::health_view::{HealthView, ServicePause, ServiceStatus};
-use crate::schema::ToSchema;
 use crate::v1::circuit_breaker::BreakerSettings;
 use crate::v1::message::AttemptView;
 

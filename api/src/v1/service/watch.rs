@@ -11,6 +11,7 @@ use hub_core::hash::StableHash;
 use hub_core::id::ServiceName;
 use hub_core::registry::Service;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::health_view::ServiceStatus;
 use super::list::{Filter, READERS};
@@ -18,9 +19,7 @@ use super::view::ServiceView;
 use crate::events::wants_stream;
 use crate::extract::{Caller, HalfClose, Params};
 use crate::hub::{Hub, Part};
-use crate::operations::operation;
 use crate::problem::Problem;
-use crate::schema::ToSchema;
 use crate::v1::watch::{Query, Watched, watch as answer};
 
 /// The services that match the filter, at one log index.
@@ -114,9 +113,9 @@ impl Watched for Services {
 /// text/event-stream`, each change is an event `services` with the same content. Its `id` is the index; to resume, send it as
 /// `Last-Event-ID`. With `changes=true`, later events are called `changes` and have only what has changed. When a stream resumes
 /// and something has changed, it begins with the whole list again.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/services/watch",
+    path = "/api/v1/services/watch",
     operation_id = "watchServices",
     tag = "services",
     params(

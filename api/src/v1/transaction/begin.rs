@@ -17,15 +17,12 @@ use hub_core::transaction::{Asked, Begin, KEPT, Outcome, Refused, Status, Transa
 
 use super::decide::{committed, propose};
 use super::find::{Found, SCOPES};
-#[cfg(test)]
 use super::input::TransactionInput;
 use super::parse::{self, Said, refuse_unfit};
 use super::view::BegunView;
-#[cfg(test)]
 use super::view::DecidedView;
 use crate::extract::{Params, Trace, idempotency_key, no_condition, read_any_body};
 use crate::hub::Hub;
-use crate::operations::operation;
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::control::{Change, submit, tag};
@@ -36,9 +33,9 @@ use crate::v1::message::{REPLAYED, Sending, join, read_fault};
 /// With `mode=one_shot`, the transaction is prepared and committed in the same call, which answers like `commit`. With an
 /// `Idempotency-Key`, the request can be repeated safely: the same key and body refer to the same transaction, for at least 7
 /// days after its end.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions",
+    path = "/api/v1/transactions",
     operation_id = "beginTransaction",
     tag = "transactions",
     params(

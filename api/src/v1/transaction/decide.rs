@@ -18,7 +18,6 @@ use super::view::{DecidedView, PreparedView, SplitView, why};
 use crate::branch_vote::BranchVote;
 use crate::extract::{Params, if_match, refuse_body, transaction_id};
 use crate::hub::Hub;
-use crate::operations::operation;
 use crate::problem::Problem;
 use crate::v1::control::{Change, submit};
 
@@ -142,9 +141,9 @@ async fn asked(
 ///
 /// Asks the participants to vote; after that, no one else can join. If all vote yes, they stay prepared for 30 s: commit
 /// within that time. It is safe to repeat the call.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions/{id}/prepare",
+    path = "/api/v1/transactions/{id}/prepare",
     operation_id = "prepareTransaction",
     tag = "transactions",
     params(
@@ -178,9 +177,9 @@ pub(super) async fn prepare(
 /// One that is active is prepared first. 200: all participants were told; `phase2` says whether all of them followed. 202: it
 /// is committed for good, and some participants are still to be told; the hub does that however long it takes. Repeating it
 /// is safe, also after a 504.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions/{id}/commit",
+    path = "/api/v1/transactions/{id}/commit",
     operation_id = "commitTransaction",
     tag = "transactions",
     params(
@@ -209,9 +208,9 @@ pub(super) async fn commit(
 ///
 /// 200: all participants were told; `phase2` says whether all of them followed. 202: it is rolled back for good, and some
 /// participants are still to be told. Repeating it is safe.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions/{id}/rollback",
+    path = "/api/v1/transactions/{id}/rollback",
     operation_id = "rollBackTransaction",
     tag = "transactions",
     params(("id" = String, Path, description = "The transaction's id.", format = "uuid")),

@@ -3,8 +3,8 @@
 
 use serde::Serialize;
 use serde_json::Value;
+use utoipa::ToSchema;
 
-use crate::schema::ToSchema;
 use crate::v1::message::MessageInput;
 
 /// A transaction to begin. Participants and messages may also join later.

@@ -6,8 +6,7 @@ use hub_core::id::{BranchId, ServiceName};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Outcome, Pause, Status, Transaction, TransactionId};
 use serde::Serialize;
-
-use crate::schema::ToSchema;
+use utoipa::ToSchema;
 
 /// A transaction in a list.
 #[derive(Debug, Serialize, ToSchema)]

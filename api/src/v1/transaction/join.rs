@@ -15,7 +15,6 @@ use hub_core::transaction::{MAX_BRANCHES, MAX_OWN_METADATA_BYTES, Participant, T
 use super::begin::mark_repeat;
 use super::decide::{propose, steer};
 use super::find::{Found, SCOPES, find, not_active, not_renewable, require_owner, require_visible};
-#[cfg(test)]
 use super::input::{AttachInput, EnlistInput, RenewInput};
 use super::parse::{self, refuse_unfit};
 use super::view::{AttachedView, BegunView};
@@ -24,7 +23,6 @@ use crate::extract::{
 };
 use crate::hub::Hub;
 use crate::json::{self, Reader};
-use crate::operations::operation;
 use crate::problem::Problem;
 use crate::v1::control::{Change, tag};
 use crate::v1::message::{AcceptedView, Sending, join};
@@ -78,9 +76,9 @@ fn shown_to(caller: &Caller, hub: &Hub, mut found: Found) -> Result<Response, Pr
 ///
 /// Possible while the transaction is active. The caller that began it may add any registered service; a service may add
 /// itself. It is safe to repeat the call.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions/{id}/participants",
+    path = "/api/v1/transactions/{id}/participants",
     operation_id = "enlistParticipants",
     tag = "transactions",
     params(("id" = String, Path, description = "The transaction's id.", format = "uuid")),
@@ -143,9 +141,9 @@ fn may_enlist<'a>(
 /// Possible while the transaction is active. Adds all messages or none. They are `held` on stable storage, and delivered only
 /// if the transaction commits. With an `Idempotency-Key`, the request can be repeated safely. For a single message, `POST
 /// /messages` with a `transaction_id` does the same.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions/{id}/messages",
+    path = "/api/v1/transactions/{id}/messages",
     operation_id = "attachMessages",
     tag = "transactions",
     params(
@@ -208,9 +206,9 @@ pub(super) async fn attach(
 /// Give a transaction more time
 ///
 /// Restarts the timeout of an active transaction.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions/{id}/renew",
+    path = "/api/v1/transactions/{id}/renew",
     operation_id = "renewTransaction",
     tag = "transactions",
     params(("id" = String, Path, description = "The transaction's id.", format = "uuid")),

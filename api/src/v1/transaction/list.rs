@@ -16,8 +16,6 @@ use super::find::{SCOPES, visible};
 use super::item::{PauseView, TransactionItem, TransactionPage};
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::control::read;
@@ -83,9 +81,9 @@ fn needs_person(transaction: &Transaction, state: &control::State, term: u64) ->
 ///
 /// Those that have not ended, did within about a minute, or need a person; oldest first. Others are still shown by their id.
 /// Without `cluster:admin`: those that the caller began, and its own part of those that it takes part in.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/transactions",
+    path = "/api/v1/transactions",
     operation_id = "listTransactions",
     tag = "transactions",
     params(

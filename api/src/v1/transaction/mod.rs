@@ -13,6 +13,11 @@ mod read;
 mod view;
 mod waiting;
 
+use std::sync::Arc;
+
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
 pub use input::{AttachInput, EnlistInput, ParticipantInput, RenewInput, ResolveInput, TransactionInput};
 pub use item::{PauseView, PausedView, TransactionItem, TransactionPage};
 pub use view::{
@@ -24,19 +29,21 @@ pub use crate::branch_vote::BranchVote;
 
 pub(super) use find::{Found, find, may_send_in};
 
-use crate::operations::operations;
+use crate::hub::Hub;
 
-operations! {
-    frequent: [
-        begin::begin,
-        read::get,
-        read::outcome,
-        join::enlist,
-        join::attach,
-        join::renew,
-        decide::prepare,
-        decide::commit,
-        decide::roll_back,
-    ],
-    rare: [list::list, operate::pause, operate::resume, operate::resolve],
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(begin::begin))
+        .routes(routes!(read::get))
+        .routes(routes!(read::outcome))
+        .routes(routes!(join::enlist))
+        .routes(routes!(join::attach))
+        .routes(routes!(join::renew))
+        .routes(routes!(decide::prepare))
+        .routes(routes!(decide::commit))
+        .routes(routes!(decide::roll_back))
+        .routes(routes!(list::list))
+        .routes(routes!(operate::pause))
+        .routes(routes!(operate::resume))
+        .routes(routes!(operate::resolve))
 }

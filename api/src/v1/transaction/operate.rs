@@ -16,7 +16,6 @@ use hub_core::transaction::{End, MAX_TEXT_BYTES, Refused, Transaction};
 
 use super::decide::propose;
 use super::find::find;
-#[cfg(test)]
 use super::input::ResolveInput;
 use super::item::PausedView;
 use super::join::read;
@@ -24,8 +23,6 @@ use super::view::BranchView;
 use crate::extract::{Params, no_condition, transaction_id};
 use crate::hub::Hub;
 use crate::json::Reader;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::HubReason;
 use crate::problem::Problem;
 use crate::v1::control::{Change, mark};
@@ -34,9 +31,9 @@ use crate::v1::control::{Change, mark};
 ///
 /// For one that was told the decision and did not follow it. The decision stays as it is: the hub only stops calling the
 /// participant, and shows it no more as one that needs a person. Repeating it is safe.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions/{id}/participants/{branch}/resolve",
+    path = "/api/v1/transactions/{id}/participants/{branch}/resolve",
     operation_id = "resolveBranch",
     tag = "transactions",
     params(
@@ -122,9 +119,9 @@ fn note(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
 /// Pause all transactions
 ///
 /// Until they are resumed, participants are not called, and no undecided transaction times out. Decisions do not change.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions/pause",
+    path = "/api/v1/transactions/pause",
     operation_id = "pauseTransactions",
     tag = "transactions",
     params(HubReason),
@@ -143,9 +140,9 @@ pub(super) async fn pause(
 /// Resume all transactions
 ///
 /// A cluster that was restored from a backup refuses this until it is resumed: `POST /cluster/resume`.
-#[operation(
+#[utoipa::path(
     post,
-    path = "/transactions/resume",
+    path = "/api/v1/transactions/resume",
     operation_id = "resumeTransactions",
     tag = "transactions",
     params(HubReason),

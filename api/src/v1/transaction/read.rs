@@ -16,8 +16,6 @@ use super::waiting::waiting_for;
 use crate::edge::InMotion;
 use crate::extract::{Caller, HalfClose, Params, transaction_id};
 use crate::hub::Hub;
-use crate::operations::operation;
-#[cfg(test)]
 use crate::parameters::Freshness;
 use crate::problem::Problem;
 use crate::v1::control::tag;
@@ -29,9 +27,9 @@ const MAX_WAIT: u32 = 60;
 ///
 /// Includes its participants, its messages and its history. A transaction is shown for at least 7 days after its end. A
 /// service that takes part sees its own part of it only.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/transactions/{id}",
+    path = "/api/v1/transactions/{id}",
     operation_id = "getTransaction",
     tag = "transactions",
     params(
@@ -78,9 +76,9 @@ pub(super) async fn get(
 /// For a participant that voted yes and has heard nothing since. A decision is final, and any node that knows it reports it,
 /// even without a quorum. That there is no decision yet is reported only with a quorum. 404: this cluster never issued the
 /// id, so park the branch and raise an alarm. 410: the record of the transaction was deleted.
-#[operation(
+#[utoipa::path(
     get,
-    path = "/transactions/{id}/outcome",
+    path = "/api/v1/transactions/{id}/outcome",
     operation_id = "getTransactionOutcome",
     tag = "transactions",
     params(

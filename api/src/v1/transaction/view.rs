@@ -9,9 +9,9 @@ use hub_core::transaction::{
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use crate::branch_vote::vote;
-use crate::schema::ToSchema;
 use crate::v1::message::{AcceptedView, WaitingFor};
 
 /// A transaction that was begun.
