@@ -202,7 +202,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::too_many_lines, reason = "a table of answers")]
     fn a_no_in_any_form_is_never_a_yes() {
         let broken = Ending::Failed(TransportError::Broken);
         let late = Ending::Failed(TransportError::Timeout);

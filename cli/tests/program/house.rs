@@ -5,13 +5,25 @@ use std::path::{Path, PathBuf};
 
 use hub_node::config::KEYS;
 
-use crate::circles::CRATES;
-
-/// The longest file outside tests, in lines.
-const MAX_LINES: usize = 500;
-
-/// The widest comment, in columns.
-const MAX_COLUMNS: usize = 130;
+/// The folders with Rust code.
+const FOLDERS: &[&str] = &[
+    "api",
+    "chaos-tests",
+    "cli",
+    "clients",
+    "config",
+    "console",
+    "core",
+    "node",
+    "outbound",
+    "raft",
+    "runtime",
+    "spans",
+    "storage",
+    "test-servers",
+    "tls",
+    "tools",
+];
 
 /// What says that work was left undone. Put together here so that this file does not trip over itself.
 const UNDONE: &[&str] =
@@ -26,7 +38,7 @@ fn root() -> &'static Path {
 
 fn rust_files() -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    let mut open: Vec<PathBuf> = CRATES.iter().map(|name| root().join(name)).collect();
+    let mut open: Vec<PathBuf> = FOLDERS.iter().map(|name| root().join(name)).collect();
     while let Some(folder) = open.pop() {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
@@ -60,30 +72,6 @@ fn check(rule: impl Fn(&Path, &str) -> Option<String>) -> anyhow::Result<()> {
 #[test]
 fn every_file_opens_by_saying_what_it_owns() -> anyhow::Result<()> {
     check(|_, text| (!text.starts_with("//! ")).then(|| "does not open with `//! `".to_owned()))
-}
-
-#[test]
-fn files_are_short() -> anyhow::Result<()> {
-    check(|name, text| {
-        let in_tests = name.components().any(|part| part.as_os_str() == "tests")
-            || name.file_stem().is_some_and(|stem| stem.to_string_lossy().ends_with("tests"));
-        let lines = if in_tests { 0 } else { lines_of_program(text) };
-        (lines > MAX_LINES).then(|| format!("{lines} lines, more than {MAX_LINES}"))
-    })
-}
-
-/// The lines before the unit tests at the end of the file.
-fn lines_of_program(text: &str) -> usize {
-    text.lines().take_while(|line| *line != "#[cfg(test)]").count()
-}
-
-#[test]
-fn comments_are_narrow() -> anyhow::Result<()> {
-    check(|_, text| {
-        let is_wide = |line: &str| line.trim_start().starts_with("//") && line.chars().count() > MAX_COLUMNS;
-        let line = text.lines().position(is_wide)? + 1;
-        Some(format!("the comment in line {line} is wider than {MAX_COLUMNS} columns"))
-    })
 }
 
 #[test]

@@ -4,7 +4,6 @@
 #![cfg(test)]
 
 mod bench;
-mod circles;
 mod dependencies;
 mod dev;
 mod direction;

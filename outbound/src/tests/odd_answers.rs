@@ -115,7 +115,6 @@ const FINE: Words = ["delivered", "passing", "yes", "released"];
 const STATUS_ONLY: Words = ["delivered", "passing", "no", "held"];
 const NOTHING: Words = ["no_answer", "critical", "ask again", "held"];
 
-#[expect(clippy::too_many_lines, reason = "a table of answers")]
 fn rows() -> Vec<(&'static str, String, After, Words)> {
     const HEAD: &str = "HTTP/1.1 200 OK\r\n";
     const END: &str = "content-length: {length}\r\n\r\n{body}";

@@ -18,7 +18,6 @@ pub(crate) use unary::MAX_MESSAGE;
     clippy::allow_attributes,
     clippy::doc_markdown,
     clippy::all,
-    clippy::too_many_lines,
     reason = "generated from proto/hub_raft.proto, which says what each message means"
 )]
 mod generated {
