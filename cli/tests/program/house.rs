@@ -6,24 +6,8 @@ use std::path::{Path, PathBuf};
 use hub_node::config::KEYS;
 
 /// The folders with Rust code.
-const FOLDERS: &[&str] = &[
-    "api",
-    "chaos-tests",
-    "cli",
-    "clients",
-    "config",
-    "console",
-    "core",
-    "node",
-    "outbound",
-    "raft",
-    "runtime",
-    "spans",
-    "storage",
-    "test-servers",
-    "tls",
-    "tools",
-];
+const FOLDERS: &[&str] =
+    &["api", "chaos-tests", "cli", "clients", "core", "node", "raft", "storage", "support"];
 
 /// What says that work was left undone. Put together here so that this file does not trip over itself.
 const UNDONE: &[&str] =

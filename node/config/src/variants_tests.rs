@@ -8,7 +8,7 @@ use hub_core::written;
 use super::*;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
-const AUTHORITY: &str = include_str!("../../cli/tests/fixtures/tls/authority.pem");
+const AUTHORITY: &str = include_str!("../../../cli/tests/fixtures/tls/authority.pem");
 
 /// Settings, each with a clean value.
 const CLEAN: &[(&str, &str)] = &[

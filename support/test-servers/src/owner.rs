@@ -76,7 +76,7 @@ pub(crate) async fn prepare() -> anyhow::Result<()> {
 
 /// The path of `deploy/servers`.
 pub(crate) fn path() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/servers"))
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/servers"))
 }
 
 fn script(arguments: &[&str]) -> Command {
