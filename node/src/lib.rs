@@ -4,6 +4,7 @@ mod authorities;
 pub mod backup;
 pub mod broker;
 pub mod coded;
+pub mod config;
 pub mod data_folder;
 pub mod database;
 pub mod doctor;
@@ -19,5 +20,3 @@ pub mod store_kind;
 mod supervisor;
 pub mod telemetry;
 pub mod wiring;
-
-pub use hub_config as config;

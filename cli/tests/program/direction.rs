@@ -20,15 +20,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("hub-console", &[]),
     ("hub-outbound", &["hub-core", "hub-tls"]),
     ("hub-spans", &["hub-core", "hub-tls"]),
-    // It checks settings with the parsers of the crates that use them.
-    ("hub-config", &["hub-core", "hub-tls", "hub-storage", "hub-api", "hub-spans"]),
     // Their tests use a real store.
     ("hub-node-runtime", &["hub-core", "hub-storage", "hub-outbound"]),
     (
         "hub-node",
         &[
             "hub-node-runtime",
-            "hub-config",
+            "hub-spans",
             "hub-core",
             "hub-tls",
             "hub-raft",
@@ -39,7 +37,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("message-hub-client", &["hub-core", "hub-tls"]),
-    // They start nodes as processes, so they need not wait for the node to compile.
+    // They start nodes as processes.
     ("hub-tools", &["hub-core", "hub-outbound", "hub-storage", "message-hub-client"]),
     (
         "message-hub",

@@ -410,7 +410,7 @@ fn tracing(tracing: &Tracing, checker: &mut Checker<'_>) {
 }
 
 fn log(config: &Config, checker: &mut Checker<'_>) {
-    let parsed = crate::filter(&config.log.level);
+    let parsed = crate::config::filter(&config.log.level);
     let detail = parsed.as_ref().err().map(ToString::to_string).unwrap_or_default();
     checker.require(
         parsed.is_ok(),

@@ -357,7 +357,7 @@ fn a_section_within_another_is_read_from_every_layer() {
 
 #[test]
 fn a_port_that_encrypts_needs_files_that_fit() {
-    const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/tests/fixtures/tls");
+    const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/tests/fixtures/tls");
     let empty = file("");
     let load = |settings: &[&str]| {
         let set = settings.iter().map(|setting| setting.replace('~', FIXTURES)).collect();

@@ -87,7 +87,7 @@ macro_rules! settings {
             impl $Section {
                 const NAME: &'static str = settings!(@name $section $($path)?);
 
-                fn read(reader: &mut $crate::schema::Reader<'_>) -> Option<Self> {
+                fn read(reader: &mut $crate::config::schema::Reader<'_>) -> Option<Self> {
                     $(let $key = reader.take::<$type>(Self::NAME, stringify!($key), $default);)*
                     Some(Self { $($key: $key?,)* })
                 }
@@ -109,7 +109,7 @@ macro_rules! settings {
 
         impl Config {
             /// Reads every section, even after a mistake, so that all mistakes are reported. `None` only if a default is invalid.
-            pub(super) fn read(reader: &mut $crate::schema::Reader<'_>) -> Option<Self> {
+            pub(super) fn read(reader: &mut $crate::config::schema::Reader<'_>) -> Option<Self> {
                 $(let $section = $Section::read(reader);)*
                 Some(Self { $($section: $section?,)* })
             }
@@ -128,16 +128,16 @@ macro_rules! settings {
         ];
 
         /// Every setting, section by section.
-        pub const KEYS: &[$crate::Key] = &[
-            $($($crate::Key {
+        pub const KEYS: &[$crate::config::Key] = &[
+            $($($crate::config::Key {
                 section: $Section::NAME,
                 name: stringify!($key),
                 doc: &[$($doc),*],
                 default: $default,
                 env: settings!(@env $($env)?),
-                form: <$type as $crate::Setting>::FORM,
-                secret: <$type as $crate::Setting>::SECRET,
-                is_path: <$type as $crate::Setting>::PATH,
+                form: <$type as $crate::config::Setting>::FORM,
+                secret: <$type as $crate::config::Setting>::SECRET,
+                is_path: <$type as $crate::config::Setting>::PATH,
                 reload: settings!(@reload $($reload)?),
             },)*)*
         ];
