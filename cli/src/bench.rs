@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hub_devtools::bench::{self, Stage, StageOptions};
+use hub_devtools::counted;
 use hub_storage::postgres::SetupError;
-use hub_tools::bench::{self, Stage, StageOptions};
-use hub_tools::counted;
 use indicatif::ProgressBar;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::Value;

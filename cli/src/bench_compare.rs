@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hub_tools::bench::{CompareOptions, Comparison};
+use hub_devtools::bench::{CompareOptions, Comparison};
 use secrecy::SecretString;
 
 use super::bench::{Voice, failed};

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use hub_tools::bench::{
+use hub_devtools::bench::{
     BacklogOptions, FailoverOptions, IsolationOptions, Subject, SubjectOptions, TransactionsOptions,
 };
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use hub_tools::certificates::{AUTHORITY_DAYS, Authority, CertificateError, NODE_DAYS, Pair};
+use hub_devtools::certificates::{AUTHORITY_DAYS, Authority, CertificateError, NODE_DAYS, Pair};
 use serde_json::json;
 
 use super::args::OutputArgs;

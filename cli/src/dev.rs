@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
+use hub_devtools::counted;
+use hub_devtools::demo::Demo;
+use hub_devtools::dev_cluster::{DevCluster, Options};
 use hub_node::config::file_name;
-use hub_tools::counted;
-use hub_tools::demo::Demo;
-use hub_tools::dev_cluster::{DevCluster, Options};
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Call, Client, ClusterView, source};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -218,7 +218,7 @@ impl Session {
         }
         let (_, index) = self.returning.remove(0);
         self.cluster.restart(index).map_err(Failure::failed)?;
-        let pid = self.cluster.nodes().get(index).and_then(hub_tools::dev_cluster::Node::pid);
+        let pid = self.cluster.nodes().get(index).and_then(hub_devtools::dev_cluster::Node::pid);
         let name = dev_screen::node_name(&self.cluster, index);
         self.say(&format!("{name} is back: kill -9 {}", pid.unwrap_or(0)));
         Ok(())

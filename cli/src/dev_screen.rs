@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use hub_tools::counted;
-use hub_tools::demo::Counts;
-use hub_tools::dev_cluster::DevCluster;
+use hub_devtools::counted;
+use hub_devtools::demo::Counts;
+use hub_devtools::dev_cluster::DevCluster;
 use message_hub_client::ClusterView;
 use secrecy::ExposeSecret as _;
 
@@ -130,7 +130,7 @@ pub(super) fn counters(counts: &Counts) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hub_tools::bench::Totals;
+    use hub_devtools::bench::Totals;
 
     #[test]
     fn a_path_is_one_word() {

@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
+use hub_devtools::token::TokenError;
 use hub_node::coded::CodedError;
-use hub_tools::token::TokenError;
 use message_hub_client as client;
 
 /// The exit code of the process.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use comfy_table::{ContentArrangement, Table, presets};
 use hub_core::error::{chain, code};
-pub(crate) use hub_tools::{note, printable};
+pub(crate) use hub_devtools::{note, printable};
 use message_hub_client::{Error, Problem};
 use serde::Deserialize;
 use serde_json::Value;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use hub_core::registry::Service;
 use hub_core::written;
-use hub_tools::participant_check::{Error, Finding, Hub, Options, Restart, examine};
+use hub_devtools::participant_check::{Error, Finding, Hub, Options, Restart, examine};
 use secrecy::{ExposeSecret as _, SecretString};
 
 use super::args::OutputArgs;

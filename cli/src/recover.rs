@@ -8,7 +8,7 @@ use hub_core::port::Group;
 use hub_node::coded::CodedError;
 use hub_node::config::{ServeFlags, file_name};
 use hub_node::recover::{Action, Found, Report, recover};
-use hub_node_runtime::clock::{Machine as _, SystemMachine};
+use hub_node_workers::clock::{Machine as _, SystemMachine};
 
 use super::{Exit, Failure, config, output};
 

@@ -1,8 +1,8 @@
 //! `serve`: runs one node.
 
+use hub_devtools::dev_cluster::PARENT_PID;
 use hub_node::config::ServeFlags;
 use hub_node::telemetry;
-use hub_tools::dev_cluster::PARENT_PID;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use super::{Failure, config};

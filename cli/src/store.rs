@@ -10,7 +10,7 @@ use hub_node::coded::CodedError;
 use hub_node::config::{ServeFlags, file_name};
 use hub_node::database::url_of;
 use hub_node::store_copy::{Options, Plan, look, run as copy};
-use hub_node_runtime::clock::{HubClock, Machine as _, SystemMachine};
+use hub_node_workers::clock::{HubClock, Machine as _, SystemMachine};
 use hub_storage::copy::{Done, Origin, Totals};
 use hub_storage::postgres::Standing;
 use message_hub_client::source;

@@ -7,8 +7,8 @@ use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::written;
+use hub_devtools::token::Claims;
 use hub_node::config::file_name;
-use hub_tools::token::Claims;
 use secrecy::{ExposeSecret, SecretString};
 
 use super::given::{self, Scopes};

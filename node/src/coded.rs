@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use hub_core::error::{CATALOGUE, Code, Explanation, chain, code};
-use hub_node_runtime::lifecycle::Failure;
+use hub_node_workers::lifecycle::Failure;
 use hub_raft::OpenError;
 use hub_storage::sqlite;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hub_core::error::code;
-use hub_node_runtime::lifecycle::Signals;
+use hub_node_workers::lifecycle::Signals;
 use tracing::{info, warn};
 
 use crate::coded::CodedError;

@@ -15,7 +15,7 @@ use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::port::{Clock, Group};
 use hub_core::time::Timestamp;
-use hub_node_runtime::clock::HubClock;
+use hub_node_workers::clock::HubClock;
 use hub_raft::{Rebuild, Remains};
 use hub_storage::copy::{self, Done, Origin, Totals};
 use hub_storage::postgres::{Import, ImportError, Standing};

@@ -272,7 +272,7 @@ async fn a_backup_under_load_is_whole_elsewhere_and_calls_nobody_until_it_is_res
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_no_whole_backup_or_no_empty_folder_is_refused() -> anyhow::Result<()> {
     let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
-    let mut node = lone(hub_node_runtime::clock::SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = lone(hub_node_workers::clock::SystemMachine, folder.path(), &http, &receiver).await?;
     http.carry(&node.url, "target", 1).await?;
     let (file, name) = path(folder.path(), "hub.backup");
     done(&["backup", "save", &name], &node.url).await?;
@@ -337,7 +337,7 @@ async fn what_is_no_whole_backup_or_no_empty_folder_is_refused() -> anyhow::Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_that_was_restored_in_part_does_not_start() -> anyhow::Result<()> {
     let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
-    let mut node = lone(hub_node_runtime::clock::SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = lone(hub_node_workers::clock::SystemMachine, folder.path(), &http, &receiver).await?;
     let (file, name) = path(folder.path(), "hub.backup");
     done(&["backup", "save", &name], &node.url).await?;
     node.stop().await;

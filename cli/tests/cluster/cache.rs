@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use hub_core::port::Clock;
 use hub_node::doctor::examine;
-use hub_node_runtime::clock::HubClock;
+use hub_node_workers::clock::HubClock;
 use hub_test_servers::{Closed, Kind, Server};
 use hyper::StatusCode;
 use serde_json::{Value, json};

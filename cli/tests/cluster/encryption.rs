@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use hub_core::error::code;
-use hub_tools::certificates::Authority;
+use hub_devtools::certificates::Authority;
 use hyper::StatusCode;
 use message_hub_client::{Call, Client, Options};
 use serde_json::json;

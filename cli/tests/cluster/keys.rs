@@ -8,7 +8,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hub_core::error::code;
-use hub_node_runtime::clock::{Machine, SystemMachine};
+use hub_node_workers::clock::{Machine, SystemMachine};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use hub_core::time::Timestamp;
-use hub_node_runtime::clock::{Machine, SystemMachine};
+use hub_node_workers::clock::{Machine, SystemMachine};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 

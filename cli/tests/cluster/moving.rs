@@ -13,7 +13,7 @@ use hub_node::data_folder::DataFolder;
 use hub_node::settings::Settings;
 use hub_node::store_copy::{self, Options};
 use hub_node::wiring::{Node, succession};
-use hub_node_runtime::clock::HubClock;
+use hub_node_workers::clock::HubClock;
 use hub_storage::copy::Origin;
 use hub_storage::postgres::{Import, prepare};
 use hub_storage::sqlite::Walk;

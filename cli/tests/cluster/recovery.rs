@@ -9,7 +9,7 @@ use hub_core::id::NodeId;
 use hub_core::port::Group;
 use hub_node::coded::CodedError;
 use hub_node::recover::{Action, Found, recover};
-use hub_node_runtime::clock::{Machine, SystemMachine};
+use hub_node_workers::clock::{Machine, SystemMachine};
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use sqlx::{Connection, SqliteConnection};

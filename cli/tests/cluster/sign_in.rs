@@ -13,7 +13,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http_body_util::Full;
 use hub_node::config::{self, Inputs};
-use hub_node_runtime::clock::{Machine, SystemMachine};
+use hub_node_workers::clock::{Machine, SystemMachine};
 use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

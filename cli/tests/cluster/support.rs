@@ -15,7 +15,7 @@ use hub_node::coded::CodedError;
 use hub_node::config::{self, Config, Inputs, Raw, Setting as _};
 use hub_node::settings::Settings;
 use hub_node::wiring::Node;
-use hub_node_runtime::clock::{HubClock, Machine, SystemMachine};
+use hub_node_workers::clock::{HubClock, Machine, SystemMachine};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;

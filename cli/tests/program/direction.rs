@@ -1,5 +1,5 @@
 //! The crates of the workspace depend on each other in one direction: core is at the bottom, the program on top. Between api,
-//! raft, storage, outbound and spans, only tests have dependencies.
+//! raft, storage, outbound and telemetry, only tests have dependencies.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -19,14 +19,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     // It calls the API like any other client.
     ("hub-console", &[]),
     ("hub-outbound", &["hub-core", "hub-tls"]),
-    ("hub-spans", &["hub-core", "hub-tls"]),
+    ("hub-telemetry", &["hub-core", "hub-tls"]),
     // Their tests use a real store.
-    ("hub-node-runtime", &["hub-core", "hub-storage", "hub-outbound"]),
+    ("hub-node-workers", &["hub-core", "hub-storage", "hub-outbound"]),
     (
         "hub-node",
         &[
-            "hub-node-runtime",
-            "hub-spans",
+            "hub-node-workers",
+            "hub-telemetry",
             "hub-core",
             "hub-tls",
             "hub-raft",
@@ -38,7 +38,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("message-hub-client", &["hub-core", "hub-tls"]),
     // They start nodes as processes.
-    ("hub-tools", &["hub-core", "hub-outbound", "hub-storage", "message-hub-client"]),
+    ("hub-devtools", &["hub-core", "hub-outbound", "hub-storage", "message-hub-client"]),
     (
         "message-hub",
         &[
@@ -46,8 +46,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "hub-raft",
             "hub-storage",
             "hub-node",
-            "hub-node-runtime",
-            "hub-tools",
+            "hub-node-workers",
+            "hub-devtools",
             "message-hub-client",
             "hub-test-servers",
         ],

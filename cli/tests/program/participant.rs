@@ -14,7 +14,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use hub_tools::participant_check::{Duty, Hub, Options, Restart, examine};
+use hub_devtools::participant_check::{Duty, Hub, Options, Restart, examine};
 use hyper::{Method, Request};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;

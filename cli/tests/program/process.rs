@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use hub_core::access::Scope;
+use hub_devtools::token::Claims;
 use hub_test_servers::Closed;
-use hub_tools::token::Claims;
 use rustix::process::{Pid, Signal, kill_process};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;

@@ -8,7 +8,7 @@ use hub_core::control::Restore;
 use hub_core::error::{Code, code};
 use hub_core::id::NodeId;
 use hub_core::port::{AppliedMark, Group, IdSource as _};
-use hub_node_runtime::ids::Ids;
+use hub_node_workers::ids::Ids;
 use hub_raft::Rebuild;
 use uuid::Uuid;
 

@@ -261,7 +261,7 @@ fn size_of(folder: &Path) -> std::io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use hub_node_runtime::clock::HubClock;
+    use hub_node_workers::clock::HubClock;
 
     use super::*;
 

@@ -25,7 +25,7 @@ const MODULES: [&str; 22] = [
     "hub_node",
     "hub_outbound",
     "hub_raft",
-    "hub_spans",
+    "hub_telemetry",
     "hub_storage",
     "hub_tls",
     "message_hub",

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hub_core::breaker;
 use hub_core::port::{BacklogLimits, DeadLetterLimits};
-use hub_spans::Settings;
 use hub_storage::rabbitmq::Prefix;
 use hub_storage::sqlite::DiskLimit;
+use hub_telemetry::Settings;
 use hub_tls::{Files, Mode};
 use ipnet::IpNet;
 use uuid::Uuid;
@@ -357,7 +357,7 @@ impl Breakers {
 }
 
 impl Tracing {
-    /// The settings as [`hub_spans`] reads them.
+    /// The settings as [`hub_telemetry`] reads them.
     #[must_use]
     pub fn settings(&self) -> Settings<'_> {
         Settings {

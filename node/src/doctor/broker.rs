@@ -3,7 +3,7 @@
 use hub_core::error::chain;
 use hub_core::id::ServiceName;
 use hub_core::port::IdSource as _;
-use hub_node_runtime::ids::Ids;
+use hub_node_workers::ids::Ids;
 use hub_storage::rabbitmq::admin::Admin;
 use hub_storage::rabbitmq::{Error, Options};
 

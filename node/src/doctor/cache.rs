@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hub_node_runtime::clock::HubClock;
+use hub_node_workers::clock::HubClock;
 use hub_storage::redis::probe;
 
 use super::Finding;

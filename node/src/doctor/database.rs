@@ -5,7 +5,7 @@ use std::time::Duration;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use hub_node_runtime::clock::{Machine as _, SystemMachine};
+use hub_node_workers::clock::{Machine as _, SystemMachine};
 use hub_storage::postgres::{Report, probe};
 
 use super::Finding;

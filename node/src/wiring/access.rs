@@ -130,7 +130,7 @@ mod tests {
     use crate::settings::Settings;
     use crate::wiring::admission::Admission;
     use crate::wiring::forming::Probe;
-    use hub_node_runtime::clock::HubClock;
+    use hub_node_workers::clock::HubClock;
 
     const SECRET: &str = "a secret key that is long enough for a test";
     const NEWER: &str = "a newer secret that is long enough for a test";

@@ -9,7 +9,7 @@ use hub_core::control::{Command, Refusal, Reply, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ProposeError, Replicator, StateMachine, Submitted};
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{ClusterKey, ControlGroup, Joiner, Transport, TransportOptions};
 use tokio::net::TcpListener;
 use tokio::sync::watch;

@@ -11,8 +11,8 @@ use hub_core::port::{
     AuditLog, Backups, BreakerNeighbours, BreakerView, ClusterControl, MessageStore, Replicator, SharedCache,
     TransactionNews, TransactionStore,
 };
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_runtime::targets::Targets;
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::targets::Targets;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;

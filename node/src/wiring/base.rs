@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use hub_core::error::code;
 use hub_core::port::{Clock, IdSource, Tracer};
-use hub_node_runtime::clock::HubClock;
-use hub_node_runtime::ids::Ids;
-use hub_node_runtime::lifecycle::{Stage, Tasks};
+use hub_node_workers::clock::HubClock;
+use hub_node_workers::ids::Ids;
+use hub_node_workers::lifecycle::{Stage, Tasks};
 use prometheus::Registry;
 use tracing::warn;
 
@@ -113,7 +113,7 @@ pub fn metrics(error: prometheus::Error) -> CodedError {
 mod tests {
     use super::*;
     use crate::config::{Inputs, load};
-    use hub_node_runtime::lifecycle::{OnCancel, OnError, TaskKind};
+    use hub_node_workers::lifecycle::{OnCancel, OnError, TaskKind};
 
     #[tokio::test]
     async fn a_start_that_would_wait_for_ever_ends_with_the_failure_of_a_task() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hub_core::id::NodeId;
 use hub_core::written::value;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{Invitation, Transport};
 use tokio::sync::watch;
 use tracing::error;

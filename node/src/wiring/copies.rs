@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use hub_node_runtime::control_port::LedGroups;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Work};
-use hub_node_runtime::worker::copier::{self, Breakers, Copier, Subject, Transactions};
+use hub_node_workers::control_port::LedGroups;
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Work};
+use hub_node_workers::worker::copier::{self, Breakers, Copier, Subject, Transactions};
 
 use super::base::Base;
 use super::cache::Cache;

@@ -9,10 +9,10 @@ use hub_core::port::{
     AuditLog, ClusterControl, DeliveryQueue, DirectDelivery, HealthAnswers, HealthNeighbours, HealthReports,
     Heartbeats, MessageStore, Replicator, SharedCache, TransactionStore,
 };
-use hub_node_runtime::control_port::Seen;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_runtime::targets::Targets;
-use hub_node_runtime::worker::{breaker, delivery, health_checker, leases, sweeper};
+use hub_node_workers::control_port::Seen;
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::targets::Targets;
+use hub_node_workers::worker::{breaker, delivery, health_checker, leases, sweeper};
 use hub_outbound::{self as outbound, Guard, Outbound, SystemResolver};
 use tokio::sync::watch;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::membership::room::{Room, takes_messages};
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{Rooms, Transport};
 use hub_storage::sqlite::Store;
 use tracing::{error, info, warn};
@@ -122,7 +122,7 @@ mod tests {
     use crate::settings::Settings;
     use crate::wiring::access::cluster_key;
     use crate::wiring::admission::Admission;
-    use hub_node_runtime::clock::HubClock;
+    use hub_node_workers::clock::HubClock;
 
     #[test]
     fn the_last_space_is_left_alone() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hub_core::current::Current;
 use hub_core::error::code;
 use hub_core::port::{Check, CheckStatus};
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_tls::{FileError, Files, Mode, Purpose, Tls};
 use tracing::{error, info, warn};
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use hub_core::port::ClusterControl;
-use hub_node_runtime::control_port::{ControlPort, LedGroups, Majorities};
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_runtime::worker::backlog_gauges;
+use hub_node_workers::control_port::{ControlPort, LedGroups, Majorities};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::worker::backlog_gauges;
 
 use super::base::{Base, metrics};
 use super::groups::Groups;

@@ -9,11 +9,11 @@ use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{self, ClusterError, GroupStatus, Replicator, StateMachine};
-use hub_node_runtime::control_port::{Steered, StoreChecks};
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_runtime::worker::breaker;
-use hub_node_runtime::worker::delivery::Handle;
-use hub_node_runtime::worker::relay::Relay;
+use hub_node_workers::control_port::{Steered, StoreChecks};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::worker::breaker;
+use hub_node_workers::worker::delivery::Handle;
+use hub_node_workers::worker::relay::Relay;
 use hub_raft::{ControlGroup, Group, GroupOptions, MemoryOptions, Profile, Transport, View};
 use tokio::sync::watch;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hub_core::control::{Incident, State, incidents};
 use hub_core::id::{NodeId, ServiceName};
-use hub_node_runtime::control_port::Seen;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::control_port::Seen;
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use hub_api::auth::{KeySet, Verifier};
 use hub_core::current::Current;
 use hub_core::error::{chain, code};
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_outbound::{Anywhere, Outbound};
 use tracing::{info, warn};
 

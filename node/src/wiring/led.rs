@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use hub_node_runtime::control_port::LedGroups;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_runtime::worker::hastener::{self, Hastener};
-use hub_node_runtime::worker::jobs::{self, Jobs};
-use hub_node_runtime::worker::scribe::{self, Scribe};
+use hub_node_workers::control_port::LedGroups;
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::worker::hastener::{self, Hastener};
+use hub_node_workers::worker::jobs::{self, Jobs};
+use hub_node_workers::worker::scribe::{self, Scribe};
 
 use super::base::Base;
 use super::groups::Groups;

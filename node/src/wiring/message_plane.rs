@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hub_core::port::{
     AuditLog, BreakerCopies, DeliveryQueue, MessageStore, TransactionCopies, TransactionStore,
 };
-use hub_node_runtime::control_port::StoreChecks;
+use hub_node_workers::control_port::StoreChecks;
 use hub_raft::Group;
 use hub_storage::sqlite::SqliteMachine;
 

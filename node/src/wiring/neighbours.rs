@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use hub_core::id::NodeId;
 use hub_core::port::Trouble;
 use hub_core::time::Sample;
-use hub_node_runtime::clock::PeerClocks;
-use hub_node_runtime::control_port;
+use hub_node_workers::clock::PeerClocks;
+use hub_node_workers::control_port;
 use hub_raft::Peers;
 use hub_tls::Mode;
 

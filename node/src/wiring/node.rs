@@ -10,13 +10,13 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ClusterControl, Group, Replicator, StateMachine};
 use hub_core::time::{Sample, Timestamp};
-use hub_node_runtime::clock::{
+use hub_node_workers::clock::{
     Follower, HubClock, PATIENCE, Sampler, SamplerMetrics, wait_for_date, wrong_clock,
 };
-use hub_node_runtime::control_port::{ControlPort, Led, LedGroups, Parts, follow, hand_over};
-use hub_node_runtime::lifecycle::{Failure, OnCancel, OnError, Stage, TaskKind, Tasks};
-use hub_node_runtime::targets::Targets;
-use hub_node_runtime::worker::breaker_state::BreakerState;
+use hub_node_workers::control_port::{ControlPort, Led, LedGroups, Parts, follow, hand_over};
+use hub_node_workers::lifecycle::{Failure, OnCancel, OnError, Stage, TaskKind, Tasks};
+use hub_node_workers::targets::Targets;
+use hub_node_workers::worker::breaker_state::BreakerState;
 use hub_outbound::SystemResolver;
 use hub_raft::{BreakerCalls, HealthCalls, KeeperOptions, Peers, Transport};
 use tokio::sync::watch;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use hub_core::control::State;
 use hub_core::port::{Check, CheckStatus, Clock};
-use hub_node_runtime::control_port::log_disk_check;
-use hub_node_runtime::drained_queue::DrainedQueue;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_runtime::worker::delivery::Handle;
+use hub_node_workers::control_port::log_disk_check;
+use hub_node_workers::drained_queue::DrainedQueue;
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::worker::delivery::Handle;
 use hub_raft::Transport;
 use hub_storage::postgres::{self, Outbox, Ports, Prepared, Store, TransactionCopies, prepare};
 use hub_storage::rabbitmq::Broker;

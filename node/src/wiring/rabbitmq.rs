@@ -6,7 +6,7 @@ use hub_core::control::State;
 use hub_core::error::chain;
 use hub_core::id::NodeId;
 use hub_core::port::{Check, CheckStatus, DeliveryQueue};
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_storage::rabbitmq::admin::Admin;
 use hub_storage::rabbitmq::{Broker, BuildError, Error, Options, Outlet, Ports, Rows, Standing};
 use tokio::sync::watch;

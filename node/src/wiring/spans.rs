@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::Tracer;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::Mutex;
 
 use super::base::Base;

@@ -1,8 +1,8 @@
 //! Logs that a restored cluster calls no service, and when that ends.
 
 use hub_core::control::State;
-use hub_node_runtime::control_port::stands_still;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::control_port::stands_still;
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 

@@ -9,8 +9,8 @@ use futures::future::join_all;
 use hub_core::control::State;
 use hub_core::id::NodeId;
 use hub_core::port::{Check, CheckStatus};
-use hub_node_runtime::control_port::StoreChecks;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::control_port::StoreChecks;
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{ControlGroup, HandshakeError, JoinError, Joiner, Seen, Transport};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -210,7 +210,7 @@ mod tests {
     use crate::config::{Inputs, load};
     use crate::settings::Settings;
     use crate::wiring::admission::Admission;
-    use hub_node_runtime::clock::HubClock;
+    use hub_node_workers::clock::HubClock;
 
     #[tokio::test]
     async fn a_stranger_is_a_node_that_answers_and_belongs_elsewhere() {

@@ -3,7 +3,7 @@
 
 use hub_core::error::{Code, code};
 use hub_core::port::Clock;
-use hub_node_runtime::clock::HubClock;
+use hub_node_workers::clock::HubClock;
 use tracing::info;
 
 use super::admission::Admission;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use hub_core::id::NodeId;
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_runtime::targets::Targets;
-use hub_node_runtime::worker::transaction::{Gauges, News, Ports};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::targets::Targets;
+use hub_node_workers::worker::transaction::{Gauges, News, Ports};
 
 use super::base::{Base, metrics};
 use super::delivery::outbound;

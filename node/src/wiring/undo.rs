@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use hub_core::port::Clock;
-use hub_node_runtime::lifecycle::Stage;
+use hub_node_workers::lifecycle::Stage;
 
 use super::base::Base;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hub_core::control::{Command, Formats, State};
 use hub_core::port::{Clock as _, Submitted};
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 

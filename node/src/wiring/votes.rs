@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hub_core::current::Current;
 use hub_core::port::{Clock as _, Replicator as _};
-use hub_node_runtime::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
 use super::admission::formed;
 use super::base::Base;

@@ -14,7 +14,7 @@ use hub_core::id::NodeId;
 use hub_core::membership::forming::next;
 pub use hub_core::membership::forming::{Facts, Invitation, Order, Probe, Step};
 use hub_core::port::Clock;
-use hub_node_runtime::clock::wrong_clock;
+use hub_node_workers::clock::wrong_clock;
 use tracing::debug;
 
 use super::address::{Formation, formation, others};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use hub_core::time::Timestamp;
-use hub_node_runtime::clock::{HubClock, Machine, SystemMachine};
+use hub_node_workers::clock::{HubClock, Machine, SystemMachine};
 
 use super::*;
 
