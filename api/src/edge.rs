@@ -5,7 +5,7 @@
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -20,6 +20,7 @@ use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use hub_core::error::code;
 use hub_core::time::with_dates;
+use parking_lot::Mutex;
 use tower::util::MapRequestLayer;
 use tower_http::CompressionLevel;
 use tower_http::compression::CompressionLayer;
@@ -129,7 +130,7 @@ struct Refused(Problem);
 
 impl Page {
     fn note(&self, status: StatusCode, problem: Problem) {
-        self.problems.lock().unwrap_or_else(PoisonError::into_inner).push((status, problem));
+        self.problems.lock().push((status, problem));
     }
 
     /// Why the page has an error status: because a call had the same one, or because the console itself refused it.
@@ -137,7 +138,7 @@ impl Page {
         if !(status.is_client_error() || status.is_server_error()) {
             return None;
         }
-        let problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
+        let problems = self.problems.lock();
         let same = problems.iter().rev().find(|(found, _)| *found == status);
         Some(Refused(same.map_or_else(|| refused_by_page(status), |(_, problem)| problem.clone())))
     }

@@ -1,7 +1,7 @@
 //! The state shared by all handlers: the ports, the settings, and a few counters of this process.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::control::{self, Formats, State};
@@ -16,6 +16,7 @@ use hub_core::port::{
     TransactionNews, TransactionStore,
 };
 use hub_core::registry::Service;
+use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -364,7 +365,7 @@ impl View {
     /// The current state, and a log index at or after the last change of this part. Nodes may give different indexes for the
     /// same change, so a client that switches to another node may see a change twice.
     pub(crate) fn look(&self, part: Part) -> (State, u64) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let state = self.now();
         if state.revision != known.state.revision {
             let services =

@@ -1,9 +1,10 @@
 //! Metrics of the API: typed handles, registered once, with bounded labels.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
+use parking_lot::RwLock;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
 };
@@ -105,7 +106,7 @@ impl Metrics {
     pub fn answered(&self, route: &str, method: &Method, status: StatusCode, seconds: f64) {
         let answer = (method_label(method), status.as_u16());
         let known = {
-            let series = self.series.read().unwrap_or_else(PoisonError::into_inner);
+            let series = self.series.read();
             series.get(route).and_then(|answers| answers.get(&answer)).cloned()
         };
         let series = known.unwrap_or_else(|| self.open(route, answer));
@@ -129,7 +130,7 @@ impl Metrics {
             count: self.requests.with_label_values(&[route, method, &status.to_string()]),
             seconds: self.seconds.with_label_values(&[route, method]),
         });
-        let mut all = self.series.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.series.write();
         all.entry(route.to_owned()).or_default().insert(answer, Arc::clone(&series));
         series
     }

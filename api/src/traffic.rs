@@ -1,11 +1,11 @@
 //! Messages accepted and delivered in each minute of the last hour, as one node has seen the store's counters.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 
 use hub_core::id::ServiceName;
 use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -51,7 +51,7 @@ pub(crate) struct Traffic(Mutex<VecDeque<(Timestamp, Totals)>>);
 impl Traffic {
     /// Adds a sample.
     pub(crate) fn note(&self, at: Timestamp, backlogs: &[(ServiceName, Backlog)]) {
-        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.0.lock();
         if samples.len() == SAMPLES {
             samples.pop_front();
         }
@@ -60,7 +60,7 @@ impl Traffic {
 
     /// The traffic between the samples.
     pub(crate) fn minutes(&self) -> Vec<MinuteView> {
-        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = self.0.lock();
         let pairs = samples.iter().zip(samples.iter().skip(1));
         // Counters fall when the service that they belong to is forgotten.
         let view = |((_, before), (at, now)): (&(Timestamp, Totals), &(Timestamp, Totals))| MinuteView {

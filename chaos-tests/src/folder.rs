@@ -3,9 +3,9 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context;
+use parking_lot::{Mutex, MutexGuard};
 
 /// How many warnings and errors of each log are shown when a test fails.
 const SHOWN_LINES: usize = 40;
@@ -29,7 +29,7 @@ impl Machine {
     fn take(base: &Path, share: Share) -> io::Result<Self> {
         // Addresses belong to a process, so each process runs one test at a time.
         static IN_PROCESS: Mutex<()> = Mutex::new(());
-        let in_process = IN_PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_process = IN_PROCESS.lock();
         let lock = File::create(base.join("lock"))?;
         match share {
             Share::All => lock.lock()?,

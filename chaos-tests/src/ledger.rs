@@ -2,7 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::receiver::Receiver;
 
@@ -59,29 +60,25 @@ impl Drop for Unanswered<'_> {
     }
 }
 
-fn open<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
-    lock.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Ledger {
     /// Records a promise; a later one replaces it.
     pub fn promise(&self, id: &str, promise: Promise) {
-        open(&self.promises).insert(id.to_owned(), promise);
+        self.promises.lock().insert(id.to_owned(), promise);
     }
 
     /// A copy of all promises.
     pub fn promises(&self) -> HashMap<String, Promise> {
-        open(&self.promises).clone()
+        self.promises.lock().clone()
     }
 
     /// How many messages were answered with 2xx.
     pub fn accepted(&self) -> usize {
-        open(&self.promises).len()
+        self.promises.lock().len()
     }
 
     /// Records an answer that should not have come.
     pub fn unexpected(&self, what: String) {
-        open(&self.unexpected).push(what);
+        self.unexpected.lock().push(what);
     }
 
     /// Fails the test if there was an answer that should not have come.
@@ -89,7 +86,7 @@ impl Ledger {
     /// # Errors
     /// There was such an answer; the error shows the first few.
     pub fn as_expected(&self) -> anyhow::Result<()> {
-        let unexpected = open(&self.unexpected);
+        let unexpected = self.unexpected.lock();
         let (count, first) = (unexpected.len(), unexpected.iter().take(3).collect::<Vec<_>>());
         anyhow::ensure!(count == 0, "{count} unexpected answers, the first: {first:#?}");
         Ok(())

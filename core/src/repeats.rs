@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Time between two log lines about events of one kind.
 const REST: Duration = Duration::from_secs(10);
@@ -29,7 +30,7 @@ impl<K> Default for Repeats<K> {
 impl<K: Eq + Hash> Repeats<K> {
     /// Whether to report an event of this kind now, and how many were left out since the last report.
     pub fn may_tell(&self, kind: K, now: Instant) -> Option<u64> {
-        let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kinds = self.0.lock();
         match kinds.get_mut(&kind) {
             Some(told) if now.saturating_duration_since(told.at) < REST => {
                 told.unsaid += 1;
@@ -47,7 +48,7 @@ impl<K: Eq + Hash> Repeats<K> {
 impl<K: Eq + Hash + Clone> Repeats<K> {
     /// The kinds that have not been reported for a while, and how many events of each were left out. Forgets them.
     pub fn left_out(&self, now: Instant) -> Vec<(K, u64)> {
-        let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kinds = self.0.lock();
         let over = |told: &Told| now.saturating_duration_since(told.at) >= REST;
         let left = kinds.iter().filter(|(_, told)| over(told) && told.unsaid > 0);
         let left: Vec<(K, u64)> = left.map(|(kind, told)| (kind.clone(), told.unsaid)).collect();

@@ -1,8 +1,9 @@
 //! The effective settings of a running node. Its parts follow those that change without a restart.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hub_core::current::Current;
+use parking_lot::Mutex;
 use prometheus::IntGauge;
 
 use crate::config::{Config, KEYS, Key};
@@ -67,7 +68,7 @@ impl Settings {
                 last = next;
             }
         };
-        let mut followers = self.followers();
+        let mut followers = self.0.followers.lock();
         follower(&self.now());
         followers.push(Box::new(follower));
     }
@@ -85,7 +86,7 @@ impl Settings {
 
     /// Applies the changes in `newer` that need no restart, and returns what differs.
     pub fn take_over(&self, newer: &Config) -> Changes {
-        let mut followers = self.followers();
+        let mut followers = self.0.followers.lock();
         let mut config = Config::clone(&self.now());
         let differing = config.take_over(newer);
         let differing = differing.iter().filter_map(|(section, name)| {
@@ -97,10 +98,6 @@ impl Settings {
         followers.iter_mut().for_each(|follower| follower(&now));
         self.0.awaiting.set(i64::try_from(awaiting.len()).unwrap_or(i64::MAX));
         Changes { taken, awaiting }
-    }
-
-    fn followers(&self) -> MutexGuard<'_, Vec<Follower>> {
-        self.0.followers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,8 @@
 //! The Prometheus metrics of a group.
 
-use std::sync::{Mutex, PoisonError};
-
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
@@ -200,7 +199,7 @@ impl Collector for LiveMetrics {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.reading.lock();
         self.read();
         let lag = self.follower_lag.collect();
         self.gauges().into_iter().flat_map(Collector::collect).chain(lag).collect()

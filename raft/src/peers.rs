@@ -1,8 +1,8 @@
 //! This node's view of the other nodes: which of them answer, and what their clocks show.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -10,6 +10,7 @@ use hub_core::id::NodeId;
 use hub_core::port::{Clock, Trouble};
 use hub_core::time::{Sample, Timestamp};
 use hub_tls::Mode;
+use parking_lot::Mutex;
 
 use crate::network::Transport;
 use crate::proto as pb;
@@ -44,15 +45,11 @@ impl Peers {
         Self { transport: transport.clone(), heard: Arc::default() }
     }
 
-    fn heard(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeId, Heard>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The other nodes that answered recently.
     #[must_use]
     pub fn live(&self) -> BTreeSet<NodeId> {
         let now = self.transport.inner.clock.instant();
-        let heard = self.heard();
+        let heard = self.heard.lock();
         let lately = heard.iter().filter(|(_, heard)| now.saturating_duration_since(heard.at) < SILENT);
         lately.map(|(node, _)| *node).collect()
     }
@@ -61,19 +58,19 @@ impl Peers {
     #[must_use]
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         let now = self.transport.inner.clock.instant();
-        self.heard().get(&node).map(|heard| now.saturating_duration_since(heard.at))
+        self.heard.lock().get(&node).map(|heard| now.saturating_duration_since(heard.at))
     }
 
     /// Index of the last entry that a node has applied in each group, as last reported.
     #[must_use]
     pub fn applied(&self, node: NodeId) -> BTreeMap<String, u64> {
-        self.heard().get(&node).map(|heard| heard.applied.clone()).unwrap_or_default()
+        self.heard.lock().get(&node).map(|heard| heard.applied.clone()).unwrap_or_default()
     }
 
     /// Index of the last entry in a node's log of each group, as last reported.
     #[must_use]
     pub fn logged(&self, node: NodeId) -> BTreeMap<String, u64> {
-        self.heard().get(&node).map(|heard| heard.logged.clone()).unwrap_or_default()
+        self.heard.lock().get(&node).map(|heard| heard.logged.clone()).unwrap_or_default()
     }
 
     /// A node's mode of encryption between nodes, as last reported; `None` if it has not answered yet.
@@ -82,7 +79,7 @@ impl Peers {
         if node == self.transport.node() {
             return Some(self.transport.inner.tls_mode());
         }
-        self.heard().get(&node).map(|heard| heard.tls)
+        self.heard.lock().get(&node).map(|heard| heard.tls)
     }
 
     /// Why the latest connection to a node failed, if the node runs but the TLS handshake failed.
@@ -94,7 +91,7 @@ impl Peers {
     /// What is wrong with another node, as last reported.
     #[must_use]
     pub fn troubles(&self, node: NodeId) -> Vec<Trouble> {
-        self.heard().get(&node).map(|heard| heard.troubles.clone()).unwrap_or_default()
+        self.heard.lock().get(&node).map(|heard| heard.troubles.clone()).unwrap_or_default()
     }
 
     /// Polls all members; `members` lists them.
@@ -133,7 +130,7 @@ impl Peers {
         self.transport.inner.hear_tls_mode(node, tls);
         let told = |pb::Trouble { check, detail, failing }| Trouble { check, detail, failing };
         let troubles = reply.troubles.into_iter().map(told).collect();
-        self.heard().insert(node, Heard { at, applied, logged, tls, troubles });
+        self.heard.lock().insert(node, Heard { at, applied, logged, tls, troubles });
         votes
     }
 

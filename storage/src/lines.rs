@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hub_core::id::ServiceName;
 use hub_core::message::{Line, Lines, NewMessage};
 use hub_core::port::Clock;
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// `None` while this node gives out no places in the lines.
@@ -18,30 +18,26 @@ pub(crate) struct SharedLines {
 }
 
 impl SharedLines {
-    fn lines(&self) -> MutexGuard<'_, Option<Lines>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// This node gives out places from now on.
     pub(crate) fn begin(&self, now: Timestamp) {
-        self.lines().get_or_insert_with(|| Lines::new(now));
+        self.lines.lock().get_or_insert_with(|| Lines::new(now));
     }
 
     /// This node gives out no more places.
     pub(crate) fn end(&self) {
-        *self.lines() = None;
+        *self.lines.lock() = None;
     }
 
     /// When a message that has to wait from `now` on counts as due, unless it stands at the end of its line.
     pub(crate) fn place(&self, message: &NewMessage, now: Timestamp) -> Option<Timestamp> {
-        let place = self.lines().as_mut()?.place(&message.target, &message.sender, now);
+        let place = self.lines.lock().as_mut()?.place(&message.target, &message.sender, now);
         self.joined.notify_one();
         place
     }
 
     /// Whether the sender of this message has little in the line, compared with others.
     pub(crate) fn has_little(&self, message: &NewMessage) -> bool {
-        self.lines().as_ref().is_some_and(|lines| lines.has_little(&message.target, &message.sender))
+        self.lines.lock().as_ref().is_some_and(|lines| lines.has_little(&message.target, &message.sender))
     }
 
     /// Waits until a message has joined a line.
@@ -54,14 +50,14 @@ impl SharedLines {
     where
         F: Future<Output = Result<HashMap<ServiceName, Line>, E>>,
     {
-        let moved = self.lines().as_ref().map(|lines| lines.moved(clock.now())).unwrap_or_default();
+        let moved = self.lines.lock().as_ref().map(|lines| lines.moved(clock.now())).unwrap_or_default();
         if moved.is_empty() {
             return;
         }
         match look(moved.clone()).await {
             Ok(found) => {
                 let now = clock.now();
-                if let Some(lines) = self.lines().as_mut() {
+                if let Some(lines) = self.lines.lock().as_mut() {
                     for target in &moved {
                         lines.measure(target, found.get(target).copied(), now);
                     }

@@ -1,12 +1,13 @@
 //! A request for a page: the person, the page, and the API calls for it.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::http::header::HOST;
 use axum::http::request::Parts;
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, HeaderValue};
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -111,7 +112,7 @@ impl Ask {
     /// Reads from the API.
     pub(crate) async fn read(&self, path: &str) -> Result<Answer, Problem> {
         let answer = self.call(Call::get(path)).await?;
-        answer.text.hash(&mut *self.0.read.lock().unwrap_or_else(PoisonError::into_inner));
+        answer.text.hash(&mut *self.0.read.lock());
         Ok(answer)
     }
 
@@ -130,7 +131,7 @@ impl Ask {
 
     /// Changes when anything that was read for the page does.
     pub(crate) fn tag(&self) -> String {
-        let read = self.0.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let read = self.0.read.lock();
         format!("\"{:016x}\"", read.finish())
     }
 }

@@ -1,14 +1,15 @@
 //! Verifies tokens, identifies their callers, and caches the results.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use aws_lc_rs::digest;
 use hub_core::access::Principal;
 use hub_core::time::Timestamp;
 use jsonwebtoken::Algorithm;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -104,7 +105,7 @@ impl Verifier {
 
     /// Replaces the keys: from now on, only tokens signed with these are valid.
     pub fn set_keys(&self, keys: KeySet) {
-        let mut current = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.keys.lock();
         *current = Arc::new(keys);
         self.cache.clear();
     }
@@ -125,10 +126,10 @@ impl Verifier {
         if let Some(verified) = self.cache.get(&hash) {
             return in_time(verified, now_ms);
         }
-        let keys = Arc::clone(&self.keys.lock().unwrap_or_else(PoisonError::into_inner));
+        let keys = Arc::clone(&self.keys.lock());
         let verified = self.check(token, &keys)?;
         let principal = in_time(verified.clone(), now_ms)?;
-        let current = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.keys.lock();
         if Arc::ptr_eq(&current, &keys) {
             self.cache.put(hash, verified, now_ms);
         }
@@ -234,11 +235,11 @@ fn hash(token: &str) -> TokenHash {
 
 impl Cache {
     fn get(&self, token: &TokenHash) -> Option<Verified> {
-        self.tokens.lock().unwrap_or_else(PoisonError::into_inner).get(token).cloned()
+        self.tokens.lock().get(token).cloned()
     }
 
     fn put(&self, token: TokenHash, verified: Verified, now_ms: i64) {
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tokens = self.tokens.lock();
         if tokens.len() >= CAPACITY {
             tokens.retain(|_, kept| kept.until_ms > now_ms);
             if tokens.len() >= CAPACITY {
@@ -249,6 +250,6 @@ impl Cache {
     }
 
     fn clear(&self) {
-        self.tokens.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.tokens.lock().clear();
     }
 }

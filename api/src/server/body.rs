@@ -2,7 +2,7 @@
 //! it has ended. What a handler leaves unread of a request is read here.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hub_core::port::Clock;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
 
 use super::io::{Activity, Busy};
 
@@ -26,7 +27,7 @@ pub(super) struct Unread(Arc<Mutex<Option<Incoming>>>);
 
 impl Unread {
     fn replace(&self, body: Option<Incoming>) -> Option<Incoming> {
-        std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), body)
+        std::mem::replace(&mut *self.0.lock(), body)
     }
 
     /// [Reads on](read_on) if something is left.

@@ -278,9 +278,9 @@ impl Changed {
 mod tests {
     use std::collections::BTreeSet;
     use std::fmt::{Debug, Write};
-    use std::sync::Mutex;
 
     use hub_core::access::Principal;
+    use parking_lot::Mutex;
     use tracing::field::Field;
     use tracing::span::{Attributes, Id, Record};
     use tracing::{Event, Metadata, Subscriber};
@@ -305,7 +305,7 @@ mod tests {
         fn record_follows_from(&self, _: &Id, _: &Id) {}
 
         fn event(&self, event: &Event<'_>) {
-            let mut fields = self.0.lock().unwrap();
+            let mut fields = self.0.lock();
             event.record(&mut |field: &Field, value: &dyn Debug| {
                 write!(fields, "{field}={value:?} ").unwrap()
             });
@@ -332,7 +332,7 @@ mod tests {
         change.names("inventory");
         let log = Log::default();
         tracing::subscriber::with_default(log.clone(), || change.audit());
-        let fields = log.0.lock().unwrap();
+        let fields = log.0.lock();
         assert!(fields.contains("resource=\"inventory\""), "{fields}");
         assert!(fields.contains("path=\"/services/register\""), "{fields}");
     }

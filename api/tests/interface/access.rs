@@ -230,7 +230,7 @@ async fn without_tokens_everyone_may_do_everything() {
     let body =
         json!({"sender_service": "shop", "target_service": "stock", "message_type": "t", "content": 1});
     rig.call(Call::post(MESSAGES).json(&body)).await.expect(202);
-    assert_eq!(rig.fakes.store.taken.lock().unwrap()[0].sender.as_str(), "shop");
+    assert_eq!(rig.fakes.store.taken.lock()[0].sender.as_str(), "shop");
     let body = json!({"target_service": "stock", "message_type": "t", "content": 1});
     let answer = rig.call(Call::post(MESSAGES).json(&body)).await.expect(422);
     assert_eq!(answer.pointers(), ["/sender_service"]);

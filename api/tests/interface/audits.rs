@@ -11,7 +11,7 @@ use crate::rig::{Call, Rig, token};
 
 /// Recorded actions and targets, oldest first.
 fn told(rig: &Rig) -> Vec<(String, String)> {
-    let audits = rig.fakes.store.audits.lock().unwrap();
+    let audits = rig.fakes.store.audits.lock();
     audits.values().map(|record| (record.action.to_string(), record.target.to_string())).collect()
 }
 
@@ -27,9 +27,9 @@ async fn it_says_what_was_done_and_what_was_not() {
     rig.call(pause("stock").header("hub-reason", "a test")).await.expect(200);
     rig.call(pause("nobody")).await.expect(404);
     // The outcome is unknown.
-    *rig.fakes.control.fault.lock().unwrap() = Some(ProposeError::Unknown("lost".into()));
+    *rig.fakes.control.fault.lock() = Some(ProposeError::Unknown("lost".into()));
     rig.call(pause("stock")).await.refused(code::UNKNOWN_OUTCOME);
-    *rig.fakes.control.fault.lock().unwrap() = None;
+    *rig.fakes.control.fault.lock() = None;
     let expected = [
         ("service.pause.asked", "stock"),
         ("service.pause", "stock"),
@@ -38,7 +38,7 @@ async fn it_says_what_was_done_and_what_was_not() {
         ("service.pause.asked", "stock"),
     ];
     assert_eq!(told(&rig), wanted(&expected));
-    let audits = rig.fakes.store.audits.lock().unwrap();
+    let audits = rig.fakes.store.audits.lock();
     assert!(audits.values().take(2).all(|record| record.reason.as_deref() == Some("a test")));
 }
 
@@ -47,7 +47,7 @@ async fn it_says_what_was_done_and_what_was_not() {
 async fn what_was_cut_off_was_asked_for() {
     let rig = Rig::new();
     rig.register("stock").await;
-    *rig.fakes.control.stuck.lock().unwrap() = true;
+    *rig.fakes.control.stuck.lock() = true;
     let asked = async {
         while told(&rig).is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -64,7 +64,7 @@ async fn what_was_cut_off_was_asked_for() {
 async fn a_store_that_is_away_keeps_no_operator_from_anything() {
     let rig = Rig::new();
     rig.register("stock").await;
-    *rig.fakes.store.fault.lock().unwrap() =
+    *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "away".into(), retryable: true });
     rig.call(Call::put("/api/v1/services/stock/pause").admin()).await.expect(200);
     rig.call(Call::post("/api/v1/cluster/drain").admin().json(&json!({"node_id": 3}))).await.expect(200);

@@ -1,7 +1,6 @@
 //! Taking backups, and resuming a restored cluster.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::time::Instant;
 
 use async_trait::async_trait;
@@ -11,6 +10,7 @@ use hub_core::control::{Machine, Restore};
 use hub_core::error::code;
 use hub_core::port::{Backup, BackupError, Backups, ReadError};
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::rig::{Call, Rig, token};
@@ -34,7 +34,7 @@ impl Backup for Given {
 #[async_trait]
 impl Backups for FakeBackups {
     async fn begin(&self, _: Instant) -> Result<Box<dyn Backup>, BackupError> {
-        match self.refuses.lock().unwrap().clone() {
+        match self.refuses.lock().clone() {
             Some(error) => Err(error),
             None => Ok(Box::new(Given(["one ", "two"].map(Bytes::from).into()))),
         }
@@ -57,7 +57,7 @@ async fn only_an_operator_gets_a_backup() {
         (ReadError::NoLeader.into(), 503, code::NO_LEADER),
         (BackupError::Failed("x".to_owned()), 500, code::INTERNAL),
     ] {
-        *rig.fakes.backups.refuses.lock().unwrap() = Some(error);
+        *rig.fakes.backups.refuses.lock() = Some(error);
         let answer = rig.call(Call::get(path).admin()).await.expect(status).refused(code);
         assert_eq!(answer.header("retry-after").is_some(), status == 503, "{code}");
     }

@@ -35,7 +35,7 @@ async fn one_bad_message_does_not_spoil_the_rest() {
     assert_eq!(codes(&results), ["ok", "HUB-1202", "HUB-1003", "HUB-1206", "HUB-1003", "ok"]);
     assert_eq!(results["results"][4]["errors"].as_array().unwrap().len(), 2);
     assert_eq!(results["results"][5]["status"], "pending");
-    assert_eq!(*rig.fakes.store.calls.lock().unwrap(), [(3, AcceptMode::Each)], "one call for all");
+    assert_eq!(*rig.fakes.store.calls.lock(), [(3, AcceptMode::Each)], "one call for all");
 }
 
 #[tokio::test]
@@ -56,14 +56,14 @@ async fn all_or_none() {
     let path = format!("{BATCH}?atomic=true");
     let good = json!({"messages": [item("stock"), item("stock")]});
     rig.call(Call::post(&path).admin().json(&good)).await.expect(200);
-    assert_eq!(rig.fakes.store.taken.lock().unwrap().len(), 2);
+    assert_eq!(rig.fakes.store.taken.lock().len(), 2);
     for (bad, codes_of_both) in [("nobody", ["HUB-1209", "HUB-1202"]), ("full", ["HUB-1209", "HUB-1209"])] {
         let body = json!({"messages": [item("stock"), item(bad)]});
         let answer =
             rig.call(Call::post(&path).admin().json(&body)).await.expect(422).refused(code::BATCH_REFUSED);
         assert_eq!(codes(&answer.json()), codes_of_both);
     }
-    assert_eq!(rig.fakes.store.taken.lock().unwrap().len(), 2);
+    assert_eq!(rig.fakes.store.taken.lock().len(), 2);
     rig.call(Call::post(&path).admin().json(&json!({"messages": []}))).await.expect(200);
 }
 
@@ -75,7 +75,7 @@ async fn keys_of_items() {
     let body = json!({"messages": [item("stock"), own]});
     let call = || Call::post(BATCH).admin().header("idempotency-key", "k").json(&body);
     rig.call(call()).await.expect(200);
-    let taken = rig.fakes.store.taken.lock().unwrap().clone();
+    let taken = rig.fakes.store.taken.lock().clone();
     let keys: Vec<String> = taken.iter().map(|new| new.idempotency.as_ref().unwrap().key.clone()).collect();
     assert_eq!(keys, ["k#0", "mine"]);
     let again = rig.call(call()).await.expect(200);
@@ -108,7 +108,7 @@ async fn bodies_that_are_no_batch() {
 #[tokio::test]
 async fn an_unknown_outcome_names_the_messages() {
     let rig = rig().await;
-    *rig.fakes.store.fault.lock().unwrap() = Some(|| StoreError::Unknown("cut".into()));
+    *rig.fakes.store.fault.lock() = Some(|| StoreError::Unknown("cut".into()));
     let body = json!({"messages": [item("nobody"), item("stock")]});
     let answer =
         rig.call(Call::post(BATCH).admin().json(&body)).await.expect(504).refused(code::UNKNOWN_OUTCOME);

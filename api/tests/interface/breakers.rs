@@ -85,7 +85,7 @@ async fn every_service_has_one_and_nothing_happened_to_it() {
     let events = get(&rig, "stock/events").await.expect(200).json();
     assert_eq!(events, json!({"items": []}));
     // The breaker is shown even if the store does not answer.
-    *rig.fakes.store.fault.lock().unwrap() =
+    *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "away".into(), retryable: true });
     let shown = get(&rig, "stock?consistency=stale").await.expect(200);
     assert_eq!(shown.header("hub-consistency"), Some("stale"));
@@ -115,9 +115,9 @@ async fn what_nodes_say_is_shown() {
     assert_eq!(shown["windows"][0], json!({"node_id": 1, "status": "unused"}), "node 1 has not called it");
     let sight = Sight { counts: Counts { calls: 9, failures: 2, ..Counts::default() }, ..Sight::default() };
     let live = LiveBreaker { verdict: Some(Cause::FailureRate), sight, ..resting("a", NOW_MS) };
-    *rig.fakes.breakers.0.lock().unwrap() = Some(live.clone());
+    *rig.fakes.breakers.0.lock() = Some(live.clone());
     let other = LiveBreaker { verdict: None, limit: 3, ..live };
-    rig.fakes.neighbours.windows.lock().unwrap().insert(NodeId(2), Window::Seen(other));
+    rig.fakes.neighbours.windows.lock().insert(NodeId(2), Window::Seen(other));
     let shown = get(&rig, "stock").await.expect(200).json();
     let live = &shown["windows"][0];
     assert_eq!((&live["node_id"], &live["unhealthy"]), (&json!(1), &json!("failure_rate")));
@@ -127,7 +127,7 @@ async fn what_nodes_say_is_shown() {
     assert_eq!(shown["windows"][1].get("unhealthy"), None);
     assert_eq!(shown["windows"][2], json!({"node_id": 3, "status": "unreachable"}), "not guessed");
     assert_eq!(shown["live_failure_count"], 4, "of those that answered");
-    rig.fakes.neighbours.windows.lock().unwrap().insert(NodeId(3), Window::Unsaid);
+    rig.fakes.neighbours.windows.lock().insert(NodeId(3), Window::Unsaid);
     assert_eq!(get(&rig, "stock").await.expect(200).json()["windows"][2]["status"], "unsaid");
     // A list does not ask the other nodes.
     let asked = || rig.fakes.neighbours.asked.load(std::sync::atomic::Ordering::SeqCst);
@@ -173,7 +173,7 @@ async fn a_resting_instance_is_shown_until_its_service_is_resumed() {
     let until = Timestamp::from_millis(now + 300_000);
     let live = resting(instance["id"].as_str().unwrap(), until.as_millis());
     // Only the other node delivers.
-    rig.fakes.neighbours.windows.lock().unwrap().insert(NodeId(2), Window::Seen(live));
+    rig.fakes.neighbours.windows.lock().insert(NodeId(2), Window::Seen(live));
     let shown = rig.call(Call::get(&path).admin()).await.expect(200).json();
     assert_eq!(shown["retry_at"], until.to_string());
     assert_eq!(shown["held_back_by"], "retry_after");
@@ -334,7 +334,7 @@ async fn bad_orders_have_a_problem_each() {
     let stale = Call::post(&at("stock/reset")).admin().header("if-match", "\"999\"");
     rig.call(stale).await.expect(412).refused(code::BREAKER_EPOCH);
     assert_eq!(get(&rig, "stock").await.json()["epoch"], 0, "nothing was changed");
-    *rig.fakes.control.fault.lock().unwrap() = Some(ProposeError::NoLeader);
+    *rig.fakes.control.fault.lock() = Some(ProposeError::NoLeader);
     post(&rig, "stock/reset", json!({})).await.expect(503).refused(code::NO_LEADER);
 }
 
@@ -476,7 +476,7 @@ async fn what_operators_did_is_written_down() {
     }
     rig.call(Call::get("/api/v1/audit").token(&token("a", &[Scope::MessagesRead]))).await.expect(403);
     // Operators can act even if the store does not answer.
-    *rig.fakes.store.fault.lock().unwrap() =
+    *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "away".into(), retryable: true });
     post(&rig, "stock/reset", json!({})).await.expect(200);
     audit("").await.expect(503).refused(code::STORE_UNAVAILABLE);

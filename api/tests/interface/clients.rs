@@ -197,7 +197,7 @@ async fn services_get_the_calls_that_the_document_describes() {
     let name: ServiceName = "demo".parse().unwrap();
     let service: &Service = state.services.get(&name).unwrap();
     let instance: &Instance = service.instances.values().next().unwrap();
-    let record = rig.fakes.store.records.lock().unwrap().values().next().unwrap().clone();
+    let record = rig.fakes.store.records.lock().values().next().unwrap().clone();
     let delivery =
         Delivery { message: &record.message, attempt: 1, service, instance, now, context: Some(TRACE) };
     let call = delivery.call(patience).unwrap();

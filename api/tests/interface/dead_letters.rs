@@ -12,7 +12,7 @@ const LETTERS: &str = "/api/v1/dead-letters";
 const GROUPS: &str = "/api/v1/dead-letters/groups";
 
 async fn buried(rig: &Rig, extra: Option<(&str, Value)>) -> String {
-    *rig.fakes.store.fate.lock().unwrap() = Some(|record| {
+    *rig.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::DeadLetter;
         record.dead_reason = Some("exhausted".into());
         record.error_message = Some("target answered 500".into());
@@ -56,7 +56,7 @@ async fn what_has_ended_is_resent_instead() {
         (Status::Delivered, format!("use `message-hub messages resend {id}`")),
         (Status::Delivering, "sends a copy once it has ended".to_owned()),
     ] {
-        rig.fakes.store.records.lock().unwrap().get_mut(&message).unwrap().status = status;
+        rig.fakes.store.records.lock().get_mut(&message).unwrap().status = status;
         let refused = rig.call(Call::post(&format!("{LETTERS}/{id}/replay")).admin()).await.expect(409);
         let detail = refused.refused(code::MESSAGE_CONFLICT).json()["detail"].to_string();
         assert!(detail.contains(&helps), "{detail}");
@@ -84,7 +84,7 @@ async fn refusals() {
 
 /// Sends one message that ends in this way.
 async fn dies(rig: &Rig, token: &str, from: &str, to: &str, fate: fn(&mut Record)) -> String {
-    *rig.fakes.store.fate.lock().unwrap() = Some(fate);
+    *rig.fakes.store.fate.lock() = Some(fate);
     let body = json!({"sender_service": from, "target_service": to, "message_type": "t", "content": 1});
     let sent = Call::post("/api/v1/messages?allow_unregistered").token(token).json(&body);
     rig.call(sent).await.expect(202).json()["id"].as_str().unwrap().to_owned()

@@ -47,7 +47,7 @@ async fn get(rig: &Rig, path: &str) -> Value {
 
 /// The service's recorded actions, oldest first, without the records of the requests.
 fn audited(rig: &Rig) -> Vec<String> {
-    let audits = rig.fakes.store.audits.lock().unwrap();
+    let audits = rig.fakes.store.audits.lock();
     let own =
         audits.values().filter(|record| &*record.actor == "stock" && !record.action.ends_with(".asked"));
     own.map(|record| format!("{} {}", record.action, record.target)).collect()

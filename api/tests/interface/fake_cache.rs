@@ -1,7 +1,6 @@
 //! A shared cache in memory, with the real rate limits and a clock that tests set.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use hub_core::id::MessageId;
 use hub_core::limit::{Ask, Key, Meter, Verdict, decide};
 use hub_core::message::Record;
 use hub_core::port::{CacheError, SharedCache};
+use parking_lot::Mutex;
 
 #[derive(Default)]
 pub struct FakeCache {
@@ -34,8 +34,8 @@ impl FakeCache {
 impl SharedCache for FakeCache {
     async fn take(&self, ask: &Ask) -> Result<Verdict, CacheError> {
         self.check()?;
-        self.asked.lock().unwrap().push(ask.clone());
-        let mut kept = self.meters.lock().unwrap();
+        self.asked.lock().push(ask.clone());
+        let mut kept = self.meters.lock();
         let mut meters: Vec<Meter> =
             ask.demands().map(|demand| kept.get(&demand.key).copied().unwrap_or_default()).collect();
         let verdict = decide(ask, &mut meters, self.now.load(Ordering::SeqCst) * 1_000_000);
@@ -45,12 +45,12 @@ impl SharedCache for FakeCache {
 
     async fn ended(&self, id: MessageId) -> Result<Option<Record>, CacheError> {
         self.check()?;
-        Ok(self.kept.lock().unwrap().get(&id).map(|(record, _)| record.clone()))
+        Ok(self.kept.lock().get(&id).map(|(record, _)| record.clone()))
     }
 
     async fn keep_ended(&self, record: &Record, time: Duration) -> Result<(), CacheError> {
         self.check()?;
-        self.kept.lock().unwrap().insert(record.message.id, (record.clone(), time));
+        self.kept.lock().insert(record.message.id, (record.clone(), time));
         Ok(())
     }
 }

@@ -22,7 +22,7 @@ impl TransactionStore for FakeStore {
         _: Instant,
     ) -> Result<Vec<Option<Status>>, StoreError> {
         self.check()?;
-        let mut records = self.records.lock().unwrap();
+        let mut records = self.records.lock();
         let mut give = |(id, hold_end): (MessageId, HoldEnd)| {
             let record = records.get_mut(&id)?;
             match hold_end {
@@ -45,7 +45,7 @@ impl TransactionStore for FakeStore {
         limit: u32,
     ) -> Result<Vec<Held>, StoreError> {
         self.check()?;
-        let (taken, records) = (self.taken.lock().unwrap(), self.records.lock().unwrap());
+        let (taken, records) = (self.taken.lock(), self.records.lock());
         let mut held: Vec<Held> = taken
             .iter()
             .filter(|new| records[&new.id].status == Status::Held)
@@ -64,7 +64,7 @@ impl TransactionStore for FakeStore {
 
     async fn archive(&self, ended: Vec<Arc<Transaction>>, _: Instant) -> Result<(), StoreError> {
         self.check()?;
-        let mut archive = self.archive.lock().unwrap();
+        let mut archive = self.archive.lock();
         for row in ended.iter().flat_map(|transaction| ArchiveRow::all_of(transaction)) {
             archive.entry(row.id).or_insert_with(|| transaction_from_bytes(&row.record).unwrap());
         }
@@ -72,7 +72,7 @@ impl TransactionStore for FakeStore {
     }
 
     async fn archived(&self, id: TransactionId, _: Instant) -> Result<Option<Transaction>, StoreError> {
-        let found = self.archive.lock().unwrap().get(&id).cloned();
+        let found = self.archive.lock().get(&id).cloned();
         // What is not there can be looked for while the store fails. A transaction can thus begin with a key, and then find that
         // its messages are not taken.
         if found.is_some() {

@@ -1,8 +1,8 @@
 //! Ports in memory: small enough to understand, strict enough to catch mistakes of the API.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -23,6 +23,7 @@ use hub_core::port::{
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
 use hub_core::transaction::{Transaction, TransactionId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -116,12 +117,12 @@ pub struct FakeStore {
 
 impl FakeStore {
     pub fn check(&self) -> Result<(), StoreError> {
-        self.fault.lock().unwrap().map_or(Ok(()), |fault| Err(fault()))
+        self.fault.lock().map_or(Ok(()), |fault| Err(fault()))
     }
 
     fn take(&self, new: NewMessage) -> Result<Accepted, AcceptRefusal> {
         if let Some(key) = &new.idempotency {
-            let known = self.keys.lock().unwrap().get(&(key.caller.clone(), key.key.clone())).cloned();
+            let known = self.keys.lock().get(&(key.caller.clone(), key.key.clone())).cloned();
             match known {
                 Some((print, first)) if print == key.fingerprint => {
                     return Ok(Accepted { replayed: true, ..first });
@@ -139,14 +140,14 @@ impl FakeStore {
         let accepted = Accepted { id: new.id, status, created_at: new.created_at, replayed: false };
         if let Some(key) = &new.idempotency {
             let entry = (key.fingerprint, accepted.clone());
-            self.keys.lock().unwrap().insert((key.caller.clone(), key.key.clone()), entry);
+            self.keys.lock().insert((key.caller.clone(), key.key.clone()), entry);
         }
         let mut record = record(&new);
-        if let Some(fate) = *self.fate.lock().unwrap() {
+        if let Some(fate) = *self.fate.lock() {
             fate(&mut record);
         }
-        self.records.lock().unwrap().insert(new.id, record);
-        self.taken.lock().unwrap().push(new);
+        self.records.lock().insert(new.id, record);
+        self.taken.lock().push(new);
         Ok(accepted)
     }
 }
@@ -178,9 +179,9 @@ impl MessageStore for FakeStore {
         mode: AcceptMode,
         _: Instant,
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
-        self.calls.lock().unwrap().push((messages.len(), mode));
-        assert!(!*self.panics.lock().unwrap(), "the store panics");
-        let stuck = *self.stuck.lock().unwrap();
+        self.calls.lock().push((messages.len(), mode));
+        assert!(!*self.panics.lock(), "the store panics");
+        let stuck = *self.stuck.lock();
         if stuck {
             std::future::pending::<()>().await;
         }
@@ -193,7 +194,7 @@ impl MessageStore for FakeStore {
 
     async fn repeats(&self, keys: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
         self.check()?;
-        let known = self.keys.lock().unwrap();
+        let known = self.keys.lock();
         let first = |key: &IdempotencyKey| known.get(&(key.caller.clone(), key.key.clone()));
         Ok(keys
             .iter()
@@ -211,12 +212,12 @@ impl MessageStore for FakeStore {
         if consistency == Consistency::Linearizable {
             self.depth.fetch_add(self.lag.swap(0, Ordering::SeqCst), Ordering::SeqCst);
         }
-        Ok(self.records.lock().unwrap().get(&id).cloned())
+        Ok(self.records.lock().get(&id).cloned())
     }
 
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError> {
         self.check()?;
-        let records = self.records.lock().unwrap();
+        let records = self.records.lock();
         let fits = |record: &&Record| {
             let message = &record.message;
             filter.status.is_none_or(|status| record.status == status)
@@ -271,7 +272,7 @@ impl MessageStore for FakeStore {
 
     async fn cancel(&self, id: MessageId, _: Instant) -> Result<CancelOutcome, StoreError> {
         self.check()?;
-        Ok(match self.records.lock().unwrap().get_mut(&id) {
+        Ok(match self.records.lock().get_mut(&id) {
             None => CancelOutcome::NotFound,
             Some(record) if record.status == Status::Pending => {
                 record.status = Status::Cancelled;
@@ -308,7 +309,7 @@ impl MessageStore for FakeStore {
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
         self.check()?;
         let mut backlogs: BTreeMap<ServiceName, Backlog> = BTreeMap::new();
-        for record in self.records.lock().unwrap().values() {
+        for record in self.records.lock().values() {
             let backlog = backlogs.entry(record.message.target.clone()).or_default();
             backlog.accepted_total += 1;
             match record.status {
@@ -360,7 +361,7 @@ impl MessageStore for FakeStore {
 impl AuditLog for FakeStore {
     async fn write(&self, records: Vec<audit::Record>, _: Instant) -> Result<(), StoreError> {
         self.check()?;
-        let mut audits = self.audits.lock().unwrap();
+        let mut audits = self.audits.lock();
         for record in records {
             audits.entry(record.id).or_insert(record);
         }
@@ -374,7 +375,7 @@ impl AuditLog for FakeStore {
         limit: u32,
     ) -> Result<audit::Page, StoreError> {
         self.check()?;
-        let audits = self.audits.lock().unwrap();
+        let audits = self.audits.lock();
         let fits = |record: &&audit::Record| {
             after.is_none_or(|after| record.id < after)
                 && filter.actor.as_ref().is_none_or(|actor| *actor == record.actor)
@@ -395,7 +396,7 @@ impl AuditLog for FakeStore {
 impl FakeStore {
     fn end(&self, id: MessageId, to: Status) -> Result<DeadLetterOutcome, StoreError> {
         self.check()?;
-        Ok(match self.records.lock().unwrap().get_mut(&id) {
+        Ok(match self.records.lock().get_mut(&id) {
             None => DeadLetterOutcome::NotFound,
             Some(record) if record.status != Status::DeadLetter => DeadLetterOutcome::Conflict(record.status),
             Some(record) if to == Status::Pending && record.message.expires_at.is_some() => {
@@ -436,13 +437,13 @@ impl FakeControl {
 
     /// Replaces the state.
     pub fn restore(&self, change: impl FnOnce(Machine) -> Machine) {
-        let mut guard = self.machine.lock().unwrap();
+        let mut guard = self.machine.lock();
         guard.1 = change(guard.1.clone());
         self.state.send_replace(guard.1.view());
     }
 
     pub fn apply(&self, request: RequestId, command: Command) -> Committed<Reply> {
-        let mut guard = self.machine.lock().unwrap();
+        let mut guard = self.machine.lock();
         let (index, machine) = &mut *guard;
         *index += 1;
         let now = Timestamp::from_millis(NOW_MS);
@@ -460,11 +461,11 @@ impl Replicator<Command, Reply> for FakeControl {
         proposal: Submitted<Command>,
         _: Instant,
     ) -> Result<Committed<Reply>, ProposeError> {
-        let concerns = self.faulty.lock().unwrap().is_none_or(|faulty| faulty(&proposal.command));
-        if let Some(fault) = self.fault.lock().unwrap().clone().filter(|_| concerns) {
+        let concerns = self.faulty.lock().is_none_or(|faulty| faulty(&proposal.command));
+        if let Some(fault) = self.fault.lock().clone().filter(|_| concerns) {
             return Err(fault);
         }
-        if *self.stuck.lock().unwrap() {
+        if *self.stuck.lock() {
             return std::future::pending().await;
         }
         Ok(self.apply(proposal.request, proposal.command))
@@ -481,9 +482,9 @@ impl Replicator<Command, Reply> for FakeControl {
 
     async fn read_barrier(&self, _: Instant) -> Result<u64, ReadError> {
         self.barriers.fetch_add(1, Ordering::SeqCst);
-        match self.read_fault.lock().unwrap().clone() {
+        match self.read_fault.lock().clone() {
             Some(fault) => Err(fault),
-            None => Ok(self.machine.lock().unwrap().0),
+            None => Ok(self.machine.lock().0),
         }
     }
 
@@ -508,12 +509,12 @@ pub struct FakeCluster {
 impl FakeCluster {
     pub fn set_check(&self, status: CheckStatus) {
         let detail = "as the test wants it".to_owned();
-        *self.checks.lock().unwrap() = vec![Check { name: "store", status, detail }];
+        *self.checks.lock() = vec![Check { name: "store", status, detail }];
     }
 
     fn done<T>(&self, asked: String, value: T) -> Result<T, ClusterError> {
-        self.asked.lock().unwrap().push(asked);
-        self.fault.lock().unwrap().clone().map_or(Ok(value), Err)
+        self.asked.lock().push(asked);
+        self.fault.lock().clone().map_or(Ok(value), Err)
     }
 }
 
@@ -540,7 +541,7 @@ impl ClusterControl for FakeCluster {
             draining: false,
             applied: std::collections::BTreeMap::new(),
             tls: Some("allow"),
-            troubles: self.troubles.lock().unwrap().get(&id).cloned().unwrap_or_default(),
+            troubles: self.troubles.lock().get(&id).cloned().unwrap_or_default(),
         };
         ClusterStatus {
             cluster_id: Some(42),
@@ -555,7 +556,7 @@ impl ClusterControl for FakeCluster {
     }
 
     fn readiness(&self) -> Readiness {
-        Readiness { checks: self.checks.lock().unwrap().clone() }
+        Readiness { checks: self.checks.lock().clone() }
     }
 
     async fn quorum_without(&self, node: NodeId) -> Option<QuorumCheck> {
@@ -585,7 +586,7 @@ pub struct FakeHealth(pub Mutex<BTreeMap<InstanceId, CheckReport>>);
 
 impl HealthReports for FakeHealth {
     fn reports(&self, _: &ServiceName) -> BTreeMap<InstanceId, CheckReport> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
 }
 
@@ -595,11 +596,11 @@ pub struct FakeBreakers(pub Mutex<Option<LiveBreaker>>, pub Mutex<Option<Timesta
 
 impl BreakerView for FakeBreakers {
     fn retry_at(&self, _: &ServiceName) -> Option<Timestamp> {
-        *self.1.lock().unwrap()
+        *self.1.lock()
     }
 
     fn live(&self, _: &ServiceName) -> Option<LiveBreaker> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
 }
 
@@ -615,7 +616,7 @@ pub struct FakeNeighbours {
 impl BreakerNeighbours for FakeNeighbours {
     async fn window(&self, node: NodeId, _: &ServiceName, _: Duration) -> Window {
         self.asked.fetch_add(1, Ordering::SeqCst);
-        self.windows.lock().unwrap().get(&node).cloned().unwrap_or(Window::Unreachable)
+        self.windows.lock().get(&node).cloned().unwrap_or(Window::Unreachable)
     }
 
     async fn last_checks(
@@ -624,7 +625,7 @@ impl BreakerNeighbours for FakeNeighbours {
         _: &ServiceName,
         _: Duration,
     ) -> Result<BTreeMap<InstanceId, CheckResult>, Unreported> {
-        self.checks.lock().unwrap().get(&node).cloned().ok_or(Unreported::Unreachable)
+        self.checks.lock().get(&node).cloned().ok_or(Unreported::Unreachable)
     }
 }
 
@@ -643,7 +644,7 @@ impl Heartbeats for FakeHeartbeats {
         instance: &InstanceId,
         _: Instant,
     ) -> Result<(), HeartbeatError> {
-        if *self.leaderless.lock().unwrap() {
+        if *self.leaderless.lock() {
             return Err(HeartbeatError::NoLeader);
         }
         let view = self.control.view();
@@ -652,7 +653,7 @@ impl Heartbeats for FakeHeartbeats {
         if found.health_check.kind != CheckKind::Ttl {
             return Err(HeartbeatError::NotExpected);
         }
-        self.heard.lock().unwrap().push(format!("{service}/{instance}"));
+        self.heard.lock().push(format!("{service}/{instance}"));
         Ok(())
     }
 }

@@ -28,7 +28,7 @@ fn of(id: &Value, content: u32) -> Value {
 
 /// State and error of each message, in the order in which they were stored.
 fn stored(rig: &Rig) -> Vec<(Status, Option<String>)> {
-    let records = rig.fakes.store.records.lock().unwrap();
+    let records = rig.fakes.store.records.lock();
     records
         .values()
         .map(|record| (record.status, record.error_message.as_deref().map(str::to_owned)))
@@ -65,7 +65,6 @@ async fn messages_join_a_transaction_on_every_way() {
         .store
         .taken
         .lock()
-        .unwrap()
         .iter()
         .filter(|new| new.hold == Some(Hold::Transaction(known(&rig, &id).id)))
         .count();
@@ -122,12 +121,12 @@ async fn a_repeat_sends_nothing_twice_and_loses_nothing() {
     rig.call(keyed(SEND, &of(&other, 2))).await.expect(202);
     assert_eq!(stored(&rig).len(), 4);
     // A message whose answer was lost joins with the repeat.
-    *rig.fakes.control.fault.lock().unwrap() = Some(ProposeError::Unknown("lost".into()));
+    *rig.fakes.control.fault.lock() = Some(ProposeError::Unknown("lost".into()));
     let late = || Call::post(SEND).token(&shop()).header("idempotency-key", "late").json(&of(&id, 9));
     rig.call(late()).await.expect(504).refused(code::UNKNOWN_OUTCOME);
     let batch = json!({"messages": [of(&id, 7), of(&id, 8)]});
     post(&rig, &format!("{SEND}/batch?atomic=true"), batch).await.expect(504).refused(code::UNKNOWN_OUTCOME);
-    *rig.fakes.control.fault.lock().unwrap() = None;
+    *rig.fakes.control.fault.lock() = None;
     rig.call(late()).await.expect(202);
     assert_eq!((stored(&rig).len(), known(&rig, &id).messages.len()), (7, 4));
     assert!(stored(&rig).iter().all(|(status, _)| *status == Status::Held));
@@ -137,10 +136,10 @@ async fn a_repeat_sends_nothing_twice_and_loses_nothing() {
 async fn one_that_has_not_joined_its_transaction_is_not_to_be_confirmed() {
     let rig = rig().await;
     let id = begin(&rig).await;
-    *rig.fakes.control.fault.lock().unwrap() = Some(ProposeError::Unknown("lost".into()));
+    *rig.fakes.control.fault.lock() = Some(ProposeError::Unknown("lost".into()));
     post(&rig, SEND, of(&id, 1)).await.expect(504).refused(code::UNKNOWN_OUTCOME);
-    *rig.fakes.control.fault.lock().unwrap() = None;
-    let message = rig.fakes.store.taken.lock().unwrap()[0].id;
+    *rig.fakes.control.fault.lock() = None;
+    let message = rig.fakes.store.taken.lock()[0].id;
     let shown = rig.call(Call::get(&format!("{SEND}/{message}")).admin()).await.expect(200).json();
     let (wait, show) =
         (&shown["waiting_for"], format!("message-hub transactions show {}", id.as_str().unwrap()));
@@ -150,7 +149,7 @@ async fn one_that_has_not_joined_its_transaction_is_not_to_be_confirmed() {
 /// Moves a transaction to the archive, as the cluster does a while after its end.
 fn put_away(rig: &Rig, id: &Value) {
     let ended = known(rig, id);
-    rig.fakes.store.archive.lock().unwrap().insert(ended.id, (*ended).clone());
+    rig.fakes.store.archive.lock().insert(ended.id, (*ended).clone());
     rig.fakes.control.restore(|mut machine| {
         let forget = TransactionCommand::Drive { term: 1, steps: vec![Step::Forget(ended.id)] };
         let (index, now) = (machine.state().revision, machine.state().clock.plus(KEPT));
@@ -205,7 +204,7 @@ async fn an_administrator_decides_about_messages_whose_transaction_is_known_nowh
     rig.call(discard().admin()).await.expect(409).refused(code::MESSAGE_CONFLICT);
 
     // A restore or a recovery can lose it.
-    rig.fakes.store.archive.lock().unwrap().clear();
+    rig.fakes.store.archive.lock().clear();
     let shown = rig.call(Call::get(&format!("{SEND}/{}", messages[0])).admin()).await.expect(200).json();
     let wait = &shown["waiting_for"];
     assert_eq!(wait["reason"], "transaction");
@@ -221,7 +220,7 @@ async fn an_administrator_decides_about_messages_whose_transaction_is_known_nowh
 async fn a_transaction_is_aborted_if_its_messages_cannot_be_stored() {
     let rig = rig().await;
     let body = json!({"messages": [message(1)]});
-    *rig.fakes.store.fault.lock().unwrap() =
+    *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "away".into(), retryable: true });
     post(&rig, ALL, body.clone()).await.expect(503).refused(code::STORE_UNAVAILABLE);
     let statuses = || -> Vec<_> {
@@ -231,7 +230,7 @@ async fn a_transaction_is_aborted_if_its_messages_cannot_be_stored() {
     // With a key, the transaction waits for the repeat.
     let call = || Call::post(ALL).token(&shop()).header("idempotency-key", "k").json(&body);
     rig.call(call()).await.expect(503);
-    *rig.fakes.store.fault.lock().unwrap() = None;
+    *rig.fakes.store.fault.lock() = None;
     assert_eq!(rig.call(call()).await.expect(201).json()["status"], "active");
     assert_eq!(statuses(), ["aborted", "active"]);
 }
@@ -250,7 +249,7 @@ async fn only_the_sender_confirms_or_discards_its_message() {
     assert_eq!(held["status"], "held");
     let wanted =
         Hold::Sender { path: "/outbox".into(), check_at: "2026-11-23T08:55:05.123Z".parse().unwrap() };
-    assert_eq!(rig.fakes.store.taken.lock().unwrap()[0].hold, Some(wanted));
+    assert_eq!(rig.fakes.store.taken.lock()[0].hold, Some(wanted));
     let say = |id: &Value, what: &str, who: &str| {
         rig.call(Call::post(&format!("{SEND}/{}/{what}", id.as_str().unwrap())).token(who))
     };

@@ -28,7 +28,7 @@ fn rig() -> Rig {
 }
 
 async fn buried(rig: &Rig, service: &str, count: usize) {
-    *rig.fakes.store.fate.lock().unwrap() = Some(|record| {
+    *rig.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::DeadLetter;
         record.dead_reason = Some("exhausted".into());
         record.error_message = Some("target answered 503".into());
@@ -73,7 +73,7 @@ async fn a_dry_run_counts_no_further_than_it_says() {
     let rig = rig();
     buried(&rig, "stock", 1).await;
     {
-        let mut records = rig.fakes.store.records.lock().unwrap();
+        let mut records = rig.fakes.store.records.lock();
         let first = records.values().next().unwrap().clone();
         for number in 0..10_000_u128 {
             let mut record = first.clone();
@@ -135,7 +135,7 @@ async fn a_job_is_begun_shown_and_stopped() {
     let stopped = stop().await.expect(200);
     assert_eq!(stopped.json()["status"], "stopping", "a page is under way");
     let told: Vec<_> = {
-        let audits = rig.fakes.store.audits.lock().unwrap();
+        let audits = rig.fakes.store.audits.lock();
         audits
             .values()
             .map(|one| (one.action.to_string(), one.reason.as_deref().unwrap_or("").to_owned()))

@@ -46,7 +46,7 @@ async fn accepted_and_shown_with_its_text_kept() {
     assert_eq!(answer.json()["status"], "pending");
     assert_eq!(answer.json()["created_at"], "2026-11-23T08:55:00.123Z");
     assert_eq!(answer.header("location").unwrap(), format!("{SEND}/{id}"));
-    let taken = rig.fakes.store.taken.lock().unwrap()[0].clone();
+    let taken = rig.fakes.store.taken.lock()[0].clone();
     assert_eq!(&*taken.content, content);
     assert_eq!(taken.sender.as_str(), "shop");
     assert_eq!(taken.priority.get(), 9);
@@ -65,7 +65,7 @@ async fn a_message_that_waits_for_its_targets_breaker_says_until_when() {
     let path = format!("{SEND}/{}", answer.json()["id"].as_str().unwrap());
     let shown = rig.call(Call::get(&path).admin()).await.expect(200);
     assert!(shown.json().get("retry_at").is_none());
-    *rig.fakes.breakers.1.lock().unwrap() = Some(Timestamp::from_millis(NOW_MS + 60_000));
+    *rig.fakes.breakers.1.lock() = Some(Timestamp::from_millis(NOW_MS + 60_000));
     let shown = rig.call(Call::get(&path).admin()).await.expect(200);
     assert_eq!(shown.json()["retry_at"], "2026-11-23T08:56:00.123Z");
     assert_eq!(shown.json()["held_back_by"], "circuit_breaker");
@@ -76,7 +76,7 @@ async fn a_message_that_waits_for_its_targets_breaker_says_until_when() {
 #[tokio::test]
 async fn a_message_for_a_paused_service_shows_no_attempt_in_the_past() {
     let rig = rig().await;
-    *rig.fakes.store.fate.lock().unwrap() = Some(|record| {
+    *rig.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::Retrying;
         record.retry_at = Some(Timestamp::from_millis(NOW_MS - 1_000));
     });
@@ -92,7 +92,7 @@ async fn a_message_for_a_paused_service_shows_no_attempt_in_the_past() {
 
 /// Lets every message be delivered, with an answer.
 fn answer_all(rig: &Rig) {
-    *rig.fakes.store.fate.lock().unwrap() = Some(|record| {
+    *rig.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::Delivered;
         record.processed_at = Some(record.message.created_at);
         record.attempts.push(Attempt {
@@ -180,7 +180,7 @@ async fn what_is_not_built_is_refused() {
         let answer = rig.call(call).await.expect(422).refused(code::NOT_BUILT);
         assert_eq!(answer.pointers(), [format!("/{field}")]);
     }
-    assert!(rig.fakes.store.taken.lock().unwrap().is_empty());
+    assert!(rig.fakes.store.taken.lock().is_empty());
 }
 
 #[tokio::test]
@@ -266,11 +266,11 @@ async fn targets() {
     assert!(answer.json()["detail"].as_str().unwrap().contains("nobody"));
     let open = format!("{SEND}?allow_unregistered=true");
     rig.call(Call::post(&open).admin().json(&unknown)).await.expect(202);
-    *rig.fakes.control.read_fault.lock().unwrap() = Some(ReadError::NoLeader);
+    *rig.fakes.control.read_fault.lock() = Some(ReadError::NoLeader);
     let answer = rig.call(Call::post(SEND).admin().json(&unknown)).await.expect(503).refused(code::NO_LEADER);
     assert_eq!(answer.header("retry-after"), Some("1"));
     rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
-    *rig.fakes.control.read_fault.lock().unwrap() = None;
+    *rig.fakes.control.read_fault.lock() = None;
     let body = json!({"name": "picky", "url": "http://picky.test", "message_types": ["a"], "delivery": {"max_age_s": 60}});
     rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
     let mut picky = with("target_service", json!("picky"));
@@ -279,7 +279,7 @@ async fn targets() {
     assert_eq!(answer.pointers(), ["/message_type"]);
     picky["message_type"] = json!("a");
     rig.call(Call::post(SEND).admin().json(&picky)).await.expect(202);
-    let taken = rig.fakes.store.taken.lock().unwrap().last().unwrap().clone();
+    let taken = rig.fakes.store.taken.lock().last().unwrap().clone();
     assert_eq!(taken.too_old_at.since(taken.created_at), Duration::from_secs(60));
 }
 
@@ -296,7 +296,7 @@ async fn idempotency() {
     rig.call(send("k", &other)).await.expect(422).refused(code::KEY_REUSED);
     let call = Call::post(SEND).token(&token("shop", &[Scope::MessagesSend])).header("idempotency-key", "k");
     rig.call(call.json(&message())).await.expect(202);
-    assert_eq!(rig.fakes.store.taken.lock().unwrap().len(), 2, "keys belong to their caller");
+    assert_eq!(rig.fakes.store.taken.lock().len(), 2, "keys belong to their caller");
     rig.call(send(&"x".repeat(256), &message())).await.expect(400).refused(code::BAD_REQUEST);
     let doubled = rig_call("a", &message()).header("idempotency-key", "b");
     rig.call(doubled).await.expect(400).refused(code::BAD_REQUEST);
@@ -322,28 +322,28 @@ async fn failures_of_the_store() {
         (|| StoreError::Corrupt("x".into()), 500, code::INTERNAL),
     ];
     for (fault, status, code) in faults {
-        *rig.fakes.store.fault.lock().unwrap() = Some(fault);
+        *rig.fakes.store.fault.lock() = Some(fault);
         let answer = rig.call(Call::post(SEND).admin().json(&message())).await.expect(status).refused(code);
         assert_eq!(answer.header("retry-after").is_some(), status == 503, "{code}");
         assert_eq!(answer.json()["retry_after_ms"].is_u64(), status == 503, "{code}");
         assert_eq!(answer.json().get("message_id").is_some(), status == 504);
         assert_eq!(answer.json().get("outcome").is_some(), status == 504);
     }
-    *rig.fakes.store.fault.lock().unwrap() = Some(|| StoreError::Unknown("late".into()));
+    *rig.fakes.store.fault.lock() = Some(|| StoreError::Unknown("late".into()));
     rig.call(Call::get(SEND).admin()).await.expect(503).refused(code::STORE_UNAVAILABLE);
 }
 
 #[tokio::test]
 async fn a_stuck_or_panicking_store_still_gets_an_answer() {
     let rig = rig().await;
-    *rig.fakes.store.stuck.lock().unwrap() = true;
+    *rig.fakes.store.stuck.lock() = true;
     let answer =
         rig.call(Call::post(SEND).admin().json(&message())).await.expect(504).refused(code::UNKNOWN_OUTCOME);
     assert!(answer.json()["message_id"].is_string());
-    *rig.fakes.store.stuck.lock().unwrap() = false;
-    *rig.fakes.store.panics.lock().unwrap() = true;
+    *rig.fakes.store.stuck.lock() = false;
+    *rig.fakes.store.panics.lock() = true;
     rig.call(Call::post(SEND).admin().json(&message())).await.expect(500).refused(code::INTERNAL);
-    *rig.fakes.store.panics.lock().unwrap() = false;
+    *rig.fakes.store.panics.lock() = false;
     rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
 }
 
@@ -445,7 +445,7 @@ async fn dates_are_true_where_the_cluster_was_founded_a_day_ahead() {
     let mut body = with("deliver_at", json!(at(60)));
     body["expires_at"] = json!(at(120));
     let sent = rig.call(Call::post(SEND).admin().json(&body)).await.expect(202).json();
-    let taken = rig.fakes.store.taken.lock().unwrap()[0].clone();
+    let taken = rig.fakes.store.taken.lock()[0].clone();
     assert_eq!(taken.created_at.as_millis(), NOW_MS + DAY);
     assert_eq!(taken.deliver_at.unwrap().as_millis(), NOW_MS + DAY + 60_000);
     assert_eq!(taken.expires_at.unwrap().as_millis(), NOW_MS + DAY + 120_000);
@@ -462,7 +462,7 @@ async fn schedules_expiry_and_traces_reach_the_store() {
     let call =
         Call::post(SEND).admin().header("traceparent", context).header("tracestate", "a=1,b=2").json(&body);
     rig.call(call).await.expect(202);
-    let taken = rig.fakes.store.taken.lock().unwrap()[0].clone();
+    let taken = rig.fakes.store.taken.lock()[0].clone();
     assert_eq!(taken.deliver_at.unwrap().as_millis(), NOW_MS + 60_000);
     assert_eq!(taken.expires_at.unwrap().as_millis(), NOW_MS + 120_000);
     assert_eq!(taken.correlation_id.as_deref(), Some("c1"));

@@ -29,7 +29,7 @@ async fn the_cluster_is_shown() {
 async fn what_is_wrong_with_each_node_is_shown_by_every_node() {
     let rig = Rig::new();
     let trouble = Trouble { check: "disk".into(), detail: "too little".into(), failing: true };
-    rig.fakes.cluster.troubles.lock().unwrap().insert(3, vec![trouble]);
+    rig.fakes.cluster.troubles.lock().insert(3, vec![trouble]);
     rig.fakes.cluster.set_check(CheckStatus::Degraded);
     let cluster = rig.call(Call::get("/api/v1/cluster").admin()).await.expect(200).json();
     let troubles = [0_usize, 1, 2].map(|node| &cluster["nodes"][node]["troubles"]);
@@ -53,7 +53,7 @@ async fn steering() {
     assert_eq!(moved, json!({"group": "messages", "leader": 3}));
     rig.call(Call::delete("/api/v1/cluster/members/3").admin()).await.expect(204);
     rig.call(Call::delete("/api/v1/cluster/members/x").admin()).await.expect(404).refused(code::NO_NODE);
-    let asked = rig.fakes.cluster.asked.lock().unwrap().clone();
+    let asked = rig.fakes.cluster.asked.lock().clone();
     assert_eq!(
         asked,
         [
@@ -75,7 +75,7 @@ async fn steering() {
     rig.call(Call::delete("/api/v1/cluster/members/3").admin().json(&json!({"force": true})))
         .await
         .expect(422);
-    *rig.fakes.cluster.fault.lock().unwrap() = Some(ClusterError::NoGroup(Group::Messages));
+    *rig.fakes.cluster.fault.lock() = Some(ClusterError::NoGroup(Group::Messages));
     let other = Call::post(transfer).admin().json(&json!({"group": "messages"}));
     rig.call(other).await.expect(404).refused(code::NO_GROUP);
     for (fault, status, code) in [
@@ -84,7 +84,7 @@ async fn steering() {
         (ClusterError::Unfinished("still leads".into()), 504, code::UNKNOWN_OUTCOME),
     ] {
         let said = fault.to_string();
-        *rig.fakes.cluster.fault.lock().unwrap() = Some(fault);
+        *rig.fakes.cluster.fault.lock() = Some(fault);
         let refused = rig.call(Call::post(drain).admin()).await.expect(status).refused(code).json();
         assert!(status == 404 || refused["detail"].as_str().unwrap().contains(&said), "{refused}");
         rig.call(Call::post(transfer).admin().json(&json!({"group": "control"})))
@@ -155,9 +155,9 @@ async fn a_service_is_resumed_although_the_pauses_of_its_instances_go_on() {
     rig.call(Call::put("/api/v1/services/stock/pause").admin()).await.expect(200);
     let shown = rig.call(Call::get("/api/v1/services/stock").admin()).await.expect(200).json();
     let instance = shown["instances"][0]["id"].as_str().unwrap();
-    *rig.fakes.breakers.0.lock().unwrap() = Some(resting(instance, NOW_MS + 300_000));
-    *rig.fakes.control.faulty.lock().unwrap() = Some(|command| matches!(command, Command::Breaker(_)));
-    *rig.fakes.control.fault.lock().unwrap() = Some(ProposeError::NoLeader);
+    *rig.fakes.breakers.0.lock() = Some(resting(instance, NOW_MS + 300_000));
+    *rig.fakes.control.faulty.lock() = Some(|command| matches!(command, Command::Breaker(_)));
+    *rig.fakes.control.fault.lock() = Some(ProposeError::NoLeader);
     rig.call(Call::post("/api/v1/circuit-breakers/stock/reset").admin()).await.expect(503);
     let resumed = rig.call(Call::put("/api/v1/services/stock/resume").admin()).await.expect(200);
     assert_eq!(resumed.json()["paused"], false);

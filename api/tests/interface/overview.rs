@@ -17,7 +17,7 @@ const OVERVIEW: &str = "/api/v1/overview";
 
 /// Sends a message to `target`. `fate` then changes its record in the store.
 async fn send(rig: &Rig, target: &str, fate: fn(&mut Record)) {
-    *rig.fakes.store.fate.lock().unwrap() = Some(fate);
+    *rig.fakes.store.fate.lock() = Some(fate);
     let body = json!({"sender_service": "shop", "target_service": target, "message_type": "t", "content": 1});
     let call = Call::post("/api/v1/messages?allow_unregistered=true").admin().json(&body);
     rig.call(call).await.expect(202);
@@ -51,7 +51,7 @@ async fn what_is_wrong_with_a_node_is_named_by_every_node() {
     let trouble =
         |check: &str, failing| Trouble { check: check.into(), detail: "too little".into(), failing };
     let troubles = vec![trouble("disk", true), trouble("messages", true), trouble("clock", false)];
-    rig.fakes.cluster.troubles.lock().unwrap().insert(3, troubles);
+    rig.fakes.cluster.troubles.lock().insert(3, troubles);
     rig.fakes.cluster.set_check(CheckStatus::Degraded);
     let seen = overview(&rig).await;
     let checks = seen["findings"].as_array().unwrap().iter().filter(|found| found["kind"] == "node_check");
@@ -69,7 +69,7 @@ async fn what_is_wrong_with_a_node_is_named_by_every_node() {
 async fn a_store_that_does_not_answer_is_what_is_wrong() {
     let rig = Rig::new();
     rig.register("stock").await;
-    *rig.fakes.store.fault.lock().unwrap() =
+    *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "the database is away".into(), retryable: true });
     let store = |seen: &Value| {
         let findings = seen["findings"].as_array().unwrap().iter();

@@ -49,7 +49,7 @@ impl Rig {
     }
 
     fn taken(&self) -> usize {
-        self.fakes.store.taken.lock().unwrap().len()
+        self.fakes.store.taken.lock().len()
     }
 }
 
@@ -64,7 +64,7 @@ async fn without_limits_nobody_is_asked() {
     let answer = rig.send("shop", "stock").await.expect(202);
     assert_eq!((answer.header("ratelimit"), answer.header("ratelimit-policy")), (None, None));
     rig.batch("", &[("stock", 3)]).await.expect(200);
-    assert!(rig.fakes.cache.asked.lock().unwrap().is_empty());
+    assert!(rig.fakes.cache.asked.lock().is_empty());
 }
 
 #[tokio::test]
@@ -178,7 +178,7 @@ async fn nothing_is_refused_while_rates_cannot_be_counted() {
 #[tokio::test]
 async fn a_failing_store_is_told_with_what_is_left() {
     let rig = rig(2, 0).await;
-    *rig.fakes.store.fault.lock().unwrap() =
+    *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "gone".to_owned(), retryable: true });
     let answer = rig.send("shop", "stock").await.expect(503);
     assert_eq!(answer.header("ratelimit"), Some(r#""caller";r=1;t=1"#));
@@ -192,7 +192,7 @@ fn end(record: &mut Record) {
 #[tokio::test]
 async fn a_message_that_has_come_to_its_end_is_shown_without_the_store() {
     let rig = rig(0, 0).await;
-    *rig.fakes.store.fate.lock().unwrap() = Some(end);
+    *rig.fakes.store.fate.lock() = Some(end);
     let sent = rig.send("shop", "stock").await.expect(202);
     let path = sent.header("location").unwrap().to_owned();
     let show = async |service: &str| {
@@ -200,9 +200,9 @@ async fn a_message_that_has_come_to_its_end_is_shown_without_the_store() {
         rig.call(Call::get(&path).token(&token)).await
     };
     let first = show("shop").await.expect(200);
-    let kept: Vec<Duration> = rig.fakes.cache.kept.lock().unwrap().values().map(|(_, time)| *time).collect();
+    let kept: Vec<Duration> = rig.fakes.cache.kept.lock().values().map(|(_, time)| *time).collect();
     assert_eq!(kept, [Duration::from_secs(60)]);
-    *rig.fakes.store.fault.lock().unwrap() = Some(|| StoreError::Unknown("gone".to_owned()));
+    *rig.fakes.store.fault.lock() = Some(|| StoreError::Unknown("gone".to_owned()));
     for reader in ["shop", "stock"] {
         let again = show(reader).await.expect(200);
         assert_eq!((again.text(), again.header("hub-consistency")), (first.text(), Some("linearizable")));
@@ -210,7 +210,7 @@ async fn a_message_that_has_come_to_its_end_is_shown_without_the_store() {
     show("nosy").await.expect(404).refused(code::NO_MESSAGE);
     rig.fakes.cache.down.store(true, Ordering::SeqCst);
     show("shop").await.expect(503);
-    *rig.fakes.store.fault.lock().unwrap() = None;
+    *rig.fakes.store.fault.lock() = None;
     show("shop").await.expect(200);
 }
 
@@ -218,11 +218,11 @@ async fn a_message_that_has_come_to_its_end_is_shown_without_the_store() {
 async fn what_may_change_or_is_about_to_go_is_not_kept() {
     let rig = Rig::with(|options| options.retention = Duration::from_secs(30));
     rig.register("stock").await;
-    let kept = || rig.fakes.cache.kept.lock().unwrap().values().map(|(_, time)| *time).collect::<Vec<_>>();
+    let kept = || rig.fakes.cache.kept.lock().values().map(|(_, time)| *time).collect::<Vec<_>>();
     let pending = rig.send("shop", "stock").await.expect(202);
     rig.call(Call::get(pending.header("location").unwrap()).admin()).await.expect(200);
     assert!(kept().is_empty());
-    *rig.fakes.store.fate.lock().unwrap() = Some(|record| {
+    *rig.fakes.store.fate.lock() = Some(|record| {
         end(record);
         record.processed_at = Some(Timestamp::from_millis(NOW_MS - 20_000));
     });

@@ -69,13 +69,13 @@ async fn an_instance_that_registers_again_has_sent_a_heartbeat() {
     let all = json!([{"id": "a", "url": "http://a.test"}, {"id": "b", "url": "http://b.test"}]);
     let body = json!({"name": "stock", "instances": all, "health_check": {"kind": "ttl"}});
     register(&rig, &body).await.expect(201);
-    let heard = || rig.fakes.heartbeats.heard.lock().unwrap().clone();
+    let heard = || rig.fakes.heartbeats.heard.lock().clone();
     assert_eq!(heard(), Vec::<String>::new(), "its time has just begun");
     let back = json!({"name": "stock", "instances": [{"id": "a", "url": "http://a.test"}]});
     register(&rig, &back).await.expect(200);
     assert_eq!(heard(), ["stock/a"]);
     // Without a leader, the registration still succeeds: a new leader treats all instances as just heard from.
-    *rig.fakes.heartbeats.leaderless.lock().unwrap() = true;
+    *rig.fakes.heartbeats.leaderless.lock() = true;
     register(&rig, &back).await.expect(200);
 }
 

@@ -70,9 +70,9 @@ async fn a_message_that_would_now_be_refused_gets_its_first_answer() {
         send("new", body).await.expect(status).refused(code);
         rig.call(Call::post(SEND).admin().json(body)).await.expect(status).refused(code);
     }
-    assert_eq!(rig.fakes.store.taken.lock().unwrap().len(), 3);
+    assert_eq!(rig.fakes.store.taken.lock().len(), 3);
     // It is unknown whether this is a repeat.
-    *rig.fakes.store.fault.lock().unwrap() = Some(|| StoreError::Unknown("late".into()));
+    *rig.fakes.store.fault.lock() = Some(|| StoreError::Unknown("late".into()));
     send("a", &messages()[0]).await.expect(503).refused(code::STORE_UNAVAILABLE);
 }
 
@@ -114,11 +114,11 @@ async fn a_refused_repeat_ends_what_the_first_request_began() {
     let rig = rig().await;
     let body = json!({"messages": messages()});
     let begin = || rig.call(Call::post(ALL).token(&shop()).header("idempotency-key", "k").json(&body));
-    *rig.fakes.store.fault.lock().unwrap() =
+    *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "away".into(), retryable: true });
     let waits = begin().await.expect(503).json();
     assert_eq!(waits["transaction_status"], "active");
-    *rig.fakes.store.fault.lock().unwrap() = None;
+    *rig.fakes.store.fault.lock() = None;
     meanwhile(&rig).await;
     // Otherwise the first request, if it was only slow, could still add the messages and commit.
     let refused = begin().await.expect(422).refused(code::INVALID_FIELDS).json();
@@ -147,7 +147,7 @@ async fn a_repeat_of_a_discarded_message_says_that_it_is_cancelled() {
     assert_eq!((&again["id"], &again["status"]), (&json!(id), &json!("cancelled")));
 
     // The key outlives a message with a short retention.
-    rig.fakes.store.records.lock().unwrap().clear();
+    rig.fakes.store.records.lock().clear();
     let refused = send().await.expect(409).refused(code::MESSAGE_CONFLICT);
     assert_eq!(refused.json()["message_id"], json!(id));
 }
@@ -160,7 +160,7 @@ async fn a_repeat_shows_the_present_state_of_each_message() {
         let body = json!({"messages": [message("stock"), message("stock"), message("stock")]});
         send_keyed(&rig, &path, &body).await.expect(status);
         let states = [MessageStatus::Delivered, MessageStatus::Cancelled, MessageStatus::DeadLetter];
-        for (record, state) in rig.fakes.store.records.lock().unwrap().values_mut().zip(states) {
+        for (record, state) in rig.fakes.store.records.lock().values_mut().zip(states) {
             record.status = state;
         }
         let again = send_keyed(&rig, &path, &body).await.expect(status).json();

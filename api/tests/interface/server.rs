@@ -159,7 +159,7 @@ async fn leaving_and_stopping() {
 
 /// A request that the store never answers.
 async fn stuck(running: &Running) -> TcpStream {
-    *running.rig.fakes.store.stuck.lock().unwrap() = true;
+    *running.rig.fakes.store.stuck.lock() = true;
     let body = r#"{"sender_service":"a","target_service":"b","message_type":"t","content":1}"#;
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     let request = format!(
@@ -170,7 +170,7 @@ async fn stuck(running: &Running) -> TcpStream {
     );
     stream.write_all(request.as_bytes()).await.unwrap();
     let reached = async {
-        while running.rig.fakes.store.calls.lock().unwrap().is_empty() {
+        while running.rig.fakes.store.calls.lock().is_empty() {
             tokio::task::yield_now().await;
         }
     };
@@ -327,7 +327,7 @@ async fn http2_without_upgrade() {
     use hyper_util::rt::{TokioExecutor, TokioIo};
     let running =
         serve(Rig::new(), |options| options.header_timeout = Duration::from_millis(200).into()).await;
-    *running.rig.fakes.store.fault.lock().unwrap() = Some(|| StoreError::DiskLow);
+    *running.rig.fakes.store.fault.lock() = Some(|| StoreError::DiskLow);
     let stream = TcpStream::connect(running.address).await.unwrap();
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();

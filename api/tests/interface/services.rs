@@ -264,7 +264,7 @@ async fn reads_are_fresh_unless_they_may_be_stale() {
         (ReadError::Behind, code::NODE_BEHIND),
         (ReadError::Stopped, code::DRAINING),
     ] {
-        *rig.fakes.control.read_fault.lock().unwrap() = Some(fault);
+        *rig.fakes.control.read_fault.lock() = Some(fault);
         rig.call(Call::get("/api/v1/services/stock").admin()).await.expect(503).refused(code);
     }
     rig.call(Call::get("/api/v1/services/stock?consistency=stale").admin()).await.expect(200);
@@ -281,7 +281,7 @@ async fn failures_of_the_control_group() {
         (ProposeError::TooLarge { bytes: 1 }, 413, code::TOO_LARGE),
         (ProposeError::Unknown("cut".into()), 504, code::UNKNOWN_OUTCOME),
     ] {
-        *rig.fakes.control.fault.lock().unwrap() = Some(fault);
+        *rig.fakes.control.fault.lock() = Some(fault);
         let answer =
             register(&rig, json!({"name": "a", "url": "http://a.test"})).await.expect(status).refused(code);
         assert_eq!(answer.json().get("outcome").is_some(), status == 504);
@@ -369,7 +369,7 @@ async fn removing() {
 async fn test_messages() {
     let rig = Rig::new();
     rig.register("stock").await;
-    *rig.fakes.store.fate.lock().unwrap() = Some(|record| {
+    *rig.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::DeadLetter;
         record.error_message = Some("target answered 500".into());
         record.attempts.push(Attempt {
@@ -388,7 +388,7 @@ async fn test_messages() {
     assert_eq!(answer["status"], "dead_letter");
     assert_eq!(answer["attempt"]["http_status"], 500);
     assert_eq!(answer["error"], "target answered 500");
-    let left = rig.fakes.store.records.lock().unwrap().values().next().unwrap().status;
+    let left = rig.fakes.store.records.lock().values().next().unwrap().status;
     assert_eq!(left, Status::Discarded, "a test leaves no dead letter");
 }
 
@@ -398,7 +398,7 @@ async fn a_test_message_waits_for_nothing() {
     rig.register("stock").await;
     let test = || rig.call(Call::post("/api/v1/services/stock/test").admin());
     let sent = || rig.fakes.direct.0.load(Ordering::SeqCst);
-    *rig.fakes.breakers.1.lock().unwrap() = Some(Timestamp::from_millis(NOW_MS + 60_000));
+    *rig.fakes.breakers.1.lock() = Some(Timestamp::from_millis(NOW_MS + 60_000));
     let answer = test().await.expect(200).json();
     assert_eq!((&answer["status"], &answer["attempt"]["http_status"]), (&json!("delivered"), &json!(204)));
     assert_eq!(sent(), 1, "past the open breaker");
@@ -406,7 +406,7 @@ async fn a_test_message_waits_for_nothing() {
     let answer = test().await.expect(200).json();
     assert_eq!(answer["error"], "deliveries to stock are paused");
     assert_eq!((answer.get("attempt"), sent()), (None, 1));
-    assert!(rig.fakes.store.records.lock().unwrap().is_empty());
+    assert!(rig.fakes.store.records.lock().is_empty());
 }
 
 #[tokio::test]
@@ -436,7 +436,7 @@ async fn every_node_shows_the_last_check_or_says_why_it_cannot() {
         detail: "answered 429".into(),
     };
     let report = |node: u64, last| CheckReport { checked_by: Some(NodeId(node)), last };
-    *rig.fakes.health.0.lock().unwrap() = [
+    *rig.fakes.health.0.lock() = [
         ("a".parse().unwrap(), report(1, Some(seen(Some(Health::Warning))))),
         ("b".parse().unwrap(), report(2, None)),
         ("c".parse().unwrap(), report(1, Some(seen(None)))),
@@ -445,7 +445,7 @@ async fn every_node_shows_the_last_check_or_says_why_it_cannot() {
     ]
     .into();
     let reported = [("b".parse().unwrap(), seen(Some(Health::Warning)))].into();
-    rig.fakes.neighbours.checks.lock().unwrap().insert(NodeId(2), reported);
+    rig.fakes.neighbours.checks.lock().insert(NodeId(2), reported);
     let shown = rig.call(Call::get(&format!("{SERVICES}/stock/health")).admin()).await.expect(200).json();
     let check = |at: usize| {
         let instance = &shown["instances"][at];
@@ -480,7 +480,7 @@ async fn heartbeats() {
     rig.call(beat("told", "i").admin()).await.expect(204);
     let own = token("told", &[Scope::ServicesRegister]);
     rig.call(beat("told", "i").token(&own)).await.expect(204);
-    assert_eq!(*rig.fakes.heartbeats.heard.lock().unwrap(), ["told/i", "told/i"]);
+    assert_eq!(*rig.fakes.heartbeats.heard.lock(), ["told/i", "told/i"]);
     assert_eq!(rig.fakes.control.view().revision, index, "nothing of it is in the log");
     for (service, instance) in [("told", "j"), ("told", "NO ID"), ("nobody", "i")] {
         let call = beat(service, &instance.replace(' ', "%20")).admin();
@@ -489,7 +489,7 @@ async fn heartbeats() {
     rig.call(beat("asked", "i").admin()).await.expect(409).refused(code::HEARTBEAT_NOT_EXPECTED);
     rig.call(beat("asked", "i").token(&own)).await.expect(403).refused(code::FOREIGN_SERVICE);
     rig.call(beat("told", "i").admin().text("{\"x\":1}")).await.expect(422);
-    *rig.fakes.heartbeats.leaderless.lock().unwrap() = true;
+    *rig.fakes.heartbeats.leaderless.lock() = true;
     let answer = rig.call(beat("told", "i").admin()).await.expect(503).refused(code::NO_LEADER);
     assert!(answer.header("retry-after").is_some());
     for (field, value) in [("deregister_after_s", json!(0)), ("kind", json!("psychic"))] {

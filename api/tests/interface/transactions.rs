@@ -203,7 +203,7 @@ async fn an_open_branch_says_what_it_waits_for() {
     ends(&rig, &id, "stock", End::Done);
     assert_eq!((waits(0).await, &waits(1).await["reason"]), (Value::Null, &json!("answer")));
     let retry_at = Timestamp::from_millis(crate::fakes::NOW_MS + 60_000);
-    *rig.fakes.breakers.1.lock().unwrap() = Some(retry_at);
+    *rig.fakes.breakers.1.lock() = Some(retry_at);
     let expected = json!({
         "reason": "circuit_breaker",
         "until": retry_at,
@@ -281,7 +281,7 @@ async fn a_key_stands_for_its_transaction_as_long_as_the_archive_has_it() {
     }
     call("one", &json!({"timeout_seconds": 1})).await.expect(422).refused(code::KEY_REUSED);
     // Without the archive, it is unknown whether this is a repeat.
-    *rig.fakes.store.fault.lock().unwrap() = Some(|| StoreError::Unknown("late".into()));
+    *rig.fakes.store.fault.lock() = Some(|| StoreError::Unknown("late".into()));
     call("one", &empty).await.expect(503).refused(code::STORE_UNAVAILABLE);
     assert!(rig.fakes.control.view().transactions.all().is_empty(), "nothing began a second time");
     let other = Call::post(ALL).admin().header("idempotency-key", "one").json(&empty);
@@ -310,7 +310,7 @@ async fn a_transaction_that_the_first_version_archived_is_not_found_by_its_key()
     let id = call().await.expect(201).json()["id"].clone();
     post(&rig, &at(&id, "/rollback"), json!({})).await.expect(200);
     let ended = known(&rig, &id);
-    rig.fakes.store.archive.lock().unwrap().insert(ended.id, (*ended).clone());
+    rig.fakes.store.archive.lock().insert(ended.id, (*ended).clone());
     rig.fakes.control.restore(|_| Machine::default());
     let again = call().await.expect(201);
     assert_eq!(again.header("idempotent-replayed"), None);
@@ -350,8 +350,7 @@ async fn all_bad_fields_are_named() {
     ];
     assert_eq!(pointers, expected);
     assert!(
-        rig.fakes.control.view().transactions.all().is_empty()
-            && rig.fakes.store.taken.lock().unwrap().is_empty()
+        rig.fakes.control.view().transactions.all().is_empty() && rig.fakes.store.taken.lock().is_empty()
     );
     let unknown = json!({"participants": [{"service": "nobody"}]});
     post(&rig, ALL, unknown.clone()).await.expect(422).refused(code::UNKNOWN_PARTICIPANT);
@@ -400,7 +399,7 @@ async fn who_may() {
     // An operator may everything, and it is written down.
     let ops = token("ops", &[Scope::ClusterAdmin]);
     rig.call(Call::post(&at(&id, "/rollback")).token(&ops)).await.expect(202);
-    let audits = rig.fakes.store.audits.lock().unwrap();
+    let audits = rig.fakes.store.audits.lock();
     let told: Vec<_> = audits.values().map(|record| (&*record.actor, &*record.action)).collect();
     assert_eq!(told.last(), Some(&("ops", "transaction.rollback")));
 }
@@ -431,7 +430,7 @@ async fn never_issued_forgotten_and_archived() {
     let ended = (*known(&rig, &id)).clone();
     let mut other = ended.clone();
     other.id = gone;
-    rig.fakes.store.archive.lock().unwrap().insert(gone, other);
+    rig.fakes.store.archive.lock().insert(gone, other);
     let gone = json!(gone);
     assert_eq!(call("GET", &gone, "").await.expect(200).json()["status"], "aborted");
     assert_eq!(call("GET", &gone, "/outcome").await.expect(200).json()["outcome"], "aborted");
@@ -439,7 +438,7 @@ async fn never_issued_forgotten_and_archived() {
     call("POST", &gone, "/commit").await.expect(409).refused(code::ROLLED_BACK);
     call("POST", &gone, "/renew").await.expect(409).refused(code::TRANSACTION_NOT_ACTIVE);
     // An archive that is away is no reason to say that it is gone.
-    *rig.fakes.store.fault.lock().unwrap() =
+    *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "away".into(), retryable: true });
     call("GET", &gone, "/outcome").await.expect(503).refused(code::STORE_UNAVAILABLE);
 }
@@ -449,8 +448,8 @@ async fn without_a_quorum_nothing_is_guessed() {
     let rig = rig().await;
     let (open, over) = (begin(&rig).await, begin(&rig).await);
     post(&rig, &at(&over, "/rollback"), json!({})).await.expect(202);
-    *rig.fakes.control.read_fault.lock().unwrap() = Some(ReadError::NoLeader);
-    *rig.fakes.control.fault.lock().unwrap() = Some(ProposeError::NoLeader);
+    *rig.fakes.control.read_fault.lock() = Some(ReadError::NoLeader);
+    *rig.fakes.control.fault.lock() = Some(ProposeError::NoLeader);
     let get = |path: String| rig.call(Call::get(&path).token(&shop()));
     get(at(&open, "")).await.expect(503).refused(code::NO_LEADER);
     get(at(&open, "/outcome")).await.expect(503).refused(code::NO_LEADER);
@@ -463,7 +462,7 @@ async fn without_a_quorum_nothing_is_guessed() {
     );
     post(&rig, ALL, json!({})).await.expect(503).refused(code::NO_LEADER);
     post(&rig, &at(&open, "/commit"), json!({})).await.expect(503).refused(code::NO_LEADER);
-    *rig.fakes.control.fault.lock().unwrap() = Some(ProposeError::Unknown("lost".into()));
+    *rig.fakes.control.fault.lock() = Some(ProposeError::Unknown("lost".into()));
     post(&rig, &at(&open, "/commit"), json!({})).await.expect(504).refused(code::UNKNOWN_OUTCOME);
 }
 
@@ -560,7 +559,7 @@ async fn what_operators_do() {
         .expect(403)
         .refused(code::SCOPE);
     {
-        let audits = rig.fakes.store.audits.lock().unwrap();
+        let audits = rig.fakes.store.audits.lock();
         let done = audits.values().find(|record| &*record.action == "transaction.resolve").unwrap();
         let target = format!("{}/stock", id.as_str().unwrap());
         assert_eq!((&*done.target, done.reason.as_deref()), (target.as_str(), Some("by hand")));

@@ -51,7 +51,7 @@ async fn assert_private(rig: &Rig, id: &str) {
 
 /// Ends a message as a worker would.
 fn end(rig: &Rig, id: &str, status: Status, error: Option<&str>, retry_count: u32) {
-    let mut records = rig.fakes.store.records.lock().unwrap();
+    let mut records = rig.fakes.store.records.lock();
     let record = records.get_mut(&id.parse::<MessageId>().unwrap()).unwrap();
     record.status = status;
     record.error_message = error.map(Into::into);

@@ -70,7 +70,7 @@ async fn for_a_time() {
         json!({"reason": "schedule", "until": minute, "explanation": "its sender scheduled it for later"});
     assert_eq!(found, expected);
 
-    *rig.fakes.breakers.1.lock().unwrap() = Some(Timestamp::from_millis(NOW_MS + 60_000));
+    *rig.fakes.breakers.1.lock() = Some(Timestamp::from_millis(NOW_MS + 60_000));
     let found = waiting(&rig, "", &json!({})).await;
     let expected = json!({
         "reason": "circuit_breaker",
@@ -93,7 +93,7 @@ async fn for_a_time() {
 async fn check(cases: impl IntoIterator<Item = (Fate, Value)>) {
     for (fate, expected) in cases {
         let rig = rig().await;
-        *rig.fakes.store.fate.lock().unwrap() = Some(fate);
+        *rig.fakes.store.fate.lock() = Some(fate);
         assert_eq!(waiting(&rig, "", &json!({})).await, expected);
     }
 }

@@ -289,7 +289,7 @@ async fn a_stream_can_tell_only_what_has_changed() {
 #[tokio::test]
 async fn a_browser_comes_back_after_an_election_and_after_a_rush() {
     let leaderless = Rig::new();
-    *leaderless.fakes.control.read_fault.lock().unwrap() = Some(ReadError::NoLeader);
+    *leaderless.fakes.control.read_fault.lock() = Some(ReadError::NoLeader);
     let full = Rig::with(|options| options.max_in_flight = 0);
     for rig in [leaderless, full] {
         let stream = Call::get(WATCH).admin().header("accept", "text/event-stream");

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Output;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -16,13 +16,12 @@ use hub_node::identity::Identity;
 use hub_node::store_kind::StoreKind;
 use hub_test_servers::{Kind, Place, Server};
 use hyper::{Method, StatusCode};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use crate::support::{
-    Http, Receiver, TestNode, leader, locked, lone, refused, stop_all, three, until, voters,
-};
+use crate::support::{Http, Receiver, TestNode, leader, lone, refused, stop_all, three, until, voters};
 
 /// How long to watch that nothing happens.
 const QUIET: Duration = Duration::from_secs(3);
@@ -65,7 +64,7 @@ impl Load {
                         break;
                     }
                     let id = http.send(&url, target, number * 1_000_000 + round).await?;
-                    locked(&accepted).push(id);
+                    accepted.lock().push(id);
                 }
                 Ok(())
             });
@@ -74,7 +73,7 @@ impl Load {
     }
 
     fn ledger(&self) -> Vec<String> {
-        locked(&self.accepted).clone()
+        self.accepted.lock().clone()
     }
 
     async fn end(mut self) -> anyhow::Result<usize> {
@@ -82,7 +81,7 @@ impl Load {
         while let Some(ended) = self.senders.join_next().await {
             ended??;
         }
-        Ok(locked(&self.accepted).len())
+        Ok(self.accepted.lock().len())
     }
 }
 

@@ -1,14 +1,14 @@
 //! Every operation of the `OpenAPI` document, called through each of three nodes, its answer checked against the document.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use anyhow::{Context, ensure};
 use hyper::{Method, StatusCode};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::schema::with_components;
-use crate::support::{Http, Receiver, TestNode, locked, stop_all, three, until};
+use crate::support::{Http, Receiver, TestNode, stop_all, three, until};
 
 /// The document, and which of its operations were called.
 struct Contract {
@@ -60,7 +60,7 @@ impl Contract {
         let operation = self.operation(&method, path.split('?').next().unwrap_or_default())?;
         let id = operation["operationId"].as_str().context("no operation id")?.to_owned();
         let (status, kind, bytes) = self.http.exchange(method, &format!("{url}{path}"), body).await?;
-        locked(&self.called).insert(id.clone());
+        self.called.lock().insert(id.clone());
         let what = || format!("{id} {path}: {status} {kind} {}", String::from_utf8_lossy(&bytes));
         ensure!(status != StatusCode::INTERNAL_SERVER_ERROR, what());
         let responses = &operation["responses"];
@@ -342,7 +342,7 @@ async fn every_operation_answers_as_documented_on_every_node() -> anyhow::Result
         let api = Contract::read(&http, &node.url).await?;
         let name = format!("contract-{number}");
         every_call(&api, node, &name, &receiver).await.with_context(|| format!("through node {number}"))?;
-        let called = locked(&api.called).clone();
+        let called = api.called.lock().clone();
         let missing: Vec<&str> = api
             .operations()
             .filter_map(|(.., operation)| operation["operationId"].as_str())

@@ -1,6 +1,6 @@
 //! Tokens of an identity provider at a real node: its key set in a file or fetched, and the rotation of its keys.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -10,9 +10,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hub_core::error::code;
 use hub_node_workers::clock::{Machine, SystemMachine};
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::support::{Http, TestNode, locked, refused, serving, until};
+use crate::support::{Http, TestNode, refused, serving, until};
 
 fn token(key: &Ed25519KeyPair, kid: &str) -> String {
     let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
@@ -68,7 +69,7 @@ async fn a_key_set_in_a_file_is_read_again_when_it_changes() -> anyhow::Result<(
 /// Starts an identity provider that serves the key set in `shown`.
 async fn provider(shown: &Arc<Mutex<String>>) -> anyhow::Result<(String, tokio::task::JoinSet<()>)> {
     let shown = Arc::clone(shown);
-    let router = axum::Router::new().route("/keys", axum::routing::get(async move || locked(&shown).clone()));
+    let router = axum::Router::new().route("/keys", axum::routing::get(async move || shown.lock().clone()));
     let (url, task) = serving(router).await?;
     Ok((format!("{url}/keys"), task))
 }
@@ -86,7 +87,7 @@ async fn a_key_set_is_fetched_again_when_a_token_names_a_new_key() -> anyhow::Re
     let (by_old, by_new) = (token(&old, "old"), token(&new, "new"));
     assert_eq!(http.get_as(&url, &by_old).await?.0, StatusCode::OK);
     assert_eq!(http.get_as(&url, &by_new).await?.0, StatusCode::UNAUTHORIZED);
-    *locked(&shown) = key_set(&new, "new");
+    *shown.lock() = key_set(&new, "new");
     accepts(&http, &url, &by_new).await?;
     assert_eq!(http.get_as(&url, &by_old).await?.0, StatusCode::UNAUTHORIZED);
     node.stop().await;
@@ -106,7 +107,7 @@ async fn a_provider_that_is_down_is_refused_or_waited_for() -> anyhow::Result<()
     let settings = [settings[0], settings[1], secret];
     let mut node = TestNode::start(&folder.path().join("2"), &settings).await?;
     node.ready(&http).await?;
-    *locked(&shown) = key_set(&key, "one");
+    *shown.lock() = key_set(&key, "one");
     accepts(&http, &format!("{}/api/v1/messages", node.url), &token(&key, "one")).await?;
     node.stop().await;
     Ok(())
@@ -131,7 +132,7 @@ async fn a_key_taken_out_of_the_file_is_void_although_the_provider_is_down() -> 
     assert_eq!(http.get_as(&url, &by_old).await?.0, StatusCode::OK);
     assert_eq!(http.get_as(&url, &by_provider).await?.0, StatusCode::OK);
 
-    "down".clone_into(&mut locked(&shown));
+    "down".clone_into(&mut shown.lock());
     std::fs::write(file.with_extension("next"), key_set(&new, "new"))?;
     std::fs::rename(file.with_extension("next"), &file)?;
     accepts(&http, &url, &token(&new, "new")).await?;

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -20,6 +20,7 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -382,7 +383,7 @@ impl Receiver {
         let seen: Arc<Mutex<Vec<Value>>> = Arc::default();
         let take = |State(seen): State<Arc<Mutex<Vec<Value>>>>, body: Bytes| async move {
             let Ok(message) = serde_json::from_slice(&body) else { return StatusCode::BAD_REQUEST };
-            locked(&seen).push(message);
+            seen.lock().push(message);
             StatusCode::OK
         };
         let router = Router::new()
@@ -397,11 +398,6 @@ impl Receiver {
 
     /// What came so far.
     pub(crate) fn seen(&self) -> Vec<Value> {
-        locked(&self.seen).clone()
+        self.seen.lock().clone()
     }
-}
-
-/// The value behind a lock.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -4,7 +4,7 @@
 //! for a hundred years; the authority's own key was thrown away.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use anyhow::ensure;
 use hyper::body::Incoming;
@@ -12,6 +12,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
+use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::json;
@@ -19,7 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-use crate::support::{Http, TestNode, locked, until};
+use crate::support::{Http, TestNode, until};
 
 /// The authority's certificate, as a path.
 pub(crate) const AUTHORITY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls/authority.pem");
@@ -59,7 +60,7 @@ impl Receiver {
                 open.spawn(async move {
                     let Ok(stream) = acceptor.accept(stream).await else { return };
                     let answer = service_fn(move |request: Request<Incoming>| {
-                        locked(&told).push(request.version());
+                        told.lock().push(request.version());
                         async { anyhow::Ok(Response::new(String::new())) }
                     });
                     let server = auto::Builder::new(TokioExecutor::new());
@@ -126,7 +127,7 @@ async fn a_private_authority_is_trusted_when_it_is_named() -> anyhow::Result<()>
             let message = http.delivered(&node.url, &id).await?;
             assert_eq!(message["attempts"].as_array().map(Vec::len), Some(1), "{message}");
         }
-        assert_eq!(*locked(&receiver.seen), [version; 3], "{name}");
+        assert_eq!(*receiver.seen.lock(), [version; 3], "{name}");
     }
     node.stop().await;
     Ok(())
@@ -146,7 +147,7 @@ async fn a_certificate_of_an_unknown_authority_gets_nothing() -> anyhow::Result<
         Ok(())
     })
     .await?;
-    assert!(locked(&receiver.seen).is_empty());
+    assert!(receiver.seen.lock().is_empty());
     node.stop().await;
     Ok(())
 }

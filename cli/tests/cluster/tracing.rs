@@ -1,6 +1,6 @@
 //! A real collector gets the spans of real nodes, with the sender's span above them and the target's below.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use axum::Router;
@@ -18,6 +18,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value};
 use opentelemetry_proto::tonic::trace::v1::Span;
+use parking_lot::Mutex;
 use prost::Message;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
@@ -25,7 +26,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
-use super::support::{Http, TestNode, locked, stop_all, three_with, until};
+use super::support::{Http, TestNode, stop_all, three_with, until};
 use super::tls::{AUTHORITY, acceptor};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -86,7 +87,7 @@ impl Collector {
             let attributes = resource.resource.map(|resource| resource.attributes).unwrap_or_default();
             let node = said(&attributes, "service.instance.id").unwrap_or_default();
             let spans = resource.scope_spans.into_iter().flat_map(|scope| scope.spans);
-            locked(&self.0).extend(spans.map(|span| Seen { node: node.clone(), span }));
+            self.0.lock().extend(spans.map(|span| Seen { node: node.clone(), span }));
         }
     }
 
@@ -115,7 +116,7 @@ impl Collector {
     /// Waits for the span of this name in this trace.
     async fn find(&self, trace: &str, name: &str) -> anyhow::Result<Seen> {
         until(name, || async {
-            let seen = locked(&self.0).clone();
+            let seen = self.0.lock().clone();
             let found = seen.iter().find(|seen| seen.span.name == name && hex(&seen.span.trace_id) == trace);
             found.cloned().with_context(|| {
                 let names: Vec<_> =
@@ -160,7 +161,7 @@ type Heard = Arc<Mutex<Vec<HeaderMap>>>;
 
 /// A service that takes messages and takes part in transactions.
 async fn service(heard: &Heard, tasks: &mut JoinSet<()>) -> anyhow::Result<String> {
-    let take = |State(heard): State<Heard>, headers: HeaderMap| async move { locked(&heard).push(headers) };
+    let take = |State(heard): State<Heard>, headers: HeaderMap| async move { heard.lock().push(headers) };
     let router = Router::new().route("/messages", post(take)).fallback(|| async {});
     serve(router.with_state(Arc::clone(heard)), tasks).await
 }
@@ -183,7 +184,7 @@ fn message() -> Value {
 
 /// The trace context that the newest delivery brought.
 async fn delivered(heard: &Heard) -> anyhow::Result<(String, String)> {
-    let headers = until("delivered", || async { locked(heard).pop().context("nothing came") }).await?;
+    let headers = until("delivered", || async { heard.lock().pop().context("nothing came") }).await?;
     let text = |name: &str| anyhow::Ok(headers.get(name).context("no header")?.to_str()?.to_owned());
     Ok((text("traceparent")?, text("tracestate")?))
 }
@@ -226,7 +227,7 @@ async fn spans_lead_from_the_sender_through_two_nodes_to_the_target() -> anyhow:
     assert_eq!(delivered(&heard).await?, (format!("00-{TRACE}-{SENDER}-00"), STATE.to_owned()));
 
     calls_stand_in_the_trace_of_their_transaction(&http, &follower.url, &collector).await?;
-    let attempts = locked(&collector.0).iter().filter(|seen| seen.span.name == "deliver target").count();
+    let attempts = collector.0.lock().iter().filter(|seen| seen.span.name == "deliver target").count();
     assert_eq!(attempts, 1, "the trace that is not sampled was recorded");
     stop_all(&mut nodes).await;
     Ok(())
@@ -267,7 +268,7 @@ async fn the_last_spans_are_sent_before_a_node_ends() -> anyhow::Result<()> {
     send(&http, &format!("{}/api/v1/messages", node.url), &message(), "01").await?;
     delivered(&heard).await?;
     node.stop().await;
-    let names: Vec<_> = locked(&collector.0).iter().map(|seen| seen.span.name.clone()).collect();
+    let names: Vec<_> = collector.0.lock().iter().map(|seen| seen.span.name.clone()).collect();
     for name in ["POST /api/v1/messages", "commit", "deliver target"] {
         assert!(names.iter().any(|found| found == name), "{name} is missing: {names:?}");
     }

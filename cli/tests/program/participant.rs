@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -18,6 +18,7 @@ use hub_devtools::participant_check::{Duty, Hub, Options, Restart, examine};
 use hyper::{Method, Request};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 
@@ -129,7 +130,7 @@ fn header(headers: &HeaderMap, name: &str) -> String {
 
 impl Wrong {
     fn rows(&self) -> MutexGuard<'_, HashMap<String, (&'static str, u64)>> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rows.lock()
     }
 
     fn neglects(&self, duty: Duty) -> bool {

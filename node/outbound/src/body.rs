@@ -1,8 +1,8 @@
 //! Request bodies that record whether the request may have left this machine, and response bodies read up to a limit.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
@@ -10,6 +10,7 @@ use http_body_util::BodyExt;
 use hub_core::delivery::TransportError;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper_util::client::legacy::connect::CaptureConnection;
+use parking_lot::Mutex;
 
 /// The request was abandoned before it left.
 #[derive(Debug, thiserror::Error)]
@@ -112,25 +113,21 @@ impl Departure {
     }
 
     pub(super) fn capture(&self, connection: CaptureConnection) {
-        *self.captured() = Some(connection);
+        *self.0.captured.lock() = Some(connection);
     }
 
     /// Notes that the target has not processed the request, which therefore counts as not sent. A request that was held back
     /// stays held back.
     pub(super) fn reset(&self) {
-        *self.captured() = None;
+        *self.0.captured.lock() = None;
         let _was_not_started =
             self.0.stage.compare_exchange(LEAVES, WAITS, Ordering::AcqRel, Ordering::Acquire);
-    }
-
-    fn captured(&self) -> MutexGuard<'_, Option<CaptureConnection>> {
-        self.0.captured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether some of the request may have been written. If not, none of it ever will be.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        self.captured().as_ref().is_some_and(|connection| connection.connection_metadata().is_some())
+        self.0.captured.lock().as_ref().is_some_and(|connection| connection.connection_metadata().is_some())
             || self.settle(STAYS) == LEAVES
     }
 

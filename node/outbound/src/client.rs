@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -18,6 +18,7 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::client::legacy::{Builder, Client, ResponseFuture};
 use hyper_util::rt::TokioTimer;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Sleep, sleep, timeout};
 
@@ -388,7 +389,7 @@ impl Pool {
         let Some(group) = self.0.group(request.uri()) else {
             return (self.send_alone(request, false), false);
         };
-        let mut group = group.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut group = group.lock();
         let now = now();
         if group.ends <= now {
             // Requests under way keep their connections; those that are idle close.
@@ -409,7 +410,7 @@ impl Pool {
     /// connections are renewed.
     fn prefer_http1(&self, target: &Uri, answers: bool) {
         let Some((group, target)) = self.0.group(target).zip(target.authority()) else { return };
-        let mut group = group.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut group = group.lock();
         let known = group.odd.iter_mut().find(|odd| odd.target == *target);
         match known {
             Some(odd) => odd.answers |= answers,

@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -67,15 +68,11 @@ impl Names {
         Self { resolver, running: Arc::default() }
     }
 
-    fn running(&self) -> MutexGuard<'_, HashMap<Name, Lookup>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) async fn resolve(&self, host: &str, port: u16) -> Found {
         let name: Name = (host.into(), port);
         let answer = self.join(&name);
         let found = answer.clone().await;
-        let mut running = self.running();
+        let mut running = self.running.lock();
         if running.get(&name).is_some_and(|lookup| lookup.answer.ptr_eq(&answer)) {
             running.remove(&name);
         }
@@ -85,7 +82,7 @@ impl Names {
     /// The answer of the look-up under way, or of a new one.
     fn join(&self, name: &Name) -> Shared<BoxFuture<'static, Found>> {
         let now = now();
-        let mut running = self.running();
+        let mut running = self.running.lock();
         running.retain(|_, lookup| now.saturating_duration_since(lookup.begun) < JOINED);
         let lookup = running.entry(name.clone()).or_insert_with(|| {
             let (resolver, (host, port)) = (Arc::clone(&self.resolver), name.clone());
@@ -99,7 +96,7 @@ impl Names {
     pub(super) fn is_awaited(&self, host: &str, time: Duration) -> bool {
         let now = now();
         let is_long = |begun: Instant| now.saturating_duration_since(begun) >= time;
-        self.running().iter().any(|((name, _), lookup)| **name == *host && is_long(lookup.begun))
+        self.running.lock().iter().any(|((name, _), lookup)| **name == *host && is_long(lookup.begun))
     }
 }
 

@@ -1,8 +1,9 @@
 //! A node without a cluster promises, only once, which founder it waits for, so that no second founder can count on it.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{read_json, write};
@@ -35,7 +36,7 @@ impl Promises {
     /// # Errors
     /// The disk fails.
     pub fn give(&self, founder: &str) -> Result<bool, CodedError> {
-        let _giving = self.giving.lock().unwrap_or_else(PoisonError::into_inner);
+        let _giving = self.giving.lock();
         if let Some(Promise { founder: known }) = read_json(&self.folder.join(FILE))? {
             return Ok(known == founder);
         }

@@ -1,9 +1,10 @@
 //! When the certificates that this node uses expire. Their files may already hold others.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hub_tls::Tls;
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
@@ -96,7 +97,7 @@ impl Collector for Certificates {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.reading.lock();
         self.ends.reset();
         let ports = [
             ("raft.tls.cert_file", ends_of(&self.raft.chain())),

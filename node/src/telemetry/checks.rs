@@ -1,8 +1,9 @@
 //! The checks of `/readyz`, as metrics.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hub_core::port::{CheckStatus, ClusterControl};
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
@@ -46,7 +47,7 @@ impl Collector for Checks {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.reading.lock();
         self.status.reset();
         for check in self.cluster.readiness().checks {
             self.status.with_label_values(&[check.name]).set(number(check.status));

@@ -1,8 +1,9 @@
 //! Metrics of the process: memory, CPU, descriptors, threads, network, and which build it is.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hub_tls::Tls;
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
@@ -80,7 +81,7 @@ impl Collector for NetworkCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.reading.lock();
         let table = std::fs::read_to_string("/proc/self/net/dev").unwrap_or_default();
         for (interface, received, sent) in table.lines().filter_map(interface) {
             self.received.with_label_values(&[interface]).set(received);

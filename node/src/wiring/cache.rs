@@ -1,6 +1,6 @@
 //! The cache that the nodes share: Redis if configured, otherwise each node's own cache.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hub_api::Rates;
 use hub_core::error::code;
@@ -11,6 +11,7 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::Peers;
 use hub_storage::memory::LocalCache;
 use hub_storage::redis::{self, Counts, Endpoint, Handle, Options, Standing};
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, IntGauge, Opts};
@@ -172,7 +173,7 @@ impl Collector for Metrics {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.reading.lock();
         let Counts { shared, local, falls, hits, misses } = self.redis.counts();
         self.up.set(i64::from(self.redis.standing() == Standing::Shared));
         for (counter, label, count) in [

@@ -1,10 +1,9 @@
 //! Ids and random numbers of a real node.
 
-use std::sync::{Mutex, PoisonError};
-
 use hub_core::id::{MessageId, RequestId};
 use hub_core::port::IdSource;
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use uuid::{Builder, Uuid};
@@ -41,7 +40,7 @@ impl Ids {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
-        act(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.state.lock())
     }
 }
 

@@ -1,13 +1,14 @@
 //! Opens a replicated group, and holds the state that its parts share.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, Leadership, Stamper, StateMachine};
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -232,7 +233,7 @@ async fn build(
 
 /// The other members of the group, with their last known addresses.
 fn others(members: &Mutex<StoredMembership>, me: NodeId) -> Vec<(NodeId, String)> {
-    let members = members.lock().unwrap_or_else(PoisonError::into_inner);
+    let members = members.lock();
     let nodes = members.membership().nodes().filter(|(id, _)| **id != me.0);
     nodes.map(|(id, node)| (NodeId(*id), node.addr.clone())).collect()
 }

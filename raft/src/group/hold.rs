@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use prost::Message;
 use tonic::Status;
 
@@ -34,15 +34,11 @@ impl Hold {
     }
 
     pub(super) fn until(&self) -> Option<LogId> {
-        *self.lock()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<LogId>> {
-        self.until.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.until.lock()
     }
 
     fn set(&self, until: Option<LogId>) {
-        *self.lock() = until;
+        *self.until.lock() = until;
         self.stored.store(false, Ordering::Release);
     }
 

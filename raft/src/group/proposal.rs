@@ -1,8 +1,8 @@
 //! Proposals: how callers make them, which ones are admitted, and whether each may have been written.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
 
 use async_trait::async_trait;
@@ -11,6 +11,7 @@ use hub_core::codec::{Command, Envelope, Kind, Reply, decode_batch};
 use hub_core::current::Current;
 use hub_core::id::NodeId;
 use hub_core::port::{Committed, Leadership, ProposeError, ReadError, Replicator, StateMachine, Submitted};
+use parking_lot::RwLock;
 use prometheus::IntGauge;
 use tokio::sync::oneshot;
 
@@ -175,7 +176,7 @@ impl Kinds {
         let readable =
             decode_batch::<C>(entry.clone()).is_ok_and(|batch| batch.commands.iter().all(Option::is_some));
         if readable {
-            self.0.write().unwrap_or_else(PoisonError::into_inner).extend(fresh);
+            self.0.write().extend(fresh);
         }
         readable
     }
@@ -183,7 +184,7 @@ impl Kinds {
     /// The kinds in an entry that have not been checked yet; usually none, and then nothing is allocated. `None` if the entry
     /// is not a sequence of envelopes.
     fn fresh(&self, mut entry: Bytes) -> Option<Vec<(Kind, u16)>> {
-        let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.read();
         let mut fresh = Vec::new();
         while !entry.is_empty() {
             let (_, envelope) = Envelope::read(&mut entry).ok()?;

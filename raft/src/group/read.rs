@@ -1,10 +1,11 @@
 //! Read barriers. Many readers share one quorum check.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::id::NodeId;
 use hub_core::port::{ReadError, StateMachine};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::core::Core;
@@ -26,8 +27,8 @@ struct Waiting {
 }
 
 impl ReadGate {
-    fn state(&self) -> std::sync::MutexGuard<'_, Waiting> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> parking_lot::MutexGuard<'_, Waiting> {
+        self.0.lock()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Shuts down a group on this node.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -53,7 +52,7 @@ impl<M: StateMachine> Group<M> {
             Err(_) => tracing::warn!(group = %core.options.name, "consensus layer did not shut down in time"),
         }
         core.tasks.stop().await;
-        let closed = core.log_closed.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let closed = core.log_closed.lock().take();
         let name = core.options.name.clone();
         drop(core);
         if let Some(closed) = closed

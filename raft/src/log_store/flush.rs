@@ -8,10 +8,11 @@
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::storage::IOFlushed;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use prometheus::Histogram;
 use raft_log::RaftLog;
 use raft_log::api::raft_log_writer::RaftLogWriter;
@@ -127,7 +128,7 @@ impl Shared {
     // A poisoned lock is safe to read: records are checked before they are written, so a panic cannot leave a partial change in
     // memory. Writes fail in `check` if the log itself has failed.
     pub(super) fn read(&self) -> RwLockReadGuard<'_, RaftLog<Types>> {
-        self.log.read().unwrap_or_else(PoisonError::into_inner)
+        self.log.read()
     }
 
     /// Runs `change` on the log, and syncs it if `flushed` is given; `flushed` is called when the sync has ended.
@@ -144,11 +145,11 @@ impl Shared {
         change: impl FnOnce(&mut RaftLog<Types>) -> io::Result<()>,
         flushed: Option<IOFlushed<C>>,
     ) -> io::Result<()> {
-        let mut log = self.log.write().unwrap_or_else(PoisonError::into_inner);
+        let mut log = self.log.write();
         self.check()?;
         change(&mut log)?;
         let Some(flushed) = flushed else { return Ok(()) };
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         queue.waiting.push(flushed);
         if queue.syncing {
             return Ok(());
@@ -179,12 +180,12 @@ impl Shared {
     }
 
     fn recent(&self) -> Option<MutexGuard<'_, Recent>> {
-        self.recent.get().map(|recent| recent.lock().unwrap_or_else(PoisonError::into_inner))
+        self.recent.get().map(|recent| recent.lock())
     }
 
     /// Fails if an earlier error has ended this log.
     pub(super) fn check(&self) -> io::Result<()> {
-        match &self.queue.lock().unwrap_or_else(PoisonError::into_inner).failed {
+        match &self.queue.lock().failed {
             Some((kind, text)) => Err(io::Error::new(*kind, text.clone())),
             None => Ok(()),
         }
@@ -231,8 +232,8 @@ impl Shared {
     }
 
     fn sync_next(self: &Arc<Self>) {
-        let log = self.log.write().unwrap_or_else(PoisonError::into_inner);
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = self.log.write();
+        let mut queue = self.queue.lock();
         if queue.waiting.is_empty() {
             queue.syncing = false;
             return;
@@ -249,7 +250,7 @@ impl Shared {
         self.fault.note_io(error);
         tracing::error!(%error, "log sync failed, the group stops");
         let waiting = {
-            let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.queue.lock();
             queue.failed = Some((error.kind(), error.to_string()));
             std::mem::take(&mut queue.waiting)
         };

@@ -1,9 +1,10 @@
 //! The addresses of nodes: those in the replicated state, and those announced by the nodes themselves.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use hub_core::id::NodeId;
+use parking_lot::RwLock;
 
 /// The addresses of one node.
 #[derive(Debug, Default)]
@@ -26,19 +27,19 @@ pub(super) struct Book(RwLock<HashMap<NodeId, Entry>>);
 
 impl Book {
     pub(super) fn address(&self, node: NodeId) -> Option<Arc<str>> {
-        let book = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let book = self.0.read();
         book.get(&node).and_then(Entry::address).cloned()
     }
 
     /// All nodes with a known address.
     pub(super) fn all(&self) -> Vec<(NodeId, Arc<str>)> {
-        let book = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let book = self.0.read();
         book.iter().filter_map(|(node, entry)| Some((*node, Arc::clone(entry.address()?)))).collect()
     }
 
     /// Sets an address that is used only until a better one is known.
     pub(super) fn hint(&self, node: NodeId, address: &str) {
-        let mut book = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut book = self.0.write();
         let entry = book.entry(node).or_default();
         if entry.address().is_none() && !address.is_empty() {
             entry.written = Some(address.into());
@@ -63,11 +64,11 @@ impl Book {
 
     /// Forgets all other nodes.
     pub(super) fn keep(&self, known: impl Fn(NodeId) -> bool) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).retain(|node, _| known(*node));
+        self.0.write().retain(|node, _| known(*node));
     }
 
     fn change(&self, node: NodeId, change: impl FnOnce(&mut Entry)) -> bool {
-        let mut book = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut book = self.0.write();
         let entry = book.entry(node).or_default();
         let before = entry.address().cloned();
         change(entry);

@@ -1,7 +1,7 @@
 //! openraft's network. Appends use a stream; heartbeats and votes have their own connection, and so do snapshots.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
@@ -195,7 +196,7 @@ struct Requests {
 impl Requests {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<Option<pb::AppendRequest>> {
         self.reader.register(cx.waker());
-        let mut left = self.left.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut left = self.left.lock();
         left.as_mut().map_or(Poll::Ready(None), |left| left.poll_next_unpin(cx))
     }
 }
@@ -205,7 +206,7 @@ struct Sending(Arc<Requests>);
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        let left = self.0.left.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let left = self.0.left.lock().take();
         drop(left);
         self.0.reader.wake();
     }

@@ -2,12 +2,13 @@
 //! failed.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::id::NodeId;
 use hub_core::repeats::Repeats;
 use hub_tls::{Mode, Spoken, Tls};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::handshake::HandshakeError;
 use super::transport::Inner;
@@ -31,11 +32,11 @@ impl Encryption {
     }
 
     fn plain(&self) -> MutexGuard<'_, HashMap<NodeId, Instant>> {
-        self.plain.lock().unwrap_or_else(PoisonError::into_inner)
+        self.plain.lock()
     }
 
     fn failures(&self) -> MutexGuard<'_, HashMap<NodeId, String>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failures.lock()
     }
 
     /// Whether a node recently spoke only plain text.

@@ -1,9 +1,9 @@
 //! The nodes that have connections to this one.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hub_core::id::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +28,7 @@ impl Presence {
 
     /// All nodes with connections. None comes or goes while the result exists.
     pub(super) fn nodes(&self) -> MutexGuard<'_, HashMap<NodeId, Present>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 
     /// Records that a connection has ended.

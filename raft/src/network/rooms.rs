@@ -1,11 +1,12 @@
 //! The disk space of each node, as reported by the node itself.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use hub_core::id::NodeId;
 use hub_core::membership::room::Room;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// This node's disk space, and which other nodes are low on it. Cheap to clone.
@@ -48,11 +49,11 @@ impl Rooms {
     /// Whether another node last reported that it has no room for new messages.
     #[must_use]
     pub fn is_low(&self, node: NodeId) -> bool {
-        self.low.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
+        self.low.lock().contains(&node)
     }
 
     pub(crate) fn heard(&self, node: NodeId, low: bool) {
-        let mut known = self.low.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.low.lock();
         if low {
             known.insert(node);
         } else {

@@ -3,13 +3,14 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use hub_core::id::NodeId;
 use hub_core::port::{BreakerView, Clock, HealthAnswers, MessageCopies, Trouble};
 use hub_core::repeats::Repeats;
 use hub_tls::Tls;
+use parking_lot::{Mutex, RwLock};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -118,10 +119,6 @@ pub struct Transport {
     pub(crate) inner: Arc<Inner>,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl TransportOptions {
     /// Starts serving on `listener`. Groups answer as soon as they are opened.
     #[must_use]
@@ -210,7 +207,7 @@ impl Inner {
         }
         // Lock the presence first, so that a node removed at this moment is found among those present.
         let mut all = self.presence.nodes();
-        if self.gate.read().unwrap_or_else(PoisonError::into_inner).is_removed(hello.from) {
+        if self.gate.read().is_removed(hello.from) {
             return Err(Refusal::Removed);
         }
         let fresh = || Present { boot: hello.boot, connections: 0, ended: self.tasks.child() };
@@ -242,7 +239,7 @@ impl Inner {
     pub(crate) fn admit_only(&self, last: NodeId, known: BTreeSet<NodeId>) {
         let gate = Gate { last, known };
         let present = self.presence.nodes();
-        if *self.gate.read().unwrap_or_else(PoisonError::into_inner) == gate {
+        if *self.gate.read() == gate {
             return;
         }
         if gate.is_removed(self.node) {
@@ -251,8 +248,8 @@ impl Inner {
         let removed = present.iter().filter(|(node, _)| gate.is_removed(**node));
         removed.for_each(|(_, present)| present.ended.cancel());
         self.book.keep(|node| !gate.is_removed(node));
-        locked(&self.channels).retain(|(to, _), _| !gate.is_removed(*to));
-        *self.gate.write().unwrap_or_else(PoisonError::into_inner) = gate;
+        self.channels.lock().retain(|(to, _), _| !gate.is_removed(*to));
+        *self.gate.write() = gate;
     }
 
     /// Records that an admitted connection has ended.
@@ -279,7 +276,7 @@ impl Inner {
 
     /// Drops the connections to a node, because they lead to its old address.
     pub(super) fn disconnect(&self, node: NodeId) {
-        locked(&self.channels).retain(|(to, _), _| *to != node);
+        self.channels.lock().retain(|(to, _), _| *to != node);
     }
 
     /// All known nodes and their addresses.
@@ -291,7 +288,7 @@ impl Inner {
 
     /// Marks whether an invitation for a node is in progress; returns whether that has changed.
     pub(super) fn inviting(&self, node: NodeId, begins: bool) -> bool {
-        let mut inviting = locked(&self.inviting);
+        let mut inviting = self.inviting.lock();
         if begins { inviting.insert(node) } else { inviting.remove(&node) }
     }
 
@@ -310,7 +307,7 @@ impl Inner {
 
     /// A connection to `node` for one kind of traffic. It is opened on first use, and reopened when it breaks.
     pub(super) fn channel(self: &Arc<Self>, node: NodeId, lane: Lane) -> Channel {
-        let mut channels = locked(&self.channels);
+        let mut channels = self.channels.lock();
         channels.entry((node, lane)).or_insert_with(|| dial::channel(Arc::downgrade(self), node)).clone()
     }
 
@@ -325,17 +322,17 @@ impl Inner {
     }
 
     pub(super) fn health_answers(&self) -> Result<Arc<dyn HealthAnswers>, Status> {
-        let answers = locked(&self.health).clone();
+        let answers = self.health.lock().clone();
         answers.ok_or_else(|| Status::unavailable("this node does not answer questions about instances yet"))
     }
 
     pub(super) fn breakers(&self) -> Result<Arc<dyn BreakerView>, Status> {
-        let breakers = locked(&self.breakers).clone();
+        let breakers = self.breakers.lock().clone();
         breakers.ok_or_else(|| Status::unavailable("this node does not answer questions about targets yet"))
     }
 
     pub(super) fn copies(&self) -> Result<Arc<dyn MessageCopies>, Status> {
-        let copies = locked(&self.copies).clone();
+        let copies = self.copies.lock().clone();
         copies.ok_or_else(|| Status::unavailable("this node does not provide copies of messages"))
     }
 
@@ -345,27 +342,27 @@ impl Inner {
     }
 
     pub(crate) fn group(&self, name: &str) -> Option<Arc<dyn Endpoint>> {
-        self.groups.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+        self.groups.read().get(name).cloned()
     }
 
     pub(crate) fn groups(&self) -> Vec<Arc<dyn Endpoint>> {
-        let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.groups.read();
         let mut named: Vec<_> = groups.iter().collect();
         named.sort_by_key(|(name, _)| Arc::clone(name));
         named.into_iter().map(|(_, group)| Arc::clone(group)).collect()
     }
 
     pub(crate) fn register(&self, name: &Arc<str>, endpoint: Arc<dyn Endpoint>) {
-        self.groups.write().unwrap_or_else(PoisonError::into_inner).insert(Arc::clone(name), endpoint);
+        self.groups.write().insert(Arc::clone(name), endpoint);
     }
 
     pub(crate) fn unregister(&self, name: &str) {
-        self.groups.write().unwrap_or_else(PoisonError::into_inner).remove(name);
+        self.groups.write().remove(name);
     }
 
     /// Why a node has just refused this one; it would do so again.
     pub(super) fn rests(&self, node: NodeId) -> Option<Refusal> {
-        let (refusal, at) = locked(&self.refusals).get(&node).copied()?;
+        let (refusal, at) = self.refusals.lock().get(&node).copied()?;
         (self.clock.instant().saturating_duration_since(at) < REST).then_some(refusal)
     }
 
@@ -377,7 +374,7 @@ impl Inner {
         if let Some(refusal) = refusal.filter(|refusal| refusal.is_final()) {
             self.expel(refusal);
         }
-        let mut refusals = locked(&self.refusals);
+        let mut refusals = self.refusals.lock();
         let changed = match refusal {
             Some(refusal) => {
                 let before = refusals.insert(node, (refusal, self.clock.instant()));
@@ -440,17 +437,17 @@ impl Transport {
 
     /// Sets the component that answers other nodes' questions about instances, until shutdown.
     pub fn answer_health(&self, answers: Arc<dyn HealthAnswers>) {
-        *locked(&self.inner.health) = Some(answers);
+        *self.inner.health.lock() = Some(answers);
     }
 
     /// Sets the component that answers other nodes' questions about targets, until shutdown.
     pub fn answer_breakers(&self, breakers: Arc<dyn BreakerView>) {
-        *locked(&self.inner.breakers) = Some(breakers);
+        *self.inner.breakers.lock() = Some(breakers);
     }
 
     /// Sets the component that gives other nodes intact copies of messages, until shutdown.
     pub fn answer_copies(&self, copies: Arc<dyn MessageCopies>) {
-        *locked(&self.inner.copies) = Some(copies);
+        *self.inner.copies.lock() = Some(copies);
     }
 
     /// Sets the function that tells the other nodes what is wrong with this one. Can be called only once.
@@ -485,15 +482,15 @@ impl Transport {
     /// Why a node refuses this one, if it does.
     #[must_use]
     pub fn refusal_of(&self, node: NodeId) -> Option<Refusal> {
-        locked(&self.inner.refusals).get(&node).map(|(refusal, _)| *refusal)
+        self.inner.refusals.lock().get(&node).map(|(refusal, _)| *refusal)
     }
 
     /// Stops serving and closes all connections.
     pub async fn shutdown(&self) {
         self.inner.tasks.stop().await;
-        locked(&self.inner.channels).clear();
-        *locked(&self.inner.health) = None;
-        *locked(&self.inner.breakers) = None;
-        *locked(&self.inner.copies) = None;
+        self.inner.channels.lock().clear();
+        *self.inner.health.lock() = None;
+        *self.inner.breakers.lock() = None;
+        *self.inner.copies.lock() = None;
     }
 }

@@ -3,8 +3,8 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,6 +13,7 @@ use hub_core::codec::CodecError;
 use hub_core::error::code;
 use hub_core::port::{AppliedMark, SnapshotFile, StateMachineError};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 
@@ -54,7 +55,7 @@ struct Exclusive(Mutex<Box<dyn EncodedMachine>>);
 
 impl Exclusive {
     fn get(&mut self) -> &mut dyn EncodedMachine {
-        &mut **self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
+        &mut **self.0.get_mut()
     }
 }
 
@@ -153,7 +154,7 @@ impl AdapterParts {
     }
 
     fn tell(&self, membership: &StoredMembership) {
-        *self.members.lock().unwrap_or_else(PoisonError::into_inner) = membership.clone();
+        *self.members.lock() = membership.clone();
     }
 
     fn not_applied(&self, error: ApplyError) -> io::Error {

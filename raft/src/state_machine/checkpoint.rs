@@ -1,10 +1,11 @@
 //! Finishes checkpoints while entries are applied, and remembers the newest one.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hub_core::port::{Checkpoint, StateMachineError};
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
+use parking_lot::Mutex;
 
 use super::copy::{Export, SnapshotSource};
 use super::mark::meta_of;
@@ -22,17 +23,13 @@ struct Newest {
 }
 
 impl Kept {
-    fn newest(&self) -> MutexGuard<'_, Newest> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn checkpoint(&self) -> SnapshotMeta {
-        self.newest().checkpoint.clone()
+        self.0.lock().checkpoint.clone()
     }
 
     /// Notes that the state is durable up to `meta`. An older copy is now useless, because the log may soon be purged beyond it.
     pub(super) fn reach(&self, meta: SnapshotMeta) {
-        let mut newest = self.newest();
+        let mut newest = self.0.lock();
         // A copy of the leader's state may have been installed while the checkpoint was written.
         if meta.last_log_id > newest.checkpoint.last_log_id {
             newest.copy.take_if(|(copy, _)| copy.last_log_id < meta.last_log_id);
@@ -42,12 +39,12 @@ impl Kept {
 
     /// The copy, unless writing it has failed.
     pub(super) fn copy(&self) -> Option<(SnapshotMeta, Export)> {
-        self.newest().copy.clone().filter(|(_, export)| !matches!(export.peek(), Some(Err(_))))
+        self.0.lock().copy.clone().filter(|(_, export)| !matches!(export.peek(), Some(Err(_))))
     }
 
     /// Keeps a copy of all that is applied.
     pub(super) fn keep(&self, copy: (SnapshotMeta, Export)) {
-        self.newest().copy = Some(copy);
+        self.0.lock().copy = Some(copy);
     }
 }
 
@@ -65,7 +62,7 @@ impl Begun {
     }
 
     pub(super) async fn finish(&mut self) -> io::Result<()> {
-        let rest = self.rest.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let rest = self.rest.get_mut().take();
         let rest = rest.ok_or_else(|| io::Error::other("a checkpoint can be reported only once"))??;
         if let Some(mark) = rest.await.map_err(|error| self.fault.machine_failed(error))? {
             self.kept.reach(meta_of(&mark)?);

@@ -1,7 +1,7 @@
 //! Rate limits kept by this node alone: each live node allows its share of the requests.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -9,6 +9,7 @@ use hub_core::id::MessageId;
 use hub_core::limit::{Ask, Demand, Key, Meter, Verdict, decide};
 use hub_core::message::Record;
 use hub_core::port::{CacheError, Clock, SharedCache};
+use parking_lot::Mutex;
 
 /// Number of keys to keep before removing those with nothing to remember.
 const FEW: usize = 1_024;
@@ -54,7 +55,7 @@ impl LocalCache {
         };
         let elapsed = self.0.clock.instant().saturating_duration_since(self.0.started);
         let now = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
-        let mut kept = self.meters();
+        let mut kept = self.0.meters.lock();
         let mut meters: Vec<Meter> =
             ask.demands().map(|one| kept.by_key.get(&one.key).copied().unwrap_or_default()).collect();
         let verdict = decide(&ask, &mut meters, now);
@@ -67,11 +68,7 @@ impl LocalCache {
     /// The number of keys in memory.
     #[must_use]
     pub fn remembered(&self) -> usize {
-        self.meters().by_key.len()
-    }
-
-    fn meters(&self) -> MutexGuard<'_, Meters> {
-        self.0.meters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.meters.lock().by_key.len()
     }
 }
 

@@ -2,11 +2,11 @@
 //! what the flushers know of the counters.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use hub_core::id::ServiceName;
 use hub_core::port::{Backlog, Scheduled};
+use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
 use super::fault::Fault;
@@ -81,14 +81,14 @@ impl Parts {
     }
 
     pub(super) fn take(&self) -> Part {
-        let free = self.free.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let free = self.free.lock().pop();
         free.unwrap_or_else(|| Part { number: self.next.fetch_add(1, Ordering::Relaxed).max(1), uses: 0 })
     }
 
     pub(super) fn put(&self, part: Part) {
         let part = Part { uses: part.uses + 1, ..part };
         if part.uses < USES {
-            self.free.lock().unwrap_or_else(PoisonError::into_inner).push(part);
+            self.free.lock().push(part);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Claims due messages, and ends claims whose leases have expired.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::Claim;
@@ -9,6 +9,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::LIFT;
 use hub_core::port::{Claimed, StoreError, Want};
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
 use super::fault::{Fault, command, within};
@@ -57,7 +58,7 @@ struct LookState {
 impl Looks {
     /// Where the next search starts; `None` if the last one was too recent.
     fn next(&self, now: Timestamp) -> Option<i64> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.last.is_some_and(|last| last <= now && now.since(last) < LOOK) {
             return None;
         }
@@ -70,7 +71,7 @@ impl Looks {
     }
 
     fn done(&self, database_now: i64, complete: bool) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if complete {
             state.floor = database_now.saturating_sub(OVERLAP_MS);
         } else {
@@ -81,11 +82,11 @@ impl Looks {
 
     /// Allows the next search at once.
     fn again(&self) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).last = None;
+        self.state.lock().last = None;
     }
 
     fn floor(&self) -> i64 {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).floor
+        self.state.lock().floor
     }
 }
 

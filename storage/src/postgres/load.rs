@@ -2,13 +2,13 @@
 //! by this node's own writes in between. Also tracks until when it is certain that no message of a target has waited too long.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::id::ServiceName;
 use hub_core::message::{Line, NewMessage};
 use hub_core::port::{BacklogBound, BacklogLimits};
 use hub_core::time::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::postgres::PgRow;
 
 use super::fault::Fault;
@@ -101,7 +101,7 @@ impl State {
 
 impl Loads {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records a change made by this node.

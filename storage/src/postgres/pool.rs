@@ -4,11 +4,12 @@
 //! While the server is unreachable, callers are refused at once, and one of them tries again every quarter of a second. While the
 //! server is busy or allows no further connection, callers queue for the existing ones.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::port::Clock;
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Executor, PgConnection};
 use tokio::sync::Notify;
@@ -214,10 +215,6 @@ impl Pool {
         self.clock.instant()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn has_some(&self) -> bool {
         self.connections.count.load(Ordering::Relaxed) > 0
     }
@@ -225,7 +222,7 @@ impl Pool {
     /// Why no connection is available, if one could not be made a moment ago.
     pub(super) fn refusal(&self) -> Option<Fault> {
         let now = self.now();
-        let state = self.state();
+        let state = self.state.lock();
         let trouble = state.trouble.as_ref()?;
         let fresh = now.saturating_duration_since(trouble.at) < GIVEN_UP && state.idle.is_empty();
         (fresh && !(trouble.full && self.has_some())).then(|| Fault::Unreachable(trouble.reason.clone()))
@@ -234,7 +231,7 @@ impl Pool {
     /// Whether the server refused a further connection a moment ago, but answers on the existing ones.
     fn is_full(&self) -> bool {
         let now = self.now();
-        let state = self.state();
+        let state = self.state.lock();
         let full = state.trouble.as_ref().filter(|trouble| trouble.full);
         full.is_some_and(|trouble| now.saturating_duration_since(trouble.at) < GIVEN_UP)
     }
@@ -242,7 +239,7 @@ impl Pool {
     /// Whether the server has answered for at least this long since it was last away.
     pub(super) fn is_back_for(&self, least: Duration) -> bool {
         let now = self.now();
-        let state = self.state();
+        let state = self.state.lock();
         !state.away && state.back.is_none_or(|at| now.saturating_duration_since(at) >= least)
     }
 
@@ -256,7 +253,7 @@ impl Pool {
             return false;
         }
         let (now, has_some) = (self.now(), self.has_some());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(trouble) = state.trouble.as_mut().filter(|trouble| trouble.full) else { return true };
         let may = now.saturating_duration_since(trouble.at) >= GIVEN_UP;
         if may && has_some {
@@ -320,7 +317,7 @@ impl Pool {
     fn take(&self, purpose: Purpose) -> Option<Kept> {
         let has_room = self.connections.count.load(Ordering::Relaxed) < self.most;
         let may_make = has_room && self.may_log_in() && !self.is_full();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match state.idle.iter().rposition(|kept| kept.purpose == purpose) {
             Some(at) => Some(state.idle.remove(at)),
             None if may_make => None,
@@ -357,7 +354,7 @@ impl Pool {
             Err(fault) => Err(fault),
         };
         let now = self.now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match made {
             Ok(connection) => {
                 state.trouble = None;
@@ -386,7 +383,7 @@ impl Pool {
     pub(super) fn put(&self, kept: Kept) {
         let now = self.now();
         let since = |then: Instant| now.saturating_duration_since(then);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.answer(now);
         state.idle.retain(|kept| since(kept.used) < IDLE);
         let turn = LIFE / u32::try_from(self.most).unwrap_or(u32::MAX);
@@ -401,14 +398,14 @@ impl Pool {
 
     /// A connection in use since then was lost, or leads to a server that became read-only.
     pub(super) fn lost(&self, since: Instant) {
-        self.state().failed(since);
+        self.state.lock().failed(since);
         self.purge();
     }
 
     /// Drops the idle connections, because the server went away or became read-only. New ones may lead to another server.
     pub(super) fn purge(&self) {
         let now = self.now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.purged.is_none_or(|at| now.saturating_duration_since(at) >= PURGE) {
             state.purged = Some(now);
             state.idle.clear();

@@ -1,12 +1,12 @@
 //! Signals for this node's dispatcher: claims made with an insert, targets with due messages, and when to look again.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hub_core::delivery::Claim;
 use hub_core::id::ServiceName;
 use hub_core::port::{Claimed, QueueSignal};
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// A claim that will not be used.
@@ -43,13 +43,9 @@ struct State {
 }
 
 impl Signals {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// This node delivers from now on.
     pub(super) fn start(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.running {
             state.running = true;
             state.changes.push_back(true);
@@ -60,7 +56,7 @@ impl Signals {
 
     /// This node no longer delivers. Returns the targets of claims that were not taken; their slots are free.
     pub(super) fn stop(&self) -> Vec<ServiceName> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.running {
             state.running = false;
             state.changes.push_back(false);
@@ -77,7 +73,7 @@ impl Signals {
 
     /// Reports claims of this node. Returns `false`, and releases them, while this node does not deliver.
     pub(super) fn claimed(&self, claimed: Vec<Claimed>) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let running = state.running;
         if running {
             state.claimed.extend(claimed);
@@ -95,7 +91,7 @@ impl Signals {
 
     /// Reports targets with due messages, and when the next message becomes due.
     pub(super) fn waits(&self, due: impl IntoIterator<Item = ServiceName>, later: Option<Timestamp>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.running {
             return;
         }
@@ -110,7 +106,7 @@ impl Signals {
 
     /// Reports claims that may have been written and will not be used.
     pub(super) fn unused(&self, claims: impl IntoIterator<Item = Unused>) {
-        self.state().unused.extend(claims);
+        self.state.lock().unused.extend(claims);
         self.spare.notify_one();
     }
 
@@ -127,13 +123,13 @@ impl Signals {
 
     /// Takes the claims to release; may be empty.
     pub(super) fn take_unused(&self) -> Vec<Unused> {
-        std::mem::take(&mut self.state().unused)
+        std::mem::take(&mut self.state.lock().unused)
     }
 
     /// Waits for the next signal. For a single consumer. Dropping the future loses nothing.
     pub(super) async fn next(&self) -> QueueSignal {
         loop {
-            if let Some(signal) = self.state().take() {
+            if let Some(signal) = self.state.lock().take() {
                 return signal;
             }
             self.news.notified().await;

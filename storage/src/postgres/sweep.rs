@@ -2,13 +2,13 @@
 //! rows that another is processing.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::DeadReason;
 use hub_core::id::ServiceName;
 use hub_core::port::{StoreError, SweepReport};
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
@@ -47,7 +47,7 @@ pub(super) struct LastDrop(Mutex<Option<Timestamp>>);
 
 impl LastDrop {
     fn is_due(&self, now: Timestamp) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let due = last.is_none_or(|last| last > now || now.since(last) >= DROP);
         if due {
             *last = Some(now);
@@ -72,13 +72,9 @@ struct Progress {
 }
 
 impl PrunedUpTo {
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The message after which the next search begins.
     fn next(&self, now: Timestamp) -> Uuid {
-        let mut progress = self.progress();
+        let mut progress = self.0.lock();
         if progress.complete.is_some_and(|at| at > now || now.since(at) >= WHOLE) {
             *progress = Progress::default();
         }
@@ -87,7 +83,7 @@ impl PrunedUpTo {
 
     /// Records where a search stopped; `None` if it reached the end. The next one then begins after `recent`.
     fn stopped(&self, at: Option<Uuid>, recent: Uuid, now: Timestamp) {
-        let mut progress = self.progress();
+        let mut progress = self.0.lock();
         if at.is_none() {
             progress.complete.get_or_insert(now);
         }
@@ -96,13 +92,13 @@ impl PrunedUpTo {
 
     /// The message after which the second search begins; `None` if none is needed.
     fn ahead(&self, recent: Uuid) -> Option<Uuid> {
-        let progress = self.progress();
+        let progress = self.0.lock();
         (progress.complete.is_none() && progress.after < recent).then(|| progress.ahead.max(recent))
     }
 
     /// Records where the second search stopped; `None` if it reached the end.
     fn stopped_ahead(&self, at: Option<Uuid>) {
-        self.progress().ahead = at.unwrap_or_default();
+        self.0.lock().ahead = at.unwrap_or_default();
     }
 }
 

@@ -1,13 +1,14 @@
 //! Copies of transactions in the table `transactions`, for people who query the database. The hub itself bases no decision on
 //! them.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::port::{Clock, CopyError, StoreError, TransactionCopies as Port};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Branch, Decision, End, Transaction, TransactionId, Vote};
+use parking_lot::Mutex;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 use sqlx::Postgres;
@@ -84,10 +85,6 @@ impl TransactionCopies {
         let link = Link::new(&Arc::new(pool), 1);
         Ok(Self { link, generation: generation.cast_signed(), witness: Mutex::default() })
     }
-
-    fn witness(&self) -> MutexGuard<'_, Option<(Uuid, i64)>> {
-        self.witness.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 fn participant(branch: &Branch) -> Value {
@@ -158,7 +155,7 @@ impl Port for TransactionCopies {
         let Some(last) = copies.last() else { return Ok(()) };
         let query = insert(&copies).bind(revision.cast_signed()).bind(self.generation);
         self.link.write("copying transactions", deadline, query).await.map_err(failed)?;
-        *self.witness() = Some((last.id.0, revision.cast_signed()));
+        *self.witness.lock() = Some((last.id.0, revision.cast_signed()));
         Ok(())
     }
 
@@ -176,13 +173,13 @@ impl Port for TransactionCopies {
         let query = sqlx::query(FORGET).bind(millis(KEPT)).bind(OLD);
         self.link.write("removing old copies of transactions", deadline, query).await.map_err(failed)?;
         // If the query removed an earlier copy, that copy is not lost.
-        self.witness().take_if(|(_, written)| *written < revision.cast_signed());
+        self.witness.lock().take_if(|(_, written)| *written < revision.cast_signed());
         Ok(())
     }
 
     /// The database may have lost rows, because it was restored or failed over to a standby that was behind.
     async fn intact(&self, open: usize, revision: u64, deadline: Instant) -> Result<bool, CopyError> {
-        let witness = *self.witness();
+        let witness = *self.witness.lock();
         let query = || {
             sqlx::query(LOOK)
                 .bind(revision.cast_signed())

@@ -2,10 +2,10 @@
 //! found as soon as the database answers, without waiting until they are overdue.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::id::{MessageId, ServiceName};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -31,7 +31,7 @@ pub(super) struct Unsent {
 
 impl Unsent {
     fn rows(&self) -> MutexGuard<'_, BTreeMap<Uuid, (ServiceName, Instant)>> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rows.lock()
     }
 
     /// Adds a message that may have been written.

@@ -2,8 +2,9 @@
 //! none. Writes that would hang are refused at once until a trial succeeds.
 
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::claim::GRACE;
 use super::fault::Fault;
@@ -102,7 +103,7 @@ impl Drop for UnderWay<'_> {
 
 impl Writes {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records the start of a write.

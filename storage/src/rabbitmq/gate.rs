@@ -5,9 +5,9 @@
 //! several ids. The queue itself has the same limit, in letters, and refuses the excess.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hub_core::id::ServiceName;
+use parking_lot::Mutex;
 
 /// The estimate for one queue.
 #[derive(Debug, Default)]
@@ -46,24 +46,20 @@ impl Gate {
         Self { limit, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Opens or closes the gate for all targets, depending on whether the broker can be reached and accepts messages.
     pub(super) fn set_open(&self, open: bool) {
-        self.state().open = open;
+        self.state.lock().open = open;
     }
 
     /// Whether the broker accepts messages.
     pub(super) fn is_open(&self) -> bool {
-        self.state().open
+        self.state.lock().open
     }
 
     /// Reserves room for one message, if there is any. While older messages are parked, half of the room is reserved for
     /// them.
     pub(super) fn enter(&self, target: &ServiceName) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.open {
             return false;
         }
@@ -82,14 +78,14 @@ impl Gate {
 
     /// Reserves room for `count` messages, even above the limit, because their rows are already marked as being published.
     pub(super) fn force(&self, target: &ServiceName, count: u32) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let window = state.windows.entry(target.clone()).or_default();
         window.pending = window.pending.saturating_add(count);
     }
 
     /// The number of messages for which there is room now.
     pub(super) fn room(&self, target: &ServiceName) -> u32 {
-        let state = self.state();
+        let state = self.state.lock();
         if !state.open {
             return 0;
         }
@@ -98,7 +94,7 @@ impl Gate {
 
     /// Moves `count` messages from pending to queued.
     pub(super) fn arrived(&self, target: &ServiceName, count: u32) {
-        if let Some(window) = self.state().windows.get_mut(target) {
+        if let Some(window) = self.state.lock().windows.get_mut(target) {
             window.pending = window.pending.saturating_sub(count);
             window.queued = window.queued.saturating_add(count);
         }
@@ -106,14 +102,14 @@ impl Gate {
 
     /// Removes `count` pending messages that will not reach the queue.
     pub(super) fn left(&self, target: &ServiceName, count: u32) {
-        if let Some(window) = self.state().windows.get_mut(target) {
+        if let Some(window) = self.state.lock().windows.get_mut(target) {
             window.pending = window.pending.saturating_sub(count);
         }
     }
 
     /// Handles `count` pending messages that the queue refused because it is full. The caller must park them.
     pub(super) fn refused(&self, target: &ServiceName, count: u32) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(window) = state.windows.get_mut(target) {
             window.pending = window.pending.saturating_sub(count);
             window.queued = self.limit;
@@ -122,7 +118,7 @@ impl Gate {
 
     /// Records that this node has consumed `count` messages.
     pub(super) fn consumed(&self, target: &ServiceName, count: u32) {
-        if let Some(window) = self.state().windows.get_mut(target) {
+        if let Some(window) = self.state.lock().windows.get_mut(target) {
             window.queued = window.queued.saturating_sub(count);
         }
     }
@@ -131,7 +127,7 @@ impl Gate {
     /// twice would park messages for which there is room, so they are subtracted; if there is no room, the queue refuses
     /// them.
     pub(super) fn seen(&self, target: &ServiceName, depth: u32) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match state.windows.get_mut(target) {
             Some(window) => {
                 window.queued = depth.saturating_sub(window.pending);
@@ -148,34 +144,34 @@ impl Gate {
 
     /// Records that the target has parked rows.
     pub(super) fn note_parked(&self, target: &ServiceName) {
-        self.state().parked.insert(target.clone());
+        self.state.lock().parked.insert(target.clone());
     }
 
     /// Records that the target has no parked rows left.
     pub(super) fn forget_parked(&self, target: &ServiceName) {
-        self.state().parked.remove(target);
+        self.state.lock().parked.remove(target);
     }
 
     /// Whether the target has, or may have, parked rows.
     pub(super) fn has_parked(&self, target: &ServiceName) -> bool {
-        self.state().parked.contains(target)
+        self.state.lock().parked.contains(target)
     }
 
     /// Targets that have, or may have, parked rows.
     pub(super) fn parked(&self) -> Vec<ServiceName> {
-        self.state().parked.iter().cloned().collect()
+        self.state.lock().parked.iter().cloned().collect()
     }
 
     /// Targets whose window seems more than half full, so that the queue should be checked again.
     pub(super) fn crowded(&self) -> Vec<ServiceName> {
-        let state = self.state();
+        let state = self.state.lock();
         let crowded = state.windows.iter().filter(|(_, window)| window.sum() > self.limit / 2);
         crowded.map(|(target, _)| target.clone()).collect()
     }
 
     /// Discards everything known about the queues, because the connection is lost.
     pub(super) fn forget_depths(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.open = false;
         for window in state.windows.values_mut() {
             window.queued = 0;

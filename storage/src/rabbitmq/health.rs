@@ -1,8 +1,9 @@
 //! Problems with the broker, as shown to operators: why there is no connection, and which queues cannot be used.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::error::{Error, chain};
 
@@ -23,18 +24,14 @@ struct State {
 }
 
 impl Health {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that the connection ended, or could not be made.
     pub(super) fn ended(&self, error: &Error, now: Instant) {
-        self.state().ended = Some((now, chain(error)));
+        self.0.lock().ended = Some((now, chain(error)));
     }
 
     /// Records whether a queue can be used. Returns whether that has changed.
     pub(super) fn declared(&self, queue: String, error: Option<&Error>) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         match error {
             Some(error) => {
                 let told = chain(error);
@@ -46,7 +43,7 @@ impl Health {
 
     /// Why there is no connection, or no lasting one.
     pub(super) fn connection(&self, is_connected: bool, now: Instant) -> Option<String> {
-        let state = self.state();
+        let state = self.0.lock();
         let (at, reason) = state.ended.as_ref()?;
         let tells = !is_connected || now.saturating_duration_since(*at) < RECENT;
         tells.then(|| reason.clone())
@@ -54,7 +51,7 @@ impl Health {
 
     /// Which queues cannot be used, and why.
     pub(super) fn queues(&self) -> Option<String> {
-        let state = self.state();
+        let state = self.0.lock();
         let named: Vec<&str> = state.unusable.values().take(NAMED).map(String::as_str).collect();
         let more = state.unusable.len().saturating_sub(NAMED);
         match (named.is_empty(), more) {

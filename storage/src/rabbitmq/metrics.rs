@@ -1,9 +1,9 @@
 //! The Prometheus metrics of the RabbitMQ client.
 
 use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
 
 use hub_core::id::ServiceName;
+use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
 
@@ -111,7 +111,7 @@ impl Metrics {
 
     /// Records the state of a target's queue.
     pub(super) fn saw(&self, target: &ServiceName, depth: u32, consumers: u32) {
-        let mut labelled = self.labelled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut labelled = self.labelled.lock();
         if !labelled.contains(target) {
             if labelled.len() >= LABELLED {
                 return;
@@ -125,7 +125,7 @@ impl Metrics {
 
     /// Removes the gauges of a service that no longer exists, so that another one can have its own.
     pub(super) fn forget(&self, target: &ServiceName) {
-        if !self.labelled.lock().unwrap_or_else(PoisonError::into_inner).remove(target) {
+        if !self.labelled.lock().remove(target) {
             return;
         }
         for gauge in [&self.depth, &self.queue_consumers] {

@@ -6,13 +6,13 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{LIFT, Priority};
 use hub_core::time::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// Maximum number of unacknowledged letters of one target's consumer on one node.
@@ -109,7 +109,7 @@ impl Shelves {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Starts a new connection and returns its number. Waiting messages are delivered again over it, and nothing can be

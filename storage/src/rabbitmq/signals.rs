@@ -1,10 +1,10 @@
 //! Signals for the dispatcher, stored until they are taken.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hub_core::id::ServiceName;
 use hub_core::port::QueueSignal;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 #[derive(Default)]
@@ -23,13 +23,9 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Signals that the target has, or may have, messages to claim.
     pub(super) fn due(&self, target: &ServiceName) {
-        if self.state().due.insert(target.clone()) {
+        if self.state.lock().due.insert(target.clone()) {
             self.news.notify_one();
         }
     }
@@ -38,7 +34,7 @@ impl Signals {
     pub(super) fn pass_on(&self, signal: QueueSignal) {
         match signal {
             QueueSignal::Due(target) => return self.due(&target),
-            other => self.state().passed_on.push_back(other),
+            other => self.state.lock().passed_on.push_back(other),
         }
         self.news.notify_one();
     }
@@ -47,7 +43,7 @@ impl Signals {
     pub(super) async fn next(&self) -> QueueSignal {
         loop {
             let next = {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 let due = |state: &mut State| state.due.pop_first().map(QueueSignal::Due);
                 state.passed_on.pop_front().or_else(|| due(&mut state))
             };

@@ -1,13 +1,14 @@
 //! Tracks which queues can be used, as known to one session.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared as Together, WeakShared};
 use hub_core::id::ServiceName;
 use lapin::Connection;
+use parking_lot::Mutex;
 
 use super::broker::Shared;
 use super::declarer::{Declarer, Depth};
@@ -74,16 +75,12 @@ impl Topology {
         Self { asker: Arc::new(Asker { shared, publishing, declarer }), known: Mutex::default() }
     }
 
-    fn known(&self) -> MutexGuard<'_, HashMap<Key, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Declares the queue and checks that it answers, unless this was already done. A queue that cannot be used is reported,
     /// and tried again only after a pause.
     pub(super) async fn ensure(&self, kind: Kind, service: &ServiceName) -> Result<(), Error> {
         let key = (kind, service.clone());
         let asked = {
-            let mut known = self.known();
+            let mut known = self.known.lock();
             match known.get(&key) {
                 Some(Known::Usable) => return Ok(()),
                 Some(Known::Unusable(since, error)) if self.is_recent(*since, error) => {
@@ -111,7 +108,7 @@ impl Topology {
 
     /// Records the result of a check, once for all callers that waited for it, and not if another check has begun.
     fn note(&self, key: Key, asked: &Asked, found: &Result<(), Error>) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let is_it = |one: &WeakShared<Check>| one.upgrade().is_some_and(|one| one.ptr_eq(asked));
         if !matches!(known.get(&key), Some(Known::Asked(current)) if is_it(current)) {
             return;
@@ -141,7 +138,7 @@ impl Topology {
 
     /// Records that a queue that seemed usable cannot be used.
     pub(super) fn blame(&self, kind: Kind, service: &ServiceName, error: Error) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let key = (kind, service.clone());
         if matches!(known.get(&key), Some(Known::Usable)) {
             let unusable = self.unusable(&key, error);
@@ -163,7 +160,7 @@ impl Topology {
 
     /// Records that the queue may be gone or silent, so that its next user checks it again.
     pub(super) fn doubt(&self, kind: Kind, service: &ServiceName) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let key = (kind, service.clone());
         if matches!(known.get(&key), Some(Known::Usable)) {
             known.remove(&key);

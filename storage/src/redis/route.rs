@@ -1,8 +1,8 @@
 //! Chooses the server to ask: the one in the URL, or the one in a Redis Cluster that has this cluster's keys.
 
-use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
+use parking_lot::{RwLock, RwLockWriteGuard};
 use redis::aio::{ConnectionLike, ConnectionManager, ConnectionManagerConfig};
 use redis::{
     Client, Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisFuture, RedisResult, TlsCertificates, Value,
@@ -57,11 +57,11 @@ impl Route {
     }
 
     fn link(&self) -> RwLockWriteGuard<'_, Link> {
-        self.link.write().unwrap_or_else(PoisonError::into_inner)
+        self.link.write()
     }
 
     pub(super) fn manager(&self) -> ConnectionManager {
-        self.link.read().unwrap_or_else(PoisonError::into_inner).manager.clone()
+        self.link.read().manager.clone()
     }
 
     /// The connection to the server that should have the keys.

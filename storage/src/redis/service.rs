@@ -2,8 +2,8 @@
 //! longer than the configured time, and after the first timeout none waits at all.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use hub_core::id::MessageId;
 use hub_core::limit::{Ask, Verdict};
 use hub_core::message::Record;
 use hub_core::port::{CacheError, Clock, IdSource, SharedCache, can_be_shared};
+use parking_lot::Mutex;
 use redis::RedisResult;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -78,7 +79,7 @@ impl Inner {
 
     /// Sets who decides; returns the previous value.
     fn stand(&self, standing: Standing) -> Standing {
-        let mut current = self.standing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.standing.lock();
         self.shared.store(standing == Standing::Shared, Ordering::Release);
         std::mem::replace(&mut *current, standing)
     }
@@ -170,7 +171,7 @@ impl Handle {
     /// Who decides now: Redis or this node.
     #[must_use]
     pub fn standing(&self) -> Standing {
-        self.0.standing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.standing.lock().clone()
     }
 
     /// The counts since the start.

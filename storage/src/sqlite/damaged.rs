@@ -1,9 +1,10 @@
 //! Messages whose copy on this node is damaged. They are found by reads, and repaired in the background.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hub_core::id::MessageId;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The damaged messages that have not been repaired yet. Cheap to clone.
@@ -11,13 +12,9 @@ use tokio::sync::Notify;
 pub(super) struct Damaged(Arc<(Mutex<BTreeSet<MessageId>>, Notify)>);
 
 impl Damaged {
-    fn ids(&self) -> MutexGuard<'_, BTreeSet<MessageId>> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a copy that does not match its checksum. Logged once for each message.
     pub(super) fn found(&self, id: MessageId, why: &dyn std::error::Error) {
-        if self.ids().insert(id) {
+        if self.0.0.lock().insert(id) {
             tracing::error!(%id, %why, "this node's copy of a message is damaged");
             self.0.1.notify_one();
         }
@@ -25,19 +22,19 @@ impl Damaged {
 
     /// Records that the message has been repaired.
     pub(super) fn mended(&self, id: MessageId) {
-        self.ids().remove(&id);
+        self.0.0.lock().remove(&id);
     }
 
     pub(super) fn all(&self) -> Vec<MessageId> {
-        self.ids().iter().copied().collect()
+        self.0.0.lock().iter().copied().collect()
     }
 
     pub(super) fn contains(&self, id: MessageId) -> bool {
-        self.ids().contains(&id)
+        self.0.0.lock().contains(&id)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.ids().is_empty()
+        self.0.0.lock().is_empty()
     }
 
     /// Waits until there are damaged messages, and returns them.

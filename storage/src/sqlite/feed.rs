@@ -2,13 +2,14 @@
 //! this node may deliver at all.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Claimed, QueueSignal, Slots, Stamper, Submitted};
 use hub_core::time::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::apply::{Effects, Grant};
@@ -123,7 +124,7 @@ impl Feed {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Publishes the effects of a batch. Call this once the batch is applied.

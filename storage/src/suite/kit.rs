@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
@@ -12,6 +11,7 @@ use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, Claimed, Clock, Consistency, IdSource, Slots, Want,
 };
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{Failure, Stage};
@@ -146,19 +146,19 @@ pub struct TestSlots {
 impl TestSlots {
     /// Adds free slots for a target.
     pub fn grant(&self, target: &ServiceName, count: u32) {
-        *self.free.lock().unwrap_or_else(PoisonError::into_inner).entry(target.clone()).or_default() += count;
+        *self.free.lock().entry(target.clone()).or_default() += count;
     }
 
     /// The number of free slots.
     #[must_use]
     pub fn free(&self, target: &ServiceName) -> u32 {
-        self.free.lock().unwrap_or_else(PoisonError::into_inner).get(target).copied().unwrap_or(0)
+        self.free.lock().get(target).copied().unwrap_or(0)
     }
 }
 
 impl Slots for TestSlots {
     fn try_reserve(&self, target: &ServiceName) -> Option<Duration> {
-        let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free = self.free.lock();
         let count = free.get_mut(target).filter(|count| **count > 0)?;
         *count -= 1;
         Some(LEASE)

@@ -2,7 +2,7 @@
 //! done that was not, and no message waits for the end of an unused lease.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,7 @@ use hub_storage::sqlite::{
     Command, DiskLimit, Feed, Options, Reply, SqliteMachine, Store, StoreOptions, StorePorts,
 };
 use hub_storage::suite::{LocalReplicator, ManualClock, TestSlots, plain_message, store_ports};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
@@ -56,16 +57,16 @@ struct Faulty {
 
 impl Faulty {
     fn next(&self, way: Way) -> Fault {
-        self.seen.lock().unwrap().push(way);
-        self.plan.lock().unwrap().pop_front().unwrap_or(Fault::None)
+        self.seen.lock().push(way);
+        self.plan.lock().pop_front().unwrap_or(Fault::None)
     }
 
     fn plan(&self, faults: impl IntoIterator<Item = Fault>) {
-        self.plan.lock().unwrap().extend(faults);
+        self.plan.lock().extend(faults);
     }
 
     fn seen(&self) -> Vec<Way> {
-        std::mem::take(&mut self.seen.lock().unwrap())
+        std::mem::take(&mut self.seen.lock())
     }
 }
 
@@ -457,7 +458,7 @@ struct Other(Mutex<Option<Option<Record>>>);
 impl MessageCopies for Other {
     async fn copy(&self, _: MessageId) -> Option<Record> {
         loop {
-            let answer = self.0.lock().unwrap().clone();
+            let answer = self.0.lock().clone();
             if let Some(copy) = answer {
                 return copy;
             }
@@ -486,7 +487,7 @@ async fn delivered_after_repair(by_copy: bool) {
         if !by_copy {
             stage.overwrite(1, &stage.message(1).content).await;
         }
-        *other.0.lock().unwrap() = Some(whole.filter(|_| by_copy));
+        *other.0.lock() = Some(whole.filter(|_| by_copy));
         let claimed = async {
             loop {
                 let claimed = stage.claim().await.unwrap();

@@ -1,7 +1,7 @@
 //! Spans from beginning to end. Recording never blocks: spans that do not fit into the queue are dropped and counted.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use hub_core::hash::StableHash;
@@ -12,6 +12,7 @@ use opentelemetry::trace::{
 };
 use opentelemetry::{Context, InstrumentationScope, KeyValue};
 use opentelemetry_sdk::trace::{Sampler, SamplingDecision, ShouldSample, SpanData, SpanEvents, SpanLinks};
+use parking_lot::Mutex;
 use prometheus::IntCounter;
 use tokio::sync::mpsc;
 
@@ -185,7 +186,7 @@ struct Recorded {
 
 impl Recorded {
     fn change(&self, change: impl FnOnce(&mut SpanData)) {
-        if let Some(data) = self.data.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+        if let Some(data) = self.data.lock().as_mut() {
             change(data);
         }
     }
@@ -224,7 +225,7 @@ impl Span for Recorded {
 
 impl Drop for Recorded {
     fn drop(&mut self) {
-        let data = self.data.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let data = self.data.get_mut();
         if let Some(mut data) = data.take() {
             data.end_time = now().max(data.start_time);
             self.queue.push(data);

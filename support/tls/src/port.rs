@@ -1,9 +1,10 @@
 //! A port that may speak TLS, and follows changes of its files.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -89,7 +90,7 @@ impl Tls {
     /// Why the changed files are not in use, from the time when [`Self::refresh`] has reported it. Begins with the setting.
     #[must_use]
     pub fn unused_files(&self) -> Option<String> {
-        self.certified.as_ref()?.seen.lock().unwrap_or_else(PoisonError::into_inner).error.clone()
+        self.certified.as_ref()?.seen.lock().error.clone()
     }
 
     /// Rereads the files, and uses them for new connections if they changed, are valid, and others accept the certificate.
@@ -101,7 +102,7 @@ impl Tls {
     pub fn refresh(&self) -> Option<Result<(), FileError>> {
         let Certified { purpose, files, seen, configs } = self.certified.as_ref()?;
         let now = files.read();
-        let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = seen.lock();
         let is_new = seen.contents != now;
         if !is_new && seen.failures == 0 {
             return None;

@@ -1,14 +1,15 @@
 //! Clients that move money, and what they were told.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hub_chaos_tests::bank::ACCOUNT;
 use hub_chaos_tests::client::{Answer, Client};
 use hub_chaos_tests::sizes;
 use hyper::Method;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -30,17 +31,17 @@ pub(super) struct Told {
 
 impl Told {
     pub(super) fn outcomes(&self) -> BTreeMap<String, &'static str> {
-        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.outcomes.lock().clone()
     }
 
     /// Transfers that ended, whatever the outcome.
     pub(super) fn ended(&self) -> usize {
-        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.outcomes.lock().len()
     }
 
     /// Transfers that ended like this.
     pub(super) fn ended_as(&self, outcome: &str) -> usize {
-        let outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let outcomes = self.outcomes.lock();
         outcomes.values().filter(|other| **other == outcome).count()
     }
 
@@ -52,12 +53,12 @@ impl Told {
     /// # Errors
     /// A node gave an answer that the interface does not allow.
     pub(super) fn as_expected(&self) -> anyhow::Result<()> {
-        let unexpected = self.unexpected.lock().unwrap_or_else(PoisonError::into_inner);
+        let unexpected = self.unexpected.lock();
         unexpected.as_ref().map_or(Ok(()), |answer| Err(anyhow::anyhow!("unexpected: {answer:?}")))
     }
 
     fn note(&self, id: &str, outcome: &'static str) {
-        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner).insert(id.to_owned(), outcome);
+        self.outcomes.lock().insert(id.to_owned(), outcome);
     }
 
     /// Records an answer. Returns `false` if the call has to be repeated to learn the outcome.
@@ -68,13 +69,13 @@ impl Told {
             (409, "HUB-1612") => "aborted",
             (409 | 429 | 500.., _) => return false,
             _ => {
-                *self.unexpected.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer.clone());
+                *self.unexpected.lock() = Some(answer.clone());
                 return true;
             }
         };
         match id() {
             Ok(id) => self.note(id, outcome),
-            Err(_) => *self.unexpected.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer.clone()),
+            Err(_) => *self.unexpected.lock() = Some(answer.clone()),
         }
         true
     }

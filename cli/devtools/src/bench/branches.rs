@@ -1,10 +1,10 @@
 //! Which outcome of each transaction its participants and its caller received: they must agree.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hub_core::transaction::{Call, Outcome};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// One transaction, as participants and caller saw it. Branches are bits.
@@ -49,14 +49,10 @@ struct Book {
 }
 
 impl Branches {
-    fn lock(&self) -> MutexGuard<'_, Book> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a call to a branch, and how long the branch took to answer.
     pub(super) fn note(&self, id: u128, branch: u32, call: Call, took: Duration) {
         let bit = 1_u64.checked_shl(branch).unwrap_or(0);
-        let mut book = self.lock();
+        let mut book = self.entries.lock();
         if call == Call::Commit && std::mem::take(&mut book.lose_one) {
             return;
         }
@@ -74,7 +70,7 @@ impl Branches {
 
     /// Records the outcome that the caller received. Returns how long the slowest participant took to vote.
     pub(super) fn told(&self, id: u128, outcome: Outcome) -> Duration {
-        let mut book = self.lock();
+        let mut book = self.entries.lock();
         let entry = book.entries.entry(id).or_default();
         entry.told = Some(outcome);
         entry.slowest
@@ -82,14 +78,14 @@ impl Branches {
 
     /// Self-check: the next commit is not recorded.
     pub(super) fn lose_one(&self) {
-        self.lock().lose_one = true;
+        self.entries.lock().lose_one = true;
     }
 
     /// Compares the outcomes of transactions with this number of branches.
     pub(super) fn agreement(&self, branches: u32) -> Agreement {
         let all = u64::MAX.checked_shr(64_u32.saturating_sub(branches)).unwrap_or(0);
         let mut sum = Agreement::default();
-        for entry in self.lock().entries.values() {
+        for entry in self.entries.lock().entries.values() {
             let commits = entry.told == Some(Outcome::Committed);
             sum.committed += u64::from(commits);
             sum.lost += u64::from(commits && entry.committed != all);

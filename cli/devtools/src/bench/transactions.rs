@@ -2,7 +2,7 @@
 //! nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use futures::future::LocalBoxFuture;
 use hub_core::transaction::Outcome;
 use hyper::{Method, Uri};
 use message_hub_client::source;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -136,7 +137,7 @@ pub fn run<'a>(
             say("warming up");
             Load { duration: options.warm_up, rate: options.rate }.run(&mut clients).await?;
         }
-        overhead.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        overhead.lock().clear();
         if options.lose_one {
             stage.branches().lose_one();
         }
@@ -151,7 +152,7 @@ pub fn run<'a>(
         let node_usage = stage.used_since(&before).await;
         let written: u64 = node_usage.iter().map(|usage| usage.written_bytes).sum();
         let each = |sum: u64| (outcome.units > 0).then(|| sum as f64 / outcome.units as f64);
-        let overhead = overhead.lock().unwrap_or_else(PoisonError::into_inner).quantiles();
+        let overhead = overhead.lock().quantiles();
         Ok(TransactionsReport {
             subject: "transactions",
             nodes: stage.nodes(),
@@ -227,7 +228,7 @@ impl Shot for Client {
         let decided = decided(&reply)?;
         let slowest = self.branches.told(decided.id.as_u128(), decided.outcome);
         let overhead = took.saturating_sub(slowest);
-        self.overhead.lock().unwrap_or_else(PoisonError::into_inner).record(overhead);
+        self.overhead.lock().record(overhead);
         Ok(1)
     }
 }

@@ -1,11 +1,12 @@
 //! Nodes that look for a cluster, among peers with scripted answers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use hub_core::time::Timestamp;
 use hub_node_workers::clock::{HubClock, Machine, SystemMachine};
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -21,18 +22,18 @@ struct Fake {
 
 impl Fake {
     fn probes(self, peer: &str, probes: &[Probe]) -> Self {
-        self.probes.lock().unwrap().insert(peer.to_owned(), probes.to_vec());
+        self.probes.lock().insert(peer.to_owned(), probes.to_vec());
         self
     }
 
     fn joins(self, peer: &str, joins: &[Result<u64, &'static str>]) -> Self {
-        self.joins.lock().unwrap().insert(peer.to_owned(), joins.to_vec());
+        self.joins.lock().insert(peer.to_owned(), joins.to_vec());
         self
     }
 }
 
 fn next<T: Clone>(answers: &Mutex<BTreeMap<String, Vec<T>>>, peer: &str) -> Option<T> {
-    let mut answers = answers.lock().unwrap();
+    let mut answers = answers.lock();
     let list = answers.get_mut(peer)?;
     if list.len() > 1 { Some(list.remove(0)) } else { list.first().cloned() }
 }

@@ -39,11 +39,12 @@ pub async fn wait_for_date(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicI64, Ordering};
-    use std::sync::{Arc, Mutex};
     use std::time::Instant;
 
     use hub_core::time::{Moment, Timestamp};
+    use parking_lot::Mutex;
 
     use super::super::{Machine, SystemMachine};
     use super::*;
@@ -78,11 +79,11 @@ mod tests {
             let clock = HubClock::new(machine.clone());
             clock.reach(last);
             let say = |reason: &str| {
-                reasons.lock().unwrap().push(reason.to_owned());
+                reasons.lock().push(reason.to_owned());
                 machine.0.store(today.as_millis(), Ordering::SeqCst);
             };
             wait_for_date(&clock, ME, PATIENCE, || true, say).await;
-            let reasons = reasons.into_inner().unwrap();
+            let reasons = reasons.into_inner();
             assert!(reasons.len() == 1 && reasons[0].contains("shows 1970-01-01"), "{reasons:?}");
             assert_eq!(clock.moment(), Moment { time: today.max(last), date: today });
         }

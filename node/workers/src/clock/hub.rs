@@ -1,14 +1,15 @@
 //! Hub time on a real node: it starts at the wall clock, advances with the boot-time clock, and is adjusted gradually towards
 //! the median of the nodes. A jump of the wall clock has no effect.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use hub_core::id::NodeId;
 use hub_core::port::Clock;
 use hub_core::time::{Ahead, LeaderClock, Moment, OffMedian, Sample, Timestamp};
+use parking_lot::Mutex;
 
 use super::machine::{Machine, SystemMachine};
 
@@ -72,7 +73,7 @@ impl HubClock {
     /// Once settled, it also never goes back before a time already returned; until then, a clock that was wrong at the start may
     /// be set back.
     pub fn begin(&self, samples: &[Sample], floor: Timestamp) -> Vec<OffMedian> {
-        let _change = self.change.lock().unwrap_or_else(PoisonError::into_inner);
+        let _change = self.change.lock();
         let since_boot = self.machine.since_boot();
         let before = self.settled.load(Ordering::Acquire).then(|| Running::clone(&self.time.load()));
         let given = before.as_ref().map_or(i64::MIN, |before| before.given.load(Ordering::Acquire));
@@ -102,12 +103,12 @@ impl HubClock {
 
     /// Adjusts hub time towards the median of a round of samples. Returns the nodes whose clocks are too far off.
     pub fn adjust(&self, samples: &[Sample]) -> Vec<OffMedian> {
-        let _change = self.change.lock().unwrap_or_else(PoisonError::into_inner);
+        let _change = self.change.lock();
         let mut time = Running::clone(&self.time.load());
         let since_boot = self.machine.since_boot();
         // While no clock can be right, hub time goes on from the last time in the state. With the first one that can be, it
         // catches up at once: the next start or leader would do that anyway, and cut short all deadlines set until then.
-        if let Some(date) = possible_date(samples).filter(|_| !self.ahead().is_measured()) {
+        if let Some(date) = possible_date(samples).filter(|_| !self.ahead.lock().is_measured()) {
             time.clock = time.clock.reaching(date, since_boot);
         }
         let off = time.clock.adjust(samples, since_boot);
@@ -119,12 +120,8 @@ impl HubClock {
     /// Measures how far `time` is ahead of the true date. Clocks that cannot be right do not show it.
     fn compare(&self, time: &LeaderClock, samples: &[Sample], since_boot: Duration) {
         if let Some(date) = possible_date(samples) {
-            self.ahead().look(time.now(since_boot), date);
+            self.ahead.lock().look(time.now(since_boot), date);
         }
-    }
-
-    fn ahead(&self) -> MutexGuard<'_, Ahead> {
-        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Advances to at least `time`, the cluster's time according to a log entry: all nodes must measure durations by the same
@@ -134,11 +131,11 @@ impl HubClock {
         if self.time.load().clock.now(self.machine.since_boot()) >= time {
             return;
         }
-        let _change = self.change.lock().unwrap_or_else(PoisonError::into_inner);
+        let _change = self.change.lock();
         let (before, since_boot) = (Running::clone(&self.time.load()), self.machine.since_boot());
         // Until a clock has shown the date, the cluster's time is the best date known.
-        if self.ahead().is_measured() {
-            self.ahead().jumped(time.since(before.clock.now(since_boot)));
+        if self.ahead.lock().is_measured() {
+            self.ahead.lock().jumped(time.since(before.clock.now(since_boot)));
         }
         let clock = before.clock.reaching(time, since_boot);
         self.time.store(Arc::new(Running { clock, given: before.given }));
@@ -167,7 +164,7 @@ impl Clock for HubClock {
 
     fn moment(&self) -> Moment {
         let time = self.now();
-        let ahead = self.ahead().millis();
+        let ahead = self.ahead.lock().millis();
         Moment { time, date: Timestamp::from_millis(time.as_millis().saturating_sub(ahead)) }
     }
 

@@ -1,8 +1,8 @@
 //! Status, transfer, hand-over and drain, with groups whose state the test sets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -13,6 +13,7 @@ use hub_core::port::{
     ProposeError, ReadError, Replicator, Role, Submitted, Trouble,
 };
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
 
@@ -36,14 +37,14 @@ impl FakeGroup {
     }
 
     fn lead(&self, leader: Option<u64>) {
-        self.status.lock().unwrap().leader = leader.map(NodeId);
+        self.status.lock().leader = leader.map(NodeId);
     }
 }
 
 #[async_trait]
 impl Steered for FakeGroup {
     fn status(&self) -> GroupStatus {
-        self.status.lock().unwrap().clone()
+        self.status.lock().clone()
     }
 
     fn has_lost_majority(&self) -> bool {
@@ -52,13 +53,13 @@ impl Steered for FakeGroup {
 
     async fn transfer(&self, to: Option<NodeId>, _deadline: Instant) -> Result<NodeId, ClusterError> {
         {
-            let mut failures = self.failures.lock().unwrap();
+            let mut failures = self.failures.lock();
             if *failures > 0 {
                 *failures -= 1;
                 return Err(ClusterError::Unfinished("on purpose".to_owned()));
             }
         }
-        let mut status = self.status.lock().unwrap();
+        let mut status = self.status.lock();
         let heir = to.or_else(|| status.voters.iter().copied().find(|voter| Some(*voter) != status.leader));
         status.leader = heir;
         Ok(heir.unwrap())
@@ -135,7 +136,7 @@ impl Peers for Live {
     }
 
     async fn answering(&self, nodes: Vec<NodeId>) -> BTreeSet<NodeId> {
-        let answering = self.1.lock().unwrap();
+        let answering = self.1.lock();
         nodes.into_iter().filter(|node| answering.contains(node)).collect()
     }
 
@@ -254,7 +255,7 @@ async fn shows_nodes_with_role_and_life() {
 async fn a_node_that_has_just_gone_does_not_count() {
     let fixture = fixture(&[1, 2, 3], &[2, 3]).await;
     assert!(fixture.port.quorum_without(NodeId(3)).await.unwrap().safe);
-    fixture.answering.lock().unwrap().remove(&NodeId(2));
+    fixture.answering.lock().remove(&NodeId(2));
     assert!(fixture.port.status().nodes.iter().all(|node| node.live), "it has answered lately");
     let check = fixture.port.quorum_without(NodeId(3)).await.unwrap();
     assert!(!check.safe, "{}", check.reason);
@@ -417,7 +418,7 @@ async fn a_drain_does_not_end_while_nobody_is_known_to_lead() {
 async fn a_hand_over_is_tried_again_until_it_happened() {
     let clock = HubClock::default();
     let group = FakeGroup::new(1, &[1, 2]);
-    *group.failures.lock().unwrap() = 2;
+    *group.failures.lock() = 2;
     assert!(hand_over("control", &*group, NodeId(1), &|_| true, &clock, soon()).await);
     assert_eq!(group.status().leader, Some(NodeId(2)));
 
@@ -426,7 +427,7 @@ async fn a_hand_over_is_tried_again_until_it_happened() {
     let left_alone = FakeGroup::new(1, &[1, 2]);
     assert!(!hand_over("control", &*left_alone, NodeId(1), &|_| false, &clock, soon()).await);
     let stuck = FakeGroup::new(1, &[1, 2]);
-    *stuck.failures.lock().unwrap() = u32::MAX;
+    *stuck.failures.lock() = u32::MAX;
     let passed = clock.instant() + Duration::from_millis(100);
     assert!(!hand_over("control", &*stuck, NodeId(1), &|_| true, &clock, passed).await);
 }

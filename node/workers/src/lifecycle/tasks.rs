@@ -4,7 +4,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use hub_core::error::chain;
 use hub_core::port::Clock;
+use parking_lot::Mutex;
 use prometheus::{IntCounterVec, Opts, Registry};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -204,7 +205,7 @@ impl Tasks {
         match tokio::time::timeout_at(deadline.into(), state.tracker.wait()).await {
             Ok(()) => Ok(()),
             Err(_) => {
-                let running = self.0.running.lock().unwrap_or_else(PoisonError::into_inner);
+                let running = self.0.running.lock();
                 Err(running.keys().filter(|(of, _)| *of == stage).map(|(_, name)| *name).collect())
             }
         }
@@ -261,7 +262,7 @@ struct Running(Arc<Inner>, TaskKind);
 
 impl Running {
     fn enter(inner: Arc<Inner>, kind: TaskKind) -> Self {
-        let mut running = inner.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = inner.running.lock();
         *running.entry((kind.stage, kind.name)).or_default() += 1;
         drop(running);
         Self(inner, kind)
@@ -270,7 +271,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let mut running = self.0.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.0.running.lock();
         let key = (self.1.stage, self.1.name);
         if let Some(count) = running.get_mut(&key) {
             *count -= 1;

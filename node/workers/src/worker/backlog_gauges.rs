@@ -2,12 +2,13 @@
 //! nothing is counted twice.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_core::id::ServiceName;
 use hub_core::port::{Backlog, Clock, MessageStore, StoreError};
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, GaugeVec, IntGaugeVec, Opts};
@@ -182,7 +183,7 @@ impl Board {
     }
 
     fn show(&self, counts: &BTreeMap<String, Counts>) {
-        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.changing.lock();
         self.open.reset();
         self.dead.reset();
         self.oldest_due.reset();
@@ -206,7 +207,7 @@ impl Collector for Shown {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _changing = self.0.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.0.changing.lock();
         [self.0.open.collect(), self.0.dead.collect(), self.0.oldest_due.collect()].concat()
     }
 }

@@ -1,7 +1,7 @@
 //! A control group of one for tests of workers: the real machine, applied at once, with a leader that the test sets.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use hub_core::port::{
     Clock, Committed, Entry, Leadership, MemoryMachine, ProposeError, ReadError, Replicator, Submitted,
 };
 use hub_core::registry::{DeliverySettings, HealthCheck};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -45,7 +46,7 @@ impl Control {
 
     /// Applies a command in an entry of the current term.
     pub(crate) fn apply(&self, command: Command) -> Committed<Reply> {
-        let mut held = self.machine.lock().unwrap();
+        let mut held = self.machine.lock();
         let (index, machine) = &mut *held;
         *index += 1;
         let commands = vec![Submitted { request: RequestId(Uuid::nil()), command }];

@@ -2,9 +2,9 @@
 //! Prometheus.
 
 use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
 
 use hub_core::id::ServiceName;
+use parking_lot::Mutex;
 
 /// The label of all others; no service can have this name.
 pub const OTHERS: &str = "(others)";
@@ -26,7 +26,7 @@ impl Labels {
     /// The label under which `service` is counted.
     #[must_use]
     pub fn of<'a>(&self, service: &'a ServiceName) -> &'a str {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if !known.contains(service) {
             if known.len() >= self.most {
                 return OTHERS;
@@ -39,12 +39,12 @@ impl Labels {
     /// Whether `service` has a label of its own.
     #[must_use]
     pub fn has(&self, service: &ServiceName) -> bool {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).contains(service)
+        self.known.lock().contains(service)
     }
 
     /// Takes the label from services for which `holds` is false, so that others can have one. Returns these services.
     pub fn retain(&self, holds: impl Fn(&ServiceName) -> bool) -> Vec<ServiceName> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         known.extract_if(|service| !holds(service)).collect()
     }
 }

@@ -1,12 +1,13 @@
 //! The queue of messages to write: callers add units, and each flush takes what has accumulated.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::message::NewMessage;
 use hub_core::port::{AcceptRefusal, Accepted, StoreError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 /// Maximum number of rows and bytes in one flush. A larger unit is written alone.
@@ -74,7 +75,7 @@ struct State {
 
 impl Queue {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn push(&self, unit: Unit) -> Result<(), StoreError> {

@@ -1,8 +1,8 @@
 //! The store and broker parts of a hub, with a dispatcher that delivers everything it gets, and the database behind them.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
@@ -13,6 +13,7 @@ use hub_core::port::{
 };
 use hub_core::time::Timestamp;
 use hub_test_servers::{Kind as Server, Place};
+use parking_lot::Mutex;
 use secrecy::SecretString;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 use tokio::task::JoinHandle;
@@ -205,7 +206,7 @@ impl Hub {
 
     /// The messages delivered so far, in order.
     pub(super) fn delivered(&self) -> Vec<MessageId> {
-        self.delivered.lock().unwrap().clone()
+        self.delivered.lock().clone()
     }
 
     /// Checks that all of these were delivered exactly once.
@@ -291,7 +292,7 @@ impl Worker {
             let ends = claims.iter().map(|claim| ending(claim.clone(), SettleOutcome::Delivered)).collect();
             let done = self.queue.settle(ends, until).await.unwrap();
             let done = claims.iter().zip(done).filter(|(_, done)| *done).map(|(claim, _)| claim.message);
-            self.delivered.lock().unwrap().extend(done);
+            self.delivered.lock().extend(done);
         }
     }
 }

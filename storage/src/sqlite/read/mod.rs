@@ -19,13 +19,14 @@ pub(super) use audit::record as read_audit;
 pub(super) use holding::read_hold;
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
 use hub_core::message::Line;
 use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
+use parking_lot::RwLock;
 use sqlx::sqlite::{SqlitePool, SqlitePoolOptions, SqliteRow};
 use sqlx::{ConnectOptions, SqliteConnection};
 use tokio::sync::SetOnce;
@@ -154,7 +155,7 @@ impl Reader {
     pub(super) async fn switch(&self, path: &Path) {
         let fresh = pool(path, self.connections);
         let old = {
-            let mut current = self.pool.write().unwrap_or_else(PoisonError::into_inner);
+            let mut current = self.pool.write();
             std::mem::replace(&mut *current, fresh)
         };
         old.close().await;
@@ -196,7 +197,7 @@ impl Reader {
     }
 
     fn pool(&self) -> SqlitePool {
-        self.pool.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.pool.read().clone()
     }
 
     /// One target's counters.

@@ -1,12 +1,12 @@
 //! Monitors free disk space. New messages are refused early enough that accepted ones can still be settled and replicated.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::current::Current;
 use hub_core::membership::room::Room;
 use hub_core::port::StoreError;
+use parking_lot::Mutex;
 
 /// How long a measurement of the disk stays valid.
 const FRESH: Duration = Duration::from_millis(250);
@@ -85,7 +85,7 @@ impl DiskGuard {
         spare: impl FnOnce() -> u64,
         look: impl FnOnce() -> std::io::Result<Space>,
     ) -> Result<Room, StoreError> {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if let Some((at, room)) = *seen
             && now.saturating_duration_since(at) < FRESH
         {

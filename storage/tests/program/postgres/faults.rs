@@ -2,7 +2,7 @@
 //! written twice, and an uncertain outcome is reported as unknown.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::audit::Record;
@@ -15,6 +15,7 @@ use hub_core::port::{
 use hub_core::transaction::TransactionId;
 use hub_storage::postgres::{Burial, Outbox, Outgoing};
 use hub_storage::suite::RealClock;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::base::{Base, LEASE, Node, deadline, service, until};
@@ -140,7 +141,7 @@ impl Outbox for Letters {
     fn not_written(&self, _: &ServiceName) {}
 
     fn publish(&self, messages: Vec<Outgoing>) {
-        self.0.lock().unwrap().extend(messages.into_iter().map(|message| message.id));
+        self.0.lock().extend(messages.into_iter().map(|message| message.id));
     }
 
     fn bury(&self, _: Vec<Burial>) {}
@@ -152,7 +153,7 @@ async fn a_message_whose_answer_was_lost_is_published_at_once() {
     let (base, proxy, node) = behind_proxy_with(Some(letters.clone())).await;
     let (message, result) = accept_unanswered(&base, &proxy, &node, None).await;
     assert!(!result.unwrap(), "it is the first, not a replay");
-    assert!(letters.0.lock().unwrap().contains(&message.id));
+    assert!(letters.0.lock().contains(&message.id));
     node.end().await;
 }
 

@@ -1,9 +1,10 @@
 //! A connection between the store and its server that can be cut at the worst moment.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -28,7 +29,7 @@ struct Plan {
 impl Plan {
     /// Whether `sent` contains the needle, which is found only once.
     fn finds(&self, sent: &[u8]) -> bool {
-        let mut needle = self.needle.lock().unwrap();
+        let mut needle = self.needle.lock();
         let found =
             needle.as_ref().is_some_and(|needle| sent.windows(needle.len()).any(|part| part == needle));
         if found {
@@ -72,7 +73,7 @@ impl Proxy {
     /// connections after that.
     pub(crate) fn cut_answer_to(&self, needle: &str, stay_down: bool) {
         self.plan.stay_down.store(stay_down, Ordering::SeqCst);
-        *self.plan.needle.lock().unwrap() = Some(needle.as_bytes().to_vec());
+        *self.plan.needle.lock() = Some(needle.as_bytes().to_vec());
     }
 
     /// Closes the connection before the next statement that contains `needle` reaches the server. Refuses new connections after

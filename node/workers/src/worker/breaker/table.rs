@@ -2,8 +2,8 @@
 //! waits, and nothing is reported while there are no failures.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::breaker::{
@@ -17,6 +17,7 @@ use hub_core::outlier::{Outliers, Visit};
 use hub_core::port::{BreakerView, Clock, LiveBreaker};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::begun::{self, Begun, Ended, Open};
@@ -289,7 +290,7 @@ fn most(target: &Target) -> u16 {
 
 impl Shared {
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Whether anything is known of its instances. A quick check before a closer look.

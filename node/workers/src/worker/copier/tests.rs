@@ -1,6 +1,5 @@
 //! What is copied, and when.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
@@ -10,6 +9,7 @@ use hub_core::port::{BreakerCopies, BreakerCopy, Leadership};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Phase, Transaction};
 use hub_storage::suite::ended;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -50,7 +50,7 @@ impl BreakerCopies for Told {
 
     async fn intact(&self, count: usize, at: u64, _: Instant) -> Result<bool, CopyError> {
         self.say(format!("look {count} at {at}"))?;
-        Ok(*self.holds.lock().unwrap() == format!("{count} at {at}"))
+        Ok(*self.holds.lock() == format!("{count} at {at}"))
     }
 }
 
@@ -135,7 +135,7 @@ async fn a_new_leader_copies_all_and_then_what_changes() {
 #[tokio::test]
 async fn what_was_lost_is_written_again() {
     let mut stage = Stage::new(true);
-    "1 at 5".clone_into(&mut stage.told.holds.lock().unwrap());
+    "1 at 5".clone_into(&mut stage.told.holds.lock());
     stage.set(5, "a", Some(5));
     stage.lead(true);
     assert_eq!(stage.next().await, "write a at 5");
@@ -146,7 +146,7 @@ async fn what_was_lost_is_written_again() {
     // A change that does not concern breakers is not copied.
     stage.state.send_modify(|state| state.revision = 6);
     assert_eq!(stage.next().await, "look 1 at 5");
-    "0 at 0".clone_into(&mut stage.told.holds.lock().unwrap());
+    "0 at 0".clone_into(&mut stage.told.holds.lock());
     let mut next = stage.next().await;
     while next == "look 1 at 5" {
         next = stage.next().await;

@@ -2,7 +2,7 @@
 //! instance failed.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::breaker::{self, Subject};
@@ -19,6 +19,7 @@ use hub_core::registry::{Instance, Service};
 use hub_core::time::{Moment, Timestamp};
 use hub_outbound::delivery::Delivery;
 use hub_outbound::{Answer, Call, Outbound, answered, asked, retry_after};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 
@@ -445,7 +446,7 @@ struct Generations {
 
 impl Failures {
     fn lock(&self) -> MutexGuard<'_, Generations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Remembers a failed attempt.

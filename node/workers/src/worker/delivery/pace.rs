@@ -2,7 +2,6 @@
 //! that a slot can be given without waiting for anybody, and expire after a moment, so that no node hoards them.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hub_core::control::State;
@@ -11,6 +10,7 @@ use hub_core::limit::{Ask, Demand, Fate, Key, Ruling};
 use hub_core::port::{CacheError, SharedCache};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 
 /// How long bought permits are valid.
 const GOOD_FOR: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ pub(super) enum Pay {
 
 impl Pace {
     fn purses(&self) -> MutexGuard<'_, HashMap<ServiceName, Purse>> {
-        self.purses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.purses.lock()
     }
 
     /// Spends a permit that is available. Always true if no rate is set.

@@ -1,7 +1,7 @@
 //! State shared by the store, the dispatcher and the attempts: the slots, and whether a target may be called now.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hub_core::breaker::{Gate, Pass};
@@ -10,6 +10,7 @@ use hub_core::id::{InstanceId, ServiceName};
 use hub_core::port::{Clock, Slots};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::pace::Pace;
@@ -111,7 +112,7 @@ impl std::fmt::Debug for Shared {
 impl Shared {
     /// The slots. Do not hold the lock across an await.
     pub(super) fn table(&self) -> MutexGuard<'_, SlotTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// The current registration of a service.

@@ -7,12 +7,12 @@
 mod refused;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hub_core::delivery::{Claim, Settlement};
 use hub_core::port::{Check, StoreError};
 use hub_core::time::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::refused::Refused;
 use super::Handle;
@@ -74,7 +74,7 @@ impl State {
 
 impl Unwritten {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds a result that is to be written. `lease_end` is that of its claim.

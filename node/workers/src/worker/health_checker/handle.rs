@@ -1,11 +1,12 @@
 //! The last results, for callers that ask.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::port::{CheckReport, CheckResult, HealthReports};
 use hub_core::registry::{CheckKind, checker_of};
+use parking_lot::Mutex;
 
 use crate::worker::Registry;
 use crate::worker::leases;
@@ -35,20 +36,16 @@ impl Handle {
     }
 
     pub(super) fn record(&self, key: Key, result: CheckResult) {
-        self.seen().results.insert(key, result);
+        self.0.seen.lock().results.insert(key, result);
     }
 
     /// Sets which nodes share the checks, and which checks are this node's. Other results are forgotten.
     pub(super) fn assigned(&self, live: &BTreeSet<NodeId>, is_mine: impl Fn(&Key) -> bool) {
-        let mut seen = self.seen();
+        let mut seen = self.0.seen.lock();
         if seen.live != *live {
             seen.live.clone_from(live);
         }
         seen.results.retain(|key, _| is_mine(key));
-    }
-
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.0.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -62,7 +59,7 @@ impl HealthReports for Handle {
             CheckKind::Ttl => return self.0.leases.reports(&service),
             CheckKind::Http | CheckKind::Tcp => {}
         }
-        let seen = self.seen();
+        let seen = self.0.seen.lock();
         let report = |id: &InstanceId| CheckReport {
             checked_by: checker_of(name, id, &seen.live),
             last: seen.results.get(&(name.clone(), id.clone())).cloned(),

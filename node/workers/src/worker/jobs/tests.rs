@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -18,6 +18,7 @@ use hub_core::port::{
     DeadLetterOutcome, MessageStore, Retries, Scheduled, StoreError, Surplus, SweepReport,
 };
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
@@ -51,7 +52,7 @@ impl Letters {
         let store = Self { fatal, ..Self::default() };
         for number in 1..=LETTERS {
             let record = letter(MessageId(Uuid::from_u128(number.into())));
-            store.records.lock().unwrap().insert(record.message.id, record);
+            store.records.lock().insert(record.message.id, record);
         }
         Arc::new(store)
     }
@@ -112,12 +113,12 @@ impl MessageStore for Letters {
     }
 
     async fn get(&self, id: MessageId, _: Consistency, _: Instant) -> Result<Option<Record>, StoreError> {
-        Ok(self.records.lock().unwrap().get(&id).cloned())
+        Ok(self.records.lock().get(&id).cloned())
     }
 
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError> {
         self.step().await;
-        let records = self.records.lock().unwrap();
+        let records = self.records.lock();
         let found = records.values().rev().filter(|record| {
             filter.status == Some(record.status)
                 && filter.target.as_ref().is_none_or(|target| *target == record.message.target)
@@ -143,10 +144,10 @@ impl MessageStore for Letters {
 
     async fn replay(&self, id: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
         self.step().await;
-        *self.sent.lock().unwrap().entry(id).or_default() += 1;
+        *self.sent.lock().entry(id).or_default() += 1;
         // After the job began.
         let again = Timestamp::from_millis(i64::from(u32::MAX) * 1_000);
-        self.records.lock().unwrap().entry(id).and_modify(|record| record.processed_at = Some(again));
+        self.records.lock().entry(id).and_modify(|record| record.processed_at = Some(again));
         self.step().await;
         Ok(DeadLetterOutcome::Done(Status::Pending))
     }
@@ -173,7 +174,7 @@ impl MessageStore for Letters {
     }
 
     async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
-        Ok(self.waited.lock().unwrap().map(|waited| (stock(), waited)).into_iter().collect())
+        Ok(self.waited.lock().map(|waited| (stock(), waited)).into_iter().collect())
     }
 
     async fn dead_letter_sizes(
@@ -236,7 +237,7 @@ impl Stage {
 
     /// Gives every third letter to `billing`, whose backlog is empty. The newest stays with `stock`.
     fn with_billing(self) -> Self {
-        for record in self.store.records.lock().unwrap().values_mut().step_by(3) {
+        for record in self.store.records.lock().values_mut().step_by(3) {
             record.message.target = "billing".parse().unwrap();
         }
         self
@@ -291,7 +292,7 @@ async fn dies_at(fatal: u32) {
         () = stage.lead() => panic!("ended by itself"),
         job = stage.reaches(JobStatus::Finished) => job,
     };
-    let sent = stage.store.sent.lock().unwrap().clone();
+    let sent = stage.store.sent.lock().clone();
     assert_eq!(sent.len(), LETTERS as usize, "at step {fatal}");
     assert!(sent.values().all(|times| *times == 1), "at step {fatal}: {sent:?}");
     let done = Tally { done: u64::from(LETTERS), ..Tally::default() };
@@ -342,7 +343,7 @@ async fn a_job_that_is_stopped_leaves_the_rest() {
     tokio::select! {
         () = stage.lead() => panic!("ended by itself"),
         job = told => {
-            let sent = stage.store.sent.lock().unwrap().len() as u64;
+            let sent = stage.store.sent.lock().len() as u64;
             assert_eq!((job.tally.done, job.remaining()), (sent, Some(u64::from(LETTERS) - sent)));
             assert!(sent < u64::from(LETTERS), "all were sent");
         }
@@ -355,14 +356,14 @@ async fn a_target_without_room_holds_up_no_other_and_the_next_leader_returns_to_
     stage.store.depth.store(6, Ordering::SeqCst);
     let job = stage.lead_until(JobStatus::Waiting).await;
     assert_eq!((job.waits_for.clone(), job.tally.done, job.remaining()), (Some(stock()), 4, Some(8)));
-    let sent: Vec<u128> = stage.store.sent.lock().unwrap().keys().map(|id| id.0.as_u128()).collect();
+    let sent: Vec<u128> = stage.store.sent.lock().keys().map(|id| id.0.as_u128()).collect();
     assert_eq!(sent, [1, 4, 7, 10], "those of billing");
 
     stage.control.leadership.send_modify(|leadership| leadership.term += 1);
     stage.store.depth.store(0, Ordering::SeqCst);
     let job = stage.lead_until(JobStatus::Finished).await;
     assert_eq!(job.tally, Tally { done: u64::from(LETTERS), ..Tally::default() });
-    let sent = stage.store.sent.lock().unwrap().clone();
+    let sent = stage.store.sent.lock().clone();
     assert!(sent.len() == LETTERS as usize && sent.values().all(|times| *times == 1), "{sent:?}");
 }
 
@@ -410,7 +411,7 @@ async fn each_message_is_chosen_once_whenever_its_target_has_room() {
     for depths in 0..3_u64.pow(4) {
         let stage = Stage::of(Action::Replay, Formats::V0_3, 0);
         // More letters of billing than fit into one page.
-        for record in stage.store.records.lock().unwrap().values_mut().skip(1).take(8) {
+        for record in stage.store.records.lock().values_mut().skip(1).take(8) {
             record.message.target = "billing".parse().unwrap();
         }
         // Room for all, for one, or for two on each of the first pages.
@@ -428,9 +429,9 @@ async fn each_message_is_chosen_once_whenever_its_target_has_room() {
 #[tokio::test]
 async fn a_resend_passes_over_a_target_whose_store_would_refuse_new_messages() {
     let stage = Stage::of(Action::Resend, Formats::V0_3, 0).with_billing();
-    for record in stage.store.records.lock().unwrap().values_mut() {
+    for record in stage.store.records.lock().values_mut() {
         record.status = Status::Delivered;
     }
-    *stage.store.waited.lock().unwrap() = BacklogLimits::default().age;
+    *stage.store.waited.lock() = BacklogLimits::default().age;
     assert_eq!(pages(&stage, |_| {}).await, [vec![10, 7, 4, 1], vec![]]);
 }

@@ -1,7 +1,7 @@
 //! Accepts heartbeats: directly if this node leads `control`, otherwise through the node that does.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -11,6 +11,7 @@ use hub_core::port::{
     CheckReport, CheckResult, Clock, HealthNeighbours, HeartbeatError, Heartbeats, Replicator,
 };
 use hub_core::registry::{CheckKind, Health, Service};
+use parking_lot::{Mutex, MutexGuard};
 use prometheus::{IntCounterVec, Opts};
 use tokio::sync::Notify;
 
@@ -68,7 +69,7 @@ impl Handle {
     }
 
     pub(super) fn book(&self) -> MutexGuard<'_, Option<Book>> {
-        self.0.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.book.lock()
     }
 
     /// Accepts a heartbeat on the leader, which only remembers it.

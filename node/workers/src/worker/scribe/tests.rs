@@ -16,14 +16,14 @@ use crate::clock::HubClock;
 /// Keeps the written records, after a set number of refusals.
 struct Written {
     told: mpsc::UnboundedSender<Vec<String>>,
-    refusals: std::sync::Mutex<u32>,
+    refusals: parking_lot::Mutex<u32>,
 }
 
 #[async_trait]
 impl AuditLog for Written {
     async fn write(&self, records: Vec<audit::Record>, _: Instant) -> Result<(), StoreError> {
         {
-            let mut refusals = self.refusals.lock().unwrap();
+            let mut refusals = self.refusals.lock();
             if *refusals > 0 {
                 *refusals -= 1;
                 return Err(StoreError::Overloaded);

@@ -40,8 +40,8 @@ fn waits_for_the_next_end_within_bounds() {
 /// Reports every sweep, and returns the prepared reports, then empty ones.
 pub(super) struct Swept {
     told: mpsc::UnboundedSender<bool>,
-    reports: std::sync::Mutex<Vec<Result<SweepReport, StoreError>>>,
-    pub(super) dead: std::sync::Mutex<BTreeMap<MessageId, DeadLetter>>,
+    reports: parking_lot::Mutex<Vec<Result<SweepReport, StoreError>>>,
+    pub(super) dead: parking_lot::Mutex<BTreeMap<MessageId, DeadLetter>>,
 }
 
 pub(super) struct DeadLetter {
@@ -103,7 +103,7 @@ impl MessageStore for Swept {
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
         let mut backlogs = BTreeMap::<ServiceName, Backlog>::new();
-        for letter in self.dead.lock().unwrap().values() {
+        for letter in self.dead.lock().values() {
             backlogs.entry(letter.target.clone()).or_default().dead_letters += 1;
         }
         Ok(backlogs.into_iter().collect())
@@ -117,7 +117,7 @@ impl MessageStore for Swept {
         before: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {
-        let dead = self.dead.lock().unwrap();
+        let dead = self.dead.lock();
         let older = dead.iter().rev().filter(|(id, _)| before.is_none_or(|before| **id < before));
         let own = older.filter(|(_, letter)| letter.target == *target);
         Ok(own.take(limit as usize).map(|(id, letter)| (*id, letter.bytes)).collect())
@@ -128,7 +128,7 @@ impl MessageStore for Swept {
         limit: u32,
         _: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
-        let mut dead = self.dead.lock().unwrap();
+        let mut dead = self.dead.lock();
         let goes = |id: &MessageId, letter: &DeadLetter| match &surplus {
             Surplus::Older(least) => letter.age >= *least,
             Surplus::UpTo(target, last) => letter.target == *target && id <= last,
@@ -146,13 +146,13 @@ impl MessageStore for Swept {
     ) -> Result<SweepReport, StoreError> {
         assert_eq!((retention, limit), (HOUR, 7));
         self.told.send(registered(&"combat".parse().unwrap())).unwrap();
-        self.reports.lock().unwrap().pop().unwrap_or_else(|| Ok(SweepReport::default()))
+        self.reports.lock().pop().unwrap_or_else(|| Ok(SweepReport::default()))
     }
 }
 
 /// Counts the searches for old records of what operators did.
 #[derive(Default)]
-struct Forgotten(std::sync::Mutex<u32>);
+struct Forgotten(parking_lot::Mutex<u32>);
 
 #[async_trait]
 impl AuditLog for Forgotten {
@@ -169,7 +169,7 @@ impl AuditLog for Forgotten {
     }
     async fn forget(&self, retention: Duration, limit: u32, _: Instant) -> Result<bool, StoreError> {
         assert_eq!((retention, limit), (HOUR * 2, 7));
-        let mut times = self.0.lock().unwrap();
+        let mut times = self.0.lock();
         *times += 1;
         Ok(*times < 2)
     }
@@ -179,7 +179,7 @@ impl AuditLog for Forgotten {
 pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<Swept>, watch::Sender<State>, Ports) {
     let (told, _) = mpsc::unbounded_channel();
     let (registry, state) = watch::channel(State::default());
-    let store = Arc::new(Swept { told, reports: std::sync::Mutex::default(), dead: dead.into() });
+    let store = Arc::new(Swept { told, reports: parking_lot::Mutex::default(), dead: dead.into() });
     let ports = Ports {
         store: Arc::clone(&store) as _,
         audit: Arc::<Forgotten>::default(),
@@ -215,7 +215,7 @@ impl Stage {
         let transactions = Arc::<Store>::default();
         let ports = Ports {
             transactions: Arc::clone(&transactions) as _,
-            store: Arc::new(Swept { told, reports: reports.into(), dead: std::sync::Mutex::default() }),
+            store: Arc::new(Swept { told, reports: reports.into(), dead: parking_lot::Mutex::default() }),
             audit: Arc::clone(&forgotten) as _,
             leadership: Some(seen),
             owes_results: Arc::new(|| false),
@@ -287,7 +287,7 @@ async fn goes_on_while_there_is_more_and_after_a_failure() {
     let counts: Vec<f64> = swept.get_metric().iter().map(|metric| metric.get_counter().get_value()).collect();
     assert_eq!(counts, [6.0, 4.0, 8.0], "buried, expired, pruned");
     // Again while there is more, then only after an hour.
-    assert_eq!(*stage.forgotten.0.lock().unwrap(), 2, "old records of what operators did");
+    assert_eq!(*stage.forgotten.0.lock(), 2, "old records of what operators did");
     assert_eq!(stage.transactions.forgotten.load(Ordering::SeqCst), 2, "and old transactions");
     stage.finish().await;
 }

@@ -2,7 +2,7 @@
 //! concurrent calls. An open breaker does not stop the calls: a participant that has voted needs the decision.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::breaker::{Call as Seen, Gate, Mode, Subject};
@@ -18,6 +18,7 @@ use hub_core::transaction::{
 };
 use hub_outbound::participant::{Callback, check_back, read, unrecorded};
 use hub_outbound::{self as outbound, Ending, Outbound, answered, asked, retry_after};
+use parking_lot::Mutex;
 use tracing::Instrument;
 
 use super::calls::{Calls, Kinds, Place, Try};
@@ -448,7 +449,7 @@ impl Caller {
     }
 
     fn calls_to(&self, service: &ServiceName) -> Arc<Kinds> {
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.calls.lock();
         Arc::clone(calls.entry(service.clone()).or_default())
     }
 }

@@ -1,11 +1,12 @@
 //! The transactions of the cluster as metrics. Each scrape reads them from the control state, so they cannot differ from it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hub_core::id::ServiceName;
 use hub_core::port::Clock;
 use hub_core::transaction::Status;
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, IntGauge, IntGaugeVec, Opts};
@@ -82,7 +83,7 @@ impl Collector for Gauges {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.reading.lock();
         self.read();
         [self.in_doubt.collect(), self.oldest.collect(), self.stuck.collect()].concat()
     }

@@ -2,12 +2,13 @@
 //! until its own transaction has changed.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::port::{TransactionNews, Until};
 use hub_core::transaction::{Transaction, TransactionId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::lifecycle::{Tokens, Work};
@@ -37,7 +38,7 @@ impl News {
     }
 
     fn places(&self) -> MutexGuard<'_, Places> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock()
     }
 
     fn enter(&self, id: TransactionId) -> Place<'_> {

@@ -1,8 +1,8 @@
 //! A delivery queue in memory, with faults on request.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -11,6 +11,7 @@ use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, Message, Status};
 use hub_core::port::{Claimed, Clock, DeliveryQueue, QueueSignal, Retries, Slots, StoreError, Want};
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 pub(super) const NODE: NodeId = NodeId(7);
@@ -100,7 +101,7 @@ impl FakeQueue {
             Some(lease) => QueueSignal::Claimed(vec![claim(&mut row, now.plus(lease))]),
             None => QueueSignal::Due(row.message.target.clone()),
         };
-        self.state.lock().unwrap().rows.insert(row.message.id, row);
+        self.state.lock().rows.insert(row.message.id, row);
         self.signal(signal);
     }
 
@@ -115,14 +116,14 @@ impl FakeQueue {
             ends: Vec::new(),
             message,
         };
-        self.state.lock().unwrap().rows.insert(row.message.id, row);
+        self.state.lock().rows.insert(row.message.id, row);
     }
 
     /// Adds a message that has failed once and waits for its retry.
     pub(super) fn put_retry(&self, message: Message, due: Timestamp) {
         let id = message.id;
         self.put(message, due);
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let row = state.rows.get_mut(&id).unwrap();
         (row.status, row.attempt, row.retry_count) = (Status::Retrying, 1, 1);
     }
@@ -135,7 +136,7 @@ impl FakeQueue {
             last.is_some_and(|attempt| attempt.error_class.as_deref() == Some(Attempt::RETRY_AFTER))
         };
         let mut count = 0;
-        for row in self.state.lock().unwrap().rows.values_mut() {
+        for row in self.state.lock().rows.values_mut() {
             let waits = row.message.target == *target && row.status == Status::Retrying && row.due > now;
             if waits && count < limit && (retries == Retries::All || !asked(row)) {
                 row.due = now;
@@ -166,7 +167,7 @@ impl FakeQueue {
     pub(super) fn hand_over(&self, message: Message, lease_end: Timestamp) {
         self.put(message.clone(), Timestamp::EPOCH);
         let claimed = {
-            let mut state = self.state.lock().unwrap();
+            let mut state = self.state.lock();
             claim(state.rows.get_mut(&message.id).unwrap(), lease_end)
         };
         self.signal(QueueSignal::Claimed(vec![claimed]));
@@ -174,29 +175,29 @@ impl FakeQueue {
 
     /// Lets the lease of a claim expire.
     pub(super) fn lose_claim(&self, id: MessageId) {
-        self.state.lock().unwrap().rows.get_mut(&id).unwrap().claim = None;
+        self.state.lock().rows.get_mut(&id).unwrap().claim = None;
     }
 
     pub(super) fn row(&self, id: MessageId) -> Row {
-        self.state.lock().unwrap().rows[&id].clone()
+        self.state.lock().rows[&id].clone()
     }
 
     pub(super) fn rows(&self) -> Vec<Row> {
-        self.state.lock().unwrap().rows.values().cloned().collect()
+        self.state.lock().rows.values().cloned().collect()
     }
 
     pub(super) fn claims(&self) -> Vec<Vec<Want>> {
-        self.state.lock().unwrap().claims.clone()
+        self.state.lock().claims.clone()
     }
 
     /// The targets for which the dispatcher called `leave`.
     pub(super) fn left(&self) -> Vec<ServiceName> {
-        self.state.lock().unwrap().left.clone()
+        self.state.lock().left.clone()
     }
 
     /// Sizes of the settled batches.
     pub(super) fn settles(&self) -> Vec<usize> {
-        self.state.lock().unwrap().settles.clone()
+        self.state.lock().settles.clone()
     }
 
     /// Waits until the rows are as wanted; checks after each settle, and from time to time.
@@ -244,7 +245,7 @@ impl DeliveryQueue for FakeQueue {
 
     async fn claim(&self, wants: Vec<Want>, _deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
         tokio::task::yield_now().await;
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.claims.push(wants.clone());
         if take_one(&self.refuse_claims) {
             return Err(StoreError::Overloaded);
@@ -273,7 +274,7 @@ impl DeliveryQueue for FakeQueue {
     ) -> Result<Option<Claimed>, StoreError> {
         tokio::task::yield_now().await;
         let now = self.clock.now();
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let is_untried = |row: &&mut Row| {
             is_open(row) && row.message.target == *target && row.due <= now && last_error(row).is_none()
         };
@@ -290,11 +291,11 @@ impl DeliveryQueue for FakeQueue {
         if take_one(&self.refuse_settles) {
             return Err(StoreError::Unavailable { reason: "test".to_owned(), retryable: true });
         }
-        if settlements.iter().any(|end| self.refused_results.lock().unwrap().contains(&end.claim.message)) {
+        if settlements.iter().any(|end| self.refused_results.lock().contains(&end.claim.message)) {
             self.changes.send_modify(|change| *change += 1);
             return Err(StoreError::Unavailable { reason: "a constraint".to_owned(), retryable: false });
         }
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.settles.push(settlements.len());
         let results = settlements.into_iter().map(|end| settle(&mut state.rows, end)).collect();
         drop(state);
@@ -320,7 +321,7 @@ impl DeliveryQueue for FakeQueue {
     }
 
     fn leave(&self, target: &ServiceName) {
-        self.state.lock().unwrap().left.push(target.clone());
+        self.state.lock().left.push(target.clone());
     }
 
     fn waits_for_results(&self) -> bool {

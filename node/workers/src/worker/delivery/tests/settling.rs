@@ -42,7 +42,7 @@ async fn a_result_that_the_store_refuses_is_named_and_holds_up_no_other() {
     let (bench, target) = after_a_write(Options { settle_batch: 8, ..Options::default() }).await;
     let messages: Vec<_> = (0..4).map(|_| bench.message("combat")).collect();
     let refused = messages[1].clone();
-    bench.queue.refused_results.lock().unwrap().push(refused.id);
+    bench.queue.refused_results.lock().push(refused.id);
     for message in messages {
         bench.send(message);
     }
@@ -60,7 +60,7 @@ async fn a_result_that_the_store_refuses_is_named_and_holds_up_no_other() {
     bench.clock.pass(Duration::from_secs(30));
     assert!(!bench.handle.owes_results(), "claims do not wait for it");
 
-    bench.queue.refused_results.lock().unwrap().clear();
+    bench.queue.refused_results.lock().clear();
     bench.send(refused);
     target.wait_for(6).await;
     let handle = bench.handle.clone();

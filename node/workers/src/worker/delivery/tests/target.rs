@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -10,6 +10,7 @@ use axum::body::Bytes;
 use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -68,7 +69,7 @@ impl Target {
     }
 
     pub(super) fn got(&self) -> Vec<Got> {
-        self.shared.got.lock().unwrap().clone()
+        self.shared.got.lock().clone()
     }
 
     /// Answers all requests, waiting and future ones.
@@ -100,7 +101,7 @@ async fn answer(
 ) -> Response {
     let body = String::from_utf8(body.to_vec()).unwrap();
     let number = {
-        let mut got = shared.got.lock().unwrap();
+        let mut got = shared.got.lock();
         got.push(Got { path: uri.path().to_owned(), headers, body: body.clone(), from });
         got.len() - 1
     };

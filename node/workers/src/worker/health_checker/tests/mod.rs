@@ -3,8 +3,8 @@
 mod schedule;
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -19,6 +19,7 @@ use hub_core::port::{
 };
 use hub_core::registry::{CheckKind, Health, HealthCheck};
 use hub_core::time::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -188,7 +189,7 @@ impl HealthNeighbours for Others {
     ) -> Option<Health> {
         assert_ne!(node, ME);
         self.asked.fetch_add(1, Ordering::SeqCst);
-        *self.sees.lock().unwrap()
+        *self.sees.lock()
     }
 }
 
@@ -364,7 +365,7 @@ fn one(name: &str) -> (State, ServiceName, InstanceId) {
 #[tokio::test]
 async fn a_node_that_alone_sees_an_instance_fail_takes_nobody_out() {
     let mut stage = Stage::among(3, quick(), 0, 0).await;
-    *stage.others.sees.lock().unwrap() = Some(Health::Passing);
+    *stage.others.sees.lock() = Some(Health::Passing);
     let asked = async |times: u32| {
         while stage.others.asked.load(Ordering::SeqCst) < times {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -373,10 +374,10 @@ async fn a_node_that_alone_sees_an_instance_fail_takes_nobody_out() {
     tokio::time::timeout(Duration::from_secs(60), asked(2)).await.unwrap();
     assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
     // Nobody answers: nothing changes either.
-    *stage.others.sees.lock().unwrap() = None;
+    *stage.others.sees.lock() = None;
     tokio::time::timeout(Duration::from_secs(60), asked(6)).await.unwrap();
     assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
-    *stage.others.sees.lock().unwrap() = Some(Health::Critical);
+    *stage.others.sees.lock() = Some(Health::Critical);
     wait_for_health(&mut stage.view, Health::Critical).await;
     stage.tokens.soft.cancel();
 }

@@ -44,11 +44,11 @@ async fn round(limits: DeadLetterLimits, count: u32) -> (usize, [u64; 2]) {
     let (store, registry, ports) = ports(dead(count));
     let mut dead_letters = DeadLetters::new(limits.into(), &ports.metrics).unwrap();
     assert_eq!(dead_letters.go_on(&ports, 3).await, EVERY);
-    assert_eq!(store.dead.lock().unwrap().len(), count as usize, "the upgrade is not finished");
+    assert_eq!(store.dead.lock().len(), count as usize, "the upgrade is not finished");
     registry.send_replace(new_cluster());
     while dead_letters.go_on(&ports, 3).await == BREATH {}
     assert!(dead_letters.untold.is_empty(), "all of it is logged");
-    let left = store.dead.lock().unwrap();
+    let left = store.dead.lock();
     let newest = dead(count).into_keys().rev().take(left.len());
     assert!(left.keys().rev().copied().eq(newest), "the newest stay");
     (left.len(), ["age", "bytes"].map(|limit| dead_letters.dropped.with_label_values(&[limit]).get()))
@@ -82,7 +82,7 @@ async fn the_services_with_the_most_bytes_lose_their_oldest() {
     let limits = DeadLetterLimits { age: None, bytes: Some(84) };
     let mut dead_letters = DeadLetters::new(limits.into(), &ports.metrics).unwrap();
     while dead_letters.go_on(&ports, 3).await == BREATH {}
-    let left: Vec<u128> = store.dead.lock().unwrap().keys().map(|id| id.0.as_u128()).collect();
+    let left: Vec<u128> = store.dead.lock().keys().map(|id| id.0.as_u128()).collect();
     assert_eq!(left, [0, 1, 2, 3, 11, 12, 15, 16, 17, 18]);
 }
 
@@ -95,7 +95,7 @@ async fn an_upgraded_cluster_says_when_it_begins() {
     let mut dead_letters = DeadLetters::new(limits.into(), &ports.metrics).unwrap();
     dead_letters.go_on(&ports, 3).await;
     assert_eq!(dead_letters.announced, Some(now.plus(GRACE)));
-    assert_eq!(store.dead.lock().unwrap().len(), 5);
+    assert_eq!(store.dead.lock().len(), 5);
 }
 
 #[tokio::test]
@@ -104,7 +104,7 @@ async fn no_rest_follows_a_drop() {
     registry.send_replace(new_cluster());
     let limits = DeadLetterLimits { age: Some(HOUR), bytes: None };
     let mut dead_letters = DeadLetters::new(limits.into(), &ports.metrics).unwrap();
-    while store.dead.lock().unwrap().len() == 20 {
+    while store.dead.lock().len() == 20 {
         assert_eq!(dead_letters.go_on(&ports, 3).await, BREATH);
     }
     assert_eq!(dead_letters.worked, Duration::ZERO);

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use hub_core::transaction::TransactionId;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -65,27 +66,27 @@ impl Bank {
     }
 
     pub(super) fn fault(&self, fault: Fault) {
-        self.shared.inner.lock().unwrap().fault = Some(fault);
+        self.shared.inner.lock().fault = Some(fault);
     }
 
     /// Answers this call with 200 and this body, and does nothing else.
     pub(super) fn say(&self, call: &str, body: String) {
-        self.shared.inner.lock().unwrap().words.insert(call.to_owned(), body);
+        self.shared.inner.lock().words.insert(call.to_owned(), body);
     }
 
     /// Sets the state of its branch, as if it had been called before.
     pub(super) fn remember(&self, id: TransactionId, state: &'static str) {
-        self.shared.inner.lock().unwrap().rows.insert(id.to_string(), state);
+        self.shared.inner.lock().rows.insert(id.to_string(), state);
     }
 
     pub(super) fn heal(&self) {
-        let mut inner = self.shared.inner.lock().unwrap();
+        let mut inner = self.shared.inner.lock();
         inner.fault = None;
         inner.words.clear();
     }
 
     pub(super) fn got(&self) -> Vec<Got> {
-        self.shared.inner.lock().unwrap().got.clone()
+        self.shared.inner.lock().got.clone()
     }
 
     pub(super) fn calls(&self) -> Vec<String> {
@@ -93,7 +94,7 @@ impl Bank {
     }
 
     pub(super) fn state(&self, id: TransactionId) -> Option<&'static str> {
-        self.shared.inner.lock().unwrap().rows.get(&id.to_string()).copied()
+        self.shared.inner.lock().rows.get(&id.to_string()).copied()
     }
 
     pub(super) async fn wait_for(&self, call: &str) {
@@ -129,7 +130,7 @@ async fn answer(
     let call = uri.path().strip_prefix("/transactions/").unwrap().to_owned();
     let id = headers.get("hub-tx-id").map(|id| id.to_str().unwrap().to_owned());
     let hangs = {
-        let mut inner = shared.inner.lock().unwrap();
+        let mut inner = shared.inner.lock();
         inner.got.push(Got { call: call.clone(), headers, body });
         call == "prepare" && inner.fault == Some(Fault::Hangs)
     };
@@ -137,7 +138,7 @@ async fn answer(
     if hangs {
         return std::future::pending().await;
     }
-    let mut inner = shared.inner.lock().unwrap();
+    let mut inner = shared.inner.lock();
     if let Some(words) = inner.words.get(&call) {
         return (StatusCode::OK, words.clone());
     }

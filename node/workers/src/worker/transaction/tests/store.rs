@@ -1,8 +1,8 @@
 //! Held messages and the archive, in memory.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use hub_core::message::{Hold, Status};
 use hub_core::port::{Held, HoldEnd, StoreError, TransactionStore};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Transaction, TransactionId};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 #[derive(Default)]
@@ -29,11 +30,11 @@ impl Store {
     }
 
     pub(super) fn insert(&self, held: Held) {
-        self.held.lock().unwrap().insert(held.id, (held, None));
+        self.held.lock().insert(held.id, (held, None));
     }
 
     pub(super) fn hold_end(&self, id: MessageId) -> Option<HoldEnd> {
-        self.held.lock().unwrap()[&id].1.clone()
+        self.held.lock()[&id].1.clone()
     }
 
     pub(super) fn status(&self, id: MessageId) -> Status {
@@ -62,7 +63,7 @@ impl Store {
     }
 
     pub(super) fn is_archived(&self, id: TransactionId) -> bool {
-        self.archive.lock().unwrap().contains_key(&id)
+        self.archive.lock().contains_key(&id)
     }
 }
 
@@ -81,7 +82,7 @@ impl TransactionStore for Store {
         messages: Vec<(MessageId, HoldEnd)>,
         _: Instant,
     ) -> Result<Vec<Option<Status>>, StoreError> {
-        let mut held = self.held.lock().unwrap();
+        let mut held = self.held.lock();
         let given = messages.into_iter().map(|(id, hold_end)| {
             let (_, known) = held.get_mut(&id)?;
             Some(status(Some(known.get_or_insert(hold_end))))
@@ -97,7 +98,7 @@ impl TransactionStore for Store {
         after: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<Held>, StoreError> {
-        let held = self.held.lock().unwrap();
+        let held = self.held.lock();
         let open = held.values().filter(|(_, hold_end)| hold_end.is_none()).map(|(held, _)| held.clone());
         let due = open.filter(|held| held.created_at < before && after.is_none_or(|after| held.id > after));
         Ok(due.take(limit as usize).collect())
@@ -106,13 +107,13 @@ impl TransactionStore for Store {
     async fn archive(&self, ended: Vec<Arc<Transaction>>, _: Instant) -> Result<(), StoreError> {
         let rows = ended.iter().flat_map(|transaction| ArchiveRow::all_of(transaction));
         let rows = rows.map(|row| (row.id, transaction_from_bytes(&row.record).unwrap()));
-        self.archive.lock().unwrap().extend(rows);
+        self.archive.lock().extend(rows);
         self.changed.notify_waiters();
         Ok(())
     }
 
     async fn archived(&self, id: TransactionId, _: Instant) -> Result<Option<Transaction>, StoreError> {
-        Ok(self.archive.lock().unwrap().get(&id).cloned())
+        Ok(self.archive.lock().get(&id).cloned())
     }
 
     async fn forget_archived(&self, _: Duration, _: u32, _: Instant) -> Result<bool, StoreError> {
