@@ -201,7 +201,8 @@ impl Arrival {
 
 /// Handles one request.
 async fn edge(State(hub): State<Arc<Hub>>, mut request: Request, next: Next) -> Response {
-    let (route, method) = (request.extensions().get::<MatchedPath>().cloned(), request.method().clone());
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let method = request.method().clone();
     let path = route.as_ref().map_or(UNMATCHED, MatchedPath::as_str);
     let page = PAGE.try_with(Arc::clone).ok();
     let mut trace = Trace::of((hub.tracer.as_deref(), &*hub.ids), request.headers(), &method, path);
@@ -271,7 +272,8 @@ fn finish(hub: &Hub, arrival: &Arrival, mut response: Response) -> Response {
     arrival.trace.answered(response.status(), problem.as_ref());
     match (&arrival.page, &problem) {
         (None, _) => {
-            let (route, status) = (arrival.route(), response.status());
+            let route = arrival.route();
+            let status = response.status();
             hub.metrics.answered(route, &arrival.method, status, elapsed.as_secs_f64());
         }
         (Some(page), Some(problem)) => page.note(response.status(), problem.clone()),

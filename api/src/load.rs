@@ -66,7 +66,8 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn new(options: Current<Options>, gauge: IntGauge) -> Arc<Self> {
-        let (requests, bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let requests = AtomicUsize::new(0);
+        let bytes = AtomicUsize::new(0);
         Arc::new(Self { requests, bytes, options, gauge })
     }
 

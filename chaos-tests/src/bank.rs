@@ -63,7 +63,8 @@ impl Bank {
         let file = file.ok().context("a folder whose name is text")?;
         let database = database.map_or(file, str::to_owned);
         let address = format!("{}:0", address::own(u8::try_from(100 + number)?));
-        let (hub, token) = (hub.join(","), client.token().to_owned());
+        let hub = hub.join(",");
+        let token = client.token().to_owned();
         let mut bank = Self { name, folder, database, hub, token, money, address, child: None };
         bank.start().await?;
         Ok(bank)

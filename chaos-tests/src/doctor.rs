@@ -48,7 +48,8 @@ pub async fn examine(data: &Path, environment: &[(&'static str, String)]) -> any
         .kill_on_drop(true)
         .output()
         .await?;
-    let (told, aside) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    let told = String::from_utf8(output.stdout)?;
+    let aside = String::from_utf8(output.stderr)?;
     anyhow::ensure!(aside.is_empty(), "it prints more than its findings: {aside}");
     let findings: Vec<Finding> = serde_json::from_str(&told).with_context(|| told.clone())?;
     let failing = findings.iter().any(|finding| finding.status == "failing");

@@ -87,7 +87,8 @@ impl Ledger {
     /// There was such an answer; the error shows the first few.
     pub fn as_expected(&self) -> anyhow::Result<()> {
         let unexpected = self.unexpected.lock();
-        let (count, first) = (unexpected.len(), unexpected.iter().take(3).collect::<Vec<_>>());
+        let count = unexpected.len();
+        let first = unexpected.iter().take(3).collect::<Vec<_>>();
         anyhow::ensure!(count == 0, "{count} unexpected answers, the first: {first:#?}");
         Ok(())
     }

@@ -191,7 +191,8 @@ impl Node {
     pub async fn listening(&mut self) -> anyhow::Result<()> {
         let file = self.data().join("endpoints.json");
         let what = format!("node {} listens", self.number);
-        let (child, number) = (self.child.as_mut().context("launched")?, self.number);
+        let child = self.child.as_mut().context("launched")?;
+        let number = self.number;
         let endpoints = wait::until(&what, START, async || {
             if let Some(status) = child.try_wait()? {
                 return Ok(Some(Err(anyhow::anyhow!("node {number} ended: {status}"))));
@@ -230,7 +231,8 @@ impl Node {
     /// # Errors
     /// The process is not running.
     pub async fn freeze(&self) -> anyhow::Result<()> {
-        let (pid, options) = (self.pid()?, WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
+        let pid = self.pid()?;
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
         self.signal(Signal::STOP)?;
         wait::until("the process is frozen", Duration::from_secs(30), async || {
             Ok(waitid(WaitId::Pid(pid), options)?.map(drop))

@@ -86,7 +86,8 @@ impl Shadow {
         fs::create_dir(to)?;
         for entry in fs::read_dir(names)? {
             let entry = entry?;
-            let (name, kind) = (entry.file_name(), entry.file_type()?);
+            let name = entry.file_name();
+            let kind = entry.file_type()?;
             if kind.is_symlink() {
                 let inode = fs::read_link(entry.path())?;
                 self.rebuild(&self.folder.join("dirs").join(inode), &to.join(name), coins, loss)?;
@@ -108,9 +109,11 @@ impl Shadow {
         let Some(real) = self.real.get(&fs::metadata(synced)?.ino()) else {
             return Ok(());
         };
-        let (real, rebuilt) = (File::open(real)?, File::options().read(true).write(true).open(to)?);
+        let real = File::open(real)?;
+        let rebuilt = File::options().read(true).write(true).open(to)?;
         let lost_before = loss.sectors;
-        let (written, durable) = (real.metadata()?.len(), rebuilt.metadata()?.len());
+        let written = real.metadata()?.len();
+        let durable = rebuilt.metadata()?.len();
         let keep_length = written != durable && coins.as_mut().is_some_and(Coins::flip);
         if keep_length {
             rebuilt.set_len(written)?;
@@ -118,7 +121,8 @@ impl Shadow {
         let length = if keep_length { written } else { durable };
         loss.sectors += (written.saturating_sub(length) as usize).div_ceil(SECTOR);
         for at in (0..length.min(written)).step_by(SECTOR) {
-            let (new, old) = (sector(&real, at)?, sector(&rebuilt, at)?);
+            let new = sector(&real, at)?;
+            let old = sector(&rebuilt, at)?;
             if new == old {
                 continue;
             }

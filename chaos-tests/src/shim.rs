@@ -145,7 +145,8 @@ impl Disk {
     /// # Errors
     /// The switch cannot be written.
     pub fn cut_way(&self, port: u16) -> anyhow::Result<()> {
-        let (new, place) = (self.home.join("cut-way"), self.faults().join(CUT_WAY));
+        let new = self.home.join("cut-way");
+        let place = self.faults().join(CUT_WAY);
         fs::write(&new, port.to_string())?;
         Ok(fs::rename(new, place)?)
     }

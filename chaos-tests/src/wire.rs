@@ -39,7 +39,9 @@ impl Wire {
     #[must_use]
     pub fn to(number: u8) -> Self {
         let address = SocketAddr::from((address::own(100 + number), PORT));
-        let (refuses, cuts, open) = (watch::Sender::new(false), watch::Sender::new(()), Arc::default());
+        let refuses = watch::Sender::new(false);
+        let cuts = watch::Sender::new(());
+        let open = Arc::default();
         let mut work = JoinSet::new();
         work.spawn(run(
             address,
@@ -87,7 +89,8 @@ async fn run(
             tokio::select! {
                 accepted = listener.accept() => {
                     let Ok((near, _)) = accepted else { break };
-                    let (cuts, open) = (cuts.clone(), Arc::clone(&open));
+                    let cuts = cuts.clone();
+                    let open = Arc::clone(&open);
                     connections.spawn(async move {
                         open.fetch_add(1, Ordering::SeqCst);
                         // However it ends, both sides see it.
@@ -111,7 +114,8 @@ async fn pass(near: TcpStream, node: SocketAddr, mut cuts: watch::Receiver<()>) 
     let far = TcpStream::connect(node).await?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
-    let ((near_out, near_in), (far_out, far_in)) = (near.into_split(), far.into_split());
+    let (near_out, near_in) = near.into_split();
+    let (far_out, far_in) = far.into_split();
     tokio::select! {
         ended = carry(near_out, far_in) => ended,
         ended = carry(far_out, near_in) => ended,

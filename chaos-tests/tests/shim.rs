@@ -237,7 +237,8 @@ fn inode_numbers_may_be_used_again() -> anyhow::Result<()> {
 
 #[test]
 fn some_unsynced_sectors_may_survive() -> anyhow::Result<()> {
-    let (old, new) = ("o".repeat(8192), "n".repeat(8192));
+    let old = "o".repeat(8192);
+    let new = "n".repeat(8192);
     let mut seen = Vec::new();
     for seed in 1..=4 {
         let bench = Bench::new("shim-torn")?;
@@ -288,7 +289,8 @@ fn files_outside_the_root_are_left_alone() -> anyhow::Result<()> {
     bench.disk.start(Fault::NoSpace)?;
     bench.disk.start(Fault::EioOnSync)?;
     let outside = bench.disk.root().with_file_name("outside");
-    let (write, sync) = (format!("write {} x", outside.display()), format!("sync {}", outside.display()));
+    let write = format!("write {} x", outside.display());
+    let sync = format!("sync {}", outside.display());
     bench.run_well(&[&write, &sync])?;
     assert!(Path::new(&outside).exists());
     bench.pass()

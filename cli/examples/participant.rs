@@ -323,7 +323,8 @@ impl<S: Sync> FromRequestParts<S> for Branch {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
         let header = |name: &str| parts.headers.get(name)?.to_str().ok().map(str::to_owned);
         let branch = || {
-            let (transaction, id) = (header("hub-tx-id")?, header("hub-tx-branch")?);
+            let transaction = header("hub-tx-id")?;
+            let id = header("hub-tx-branch")?;
             let epoch = header("hub-tx-epoch")?.parse().ok()?;
             let deadline =
                 humantime::parse_rfc3339(&header("hub-tx-deadline")?).map_or_else(|_| now(), seconds);

@@ -92,7 +92,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             pass(download, &mut io::stdout().lock()).await.map(drop)
         }
         Command::Save { file, force } => {
-            let (file, mut stop) = (given::path(&file)?, Stop::new()?);
+            let file = given::path(&file)?;
+            let mut stop = Stop::new()?;
             // If the work is dropped, the unfinished file is removed.
             tokio::select! {
                 biased;
@@ -107,7 +108,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             show(output, &summary)
         }
         Command::Restore { file, data } => {
-            let (file, data) = (given::path(&file)?, given::path(&data)?);
+            let file = given::path(&file)?;
+            let data = given::path(&data)?;
             let restored = restore(&open(&file, &data)?, &data).await?;
             tell(&restored, &data);
             Ok(())
@@ -225,7 +227,8 @@ impl Drop for NewFile {
 
 /// Writes the download, and checks its header and length on the way.
 async fn pass(mut download: Download, out: &mut impl io::Write) -> Result<(Header, u64), Failure> {
-    let (mut decoder, mut bytes) = (Decoder::default(), 0);
+    let mut decoder = Decoder::default();
+    let mut bytes = 0;
     while let Some(piece) = download.next().await? {
         out.write_all(&piece).map_err(Failure::failed)?;
         bytes += piece.len() as u64;

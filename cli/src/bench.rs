@@ -102,7 +102,8 @@ impl Place {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = Output::new(args.output.output);
-    let (mut place, mut stop) = (args.place, dev::Stop::new()?);
+    let mut place = args.place;
+    let mut stop = dev::Stop::new()?;
     place.data = given::file(place.data.as_deref())?;
     let database = place.database_url.map(|url| database_url(url.expose_secret())).transpose()?;
     place.database_url = database.map(SecretString::from);

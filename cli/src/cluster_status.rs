@@ -58,7 +58,8 @@ pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> 
     let relayed: Vec<String> =
         rows.iter().filter(|row| row.is_relayed()).map(|row| row.id.to_string()).collect();
     if !relayed.is_empty() {
-        let (nodes, asked) = (relayed.join(", "), first.node_id);
+        let nodes = relayed.join(", ");
+        let asked = first.node_id;
         super::output::note(&format!("not reached from here, but live according to node {asked}: {nodes}"));
     }
     let plain: Vec<String> =

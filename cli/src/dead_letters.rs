@@ -89,7 +89,9 @@ impl Which {
             return each(client, output, &self.ids, |id| call(id).reason(self.reason.clone())).await;
         }
         let more = ("reason", self.dead_reason.as_deref());
-        let (choice, options, reason) = (&self.choice, &self.options, self.reason.as_deref());
+        let choice = &self.choice;
+        let options = &self.options;
+        let reason = self.reason.as_deref();
         bulk::run(client, output, About::Letters, Asked { action, choice, more, options, reason }).await
     }
 }

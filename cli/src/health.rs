@@ -85,7 +85,9 @@ async fn each(args: &Args, client: &Client, path: &str) -> Result<(), Failure> {
         let said = ask(&client.only(url.clone()), output, path).await;
         (url.as_str().trim_end_matches('/').to_owned(), said)
     });
-    let (mut rows, mut nodes, mut exit) = (Vec::new(), Vec::new(), Exit::Ok);
+    let mut rows = Vec::new();
+    let mut nodes = Vec::new();
+    let mut exit = Exit::Ok;
     for (url, said) in join_all(asked).await {
         if let (Exit::Ok, Err(failure)) = (exit, &said) {
             exit = failure.exit();

@@ -61,7 +61,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let Some(options) = options(&loaded.config)? else {
         return Err(CodedError::new(code::CONFIG, "there is no broker: set RABBITMQ_URL").into());
     };
-    let (client, printer) = (args.client.client()?, args.client.output());
+    let client = args.client.client()?;
+    let printer = args.client.output();
     match args.command {
         Command::List { services } => {
             let services = chosen(&client, services).await?;
@@ -142,7 +143,8 @@ async fn chosen(client: &Client, named: Vec<ServiceName>) -> Result<Vec<ServiceN
     if !named.is_empty() {
         return Ok(named);
     }
-    let (mut names, mut cursor) = (Vec::new(), None::<String>);
+    let mut names = Vec::new();
+    let mut cursor = None::<String>;
     loop {
         let mut path = "/api/v1/services?limit=500".to_owned();
         if let Some(cursor) = &cursor {

@@ -80,7 +80,8 @@ enum To {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let Command::Copy(args) = args.command;
-    let (From::Embedded, To::Postgres) = (args.from, args.to);
+    let From::Embedded = args.from;
+    let To::Postgres = args.to;
     let options = options(&args)?;
     let clock = Arc::new(HubClock::default());
     let printer = Output::new(args.output.output);

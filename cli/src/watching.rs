@@ -111,8 +111,8 @@ mod tests {
 
     #[test]
     fn an_outage_is_told_once() {
-        let (mut outage, error) =
-            (Outage::default(), Error::Unreachable { last: "gone".to_owned(), tried: 1 });
+        let mut outage = Outage::default();
+        let error = Error::Unreachable { last: "gone".to_owned(), tried: 1 };
         assert!(outage.news(&error).is_some_and(|news| news.contains("gone")));
         assert_eq!(outage.news(&error), None);
         outage.end();

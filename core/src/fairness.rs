@@ -130,7 +130,8 @@ impl RetryBudget {
     pub fn new(nodes: u32, now: u64) -> Self {
         let each_second = u64::from(Self::EACH_SECOND) * 1_000 / u64::from(nodes.max(1));
         let share = |retries: u32| (i64::from(retries) * RETRY / i64::from(nodes.max(1))).max(RETRY);
-        let (most, least) = (share(Self::MOST_SAVED), -share(Self::MOST_WAITING));
+        let most = share(Self::MOST_SAVED);
+        let least = -share(Self::MOST_WAITING);
         Self { saved: most, most, least, each_second: each_second.max(1), at: now }
     }
 

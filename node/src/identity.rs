@@ -96,7 +96,8 @@ impl Identity {
     /// The same node with its logs rebuilt. If the control state was lost, it founds its cluster again.
     #[must_use]
     pub fn rebuilt(&self, control_lost: bool) -> Self {
-        let (founder, established) = (self.founder || control_lost, self.established && !control_lost);
+        let founder = self.founder || control_lost;
+        let established = self.established && !control_lost;
         Self { recovery: Some(Recovery::Rebuilt), founder, established, ..self.clone() }
     }
 

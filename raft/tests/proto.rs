@@ -28,7 +28,8 @@ fn generated_code_is_up_to_date() -> anyhow::Result<()> {
     for method in &hub.method {
         assert!(!method.client_streaming() && !method.server_streaming(), "{method:?}");
         let [request, reply] = [method.input_type(), method.output_type()].map(short);
-        let (name, call) = (method.name(), method.name().to_snake_case());
+        let name = method.name();
+        let call = method.name().to_snake_case();
         writeln!(calls, r#"    "/{PACKAGE}.Hub/{name}" {call}({request}) -> {reply};"#)?;
     }
     let generator = tonic_prost_build::configure().bytes(".").build_transport(false).out_dir(made.path());

@@ -25,7 +25,8 @@ fn element(value: &Value, mark: &str, write: impl FnOnce(Timestamp) -> String) -
     let Some(text) = value.as_str() else { return Value::from("–") };
     match text.parse::<Timestamp>() {
         Ok(at) => {
-            let (full, shown) = (HtmlEscape(text), write(at));
+            let full = HtmlEscape(text);
+            let shown = write(at);
             Value::from_safe_string(format!("<time datetime=\"{full}\"{mark}>{shown}</time>"))
         }
         Err(_) => value.clone(),

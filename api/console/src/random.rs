@@ -25,7 +25,8 @@ mod tests {
 
     #[test]
     fn keys_begin_with_the_time_and_differ() {
-        let (one, other) = (form_key(), form_key());
+        let one = form_key();
+        let other = form_key();
         assert!(one.len() == 32 && one != other, "{one} {other}");
         let millis = i64::from_str_radix(&one[..12], 16).unwrap();
         assert!((Timestamp::now().as_millisecond() - millis).abs() < 60_000, "{one}");

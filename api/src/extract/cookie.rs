@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn only_pages_of_the_hub_use_the_cookie() {
-        let (site, origin) = ("sec-fetch-site", "origin");
+        let site = "sec-fetch-site";
+        let origin = "origin";
         for (headers, reads, writes) in [
             (&[][..], true, false),
             (&[(site, "same-origin")], true, true),

@@ -36,7 +36,8 @@ pub(super) fn complete(components: &mut Components) {
                 free(schema);
                 let set = words::ALL.iter().find(|set| set.is_used(name, property));
                 if let (Some(set), RefOr::T(Schema::Object(text))) = (set, &*schema) {
-                    let (about, example) = (text.description.clone(), text.example.clone());
+                    let about = text.description.clone();
+                    let example = text.example.clone();
                     let nullable = matches!(text.schema_type, SchemaType::Array(_));
                     *schema =
                         Choice { set: set.name.to_owned(), about, example, nullable }.schema(is_request);

@@ -283,7 +283,8 @@ const ALL: [Webhook; 7] = [
 /// All calls, as the document has them.
 pub(super) fn paths() -> Paths {
     let paths = ALL.into_iter().fold(PathsBuilder::new(), |paths, webhook| {
-        let (name, method) = (webhook.name, webhook.method.clone());
+        let name = webhook.name;
+        let method = webhook.method.clone();
         paths.path(name, PathItem::new(method, webhook.operation()))
     });
     paths.build()

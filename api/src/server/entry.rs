@@ -91,7 +91,8 @@ impl Listener for Entrance {
         loop {
             tokio::select! {
                 (stream, from) = Listener::accept(&mut self.listener) => {
-                    let (tls, limit) = (Arc::clone(&self.tls), self.limit);
+                    let tls = Arc::clone(&self.tls);
+                    let limit = self.limit;
                     self.entering.spawn(async move { Some((enter(stream, &tls, limit).await.ok()?, from)) });
                 }
                 Some(Ok(Some(entered))) = self.entering.join_next() => return entered,

@@ -127,8 +127,10 @@ impl Server {
     /// A server whose connections run on `tasks`, over the router of this hub.
     #[must_use]
     pub fn new(hub: Arc<Hub>, options: ServerOptions, clock: Arc<dyn Clock>, tasks: TaskTracker) -> Self {
-        let (metrics, leaving) = (hub.metrics(), hub.leaving());
-        let (open, ended) = (AtomicUsize::new(0), Notify::new());
+        let metrics = hub.metrics();
+        let leaving = hub.leaving();
+        let open = AtomicUsize::new(0);
+        let ended = Notify::new();
         Self { router: router(Arc::clone(&hub)), options, clock, metrics, tasks, leaving, hub, open, ended }
     }
 
@@ -166,7 +168,9 @@ impl Server {
                     server.metrics.rejected("accept");
                     continue;
                 };
-                let (one, stop, cut) = (Arc::clone(&server), stop.clone(), cut.clone());
+                let one = Arc::clone(&server);
+                let stop = stop.clone();
+                let cut = cut.clone();
                 let open = Open::new(&server);
                 let connection = connections.track_future(async move {
                     let _open = open;
@@ -225,7 +229,8 @@ impl Server {
         };
         let activity = Arc::new(Activity::new(self.clock.instant()));
         let io = Watched::new(stream, Arc::clone(&activity), Arc::clone(&self.clock), &self.options);
-        let (server, work) = (Arc::clone(&self), Arc::clone(&activity));
+        let server = Arc::clone(&self);
+        let work = Arc::clone(&activity);
         let service = service_fn(move |mut request: Request<Incoming>| {
             origin.map(|origin| request.extensions_mut().insert(origin));
             let watches = ["/watch", "/outcome"].iter().any(|end| request.uri().path().ends_with(end));
@@ -259,7 +264,8 @@ impl Server {
         activity: Arc<Activity>,
         busy: Busy,
     ) -> Result<Response<Body>, Infallible> {
-        let (unread, waits) = (Unread::default(), request.headers().contains_key(EXPECT));
+        let unread = Unread::default();
+        let waits = request.headers().contains_key(EXPECT);
         let request = request.map(|body| Heard::new(body, Arc::clone(&activity), waits, unread.clone()));
         let closes = request.version() <= Version::HTTP_11;
         let mut response = self.router.clone().oneshot(request).await?;

@@ -113,7 +113,9 @@ impl FromRequestParts<Arc<Hub>> for Change {
 
     async fn from_request_parts(parts: &mut Parts, hub: &Arc<Hub>) -> Result<Self, Problem> {
         let caller = Caller::of(parts, hub)?;
-        let (headers, method, uri) = (parts.headers.clone(), parts.method.clone(), parts.uri.clone());
+        let headers = parts.headers.clone();
+        let method = parts.method.clone();
+        let uri = parts.uri.clone();
         let reason = headers.get("hub-reason").map(|reason| text(reason).into());
         Ok(Self { caller, headers, reason, method, uri, resource: OnceLock::new() })
     }
@@ -202,7 +204,8 @@ impl Change {
 
     fn record(&self, hub: &Hub, action: Arc<str>, target: Arc<str>) -> audit::Record {
         let now = hub.clock.now();
-        let (actor, reason) = (self.actor(), self.reason.clone());
+        let actor = self.actor();
+        let reason = self.reason.clone();
         audit::Record { id: hub.ids.message_id(now).0, at: now, actor, action, target, reason }
     }
 

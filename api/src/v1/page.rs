@@ -34,7 +34,8 @@ impl Page {
         let start = self.after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let services = state.services.range::<_, ServiceName>((start, Bound::Unbounded));
         let mut shown = services.filter_map(|(name, service)| Some((name, show(service)?)));
-        let (mut items, mut last) = (Vec::new(), None);
+        let mut items = Vec::new();
+        let mut last = None;
         for (name, item) in shown.by_ref().take(self.limit) {
             items.push(item);
             last = Some(name.to_string());

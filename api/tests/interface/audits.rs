@@ -86,7 +86,9 @@ async fn it_says_what_administrators_do_with_the_messages_of_others() {
         sent["id"].as_str().unwrap().to_owned()
     };
     let held = format!("{SEND}?hold=true");
-    let (cancelled, confirmed, discarded) = (send(SEND).await, send(&held).await, send(&held).await);
+    let cancelled = send(SEND).await;
+    let confirmed = send(&held).await;
+    let discarded = send(&held).await;
     let calls = |cancelled: &str, confirmed: &str, discarded: &str| {
         [
             Call::delete(&format!("{SEND}/{cancelled}")),

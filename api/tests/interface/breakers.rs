@@ -95,7 +95,8 @@ async fn every_service_has_one_and_nothing_happened_to_it() {
 /// A node's view of a service whose only instance asked for a pause until `until`.
 pub fn resting(instance: &str, until: i64) -> LiveBreaker {
     let only = Cooldown { until: Timestamp::from_millis(until), cause: CooldownCause::Asked };
-    let (cooldowns, cooldown) = (vec![(instance.parse().unwrap(), only)], Some(only));
+    let cooldowns = vec![(instance.parse().unwrap(), only)];
+    let cooldown = Some(only);
     LiveBreaker { verdict: None, since: None, sight: Sight::default(), limit: 7, cooldowns, cooldown }
 }
 

@@ -181,7 +181,8 @@ fn check(document: &Value, webhook: &str, call: &hub_outbound::Call) {
 
 #[tokio::test]
 async fn services_get_the_calls_that_the_document_describes() {
-    let (document, rig) = (document(), rig().await);
+    let document = document();
+    let rig = rig().await;
     finish_upgrade(&rig);
     let message = json!({
         "sender_service": "demo", "target_service": "demo", "message_type": "greeting", "content": {"text": "hello"},
@@ -192,8 +193,9 @@ async fn services_get_the_calls_that_the_document_describes() {
     let body = json!({"participants": [participant], "metadata": {"order": 7}});
     rig.call(Call::post("/api/v1/transactions").admin().json(&body)).await.expect(201);
 
-    let (state, now, patience) =
-        (rig.fakes.control.follow().borrow().clone(), rig.fakes.clock.moment(), Duration::ZERO);
+    let state = rig.fakes.control.follow().borrow().clone();
+    let now = rig.fakes.clock.moment();
+    let patience = Duration::ZERO;
     let name: ServiceName = "demo".parse().unwrap();
     let service: &Service = state.services.get(&name).unwrap();
     let instance: &Instance = service.instances.values().next().unwrap();

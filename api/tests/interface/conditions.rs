@@ -39,7 +39,8 @@ async fn what_was_seen_is_not_sent_again() {
 async fn a_transaction_that_moves_on_is_always_shown() {
     let rig = Rig::new();
     let begun = rig.call(Call::post("/api/v1/transactions").admin()).await.expect(201);
-    let (path, tag) = (begun.header("location").unwrap(), begun.header("etag").unwrap());
+    let path = begun.header("location").unwrap();
+    let tag = begun.header("etag").unwrap();
     let look = || rig.call(Call::get(path).admin().header("if-none-match", tag));
     look().await.expect(304);
     rig.call(Call::post(&format!("{path}/rollback")).admin()).await;

@@ -45,7 +45,8 @@ impl TransactionStore for FakeStore {
         limit: u32,
     ) -> Result<Vec<Held>, StoreError> {
         self.check()?;
-        let (taken, records) = (self.taken.lock(), self.records.lock());
+        let taken = self.taken.lock();
+        let records = self.records.lock();
         let mut held: Vec<Held> = taken
             .iter()
             .filter(|new| records[&new.id].status == Status::Held)

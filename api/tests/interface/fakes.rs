@@ -254,7 +254,8 @@ impl MessageStore for FakeStore {
         let page = self.list(&filter, None, most).await?;
         let mut groups: Vec<DeadGroup> = Vec::new();
         for Record { message, error_message: error, dead_reason, processed_at, .. } in page.items {
-            let (reason, at) = (dead_reason.unwrap(), processed_at.unwrap());
+            let reason = dead_reason.unwrap();
+            let at = processed_at.unwrap();
             let same = |group: &&mut DeadGroup| {
                 (&group.target, &group.reason, &group.error) == (&message.target, &reason, &error)
             };
@@ -263,7 +264,8 @@ impl MessageStore for FakeStore {
                 (group.oldest, group.newest) = (group.oldest.min(at), group.newest.max(at));
                 continue;
             }
-            let (target, example) = (message.target, message.id);
+            let target = message.target;
+            let example = message.id;
             groups.push(DeadGroup { target, reason, error, count: 1, oldest: at, newest: at, example });
         }
         groups.sort_by_key(|group| std::cmp::Reverse(group.count));

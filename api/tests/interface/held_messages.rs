@@ -141,8 +141,8 @@ async fn one_that_has_not_joined_its_transaction_is_not_to_be_confirmed() {
     *rig.fakes.control.fault.lock() = None;
     let message = rig.fakes.store.taken.lock()[0].id;
     let shown = rig.call(Call::get(&format!("{SEND}/{message}")).admin()).await.expect(200).json();
-    let (wait, show) =
-        (&shown["waiting_for"], format!("message-hub transactions show {}", id.as_str().unwrap()));
+    let wait = &shown["waiting_for"];
+    let show = format!("message-hub transactions show {}", id.as_str().unwrap());
     assert_eq!((&wait["reason"], &wait["action"]), (&json!("transaction"), &json!(show)));
 }
 
@@ -152,7 +152,8 @@ fn put_away(rig: &Rig, id: &Value) {
     rig.fakes.store.archive.lock().insert(ended.id, (*ended).clone());
     rig.fakes.control.restore(|mut machine| {
         let forget = TransactionCommand::Drive { term: 1, steps: vec![Step::Forget(ended.id)] };
-        let (index, now) = (machine.state().revision, machine.state().clock.plus(KEPT));
+        let index = machine.state().revision;
+        let now = machine.state().clock.plus(KEPT);
         let commands =
             vec![Submitted { request: RequestId(Uuid::nil()), command: Command::Transaction(forget) }];
         assert_eq!(machine.apply(&Entry { index, term: 1, now, commands }), [Reply::Changed(1)]);

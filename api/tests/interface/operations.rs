@@ -41,8 +41,9 @@ async fn what_is_wrong_with_each_node_is_shown_by_every_node() {
 #[tokio::test]
 async fn steering() {
     let rig = Rig::new();
-    let (drain, undrain, transfer) =
-        ("/api/v1/cluster/drain", "/api/v1/cluster/undrain", "/api/v1/cluster/transfer-leader");
+    let drain = "/api/v1/cluster/drain";
+    let undrain = "/api/v1/cluster/undrain";
+    let transfer = "/api/v1/cluster/transfer-leader";
     let drained = rig.call(Call::post(drain).admin()).await.expect(200).json();
     assert_eq!(drained, json!({"node_id": 1, "draining": true}));
     rig.call(Call::post(drain).admin().json(&json!({"node_id": 3}))).await.expect(200);

@@ -30,7 +30,8 @@ impl Key {
     fn jwk(&self) -> Value {
         let der = self.pair.public_key().as_ref();
         assert_eq!((der.len(), &der[der.len() - 5..]), (270, [2, 3, 1, 0, 1].as_slice()));
-        let (n, e) = (URL_SAFE_NO_PAD.encode(&der[9..265]), URL_SAFE_NO_PAD.encode([1, 0, 1]));
+        let n = URL_SAFE_NO_PAD.encode(&der[9..265]);
+        let e = URL_SAFE_NO_PAD.encode([1, 0, 1]);
         json!({"kty": "RSA", "use": "sig", "alg": "RS256", "kid": self.kid, "n": n, "e": e})
     }
 
@@ -63,7 +64,8 @@ fn set(keys: &[&Key]) -> Value {
 
 #[tokio::test]
 async fn each_kind_of_bad_token_has_its_code() {
-    let (key, stranger) = (Key::new("one"), Key::new("one"));
+    let key = Key::new("one");
+    let stranger = Key::new("one");
     let rig = Rig::with_provider(&set(&[&key]), "hub");
     rig.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(200);
     rig.call(Call::get(MESSAGES).token(&key.token(&claim("aud", json!(["x", "hub"]))))).await.expect(200);
@@ -108,9 +110,11 @@ async fn each_kind_of_bad_token_has_its_code() {
 
 #[tokio::test]
 async fn keys_rotate_by_their_kid() {
-    let (old, new) = (Key::new("old"), Key::new("new"));
+    let old = Key::new("old");
+    let new = Key::new("new");
     let rig = Rig::with_provider(&set(&[&old]), "hub");
-    let (by_old, by_new) = (old.token(&claims()), new.token(&claims()));
+    let by_old = old.token(&claims());
+    let by_new = new.token(&claims());
     let ask = async |token: &str| rig.call(Call::get(MESSAGES).token(token)).await.status.as_u16();
     assert_eq!((ask(&by_old).await, ask(&by_new).await), (200, 401));
     let change = |keys: &[&Key]| {
@@ -124,7 +128,8 @@ async fn keys_rotate_by_their_kid() {
 
 #[tokio::test]
 async fn a_token_is_not_refused_because_the_hub_lacks_the_keys() {
-    let (key, stranger) = (Key::new("one"), Key::new("two"));
+    let key = Key::new("one");
+    let stranger = Key::new("two");
     let rig = Rig::new();
     let own = KeySet::default().with_secret(crate::rig::SECRET).unwrap();
     rig.verifier.set_keys(own.without_provider());
@@ -143,7 +148,8 @@ async fn a_token_is_not_refused_because_the_hub_lacks_the_keys() {
 
 #[tokio::test]
 async fn a_new_key_under_an_old_name_is_asked_for() {
-    let (old, new) = (Key::new("one"), Key::new("one"));
+    let old = Key::new("one");
+    let new = Key::new("one");
     let rig = Rig::with_provider(&set(&[&old]), "hub");
     let ask = async |token: &str| rig.call(Call::get(MESSAGES).token(token)).await.status.as_u16();
     assert_eq!((ask(&old.token(&claims())).await, rig.verifier.take_missed()), (200, false));
@@ -157,7 +163,9 @@ async fn a_new_key_under_an_old_name_is_asked_for() {
 
 #[tokio::test]
 async fn a_token_without_a_kid_is_tried_with_each_key() {
-    let (one, two, stranger) = (Key::new("one"), Key::new("two"), Key::new("three"));
+    let one = Key::new("one");
+    let two = Key::new("two");
+    let stranger = Key::new("three");
     let rig = Rig::with_provider(&set(&[&one, &two]), "hub");
     let header = json!({"alg": "RS256"});
     for (key, status) in [(&one, 200), (&two, 200), (&stranger, 401)] {

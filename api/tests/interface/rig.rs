@@ -250,7 +250,8 @@ impl Rig {
 
     /// Calls, and checks the answer against the document.
     pub async fn call(&self, call: Call) -> Answer {
-        let (method, path) = (call.method.clone(), call.path.clone());
+        let method = call.method.clone();
+        let path = call.path.clone();
         let answer = self.raw(call).await;
         check(&method, &path, &answer);
         answer

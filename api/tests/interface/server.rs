@@ -35,7 +35,8 @@ async fn serve(rig: Rig, change: impl FnOnce(&mut ServerOptions)) -> Running {
     let clock = Arc::clone(&rig.fakes.clock);
     let server = Server::new(Arc::clone(&rig.hub), options, clock, tasks.clone());
     let leaving = rig.hub.leaving();
-    let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
+    let stop = CancellationToken::new();
+    let abort = CancellationToken::new();
     let task = tasks.spawn(server.run(listener, stop.clone(), abort.clone()));
     Running { address, stop, abort, leaving, task, rig }
 }

@@ -246,7 +246,8 @@ async fn messages_that_had_all_joined_before_are_marked_as_a_repeat() {
     let rig = rig().await;
     let id = begin(&rig).await;
     let message = |key: &str| json!({"target_service": "stock", "message_type": "t", "content": 1, "idempotency_key": key});
-    let (one, two) = (vec![message("a")], vec![message("a"), message("b")]);
+    let one = vec![message("a")];
+    let two = vec![message("a"), message("b")];
     for (messages, replayed) in [(&one, None), (&one, Some("true")), (&two, None), (&two, Some("true"))] {
         let body = json!({"messages": messages});
         let answer = post(&rig, &at(&id, "/messages"), body).await.expect(202);
@@ -267,7 +268,8 @@ async fn a_key_stands_for_its_transaction_as_long_as_the_archive_has_it() {
     let call = |key: &str, body: &Value| {
         rig.call(Call::post(ALL).token(&shop()).header("idempotency-key", key).json(body))
     };
-    let (empty, joined) = (json!({}), json!({"participants": [{"service": "stock"}]}));
+    let empty = json!({});
+    let joined = json!({"participants": [{"service": "stock"}]});
     let one = call("one", &empty).await.expect(201).json()["id"].clone();
     let two = call("two", &joined).await.expect(201).json()["id"].clone();
     post(&rig, &at(&one, "/rollback"), json!({})).await.expect(200);
@@ -369,7 +371,8 @@ async fn all_bad_fields_are_named() {
 async fn who_may() {
     let rig = rig().await;
     let id = begin(&rig).await;
-    let (stranger, stock) = (token("mail", &[Scope::Transactions]), token("stock", &[Scope::Transactions]));
+    let stranger = token("mail", &[Scope::Transactions]);
+    let stock = token("stock", &[Scope::Transactions]);
     for (path, body) in [
         ("/participants", json!({"participants": [{"service": "payment"}]})),
         ("/messages", json!({"messages": [{"target_service": "stock", "message_type": "t", "content": 1}]})),
@@ -415,7 +418,8 @@ async fn never_issued_forgotten_and_archived() {
         let call = if method == "GET" { Call::get(&at(id, path)) } else { Call::post(&at(id, path)) };
         rig.call(call.token(&shop()))
     };
-    let (foreign, gone) = (TransactionId::issue(cluster + 1, 3, 4), TransactionId::issue(cluster, 3, 4));
+    let foreign = TransactionId::issue(cluster + 1, 3, 4);
+    let gone = TransactionId::issue(cluster, 3, 4);
     for (method, path) in paths {
         for id in [json!(foreign), json!(Uuid::from_u128(7))] {
             call(method, &id, path).await.expect(404).refused(code::NO_TRANSACTION);
@@ -446,7 +450,8 @@ async fn never_issued_forgotten_and_archived() {
 #[tokio::test]
 async fn without_a_quorum_nothing_is_guessed() {
     let rig = rig().await;
-    let (open, over) = (begin(&rig).await, begin(&rig).await);
+    let open = begin(&rig).await;
+    let over = begin(&rig).await;
     post(&rig, &at(&over, "/rollback"), json!({})).await.expect(202);
     *rig.fakes.control.read_fault.lock() = Some(ReadError::NoLeader);
     *rig.fakes.control.fault.lock() = Some(ProposeError::NoLeader);
@@ -511,7 +516,8 @@ async fn only_so_many_are_open() {
 #[tokio::test]
 async fn lists() {
     let rig = rig().await;
-    let (first, second) = (begin(&rig).await, begin(&rig).await);
+    let first = begin(&rig).await;
+    let second = begin(&rig).await;
     let own = Call::post(ALL).token(&token("stock", &[Scope::Transactions]));
     let third = rig.call(own.json(&json!({}))).await.expect(201).json()["id"].clone();
     post(&rig, &at(&first, "/rollback"), json!({})).await.expect(202);

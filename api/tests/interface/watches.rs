@@ -205,7 +205,8 @@ impl Events {
         loop {
             if let Some((event, rest)) = self.text.split_once("\n\n") {
                 let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name));
-                let (id, data) = (field("id: "), field("data: "));
+                let id = field("id: ");
+                let data = field("data: ");
                 let read = (id?.parse().unwrap(), serde_json::from_str(data?).unwrap());
                 self.event = field("event: ").unwrap().to_owned();
                 self.text = rest.to_owned();

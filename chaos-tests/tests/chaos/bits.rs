@@ -48,7 +48,9 @@ fn flipped_bits_show_nothing_wrong_and_lose_nothing() -> anyhow::Result<()> {
         let mut cluster = Cluster::start(folder, 3, &[]).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());
-        let (mut contents, mut chance, mut replaced) = (Contents::new(), Chance(7), 0);
+        let mut contents = Contents::new();
+        let mut chance = Chance(7);
+        let mut replaced = 0;
         let sizes = sizes::of_this_run();
         send(&cluster, sizes.large_messages, LARGE, &ledger, &mut contents).await?;
         for round in 0..sizes.flipped_bits {
@@ -120,8 +122,8 @@ fn database(data: &Path) -> anyhow::Result<PathBuf> {
     let mut found = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder)? {
-            let (path, length) =
-                (entry.as_ref().map(fs::DirEntry::path), entry.as_ref().map(fs::DirEntry::metadata));
+            let path = entry.as_ref().map(fs::DirEntry::path);
+            let length = entry.as_ref().map(fs::DirEntry::metadata);
             let (Ok(path), Ok(Ok(length))) = (path, length) else { continue };
             if length.is_dir() {
                 folders.push(path);
@@ -183,7 +185,8 @@ async fn shows_nothing_wrong<'a>(
     contents: impl Iterator<Item = (&'a String, &'a String)>,
 ) -> anyhow::Result<bool> {
     let url = cluster.urls()?.get(node).cloned().context("no such node")?;
-    let (client, node) = (&cluster.client, cluster.nodes.get_mut(node).context("no such node")?);
+    let client = &cluster.client;
+    let node = cluster.nodes.get_mut(node).context("no such node")?;
     for (id, content) in contents {
         let shown = wait::until("the message is shown", READY, async || {
             if !node.runs()? {

@@ -85,7 +85,8 @@ async fn promises_are_kept(folder: &Folder, fault: Fault) -> anyhow::Result<()> 
 /// frozen. Returns these deliveries.
 async fn freeze_at_work(node: &Node, ledger: &Ledger, receiver: &Receiver) -> anyhow::Result<Vec<UnderWay>> {
     let at_work = || {
-        let (waiting, under_way) = (ledger.waiting(), receiver.under_way());
+        let waiting = ledger.waiting();
+        let under_way = receiver.under_way();
         let enough = waiting >= UNANSWERED && under_way.len() >= IN_FLIGHT;
         anyhow::ensure!(enough, "{waiting} requests wait, {} deliveries are under way", under_way.len());
         Ok(under_way)
@@ -124,7 +125,8 @@ async fn check(cluster: &Cluster, ledger: &Ledger, receiver: &Receiver) -> anyho
     anyhow::ensure!(ledger.repeats() > 0, "no request had to be repeated: the faults did not happen");
     anyhow::ensure!(balance.duplicated > 0, "nothing arrived twice: the faults did not happen");
     anyhow::ensure!(balance.cancelled > 0, "nothing was cancelled");
-    let (broken, few) = (balance.broken.len(), balance.broken.iter().take(5).collect::<Vec<_>>());
+    let broken = balance.broken.len();
+    let few = balance.broken.iter().take(5).collect::<Vec<_>>();
     anyhow::ensure!(broken == 0, "{broken} arrived although cancelled, for example {few:?}");
     nothing_is_lost(cluster, ledger).await
 }

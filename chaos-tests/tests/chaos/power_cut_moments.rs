@@ -69,7 +69,8 @@ fn nothing_accepted_is_lost_and_nothing_delivered_is_forgotten() -> anyhow::Resu
 async fn life_of_a_node(folder: &Folder, cuts: &[usize]) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(folder, 1, &[]).await?;
     let receiver = receiver(&cluster, Duration::ZERO).await?;
-    let (ledger, urls) = (Arc::new(Ledger::default()), cluster.urls()?);
+    let ledger = Arc::new(Ledger::default());
+    let urls = cluster.urls()?;
     let url = format!("{}/api/v1/messages", urls.first().context("a node")?);
     let client = cluster.client.clone();
     let mut witness =
@@ -158,7 +159,8 @@ impl Witness<'_> {
     /// A forgotten delivery would still be open, or would have been repeated.
     async fn nothing_is_forgotten(&self) -> anyhow::Result<()> {
         for (id, before) in &self.delivered {
-            let (status, arrivals) = (self.status(id).await?, self.receiver.arrived(id));
+            let status = self.status(id).await?;
+            let arrivals = self.receiver.arrived(id);
             anyhow::ensure!(
                 status == "delivered" && arrivals == *before,
                 "{id} was delivered after {before} arrivals, but is {status} after {arrivals}"

@@ -49,7 +49,8 @@ where
 
 /// Returns when nothing has been accepted for too long.
 async fn long_pause(ledger: &Ledger, longest: Duration) -> Duration {
-    let (mut count, mut quiet) = (0, Duration::ZERO);
+    let mut count = 0;
+    let mut quiet = Duration::ZERO;
     while quiet < longest {
         tokio::time::sleep(LOOK).await;
         let now = ledger.accepted();
@@ -153,7 +154,8 @@ fn an_older_copy_of_a_folder_catches_up_before_it_votes() -> anyhow::Result<()> 
     nothing_is_lost("old-copy", LONGEST_PAUSE, async |cluster| {
         let old = (cluster.messages_leader().await? + 1) % 3;
         let node = cluster.nodes.get_mut(old).context("a follower")?;
-        let (data, kept) = (node.data(), node.data().with_extension("kept"));
+        let data = node.data();
+        let kept = node.data().with_extension("kept");
         node.stop().await?;
         copy(&data, &kept)?;
         cluster.restart(old).await?;

@@ -58,9 +58,12 @@ fn more_than_a_volume_holds_passes_through_it() -> anyhow::Result<()> {
         let environment = [(MIN_FREE_PERCENT, "5".to_owned()), ("LD_PRELOAD", String::new())];
         let mut cluster = Cluster::start_with(folder, 1, &settings, &environment).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
-        let (ledger, url) = (Ledger::default(), cluster.urls()?.remove(0));
+        let ledger = Ledger::default();
+        let url = cluster.urls()?.remove(0);
         let sends = stream::iter(0..count).map(|number| {
-            let (client, url, ledger) = (&cluster.client, &url, &ledger);
+            let client = &cluster.client;
+            let url = &url;
+            let ledger = &ledger;
             async move {
                 tokio::time::sleep(PACE).await;
                 let content = format!("{number:09}").repeat(LARGE / 9);

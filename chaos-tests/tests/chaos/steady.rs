@@ -70,7 +70,8 @@ async fn led(cluster: &Cluster) -> anyhow::Result<[(Option<u64>, u64); 2]> {
 /// Causes one fault: each round a different one, and every three rounds at the next node.
 async fn trouble(cluster: &Cluster, wires: &[Wire], round: usize) -> anyhow::Result<()> {
     let at = round / 3 % wires.len();
-    let (node, wire) = (cluster.nodes.get(at).context("a node")?, wires.get(at).context("a wire")?);
+    let node = cluster.nodes.get(at).context("a node")?;
+    let wire = wires.get(at).context("a wire")?;
     match round % 3 {
         0 => {
             node.freeze().await?;
@@ -99,7 +100,8 @@ struct BusyDisk {
 
 impl BusyDisk {
     fn start(folder: &Path) -> Self {
-        let (stop, path) = (Arc::new(AtomicBool::new(false)), folder.join("busy"));
+        let stop = Arc::new(AtomicBool::new(false));
+        let path = folder.join("busy");
         let stopped = Arc::clone(&stop);
         let work = std::thread::spawn(move || {
             let part = vec![7; 4 << 20];

@@ -48,7 +48,8 @@ pub(crate) async fn accepted(ledger: &Ledger, count: usize) -> anyhow::Result<()
 pub(crate) async fn delivered(ledger: &Ledger, receiver: &Receiver) -> anyhow::Result<Balance> {
     wait::until("everything due has arrived", DELIVERED, async || {
         let balance = ledger.balance(&[receiver]);
-        let (missing, example) = (balance.missing.len(), balance.missing.first().cloned());
+        let missing = balance.missing.len();
+        let example = balance.missing.first().cloned();
         anyhow::ensure!(missing == 0, "{missing} of {} are missing, for example {example:?}", balance.due);
         Ok(Some(balance))
     })

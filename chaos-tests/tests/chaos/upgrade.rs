@@ -36,7 +36,8 @@ fn an_upgrade_goes_both_ways_on_postgres() -> anyhow::Result<()> {
 }
 
 async fn upgrade(folder: &Folder, environment: &[(&'static str, String)]) -> anyhow::Result<()> {
-    let (old, new) = (program::released()?, program::message_hub()?);
+    let old = program::released()?;
+    let new = program::message_hub()?;
     let library = shim::compile(folder.path())?;
     let nodes = (1..=3).map(|number| {
         let mut node = Node::new(number, &library, folder.path(), &[])?;

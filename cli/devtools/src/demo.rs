@@ -234,7 +234,8 @@ async fn one(client: Client, number: u64, traffic: Arc<Traffic>) {
     .to_string();
     let Ok(key) = source::request_key() else { return };
     let began = source::instant();
-    let (mut turn, mut pause) = (None, AGAIN);
+    let mut turn = None;
+    let mut pause = AGAIN;
     loop {
         let call = Call::post("/api/v1/messages").json(body.clone()).key(Some(key.clone()));
         let error = match client.send(call).await.and_then(|answer| answer.json::<Accepted>()) {

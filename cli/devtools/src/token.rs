@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn tokens_can_be_checked() {
-        let (key, service) = ("0123456789abcdef0123456789abcdef", "character".parse().unwrap());
+        let key = "0123456789abcdef0123456789abcdef";
+        let service = "character".parse().unwrap();
         let scopes = [Scope::MessagesSend, Scope::ServicesRead];
         let token = Claims::new(&service, &scopes, Duration::from_secs(60)).sign(&key.into()).unwrap();
         let read = jsonwebtoken::decode::<serde_json::Value>(

@@ -56,7 +56,8 @@ impl Job {
 
     /// What a stop does to the job, and how to see the result.
     pub(super) fn stopped(&self, about: About) -> String {
-        let (id, command) = (self.id, about.command());
+        let id = self.id;
+        let command = about.command();
         if self.status == "finished" {
             return format!("job {id} had already finished. To see its result: {command} {id}");
         }

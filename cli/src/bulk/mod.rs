@@ -144,7 +144,8 @@ async fn warn_of_refusals(client: &Client, about: About, asked: &Asked<'_>) {
 
 /// Describes the job, and asks whether it may begin.
 fn agrees(about: About, asked: &Asked<'_>, preview: &Preview) -> Result<bool, Failure> {
-    let (what, rate) = (about.count(preview.matched, preview.more), asked.rate());
+    let what = about.count(preview.matched, preview.more);
+    let rate = asked.rate();
     output::note(&format!("{} {what}, at most {rate} a second. The newest:", asked.action));
     for message in &preview.newest {
         let text = |pointer| message.pointer(pointer).and_then(Value::as_str).unwrap_or_default();

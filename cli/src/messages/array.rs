@@ -52,7 +52,10 @@ impl<R: BufRead> Elements<R> {
 
     /// The next element, without the commas and the whitespace around it.
     pub(super) fn next(&mut self) -> io::Result<Option<Entry>> {
-        let (mut element, mut place, mut long, mut line) = (Vec::new(), Place::default(), false, self.line);
+        let mut element = Vec::new();
+        let mut place = Place::default();
+        let mut long = false;
+        let mut line = self.line;
         while !self.ended {
             let Some(byte) = self.byte()? else {
                 self.ended = true;

@@ -207,7 +207,8 @@ impl Sending {
         batch: Vec<Item>,
         results: Vec<Value>,
     ) -> Result<Option<(Duration, Failure)>, Failure> {
-        let (mut again, mut pause) = (Vec::new(), None);
+        let mut again = Vec::new();
+        let mut pause = None;
         for (item, result) in batch.into_iter().zip(results) {
             if result.get("id").is_some() {
                 self.taken(item.line, result)?;

@@ -83,7 +83,8 @@ pub(super) struct Lines<R> {
 impl<R: BufRead> Lines<R> {
     fn next(&mut self) -> io::Result<Option<Entry>> {
         loop {
-            let (line, mut bytes) = (self.line, Vec::new());
+            let line = self.line;
+            let mut bytes = Vec::new();
             let most = MAX_MESSAGE as u64 + 1;
             if self.input.by_ref().take(most).read_until(b'\n', &mut bytes)? == 0 {
                 return Ok(None);

@@ -92,7 +92,9 @@ impl Cancel {
             return output.item(&answer.body, &columns);
         }
         let more = ("status", self.status.as_deref());
-        let (choice, options, reason) = (&self.choice, &self.options, self.reason.as_deref());
+        let choice = &self.choice;
+        let options = &self.options;
+        let reason = self.reason.as_deref();
         let asked = Asked { action: "cancel", choice, more, options, reason };
         bulk::run(client, output, About::Messages, asked).await
     }

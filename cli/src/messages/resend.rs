@@ -64,7 +64,9 @@ impl Resend {
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), Failure> {
         let Some(id) = self.id else {
             let more = ("status", self.status.as_deref());
-            let (choice, options, reason) = (&self.choice, &self.options, self.reason.as_deref());
+            let choice = &self.choice;
+            let options = &self.options;
+            let reason = self.reason.as_deref();
             let asked = Asked { action: "resend", choice, more, options, reason };
             return bulk::run(client, output, About::Messages, asked).await;
         };

@@ -157,7 +157,8 @@ fn body(message: &Send, subject: Option<String>) -> Result<String, Failure> {
     let sender = message.sender.as_ref().map(ToString::to_string).or(subject);
     let json =
         |name: &str, text: &Option<String>| text.as_deref().map(|text| json_text(name, text)).transpose();
-    let (content, metadata) = (json("--content", &message.content)?, json("--metadata", &message.metadata)?);
+    let content = json("--content", &message.content)?;
+    let metadata = json("--metadata", &message.metadata)?;
     let body = Body {
         sender_service: sender.as_deref(),
         target_service: message.target.as_ref(),

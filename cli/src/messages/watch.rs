@@ -130,7 +130,8 @@ impl Known {
 
 impl Watch {
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
-        let (mut known, mut outage) = (Known::default(), Outage::default());
+        let mut known = Known::default();
+        let mut outage = Outage::default();
         let mut pause = SHORT;
         loop {
             let looked = match self.id {
@@ -179,7 +180,9 @@ impl Watch {
     async fn look(&self, client: &Client, known: &mut Known) -> Result<Vec<Box<RawValue>>, Error> {
         let mut first = self.filter.path();
         push_query(&mut first, "limit", PAGE);
-        let (mut path, mut items, mut seen) = (first.clone(), Vec::new(), Vec::new());
+        let mut path = first.clone();
+        let mut items = Vec::new();
+        let mut seen = Vec::new();
         for _ in 0..MAX_PAGES {
             let page: Page = client.send(Call::get(path)).await?.json()?;
             for item in &page.items {

@@ -34,7 +34,8 @@ impl Before {
     /// Reads the service; `None` if it is not registered. While the cluster has no leader, it tries again until the client's
     /// timeout.
     pub(super) async fn read(client: &Client, name: &str) -> Result<Option<Self>, Error> {
-        let (began, mut refused) = (source::instant(), None);
+        let began = source::instant();
+        let mut refused = None;
         loop {
             let client = client.within(client.timeout().saturating_sub(began.elapsed()));
             let read = client.send(Call::get(format!("{BASE}/{}", segment(name)))).await;

@@ -255,7 +255,8 @@ fn destinations(asked: &Value, service: &Value) -> Option<String> {
 /// that the command gave.
 fn added(before: &Value, service: &Value, named: &[String]) -> Option<String> {
     let text = |instance: &Value, field: &str| instance.get(field).and_then(Value::as_str).map(str::to_owned);
-    let (old, all) = (instances(before), instances(service));
+    let old = instances(before);
+    let all = instances(service);
     let is_new = |instance: &Value| old.iter().all(|old| old.get("id") != instance.get("id"));
     let other = old.iter().find(|old| text(old, "url").is_some_and(|url| !named.contains(&url)))?;
     let remove = format!("message-hub services deregister {} --instance", text(service, "name")?);

@@ -52,11 +52,14 @@ struct Load {
 
 impl Load {
     fn start(http: &Http, nodes: &[TestNode]) -> Self {
-        let (stop, accepted, mut senders) = (Arc::default(), Arc::default(), JoinSet::new());
+        let stop = Arc::default();
+        let accepted = Arc::default();
+        let mut senders = JoinSet::new();
         for (number, node) in nodes.iter().enumerate() {
-            let (http, url) = (http.clone(), node.url.clone());
-            let (stop, accepted): (Arc<AtomicBool>, Arc<Mutex<Vec<String>>>) =
-                (Arc::clone(&stop), Arc::clone(&accepted));
+            let http = http.clone();
+            let url = node.url.clone();
+            let stop: Arc<AtomicBool> = Arc::clone(&stop);
+            let accepted: Arc<Mutex<Vec<String>>> = Arc::clone(&accepted);
             senders.spawn(async move {
                 let targets = ["target", "later"];
                 for (round, target) in targets.iter().cycle().enumerate() {
@@ -94,7 +97,8 @@ struct Deaf {
 impl Deaf {
     async fn start() -> anyhow::Result<Self> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let (url, mut listening) = (format!("http://{}", listener.local_addr()?), JoinSet::new());
+        let url = format!("http://{}", listener.local_addr()?);
+        let mut listening = JoinSet::new();
         listening.spawn(async move { while listener.accept().await.is_ok() {} });
         Ok(Self { url, _listening: listening })
     }
@@ -108,7 +112,8 @@ struct Ears {
 
 impl Ears {
     async fn at(addresses: &[String]) -> anyhow::Result<Self> {
-        let (heard, mut listening) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+        let heard = Arc::new(AtomicUsize::new(0));
+        let mut listening = JoinSet::new();
         for address in addresses {
             let listener =
                 until("free again", || async { Ok(tokio::net::TcpListener::bind(address).await?) }).await?;
@@ -219,7 +224,9 @@ async fn pause(http: &Http, node: &TestNode, word: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_under_load_is_whole_elsewhere_and_calls_nobody_until_it_is_resumed() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut nodes = three(folder.path(), &http).await?;
     for name in ["target", "later"] {
         http.register(&nodes[0].url, name, &receiver).await?;
@@ -270,7 +277,9 @@ async fn a_backup_under_load_is_whole_elsewhere_and_calls_nobody_until_it_is_res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_no_whole_backup_or_no_empty_folder_is_refused() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(hub_node_workers::clock::SystemMachine, folder.path(), &http, &receiver).await?;
     http.carry(&node.url, "target", 1).await?;
     let (file, name) = path(folder.path(), "hub.backup");
@@ -335,7 +344,9 @@ async fn what_is_no_whole_backup_or_no_empty_folder_is_refused() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_that_was_restored_in_part_does_not_start() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(hub_node_workers::clock::SystemMachine, folder.path(), &http, &receiver).await?;
     let (file, name) = path(folder.path(), "hub.backup");
     done(&["backup", "save", &name], &node.url).await?;
@@ -363,7 +374,9 @@ async fn a_folder_that_was_restored_in_part_does_not_start() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_a_database_the_backup_names_its_state_and_the_node_goes_on_with_it() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Postgres).await?;
     let url = server.url();
     let settings = [("postgres.url", url.as_str())];

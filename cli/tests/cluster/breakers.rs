@@ -29,7 +29,8 @@ struct Moody {
 
 impl Moody {
     async fn start(well: bool) -> anyhow::Result<Self> {
-        let (well, calls) = (Arc::new(AtomicBool::new(well)), Arc::<AtomicUsize>::default());
+        let well = Arc::new(AtomicBool::new(well));
+        let calls = Arc::<AtomicUsize>::default();
         let take = |State((well, calls)): State<(Arc<AtomicBool>, Arc<AtomicUsize>)>| async move {
             calls.fetch_add(1, Ordering::SeqCst);
             if well.load(Ordering::SeqCst) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
@@ -147,7 +148,9 @@ async fn the_same_with_a_broker() -> anyhow::Result<()> {
 }
 
 async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
-    let (folder, http, target) = (tempfile::tempdir()?, Http::new(), Moody::start(true).await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let target = Moody::start(true).await?;
     let mut nodes = three_on(store, folder.path(), &http).await?;
     register(&http, &nodes[0].url, "target", &target).await?;
     for node in &nodes {
@@ -160,7 +163,8 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
 
     target.well.store(false, Ordering::SeqCst);
     #[expect(clippy::disallowed_methods, reason = "the nodes run in real time")]
-    let (healthy, since) = (target.calls(), Instant::now());
+    let healthy = target.calls();
+    let since = Instant::now();
     let mut ids = Vec::new();
     for number in 0..30 {
         ids.push(http.send(&nodes[number % 3].url, "target", number).await?);
@@ -177,7 +181,8 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     // The next delivery is a probe, one at a time. It fails, and the breaker stays open for longer.
     let failed = |why: &Why| matches!(why, Why::ProbeFailed);
     wait_for(&nodes, "target", "probed", |record| tells(record, failed) >= 1).await?;
-    let (calls, probes) = (target.calls() - healthy, tells(&record(&nodes[0], "target")?, failed));
+    let calls = target.calls() - healthy;
+    let probes = tells(&record(&nodes[0], "target")?, failed);
     // Each node stops at its third failure, but deliveries that were already under way are answered, too.
     ensure!(calls <= 3 * (10 + 3) + probes + 1, "{calls} calls and {probes} probes");
     let mut spent = 0;
@@ -201,7 +206,9 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_breaker_with_nothing_to_deliver_costs_no_entries() -> anyhow::Result<()> {
-    let (folder, http, target) = (tempfile::tempdir()?, Http::new(), Moody::start(false).await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let target = Moody::start(false).await?;
     let mut nodes = three_on(&[], folder.path(), &http).await?;
     register(&http, &nodes[0].url, "target", &target).await?;
     let id = http.send(&nodes[0].url, "target", 0).await?;
@@ -242,7 +249,9 @@ async fn an_open_breaker_with_nothing_to_deliver_costs_no_entries() -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_an_open_breaker_stays_open_and_the_node_tries_by_itself() -> anyhow::Result<()> {
-    let (folder, http, target) = (tempfile::tempdir()?, Http::new(), Moody::start(false).await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let target = Moody::start(false).await?;
     let url = postgres().await?;
     let settings = [("postgres.url", url.as_str()), USUAL_TIMING];
     let mut nodes = three_on(&settings, folder.path(), &http).await?;
@@ -270,7 +279,8 @@ async fn without_a_majority_an_open_breaker_stays_open_and_the_node_tries_by_its
     .await?;
     let record = record(&last, "target")?;
     ensure!(!matches!(record.phase, Phase::Closed(_)), "{record:?}");
-    let (mut last, mut delivered) = (last, 0);
+    let mut last = last;
+    let mut delivered = 0;
     for id in &ids {
         let (_, message) = http.get(&format!("{}/api/v1/messages/{id}", last.url)).await?;
         delivered += usize::from(message["status"] == "delivered");

@@ -55,7 +55,8 @@ async fn send(http: &Http, node: &TestNode, target: &str) -> anyhow::Result<bool
 /// How many of `tries` messages the nodes take in turn, and how long that took.
 async fn taken(http: &Http, nodes: &[TestNode], target: &str, tries: usize) -> anyhow::Result<(usize, u64)> {
     let clock = HubClock::default();
-    let (mut taken, started) = (0, clock.instant());
+    let mut taken = 0;
+    let started = clock.instant();
     for node in nodes.iter().cycle().take(tries) {
         taken += usize::from(send(http, node, target).await?);
     }
@@ -71,9 +72,12 @@ fn about(wanted: usize, (found, seconds): (usize, u64), what: &str) -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_share_a_limit_and_divide_it_while_redis_is_away() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Redis).await?;
-    let (url, burst) = (server.url(), BURST.to_string());
+    let url = server.url();
+    let burst = BURST.to_string();
     let settings = [
         ("redis.url", url.as_str()),
         // The machine may be busy with other tests.
@@ -108,7 +112,9 @@ async fn nodes_share_a_limit_and_divide_it_while_redis_is_away() -> anyhow::Resu
 /// Redis is emptied, killed, frozen and restarted under load: every message is taken and delivered.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_for_redis() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Redis).await?;
     let url = server.url();
     let settings = [
@@ -119,9 +125,13 @@ async fn no_request_fails_for_redis() -> anyhow::Result<()> {
     let mut nodes = three_with(folder.path(), &http, &settings).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     caches(&http, &nodes, "ok").await?;
-    let (stop, sent) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let sent = AtomicUsize::new(0);
     let load = |node: usize| {
-        let (http, node, stop, sent) = (&http, &nodes[node], &stop, &sent);
+        let http = &http;
+        let node = &nodes[node];
+        let stop = &stop;
+        let sent = &sent;
         async move {
             while !stop.load(Ordering::SeqCst) {
                 ensure!(send(http, node, "target").await?, "refused at {}", node.url);
@@ -171,7 +181,9 @@ async fn no_request_fails_for_redis() -> anyhow::Result<()> {
 /// Every node shows a final message from Redis, exactly as it would without Redis.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ended_message_is_shown_alike_with_and_without_redis() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Redis).await?;
     let url = server.url();
     let settings = [("redis.url", url.as_str()), ("redis.timeout", "2s")];
@@ -202,7 +214,9 @@ async fn an_ended_message_is_shown_alike_with_and_without_redis() -> anyhow::Res
 /// A Redis that wants a password, or is not there: the node starts, says so, and limits by itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redis_that_refuses_or_is_missing_stops_nobody() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Redis).await?;
     let without = format!("redis://127.0.0.1:{}", server.port());
     let closed = Closed::hold()?;
@@ -228,7 +242,9 @@ async fn a_redis_that_refuses_or_is_missing_stops_nobody() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn redis_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Redis).await?;
     let (port, _proxy) = before(server.port()).await?;
     // The password of `server.url()`, another database.
@@ -265,7 +281,8 @@ async fn redis_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_says_how_redis_is_and_what_it_lacks() -> anyhow::Result<()> {
-    let (folder, server) = (tempfile::tempdir()?, Server::launch(Kind::Redis).await?);
+    let folder = tempfile::tempdir()?;
+    let server = Server::launch(Kind::Redis).await?;
     let found = async |url: &str| {
         let config = configuration(&folder.path().join("1"), &settings(&[("redis.url", url)]))?;
         let found = examine(&config).await.into_iter().find(|line| line.part == "redis");
@@ -288,7 +305,9 @@ async fn the_doctor_says_how_redis_is_and_what_it_lacks() -> anyhow::Result<()> 
 /// removed services.
 #[tokio::test(flavor = "multi_thread")]
 async fn others_find_the_breakers_in_redis() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Redis).await?;
     let url = server.url();
     let mut nodes = three_with(folder.path(), &http, &[("redis.url", url.as_str())]).await?;

@@ -38,7 +38,9 @@ impl User<'_> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_sent_once_however_often_it_is_tried() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let send = "messages send --sender tester --type row.made --file rows.csv";
@@ -83,7 +85,9 @@ async fn a_file_is_sent_once_however_often_it_is_tried() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_is_followed_and_sent_again() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let id = http.send(&node.url, "target", 7).await?;
@@ -125,7 +129,9 @@ async fn a_message_is_followed_and_sent_again() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_context_leads_to_its_cluster_and_the_shell_knows_its_names() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let added = user.command(&format!("context add here --url {}", node.url)).status().await?;
@@ -159,7 +165,9 @@ async fn a_context_leads_to_its_cluster_and_the_shell_knows_its_names() -> anyho
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_that_match_are_sent_again_after_a_question() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     ensure!(user.run("cluster upgrade --finish").await?.0 == Some(0), "not finished");
@@ -205,7 +213,9 @@ async fn all_that_match_are_sent_again_after_a_question() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_keeps_the_settings_for_which_there_is_no_option() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let body = json!({
@@ -234,7 +244,9 @@ async fn services(http: &Http, url: &str) -> anyhow::Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_measurement_leaves_only_services_whose_messages_wait() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let load = format!("--clients 2 --duration 200ms --warm-up 0s --url {}", node.url);
@@ -274,7 +286,9 @@ fn signal(child: &Child, signal: Signal) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_measurement_removes_its_services() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     for (what, by) in [
@@ -294,7 +308,9 @@ async fn a_stopped_measurement_removes_its_services() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_signal_ends_a_measurement_at_once() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let mut child = measuring(&user, &http, "messages --targets 1 --rate 10 --duration 600s").await?;

@@ -18,7 +18,8 @@ struct Contract {
 }
 
 fn fits(template: &str, path: &str) -> bool {
-    let (mut wanted, mut found) = (template.split('/'), path.split('/'));
+    let mut wanted = template.split('/');
+    let mut found = path.split('/');
     let same = wanted.by_ref().zip(found.by_ref()).all(|(want, have)| want == have || want.starts_with('{'));
     same && template.split('/').count() == path.split('/').count()
 }
@@ -129,7 +130,9 @@ fn message(target: &str) -> Value {
 }
 
 async fn services(api: &Contract, url: &str, name: &str, receiver: &Receiver) -> anyhow::Result<()> {
-    let (get, put, post) = (Method::GET, Method::PUT, Method::POST);
+    let get = Method::GET;
+    let put = Method::PUT;
+    let post = Method::POST;
     let full = json!({
         "name": name, "version": "1.2", "instances": [{"id": "one", "url": receiver.url, "weight": 50}],
         "delivery": {"timeout_ms": 5000, "max_concurrency": 5, "headers": {"x-team": "blue"}},
@@ -162,7 +165,9 @@ async fn services(api: &Contract, url: &str, name: &str, receiver: &Receiver) ->
 }
 
 async fn breakers(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
-    let (get, put, post) = (Method::GET, Method::PUT, Method::POST);
+    let get = Method::GET;
+    let put = Method::PUT;
+    let post = Method::POST;
     for path in ["?state=closed&limit=5", "/watch", &format!("/{name}"), &format!("/{name}/events")] {
         api.wants(200, get.clone(), url, &format!("/api/v1/circuit-breakers{path}"), None).await?;
     }
@@ -191,7 +196,9 @@ async fn breakers(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
 }
 
 async fn messages(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
-    let (get, post, delete) = (Method::GET, Method::POST, Method::DELETE);
+    let get = Method::GET;
+    let post = Method::POST;
+    let delete = Method::DELETE;
     let sent = api.wants(202, post.clone(), url, "/api/v1/messages", Some(message(name))).await?;
     let id = sent["id"].as_str().context("no id")?;
     api.reaches(url, id, "delivered").await?;
@@ -212,7 +219,8 @@ async fn messages(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
 }
 
 async fn transactions(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
-    let (get, post) = (Method::GET, Method::POST);
+    let get = Method::GET;
+    let post = Method::POST;
     let all = "/api/v1/transactions";
     let takes_part = || json!({"participants": [{"service": name}], "metadata": {"order": 7}});
     let begin = async || -> anyhow::Result<String> {
@@ -260,7 +268,9 @@ async fn transactions(api: &Contract, url: &str, name: &str) -> anyhow::Result<(
 }
 
 async fn dead_letters(api: &Contract, url: &str, name: &str, receiver: &Receiver) -> anyhow::Result<()> {
-    let (get, post, delete) = (Method::GET, Method::POST, Method::DELETE);
+    let get = Method::GET;
+    let post = Method::POST;
+    let delete = Method::DELETE;
     let gone = json!({"name": name, "url": receiver.url, "delivery": {"path": "/refuse"}});
     api.wants(201, post.clone(), url, "/api/v1/services/register", Some(gone)).await?;
     let sent = api.wants(202, post.clone(), url, "/api/v1/messages", Some(message(name))).await?;
@@ -280,7 +290,8 @@ async fn dead_letters(api: &Contract, url: &str, name: &str, receiver: &Receiver
 }
 
 async fn cluster(api: &Contract, url: &str, node: u64) -> anyhow::Result<()> {
-    let (get, post) = (Method::GET, Method::POST);
+    let get = Method::GET;
+    let post = Method::POST;
     for path in ["cluster", "overview", "session"] {
         api.wants(200, get.clone(), url, &format!("/api/v1/{path}"), None).await?;
     }
@@ -308,7 +319,9 @@ async fn cluster(api: &Contract, url: &str, node: u64) -> anyhow::Result<()> {
 
 /// Jobs need a finished upgrade.
 async fn jobs(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
-    let (get, post, delete) = (Method::GET, Method::POST, Method::DELETE);
+    let get = Method::GET;
+    let post = Method::POST;
+    let delete = Method::DELETE;
     for (folder, action) in [("dead-letters", "discard"), ("messages", "cancel")] {
         let path = format!("/api/v1/{folder}/jobs");
         let order =
@@ -336,7 +349,9 @@ async fn removal(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_operation_answers_as_documented_on_every_node() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut nodes = three(folder.path(), &http).await?;
     for (number, node) in nodes.iter().enumerate() {
         let api = Contract::read(&http, &node.url).await?;

@@ -33,7 +33,9 @@ fn message(target: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_takes_and_delivers() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let url = place().await?;
     let mut nodes = three_with(folder.path(), &http, &[("postgres.url", &url)]).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
@@ -67,7 +69,9 @@ async fn every_node_takes_and_delivers() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_the_last_node_takes_and_delivers_also_after_a_restart() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let url = place().await?;
     let settings = [("postgres.url", url.as_str()), ("rest.request_timeout", "10s"), USUAL_TIMING];
     let mut nodes = three_with(folder.path(), &http, &settings).await?;
@@ -117,11 +121,14 @@ async fn without_a_majority_the_last_node_takes_and_delivers_also_after_a_restar
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drained_node_delivers_nothing() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let url = place().await?;
     let mut nodes = three_with(folder.path(), &http, &[("postgres.url", &url)]).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
-    let (drained, other) = (&nodes[1], nodes[0].url.clone());
+    let drained = &nodes[1];
+    let other = nodes[0].url.clone();
     let body = json!({"node_id": drained.id()});
     let (status, answer) = http.post(&format!("{other}/api/v1/cluster/drain"), body.clone()).await?;
     ensure!(status.is_success(), "{status}: {answer}");
@@ -148,7 +155,9 @@ async fn a_drained_node_delivers_nothing() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_is_down_is_waited_for_and_missed() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Postgres).await?;
     let url = server.url();
     server.stop().await?;
@@ -184,7 +193,8 @@ async fn a_database_that_is_down_is_waited_for_and_missed() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_cannot_be_used_refuses_the_start() -> anyhow::Result<()> {
-    let (folder, url) = (tempfile::tempdir()?, place().await?);
+    let folder = tempfile::tempdir()?;
+    let url = place().await?;
     let with =
         async |name: &str, url: &str| refused(&folder.path().join(name), &[("postgres.url", url)]).await;
     let wrong = with("1", &url.replacen(":message_hub@", ":hunter2@", 1)).await?;
@@ -211,8 +221,10 @@ async fn a_database_that_cannot_be_used_refuses_the_start() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_continues_with_another_database_only_if_an_operator_accepts_it() -> anyhow::Result<()> {
-    let (folder, http, before, now) =
-        (tempfile::tempdir()?, Http::new(), place().await?, Server::launch(Kind::Postgres).await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let before = place().await?;
+    let now = Server::launch(Kind::Postgres).await?;
     let mut node = TestNode::start(folder.path(), &[("postgres.url", &before)]).await?;
     node.stop().await;
 
@@ -238,7 +250,9 @@ async fn a_node_continues_with_another_database_only_if_an_operator_accepts_it()
 /// The database was down when its node joined, so the two databases could not be compared.
 #[tokio::test(flavor = "multi_thread")]
 async fn another_database_is_found_out_when_it_answers() -> anyhow::Result<()> {
-    let (folder, url, server) = (tempfile::tempdir()?, place().await?, Server::launch(Kind::Postgres).await?);
+    let folder = tempfile::tempdir()?;
+    let url = place().await?;
+    let server = Server::launch(Kind::Postgres).await?;
     let mut node = TestNode::start(&folder.path().join("1"), &[("postgres.url", &url)]).await?;
     server.stop().await?;
     let elsewhere = [("raft.join", node.raft.as_str()), ("postgres.url", &server.url())];
@@ -256,7 +270,8 @@ async fn another_database_is_found_out_when_it_answers() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Result<()> {
     let broker = Place::on_shared(Kind::RabbitMq).await?;
-    let (folder, url) = (tempfile::tempdir()?, place().await?);
+    let folder = tempfile::tempdir()?;
+    let url = place().await?;
     let (port, _proxy) = tls::before(broker.port()).await?;
     let amqps = broker.url().replace("amqp://", "amqps://").replace("127.0.0.1", "localhost");
     let amqps = amqps.replace(&format!(":{}/", broker.port()), &format!(":{port}/"));
@@ -274,9 +289,13 @@ async fn a_broker_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_carries_what_the_database_keeps() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
-    let (url, broker) = (place().await?, Server::launch(Kind::RabbitMq).await?);
-    let (amqp, prefix) = (broker.url(), "shop");
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
+    let url = place().await?;
+    let broker = Server::launch(Kind::RabbitMq).await?;
+    let amqp = broker.url();
+    let prefix = "shop";
     let settings =
         [("postgres.url", url.as_str()), ("rabbitmq.url", &amqp), ("rabbitmq.queue_prefix", prefix)];
     let mut nodes = three_with(folder.path(), &http, &settings).await?;
@@ -310,7 +329,8 @@ async fn a_broker_carries_what_the_database_keeps() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_finds_what_is_wrong() -> anyhow::Result<()> {
-    let (folder, url) = (tempfile::tempdir()?, place().await?);
+    let folder = tempfile::tempdir()?;
+    let url = place().await?;
     let lines = async |url: &str, pairs: &[(&str, &str)]| {
         let all = [&[("postgres.url", url)], pairs].concat();
         let config = configuration(&folder.path().join("1"), &settings(&all))?;
@@ -349,7 +369,9 @@ async fn the_doctor_finds_what_is_wrong() -> anyhow::Result<()> {
 /// those of removed services.
 #[tokio::test(flavor = "multi_thread")]
 async fn others_find_the_breakers_in_the_database() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Postgres).await?;
     let mut nodes = three_with(folder.path(), &http, &[("postgres.url", &server.url())]).await?;
     let order = async |node: &TestNode, service: &str, what: &str| {

@@ -77,7 +77,8 @@ fn it_finds_what_serve_would_refuse() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_finds_no_fault_with_a_node_that_runs() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let data = folder.path().join("1");
     let mut node = TestNode::start(&data, &[]).await?;
     node.ready(&http).await?;
@@ -90,7 +91,8 @@ async fn it_finds_no_fault_with_a_node_that_runs() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_node_of_another_folder_is_no_failure() -> anyhow::Result<()> {
-    let (folder, secret) = (tempfile::tempdir()?, [KEY]);
+    let folder = tempfile::tempdir()?;
+    let secret = [KEY];
     let mut node = Command::new(env!("CARGO_BIN_EXE_message-hub"))
         .args(["serve", "--rest", FREE, "--raft", FREE, "--data"])
         .arg(folder.path().join("1"))

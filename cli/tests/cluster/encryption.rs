@@ -76,7 +76,9 @@ async fn all_say(http: &Http, nodes: &[TestNode], mode: &str) -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_cluster_takes_up_encryption_and_loses_nothing() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let certificates = folder.path().join("certs");
     let mut nodes = three(folder.path(), &http).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
@@ -146,7 +148,8 @@ async fn strangers_stay_out(folder: &Path, raft: &str) -> anyhow::Result<()> {
 /// Reads a path of the node at `url`, trusting the authority in `folder`.
 async fn read(url: &str, folder: &Path, path: &str) -> anyhow::Result<String> {
     let authorities = Some(std::fs::read(Authority::open(folder)?.files().certificate)?);
-    let (urls, timeout) = (vec![url.parse()?], Duration::from_secs(10));
+    let urls = vec![url.parse()?];
+    let timeout = Duration::from_secs(10);
     let client: Client = Options { urls, token: None, timeout, authorities }.build()?;
     Ok(String::from_utf8(client.send(Call::get(path)).await?.body.to_vec())?)
 }
@@ -158,7 +161,8 @@ async fn ask(url: &str, folder: &Path) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_may_speak_both_or_must_encrypt() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let certificates = folder.path().join("certs");
     let both = certified("rest.tls", "allow", &certificates, "127.0.0.1")?;
     let mut node = TestNode::start(&folder.path().join("1"), &borrowed(&both)).await?;
@@ -182,7 +186,8 @@ async fn clients_may_speak_both_or_must_encrypt() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_certificate_is_used_without_a_restart() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let (old, new) = (folder.path().join("old"), folder.path().join("new"));
+    let old = folder.path().join("old");
+    let new = folder.path().join("new");
     let settings = certified("rest.tls", "require", &old, "127.0.0.1")?;
     let mut node = TestNode::start(&folder.path().join("1"), &borrowed(&settings)).await?;
     ask(&node.url, &old).await?;

@@ -47,7 +47,9 @@ async fn checked(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_names_the_checker_and_what_fails_gets_nothing() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut nodes = three(folder.path(), &http).await?;
     // The second URL answers everything with 404: a delivery to it would fail.
     let body = json!({
@@ -93,7 +95,8 @@ async fn beat(http: &Http, node: &TestNode, id: &str) -> anyhow::Result<StatusCo
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_at_any_node_keep_an_instance_in_and_outlive_the_leader() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
     let closed = Closed::hold()?;
     let url = format!("http://{}", closed.address()?);
@@ -109,7 +112,8 @@ async fn heartbeats_at_any_node_keep_an_instance_in_and_outlive_the_leader() -> 
     let mut turn = 0;
     until("the quiet one is critical", || {
         turn += 1;
-        let (http, nodes) = (&http, &nodes);
+        let http = &http;
+        let nodes = &nodes;
         async move {
             let status = beat(http, &nodes[turn % 3], "loud").await?;
             ensure!(status == StatusCode::NO_CONTENT, "{status}");
@@ -166,7 +170,8 @@ fn checked_by(node: u64, live: &[u64]) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_alone_cannot_reach_an_instance_takes_it_not_out() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let settings: &[(&str, &str)] = &[("delivery.ca_file", tls::AUTHORITY)];
     let mut nodes = three_with(folder.path(), &http, settings).await?;
     // A fourth that does not trust the authority: for it alone the instance fails.

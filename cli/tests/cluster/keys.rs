@@ -41,8 +41,10 @@ async fn accepts(http: &Http, url: &str, token: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_set_in_a_file_is_read_again_when_it_changes() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let (old, new) = (Ed25519KeyPair::generate()?, Ed25519KeyPair::generate()?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let old = Ed25519KeyPair::generate()?;
+    let new = Ed25519KeyPair::generate()?;
     let file = folder.path().join("jwks.json");
     std::fs::write(&file, key_set(&old, "old"))?;
     let path = file.to_string_lossy().into_owned();
@@ -50,7 +52,8 @@ async fn a_key_set_in_a_file_is_read_again_when_it_changes() -> anyhow::Result<(
     let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
     node.ready(&http).await?;
     let url = format!("{}/api/v1/messages", node.url);
-    let (by_old, by_new) = (token(&old, "old"), token(&new, "new"));
+    let by_old = token(&old, "old");
+    let by_new = token(&new, "new");
     let status = http.get(&url).await?.0;
     assert_eq!(status, StatusCode::UNAUTHORIZED, "no token");
     assert_eq!(http.get_as(&url, &by_old).await?.0, StatusCode::OK);
@@ -76,15 +79,18 @@ async fn provider(shown: &Arc<Mutex<String>>) -> anyhow::Result<(String, tokio::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_set_is_fetched_again_when_a_token_names_a_new_key() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let (old, new) = (Ed25519KeyPair::generate()?, Ed25519KeyPair::generate()?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let old = Ed25519KeyPair::generate()?;
+    let new = Ed25519KeyPair::generate()?;
     let shown = Arc::new(Mutex::new(key_set(&old, "old")));
     let (jwks, _running) = provider(&shown).await?;
     let settings = [("auth.enabled", "true"), ("auth.jwks_url", jwks.as_str())];
     let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
     node.ready(&http).await?;
     let url = format!("{}/api/v1/messages", node.url);
-    let (by_old, by_new) = (token(&old, "old"), token(&new, "new"));
+    let by_old = token(&old, "old");
+    let by_new = token(&new, "new");
     assert_eq!(http.get_as(&url, &by_old).await?.0, StatusCode::OK);
     assert_eq!(http.get_as(&url, &by_new).await?.0, StatusCode::UNAUTHORIZED);
     *shown.lock() = key_set(&new, "new");
@@ -96,7 +102,8 @@ async fn a_key_set_is_fetched_again_when_a_token_names_a_new_key() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_provider_that_is_down_is_refused_or_waited_for() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let key = Ed25519KeyPair::generate()?;
     let shown = Arc::new(Mutex::new("not yet".to_owned()));
     let (jwks, _running) = provider(&shown).await?;
@@ -115,9 +122,11 @@ async fn a_provider_that_is_down_is_refused_or_waited_for() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_taken_out_of_the_file_is_void_although_the_provider_is_down() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let (old, new, theirs) =
-        (Ed25519KeyPair::generate()?, Ed25519KeyPair::generate()?, Ed25519KeyPair::generate()?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let old = Ed25519KeyPair::generate()?;
+    let new = Ed25519KeyPair::generate()?;
+    let theirs = Ed25519KeyPair::generate()?;
     let file = folder.path().join("jwks.json");
     std::fs::write(&file, key_set(&old, "old"))?;
     let path = file.to_string_lossy().into_owned();
@@ -128,7 +137,8 @@ async fn a_key_taken_out_of_the_file_is_void_although_the_provider_is_down() -> 
     let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
     node.ready(&http).await?;
     let url = format!("{}/api/v1/messages", node.url);
-    let (by_old, by_provider) = (token(&old, "old"), token(&theirs, "theirs"));
+    let by_old = token(&old, "old");
+    let by_provider = token(&theirs, "theirs");
     assert_eq!(http.get_as(&url, &by_old).await?.0, StatusCode::OK);
     assert_eq!(http.get_as(&url, &by_provider).await?.0, StatusCode::OK);
 

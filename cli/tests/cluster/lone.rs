@@ -33,7 +33,9 @@ async fn takes_large_batches(http: &Http, url: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn takes_delivers_and_keeps_messages_over_a_restart() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let id = http.carry(&node.url, "target", 1).await?;
     let seen = receiver.seen();
@@ -71,7 +73,9 @@ impl Machine for Jumping {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_jumps_an_hour_disturbs_nothing_and_is_said() -> anyhow::Result<()> {
     const HOUR: i64 = 3_600_000;
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let machine = Jumping::default();
     let mut node = lone(machine.clone(), folder.path(), &http, &receiver).await?;
     let mut last = Timestamp::EPOCH;
@@ -115,7 +119,8 @@ async fn durations_last(http: &Http, url: &str) -> anyhow::Result<()> {
     let waits = send(json!({"delay_seconds": 2})).await?;
     http.delivered(url, &waits).await?;
     ensure!(sent.elapsed() >= Duration::from_millis(1_900), "it waited only {:?}", sent.elapsed());
-    let (sent, date) = (SystemMachine.instant(), SystemMachine.wall());
+    let sent = SystemMachine.instant();
+    let date = SystemMachine.wall();
     let after = |seconds| date.plus(Duration::from_secs(seconds)).to_string();
     let dated = send(json!({"deliver_at": after(2), "expires_at": after(3600)})).await?;
     let message = http.delivered(url, &dated).await?;
@@ -136,7 +141,9 @@ async fn durations_last(http: &Http, url: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_was_wrong_at_the_founding_spoils_no_duration() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let machine = Jumping::default();
     machine.0.store(30 * DAY, Ordering::SeqCst);
     let mut node = lone(machine, folder.path(), &http, &receiver).await?;
@@ -162,7 +169,9 @@ async fn a_clock_that_was_wrong_at_the_founding_spoils_no_duration() -> anyhow::
 /// The names and kinds of all metrics that a node shows after it has done a little of everything.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_list_of_metrics_is_known() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     http.carry(&node.url, "target", 1).await?;
     let metrics = format!("{}/metrics", node.url);

@@ -52,7 +52,9 @@ async fn take_leader(http: &Http, nodes: &mut Vec<TestNode>) -> anyhow::Result<T
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_of_a_leader_without_a_majority_is_not_ready_until_there_is_one() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
     let join = nodes[0].raft.clone();
     nodes.push(TestNode::start(&folder.path().join("4"), &[("raft.join", &join), USUAL_TIMING]).await?);
@@ -81,7 +83,8 @@ async fn a_follower_of_a_leader_without_a_majority_is_not_ready_until_there_is_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_majority_ends_at_once_whatever_it_has_begun() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
     // A target that never answers: a drain would wait for it.
     let silent = TcpListener::bind("127.0.0.1:0").await?;

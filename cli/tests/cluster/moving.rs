@@ -101,8 +101,11 @@ fn times(receiver: &Receiver, id: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_goes_on_in_the_database_with_every_message() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
-    let (data, url) = (folder.path().join("1"), place().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
+    let data = folder.path().join("1");
+    let url = place().await?;
     let mut node = TestNode::start(&data, &[]).await?;
     node.ready(&http).await?;
     http.register(&node.url, "target", &receiver).await?;
@@ -159,7 +162,9 @@ async fn a_node_goes_on_in_the_database_with_every_message() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_moves_through_the_one_node_that_is_left() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let url = place().await?;
     let mut nodes = three(folder.path(), &http).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
@@ -207,8 +212,10 @@ async fn a_cluster_moves_through_the_one_node_that_is_left() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wherever_it_dies_neither_side_starts_until_it_is_done() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let (data, url) = (folder.path().join("1"), place().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let data = folder.path().join("1");
+    let url = place().await?;
     let mut node = TestNode::start(&data, &[]).await?;
     node.ready(&http).await?;
     post(&http, &node.url, "later", json!({})).await?;
@@ -251,8 +258,11 @@ async fn wherever_it_dies_neither_side_starts_until_it_is_done() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_messages_of_a_cluster_ahead_of_the_date_are_due_after_a_copy() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
-    let (data, url) = (folder.path().join("1"), place().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
+    let data = folder.path().join("1");
+    let url = place().await?;
     // The clock was wrong at the founding, and is right from the copy on.
     let machine = Jumping(Arc::new(AtomicI64::new(30 * 24 * 3_600_000)));
     let mut node = TestNode::start_on(machine, &data, &[]).await?;
@@ -270,8 +280,10 @@ async fn waiting_messages_of_a_cluster_ahead_of_the_date_are_due_after_a_copy() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_messages_are_named_again_after_a_copy_that_died_at_its_end() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let (data, url) = (folder.path().join("1"), place().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let data = folder.path().join("1");
+    let url = place().await?;
     let mut node = TestNode::start(&data, &[]).await?;
     node.ready(&http).await?;
     post(&http, &node.url, "later", json!({})).await?;
@@ -302,8 +314,11 @@ async fn damaged_messages_are_named_again_after_a_copy_that_died_at_its_end() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_moved_goes_on_with_another_database_if_an_operator_accepts_it() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let (data, copy, other) = (folder.path().join("1"), place().await?, place().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let data = folder.path().join("1");
+    let copy = place().await?;
+    let other = place().await?;
     let mut node = TestNode::start(&data, &[]).await?;
     node.ready(&http).await?;
     node.stop().await;
@@ -327,7 +342,8 @@ async fn a_node_that_moved_goes_on_with_another_database_if_an_operator_accepts_
 
 /// Starts a copy that a lock holds between the messages and their keys.
 async fn copy_held(server: &Arc<Server>, folder: &Path, held: &mut JoinSet<()>) -> anyhow::Result<Child> {
-    let (url, locks) = (server.url(), Arc::clone(server));
+    let url = server.url();
+    let locks = Arc::clone(server);
     held.spawn(async move {
         // Ended from outside.
         let _ended = locks.sql("BEGIN; LOCK TABLE idempotency IN SHARE MODE; SELECT pg_sleep(600)").await;
@@ -353,8 +369,10 @@ async fn copy_held(server: &Arc<Server>, folder: &Path, held: &mut JoinSet<()>) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_or_cut_off_it_goes_on_where_it_was() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let (data, server) = (folder.path().join("1"), Arc::new(Server::launch(Kind::Postgres).await?));
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let data = folder.path().join("1");
+    let server = Arc::new(Server::launch(Kind::Postgres).await?);
     let mut node = TestNode::start(&data, &[]).await?;
     node.ready(&http).await?;
     let message = |number: usize| {

@@ -21,7 +21,9 @@ use crate::support::{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_survivor_of_a_lost_majority_goes_on_alone_and_the_others_stay_out() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     let id = http.send(&nodes[1].url, "target", 1).await?;
@@ -94,7 +96,9 @@ fn cut(log: &Path) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lone_node_with_damaged_data_starts_again_when_the_loss_is_accepted() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     let id = http.carry(&node.url, "target", 1).await?;
     node.stop().await;
@@ -132,7 +136,9 @@ async fn a_lone_node_with_damaged_data_starts_again_when_the_loss_is_accepted() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lone_node_delivers_a_message_whose_record_was_damaged() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
     // It waits for a service that nobody has registered yet.
     let message = json!({
@@ -162,7 +168,8 @@ async fn a_lone_node_delivers_a_message_whose_record_was_damaged() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_node_stops_and_does_not_come_back() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let mut nodes = three(folder.path(), &http).await?;
     // Remove the leader: it hands over first.
     let leads = crate::support::leader(&http, &nodes[0].url, "control").await?;

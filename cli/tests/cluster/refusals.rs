@@ -24,7 +24,8 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_taken_is_refused() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let one = folder.path().join("1");
     let mut node = TestNode::start(&one, &[]).await?;
     node.ready(&http).await?;
@@ -39,8 +40,11 @@ async fn what_is_taken_is_refused() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_of_another_cluster_and_another_key_are_refused() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
-    let (one, two, three) = (folder.path().join("1"), folder.path().join("2"), folder.path().join("3"));
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let one = folder.path().join("1");
+    let two = folder.path().join("2");
+    let three = folder.path().join("3");
     let mut node = TestNode::start(&one, &[]).await?;
     node.ready(&http).await?;
     let mut other = TestNode::start(&two, &[]).await?;
@@ -62,7 +66,8 @@ async fn a_folder_of_another_cluster_and_another_key_are_refused() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_that_nobody_can_call_is_named_and_costs_no_data() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let mut first = TestNode::start(&folder.path().join("1"), &[]).await?;
     first.ready(&http).await?;
     let two = folder.path().join("2");
@@ -84,7 +89,8 @@ async fn an_address_that_nobody_can_call_is_named_and_costs_no_data() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_folder_is_no_second_node() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let one = folder.path().join("1");
     let mut first = TestNode::start(&one, &[]).await?;
     first.ready(&http).await?;
@@ -106,11 +112,13 @@ async fn a_copy_of_a_folder_is_no_second_node() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn addresses_that_are_never_called_are_refused_when_they_are_registered() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     // One node has the default setting, which allows everything but loopback. The other also allows loopback, as `dev` does.
     let mut plain = TestNode::start(&folder.path().join("1"), &[("targets.allowed", "")]).await?;
     let mut open = TestNode::start(&folder.path().join("2"), &[]).await?;
-    let (own_rest, own_raft) = (open.url.clone(), format!("http://{}", open.raft));
+    let own_rest = open.url.clone();
+    let own_raft = format!("http://{}", open.raft);
     for (node, urls) in [
         (
             &plain,

@@ -15,7 +15,9 @@ async fn a_running_node_takes_them_over() -> anyhow::Result<()> {
     let read = |pairs: &[(&str, &str)]| configuration(&data, &settings(pairs));
     let current = Settings::new(read(&[])?)?;
     let node = Node::start(current.clone()).await?;
-    let (http, receiver, url) = (Http::new(), Receiver::start().await?, node.endpoints().rest_url.clone());
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
+    let url = node.endpoints().rest_url.clone();
     http.register(&url, "target", &receiver).await?;
     http.carry(&url, "target", 1).await?;
 

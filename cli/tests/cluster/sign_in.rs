@@ -71,7 +71,8 @@ fn settings(heading: &str, folder: &std::path::Path) -> anyhow::Result<Vec<(Stri
 fn key_set(key: &RsaKeyPair) -> Value {
     // The DER of a key of 2048 bits with the usual exponent always has the same layout.
     let der = key.public_key().as_ref();
-    let (n, e) = (URL_SAFE_NO_PAD.encode(&der[9..265]), URL_SAFE_NO_PAD.encode([1, 0, 1]));
+    let n = URL_SAFE_NO_PAD.encode(&der[9..265]);
+    let e = URL_SAFE_NO_PAD.encode([1, 0, 1]);
     json!({"keys": [
         {"kty": "RSA", "use": "enc", "alg": "RSA-OAEP", "kid": "other", "n": n, "e": e},
         {"kty": "EC", "crv": "P-521", "use": "sig", "alg": "ES512", "kid": "new", "x": "AA", "y": "AA"},
@@ -106,7 +107,8 @@ fn token(key: &RsaKeyPair, claims: &Value) -> anyhow::Result<String> {
 }
 
 async fn check((heading, tokens): Tokens, key: &RsaKeyPair) -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     // One of the sections has the keys in a file.
     std::fs::write(folder.path().join("keys.json"), key_set(key).to_string())?;
     let mut settings = settings(heading, folder.path())?;
@@ -114,7 +116,8 @@ async fn check((heading, tokens): Tokens, key: &RsaKeyPair) -> anyhow::Result<()
         let found = settings.iter().find(|(path, _)| path == name);
         found.map(|(_, value)| value.clone())
     };
-    let (issuer, audience) = (of("auth.issuer").context("issuer")?, of("auth.audience").context("audience")?);
+    let issuer = of("auth.issuer").context("issuer")?;
+    let audience = of("auth.audience").context("audience")?;
     let client = of("auth.services").and_then(|pair| Some(pair.split_once('=')?.0.to_owned()));
     // The provider runs here; all else is as the page says.
     let path = issuer.splitn(4, '/').nth(3).map(|path| format!("/{path}")).context("no path")?;

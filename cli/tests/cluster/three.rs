@@ -10,7 +10,9 @@ use crate::support::{Http, Receiver, TestNode, leader, stop_all, three, until, v
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_answers_everything() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut nodes = three(folder.path(), &http).await?;
     for (number, node) in nodes.iter().enumerate() {
         let name = format!("target-{number}");
@@ -33,7 +35,9 @@ async fn every_node_answers_everything() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_goes_on_without_any_one_node_and_takes_it_back() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut nodes = three(folder.path(), &http).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     let mut ids = Vec::new();
@@ -74,9 +78,11 @@ async fn all_live(http: &Http, url: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_drained_leads_nothing_until_the_drain_ends() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let mut nodes = three(folder.path(), &http).await?;
-    let (first, second) = (nodes[0].url.clone(), nodes[1].url.clone());
+    let first = nodes[0].url.clone();
+    let second = nodes[1].url.clone();
     let id = nodes[0].id();
     // Another node drains it.
     let (status, answer) =
@@ -97,7 +103,8 @@ async fn a_node_that_was_drained_leads_nothing_until_the_drain_ends() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_that_expect_each_other_form_one_cluster() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let reserved: Vec<_> =
         (0..3).map(|_| std::net::TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
     let addresses: Vec<String> = reserved
@@ -107,7 +114,8 @@ async fn three_that_expect_each_other_form_one_cluster() -> anyhow::Result<()> {
     drop(reserved);
     let peers = addresses.join(",");
     let starts = addresses.iter().enumerate().map(|(number, address)| {
-        let (folder, peers) = (folder.path().join(number.to_string()), peers.clone());
+        let folder = folder.path().join(number.to_string());
+        let peers = peers.clone();
         async move {
             let settings = [("raft.listen", address.as_str()), ("raft.expect", "3"), ("raft.peers", &peers)];
             TestNode::start(&folder, &settings).await

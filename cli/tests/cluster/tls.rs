@@ -52,11 +52,13 @@ impl Receiver {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("https://localhost:{}", listener.local_addr()?.port());
         let seen: Arc<Mutex<Vec<Version>>> = Arc::default();
-        let (told, mut task) = (Arc::clone(&seen), JoinSet::new());
+        let told = Arc::clone(&seen);
+        let mut task = JoinSet::new();
         task.spawn(async move {
             let mut open = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, told) = (acceptor.clone(), Arc::clone(&told));
+                let acceptor = acceptor.clone();
+                let told = Arc::clone(&told);
                 open.spawn(async move {
                     let Ok(stream) = acceptor.accept(stream).await else { return };
                     let answer = service_fn(move |request: Request<Incoming>| {
@@ -76,7 +78,8 @@ impl Receiver {
 pub(crate) async fn before(port: u16) -> anyhow::Result<(u16, JoinSet<()>)> {
     let acceptor = acceptor(&[])?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let (own, mut running) = (listener.local_addr()?.port(), JoinSet::new());
+    let own = listener.local_addr()?.port();
+    let mut running = JoinSet::new();
     running.spawn(async move {
         let mut open = JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
@@ -112,7 +115,8 @@ async fn register(http: &Http, node: &TestNode, name: &str, receiver: &Receiver)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_private_authority_is_trusted_when_it_is_named() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let mut node = node(&folder.path().join("1"), &http, &[("delivery.ca_file", AUTHORITY)]).await?;
     let all: [(&str, &[&str], Version); 3] = [
         ("newer", &["h2", "http/1.1"], Version::HTTP_2),
@@ -135,7 +139,8 @@ async fn a_private_authority_is_trusted_when_it_is_named() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_of_an_unknown_authority_gets_nothing() -> anyhow::Result<()> {
-    let (folder, http) = (tempfile::tempdir()?, Http::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
     let mut node = node(&folder.path().join("1"), &http, &[]).await?;
     let receiver = Receiver::start(&["h2", "http/1.1"]).await?;
     register(&http, &node, "target", &receiver).await?;

@@ -139,13 +139,15 @@ async fn serve(router: Router, tasks: &mut JoinSet<()>) -> anyhow::Result<String
 
 /// Puts TLS before a server: takes connections with a certificate of a private authority, and passes on what they say.
 async fn encrypted(url: &str, protocol: &str, tasks: &mut JoinSet<()>) -> anyhow::Result<String> {
-    let (acceptor, behind) = (acceptor(&[protocol])?, url.trim_start_matches("http://").to_owned());
+    let acceptor = acceptor(&[protocol])?;
+    let behind = url.trim_start_matches("http://").to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("https://localhost:{}", listener.local_addr()?.port());
     tasks.spawn(async move {
         let mut open = JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
-            let (acceptor, behind) = (acceptor.clone(), behind.clone());
+            let acceptor = acceptor.clone();
+            let behind = behind.clone();
             open.spawn(async move {
                 let Ok(mut stream) = acceptor.accept(stream).await else { return };
                 let Ok(mut server) = TcpStream::connect(behind).await else { return };
@@ -191,8 +193,11 @@ async fn delivered(heard: &Heard) -> anyhow::Result<(String, String)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn spans_lead_from_the_sender_through_two_nodes_to_the_target() -> anyhow::Result<()> {
-    let (folder, http, mut tasks) = (tempfile::tempdir()?, Http::new(), JoinSet::new());
-    let (collector, heard) = (Collector::default(), Heard::default());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let mut tasks = JoinSet::new();
+    let collector = Collector::default();
+    let heard = Heard::default();
     let endpoint = collector.over_grpc(&mut tasks).await?;
     let settings =
         [("tracing.endpoint", endpoint.as_str()), ("tracing.headers", "authorization=Bearer%20collector")];
@@ -256,8 +261,11 @@ async fn calls_stand_in_the_trace_of_their_transaction(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_spans_are_sent_before_a_node_ends() -> anyhow::Result<()> {
-    let (folder, http, mut tasks) = (tempfile::tempdir()?, Http::new(), JoinSet::new());
-    let (collector, heard) = (Collector::default(), Heard::default());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let mut tasks = JoinSet::new();
+    let collector = Collector::default();
+    let heard = Heard::default();
     let endpoint = collector.over_http(&mut tasks).await?;
     let settings = [("tracing.endpoint", endpoint.as_str()), ("tracing.protocol", "http/protobuf")];
     let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
@@ -277,7 +285,9 @@ async fn the_last_spans_are_sent_before_a_node_ends() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn spans_reach_a_collector_with_a_certificate_of_a_private_authority() -> anyhow::Result<()> {
-    let (folder, http, mut tasks) = (tempfile::tempdir()?, Http::new(), JoinSet::new());
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let mut tasks = JoinSet::new();
     for (protocol, alpn) in [("grpc", "h2"), ("http/protobuf", "http/1.1")] {
         let collector = Collector::default();
         let plain = match protocol {

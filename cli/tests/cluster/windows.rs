@@ -24,7 +24,9 @@ fn windows(breaker: &Value) -> anyhow::Result<Vec<(u64, String)>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_shows_what_all_see() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     // Every node delivers.
     let place = Place::on_shared(Kind::Postgres).await?;
     let mut nodes = three_with(folder.path(), &http, &[("postgres.url", place.url())]).await?;
@@ -32,7 +34,8 @@ async fn any_node_shows_what_all_see() -> anyhow::Result<()> {
     let mut number = 0;
     until("all see it", || {
         number += 1;
-        let (nodes, http) = (&nodes, &http);
+        let nodes = &nodes;
+        let http = &http;
         async move {
             for node in nodes {
                 http.carry(&node.url, "target", number).await?;
@@ -51,7 +54,8 @@ async fn any_node_shows_what_all_see() -> anyhow::Result<()> {
     })
     .await?;
 
-    let (gone, asked) = (nodes[2].id(), nodes[0].id());
+    let gone = nodes[2].id();
+    let asked = nodes[0].id();
     nodes[2].stop().await;
     until("one is gone", || async {
         let seen = windows(&shown(&http, &nodes[0]).await?)?;
@@ -67,7 +71,9 @@ async fn any_node_shows_what_all_see() -> anyhow::Result<()> {
 /// Where one node delivers for all, the others have not called anybody.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_deliver_nothing_say_so() -> anyhow::Result<()> {
-    let (folder, http, receiver) = (tempfile::tempdir()?, Http::new(), Receiver::start().await?);
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let receiver = Receiver::start().await?;
     let mut nodes = three(folder.path(), &http).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     http.carry(&nodes[0].url, "target", 1).await?;

@@ -31,7 +31,9 @@ impl Dev {
             .stderr(Stdio::piped())
             .spawn()?;
         let mut shown = BufReader::new(child.stdout.take().context("no stdout")?);
-        let (mut url, mut token, mut line) = (String::new(), String::new(), String::new());
+        let mut url = String::new();
+        let mut token = String::new();
+        let mut line = String::new();
         while !line.starts_with("Ctrl-C") {
             line.clear();
             ensure!(shown.read_line(&mut line)? > 0, "it ended: {:?}", child.wait_with_output()?);

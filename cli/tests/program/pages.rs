@@ -88,7 +88,9 @@ fn every_error() -> anyhow::Result<()> {
             writeln!(text, "\n## {title}\n\n| code | meaning | cause | what to do |\n|---|---|---|---|")?;
         }
         let answered = if entry.status == 0 { String::new() } else { format!(" ({})", entry.status) };
-        let (title, cause, cure) = (cell(entry.title), cell(entry.cause), cell(entry.cure));
+        let title = cell(entry.title);
+        let cause = cell(entry.cause);
+        let cure = cell(entry.cure);
         writeln!(text, "| {} | {title}{answered} | {cause} | {cure} |", entry.code)?;
     }
     anyhow::ensure!(groups.next().is_none(), "a group without codes");

@@ -279,7 +279,8 @@ async fn found(neglects: Option<Duty>) -> anyhow::Result<Vec<Duty>> {
     let routes = Router::new().route("/tx/{phase}", get(call).post(call)).with_state(wrong);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let options = options(&listener, Some("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))?;
-    let (hub, restart) = (Hub::new(&options)?, Restart::Command(command));
+    let hub = Hub::new(&options)?;
+    let restart = Restart::Command(command);
     let findings = tokio::select! {
         served = axum::serve(listener, routes).into_future() => anyhow::bail!("{served:?}"),
         findings = examine(&hub, Some(&restart)) => findings?,

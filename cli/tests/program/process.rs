@@ -188,7 +188,8 @@ fn a_context_on_the_command_line_gets_no_token_of_another_cluster() -> anyhow::R
 
 #[test]
 fn a_node_that_is_down_does_not_hide_the_cluster() -> anyhow::Result<()> {
-    let (down, cluster) = (Closed::hold()?, ("200 OK", r#"{"node_id":7,"groups":{}}"#));
+    let down = Closed::hold()?;
+    let cluster = ("200 OK", r#"{"node_id":7,"groups":{}}"#);
     let (url, requests) = hub(vec![
         cluster,
         cluster,
@@ -445,13 +446,15 @@ fn a_signal_ends_it_in_good_order_and_a_second_at_once() -> anyhow::Result<()> {
 #[test]
 fn a_hangup_has_the_settings_read_again() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let (data, file) = (folder.path().join("data"), folder.path().join("hub.toml"));
+    let data = folder.path().join("data");
+    let file = folder.path().join("hub.toml");
     std::fs::write(&file, "[messages]\nmax_content_bytes = 10\n")?;
     let mut start = serve(&data);
     start.args(["--no-auth", "--set", "node.drain_delay=0s", "--config"]).arg(&file);
     let mut child = start.spawn()?;
     up(&mut child, &data)?;
-    let (pid, address) = (Pid::from_child(&child), rest_address(&data)?);
+    let pid = Pid::from_child(&child);
+    let address = rest_address(&data)?;
     let message =
         r#"{"sender_service":"t","target_service":"no","message_type":"t.made","content":"0123456789"}"#;
     // A message that is short enough is refused for its unknown target, once the node can look that up.
@@ -695,7 +698,8 @@ fn a_trace_collector_that_takes_nothing_is_told_once() -> anyhow::Result<()> {
 
 fn wait_for_line(child: &mut Child, wanted: &str) -> anyhow::Result<()> {
     let mut stderr = child.stderr.take().context("no stderr")?;
-    let (mut seen, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut seen = Vec::new();
+    let mut buffer = [0; 4096];
     loop {
         let read = stderr.read(&mut buffer)?;
         ensure!(read > 0, "it ended without {wanted:?}: {}", String::from_utf8_lossy(&seen));

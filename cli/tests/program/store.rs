@@ -87,7 +87,8 @@ async fn new_card(incarnation: u128) -> (Card, TcpListener) {
 
 impl Node {
     async fn open(world: &World, card: Card, listener: TcpListener, dir: &Path) -> Self {
-        let (node, boot) = (card.node.unwrap(), card.incarnation);
+        let node = card.node.unwrap();
+        let boot = card.incarnation;
         let version = "0.1.0".into();
         let options = TransportOptions {
             key: key(),

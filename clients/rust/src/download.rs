@@ -29,7 +29,8 @@ impl Client {
     /// No node answered with 2xx; see [`Error`].
     pub fn download(&self, call: Call) -> BoxFuture<'_, Result<Download, Error>> {
         Box::pin(async move {
-            let (mut refused, mut unreached) = (None, "no address given".to_owned());
+            let mut refused = None;
+            let mut unreached = "no address given".to_owned();
             for url in self.urls() {
                 let request = self.request(&call, url, "")?;
                 let response = match tokio::time::timeout(self.timeout(), self.connector().request(request))

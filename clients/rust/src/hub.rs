@@ -218,7 +218,8 @@ impl Client {
                 None if call.is_write() => source::request_key()?,
                 None => String::new(),
             };
-            let (mut open, mut pause) = (Open::default(), FIRST_PAUSE);
+            let mut open = Open::default();
+            let mut pause = FIRST_PAUSE;
             loop {
                 let wait = match self.round(&call, &key, deadline, &mut open).await? {
                     Round::Done(answer) => return Ok(answer),
@@ -384,7 +385,8 @@ mod tests {
 
     /// The error of a write to nodes that give these answers; one without an answer hangs up.
     async fn failed(answers: &[&'static str]) -> Error {
-        let (mut urls, mut nodes) = (Vec::new(), JoinSet::new());
+        let mut urls = Vec::new();
+        let mut nodes = JoinSet::new();
         for &answer in answers {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             urls.push(format!("http://{}", listener.local_addr().unwrap()).parse().unwrap());
@@ -423,7 +425,8 @@ mod tests {
     async fn each_node_is_named_with_its_answer() {
         let busy = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\n\r\n\
                     {\"code\":\"HUB-1401\",\"title\":\"Not ready\"}";
-        let (mut urls, mut nodes) = (Vec::new(), JoinSet::new());
+        let mut urls = Vec::new();
+        let mut nodes = JoinSet::new();
         for answer in ["", busy] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             urls.push(format!("http://{}", listener.local_addr().unwrap()).parse::<Url>().unwrap());

@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn keys_begin_with_the_time_and_differ() {
         let before = unix_seconds();
-        let (one, other) = (request_key().unwrap(), request_key().unwrap());
+        let one = request_key().unwrap();
+        let other = request_key().unwrap();
         assert_ne!(one, other);
         assert_eq!(one.len(), 32);
         let seconds = u64::from_str_radix(one.get(..12).unwrap(), 16).unwrap() / 1_000;

@@ -87,7 +87,8 @@ impl Local {
             Pass::Probe { .. } => record.map(|record| {
                 // Work out the open time that the cluster is about to set.
                 let config = record.settings(defaults);
-                let (epoch, trips) = (record.epoch.saturating_add(1), record.trip_count.saturating_add(1));
+                let epoch = record.epoch.saturating_add(1);
+                let trips = record.trip_count.saturating_add(1);
                 now.plus(open_time(service, epoch, trips, &config))
             }),
         };

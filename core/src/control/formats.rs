@@ -85,8 +85,8 @@ pub(super) fn finish(state: &mut State, formats: Formats) -> Result<Told, Refusa
         state.formats = formats;
         return Ok(Told::Done);
     }
-    let (nodes, since) =
-        (old.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "), formats.since());
+    let nodes = old.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let since = formats.since();
     Err(Refusal::Invalid {
         field: "/formats".into(),
         problem: format!("cannot be read by nodes that run a version before {since}: {nodes}").into(),

@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_breaker_is_logged_when_it_opens_and_when_it_closes() {
-        let (at, asked_until) = (Timestamp::from_millis(1), None);
+        let at = Timestamp::from_millis(1);
+        let asked_until = None;
         let none = State::default();
         let open = with_breaker(Phase::Open { opened_at: at, retry_at: at, asked_until });
         let later = Timestamp::from_millis(2);
@@ -112,7 +113,8 @@ mod tests {
         let at = Timestamp::from_millis(1);
         let ops: Option<Arc<str>> = Some("ops".into());
         let opened_by = |why, who| {
-            let (from, to) = (BreakerState::Closed, BreakerState::Open);
+            let from = BreakerState::Closed;
+            let to = BreakerState::Open;
             // The same operator had reset it before.
             let record = Record {
                 phase: Phase::Open { opened_at: at, retry_at: at, asked_until: None },

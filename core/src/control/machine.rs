@@ -219,7 +219,8 @@ mod tests {
     #[test]
     fn a_temporary_refusal_is_forgotten_once_every_node_does_that() {
         for formats in [Formats::V0_1, Formats::V0_2] {
-            let (mut machine, mut index) = (Machine::default(), 0);
+            let mut machine = Machine::default();
+            let mut index = 0;
             let mut submit = |request: u128, command: Command| {
                 index += 1;
                 let commands = vec![Submitted { request: RequestId(Uuid::from_u128(request)), command }];

@@ -84,7 +84,8 @@ mod tests {
     fn the_next_probe_of_a_service_that_is_back_comes_soon_but_never_right_after_the_last() {
         let at = |second: i64| Timestamp::from_millis(second * 1_000);
         let service: ServiceName = "combat".parse().unwrap();
-        let (from, to) = (Standing::HalfOpen, Standing::Open);
+        let from = Standing::HalfOpen;
+        let to = Standing::Open;
         let failed = Transition { at: at(100), epoch: 2, from, to, why: Why::ProbeFailed, who: Who::Cluster };
         let phase = Phase::Open { opened_at: at(1), retry_at: at(900), asked_until: None };
         let record =

@@ -477,8 +477,8 @@ mod tests {
     #[test]
     fn every_change_can_be_tied_to_a_revision() {
         use crate::control::Reply;
-        let (service, instance): (ServiceName, InstanceId) =
-            ("combat".parse().unwrap(), "i".parse().unwrap());
+        let service: ServiceName = "combat".parse().unwrap();
+        let instance: InstanceId = "i".parse().unwrap();
         for change in [
             ServiceChange::SetPaused { paused: true },
             ServiceChange::Pause { by: "ops".into(), comment: None },
@@ -488,7 +488,8 @@ mod tests {
         ] {
             let mut stage = Stage::new(CheckKind::Http);
             let mut at = |revision| {
-                let (service, change) = (service.clone(), change.clone());
+                let service = service.clone();
+                let change = change.clone();
                 stage.apply(1, Command::ChangeAt { service, revisions: vec![revision], change })
             };
             assert_eq!(at(7), Reply::Refused(Refusal::Revision { current: 1 }));
@@ -502,7 +503,8 @@ mod tests {
     fn an_instance_under_maintenance_is_not_removed() {
         let mut stage = Stage::new(CheckKind::Http);
         stage.critical(100);
-        let (service, instance) = ("combat".parse().unwrap(), "i".parse().unwrap());
+        let service = "combat".parse().unwrap();
+        let instance = "i".parse().unwrap();
         stage.apply(101, Command::SetMaintenance { service, instance, maintenance: true });
         assert_eq!(stage.expire(200, 100), 0);
     }

@@ -429,7 +429,8 @@ mod tests {
         bench.at(0, Command::FinishUpgrade(Formats::V0_2));
         let id = id_of(bench.begin(None, None));
         let mut state = bench.0.state().clone();
-        let (service, later) = (participant(None).service, state.clock.plus(Duration::from_secs(900)));
+        let service = participant(None).service;
+        let later = state.clock.plus(Duration::from_secs(900));
         let phase = Phase::Open { opened_at: state.clock, retry_at: later, asked_until: None };
         state.breakers.insert(service.clone(), Arc::new(Record { phase, ..Record::default() }));
         let transaction = Arc::clone(state.transactions.get(id).unwrap());
@@ -443,7 +444,8 @@ mod tests {
     fn only_an_answer_to_the_decision_shows_that_a_participant_works() {
         let mut bench = Bench::new();
         bench.at(0, Command::FinishUpgrade(Formats::V0_2));
-        let (branch, service): (BranchId, _) = ("bank".parse().unwrap(), participant(None).service);
+        let branch: BranchId = "bank".parse().unwrap();
+        let service = participant(None).service;
         let opened_at = bench.0.state().clock;
         let retry_at = opened_at.plus(Duration::from_secs(900));
         let phase = Phase::Open { opened_at, retry_at, asked_until: None };
@@ -453,7 +455,8 @@ mod tests {
             let id = id_of(bench.begin(None, Some(Asked::Commit)));
             let votes = vec![(branch.clone(), Vote::No { reason: "its breaker is open".into() })];
             let ends = vec![(branch.clone(), End::Done)];
-            let (voted, ended) = (Step::Voted { id, votes }, Step::Acknowledged { id, ends });
+            let voted = Step::Voted { id, votes };
+            let ended = Step::Acknowledged { id, ends };
             // A refusal is one entry. An answer comes after the entry with the decision.
             let entries = if was_called { vec![vec![voted], vec![ended]] } else { vec![vec![voted, ended]] };
             for steps in entries {
@@ -565,7 +568,8 @@ mod tests {
             ];
             assert_eq!(bench.tell(1, TransactionCommand::Drive { term: 1, steps }), Reply::Changed(2));
             let resolve = || {
-                let (by, note) = ("ops".into(), "booked".into());
+                let by = "ops".into();
+                let note = "booked".into();
                 TransactionCommand::Resolve { id, branch: branch.clone(), by, note }
             };
             let replies = [bench.tell(2, resolve()), bench.tell(3, resolve())];

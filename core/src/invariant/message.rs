@@ -57,7 +57,8 @@ pub fn message(stored: &Stored) -> Result<(), String> {
     holds(*attempt > 0 || !claimed, "was never claimed")?;
     holds(stored.retry_count <= *attempt, "has more retries than attempts")?;
     let ended = *attempt - u32::from(*status == Status::Delivering && *attempt > 0);
-    let (first, last) = (stored.attempts.keys().next(), stored.attempts.keys().next_back());
+    let first = stored.attempts.keys().next();
+    let last = stored.attempts.keys().next_back();
     holds(first.is_none_or(|first| *first > 0), "has an attempt before the first")?;
     holds(last.is_none_or(|last| *last <= ended), "has an attempt that has not ended yet")?;
     let unanswered = stored.attempts.values().any(|outcome| outcome.is_unanswered());

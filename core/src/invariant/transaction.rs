@@ -98,7 +98,8 @@ const fn rank(status: Status) -> u8 {
 /// Checks the step from `before` to `after`. No transaction goes back, no decision changes, and no participant joins once the
 /// others vote.
 pub fn transaction_step(before: &Transaction, after: &Transaction) -> Result<(), String> {
-    let (was, is) = (before.status(), after.status());
+    let was = before.status();
+    let is = after.status();
     let holds = |holds: bool, what: &str| ensure(holds, || format!("{was} became {is}: {what}"));
     let same = (before.id, &before.owner, &before.key, &before.metadata, before.created_at)
         == (after.id, &after.owner, &after.key, &after.metadata, after.created_at);
@@ -134,7 +135,8 @@ fn joins(
     let participants = |record: &Transaction| -> Vec<_> {
         record.branches.iter().map(|branch| branch.participant.clone()).collect()
     };
-    let (old, new) = (participants(before), participants(after));
+    let old = participants(before);
+    let new = participants(after);
     holds(
         new.starts_with(&old) && after.messages.starts_with(&before.messages),
         "a participant or message was removed",
@@ -151,7 +153,8 @@ pub fn transactions_step(
     clock: Timestamp,
 ) -> Result<(), String> {
     let open = |record: &Transaction| u64::from(!record.status().is_final());
-    let (mut came, mut went) = (0, 0);
+    let mut came = 0;
+    let mut went = 0;
     for change in before.all().diff(after.all()) {
         let checked = match change {
             DiffItem::Add(_, new) => {
@@ -349,7 +352,8 @@ mod tests {
 
     #[test]
     fn a_transaction_is_not_forgotten_before_its_time() {
-        let (none, mut some) = (Transactions::default(), Transactions::default());
+        let none = Transactions::default();
+        let mut some = Transactions::default();
         some.put(so_far(Status::Committed));
         assert_eq!(transactions_step(&none, &some, at(9)), Ok(()));
         assert_eq!(transactions(&some, |id| id.was_issued_by(1), at(9)), Ok(()));

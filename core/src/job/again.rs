@@ -77,7 +77,8 @@ mod tests {
             let id = MessageId(Uuid::from_u128(number));
             again(&job, &old, (id, Timestamp::from_millis(20_000), Duration::from_secs(60))).unwrap()
         };
-        let (one, other) = (make(100), make(101));
+        let one = make(100);
+        let other = make(101);
         assert_eq!(one.idempotency, other.idempotency);
         assert_eq!(one.correlation_id.as_deref(), Some("c"));
         let origin = format!(r#"{{"correlation_id":"c","resent_from":"{}","x":1.0}}"#, old.message.id);

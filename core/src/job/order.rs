@@ -176,7 +176,8 @@ impl Order {
     /// Whether the order is for this message.
     #[must_use]
     pub fn takes(&self, record: &Record) -> bool {
-        let (choice, message) = (&self.choice, &record.message);
+        let choice = &self.choice;
+        let message = &record.message;
         let at = Self::time_of(self.action, record);
         let error = record.error_message.as_deref().unwrap_or_default();
         choice.target.as_ref().is_none_or(|target| *target == message.target)

@@ -284,7 +284,8 @@ pub(super) mod tests {
     fn turn(job: &Job) -> Turn {
         let tally = Tally { done: job.page.len() as u64, ..Tally::default() };
         let (job, turn, at) = (job.id, job.turn, Timestamp::from_millis(20_000));
-        let (left, next) = (Vec::new(), Vec::new());
+        let left = Vec::new();
+        let next = Vec::new();
         Turn {
             job,
             turn,

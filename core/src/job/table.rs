@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn old_jobs_are_forgotten_and_numbers_are_not_reused() {
         let mut jobs = Jobs::default();
-        let (by, at) = (Arc::from("ops"), Timestamp::EPOCH);
+        let by = Arc::from("ops");
+        let at = Timestamp::EPOCH;
         let first = jobs.begin(order(Action::Replay)).unwrap();
         for number in 2..=250 {
             let id = jobs.begin(order(Action::Replay)).unwrap();

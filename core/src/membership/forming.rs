@@ -92,7 +92,8 @@ pub fn next(facts: &Facts) -> Step {
         }
         Order::Found(_) => Step::Found,
         Order::Form { expect, first } => {
-            let (fresh, silent) = (of(|probe| *probe == Probe::Fresh), of(|probe| *probe == Probe::Silent));
+            let fresh = of(|probe| *probe == Probe::Fresh);
+            let silent = of(|probe| *probe == Probe::Silent);
             let majority = expect / 2 + 1;
             if first && facts.promised >= majority {
                 Step::Found
@@ -101,7 +102,8 @@ pub fn next(facts: &Facts) -> Step {
             } else if silent.is_empty() {
                 Step::Wait("waiting for the first node to found the cluster".to_owned())
             } else {
-                let (missing, others) = (silent.join(", "), expect.saturating_sub(1));
+                let missing = silent.join(", ");
+                let others = expect.saturating_sub(1);
                 Step::Wait(format!("waiting for {} of {others} peers: {missing}", silent.len()))
             }
         }

@@ -258,7 +258,9 @@ mod tests {
     fn dead_nodes_are_removed_only_if_that_makes_the_cluster_safer() {
         let buried = |voters: &[u64], dead: &[u64]| {
             let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
-            let (all, voters, dead) = (set(&[1, 2, 3, 4, 5]), set(voters), set(dead));
+            let all = set(&[1, 2, 3, 4, 5]);
+            let voters = set(voters);
+            let dead = set(dead);
             to_remove(&all, &voters, &all.difference(&dead).copied().collect(), &dead) == dead
         };
         assert!(!buried(&[1, 2, 3], &[3]), "two voters survive no failure either, and the third may return");

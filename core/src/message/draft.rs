@@ -307,7 +307,8 @@ impl Checker<'_> {
 
     fn metadata(&mut self, text: Option<Arc<str>>) -> (Option<Arc<str>>, Option<Arc<str>>) {
         let Some(text) = text else { return (None, None) };
-        let (most_bytes, most_entries) = (self.limits.max_metadata_bytes, self.limits.max_metadata_entries);
+        let most_bytes = self.limits.max_metadata_bytes;
+        let most_entries = self.limits.max_metadata_entries;
         if text.len() > most_bytes {
             self.bad.push(FieldError::too_large("/metadata", format!("must be at most {most_bytes} bytes")));
             return (None, None);

@@ -95,7 +95,8 @@ impl Lines {
             last: HashMap::new(),
         });
         target.moved = true;
-        let (end, last) = (micros(now), target.last.get(sender).copied());
+        let end = micros(now);
+        let last = target.last.get(sender).copied();
         let has_others = target.last.len() > usize::from(last.is_some());
         let ahead = target.line.filter(|_| has_others).map(|line| match last {
             Some(last) => line.first.max(last.saturating_add(line.gap)),
@@ -152,10 +153,12 @@ mod tests {
     fn run<const N: usize>(rates: [f64; N], taken: usize, millis: i64) -> [Outcome; N] {
         let target = service("target");
         let senders: [ServiceName; N] = std::array::from_fn(|number| service(&format!("sender-{number}")));
-        let (mut lines, mut sent) = (Lines::new(at(0)), [0.0; N]);
+        let mut lines = Lines::new(at(0));
+        let mut sent = [0.0; N];
         let mut waiting: BTreeSet<(Timestamp, u64, usize, i64)> = BTreeSet::new();
         let mut outcomes: [Outcome; N] = std::array::from_fn(|_| Outcome::default());
-        let (mut id, mut last) = (0, [0; N]);
+        let mut id = 0;
+        let mut last = [0; N];
         for now in 0..millis {
             if now % 250 == 0 {
                 let first =
@@ -201,7 +204,9 @@ mod tests {
 
     #[test]
     fn a_lone_sender_stands_at_the_end() {
-        let (mut lines, target, sender) = (Lines::new(at(0)), service("target"), service("sender"));
+        let mut lines = Lines::new(at(0));
+        let target = service("target");
+        let sender = service("sender");
         for now in 1..2_000 {
             assert_eq!(lines.place(&target, &sender, at(now)), None);
             lines.measure(&target, Some(Line { first: at(1), waiting: now.unsigned_abs() }), at(now));
@@ -213,7 +218,8 @@ mod tests {
 
     #[test]
     fn a_line_that_began_before_is_left_alone() {
-        let (mut lines, target) = (Lines::new(at(100)), service("target"));
+        let mut lines = Lines::new(at(100));
+        let target = service("target");
         for (first, sender, place) in [(0, "one", None), (99, "other", None), (100, "third", Some(at(100)))] {
             lines.place(&target, &service("first"), at(500));
             lines.measure(&target, Some(Line { first: at(first), waiting: 1_000 }), at(500));
@@ -223,7 +229,8 @@ mod tests {
 
     #[test]
     fn a_line_is_measured_when_it_moves_and_forgotten_when_it_ends() {
-        let (mut lines, target) = (Lines::new(at(0)), service("target"));
+        let mut lines = Lines::new(at(0));
+        let target = service("target");
         lines.place(&target, &service("sender"), at(0));
         assert_eq!(lines.moved(at(1)), std::slice::from_ref(&target));
         lines.measure(&target, None, at(1));

@@ -40,10 +40,13 @@ pub fn turns(first: &[(Priority, Timestamp)], lift: Duration, now: Timestamp) ->
     } else {
         heads.sort_unstable();
     }
-    let (beginning, end) = (Timestamp::from_millis(i64::MIN), now.plus(STEP));
-    let (mut turns, mut rest) = (Vec::new(), Vec::new());
+    let beginning = Timestamp::from_millis(i64::MIN);
+    let end = now.plus(STEP);
+    let mut turns = Vec::new();
+    let mut rest = Vec::new();
     for (at, (_, Reverse(priority))) in heads.iter().enumerate() {
-        let (priority, next) = (*priority, heads.get(at + 1).filter(|_| !lift.is_zero()));
+        let priority = *priority;
+        let next = heads.get(at + 1).filter(|_| !lift.is_zero());
         // Up to the place of the first message that comes next.
         let until = next.map_or(end, |(place, _)| place.plus(head_start(priority)).plus(STEP).min(end));
         turns.push(Stretch { priority, from: beginning, until });

@@ -128,7 +128,8 @@ impl Outliers {
         if is_good && self.track(instance).is_none() {
             return None;
         }
-        let (config, doubted) = (of_one(config), is_doubted(service, instance));
+        let config = of_one(config);
+        let doubted = is_doubted(service, instance);
         let track = self.entry(instance);
         let turn = track.finish((visit.began, visit.trial), doubted, call, &config, now);
         if instance.is_available() && track.is_over(&config, now) {

@@ -33,7 +33,8 @@ mod tests {
     #[test]
     fn the_first_of_the_order_checks_and_the_rest_follow_when_it_goes() {
         let mut live: BTreeSet<NodeId> = (1..=5).map(NodeId).collect();
-        let (service, instance) = ("combat".parse().unwrap(), "i-1".parse().unwrap());
+        let service = "combat".parse().unwrap();
+        let instance = "i-1".parse().unwrap();
         let order = checkers_of(&service, &instance, &live);
         for node in &order {
             assert_eq!(checker_of(&service, &instance, &live), Some(*node));

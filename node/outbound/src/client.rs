@@ -223,7 +223,8 @@ impl Outbound {
 
     /// Sends the request, and again if only the connection was at fault.
     async fn send(&self, call: Call, mut over: Pin<&mut Sleep>) -> Result<Reply, TransportError> {
-        let (connections, departure) = (self.connections.get(), call.departure.clone());
+        let connections = self.connections.get();
+        let departure = call.departure.clone();
         let (mut sending, mut over_http1) = connections.pool.send(request(&call));
         let mut backoff = UNPROCESSED_BACKOFF_MS.into_iter().map(Duration::from_millis);
         // Whether an earlier request may have arrived, whatever happens to the later ones.

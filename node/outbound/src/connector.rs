@@ -132,7 +132,8 @@ impl Service<Uri> for Bounded {
 
     fn call(&mut self, target: Uri) -> Self::Future {
         let mut connecting = self.inner.call(target.clone());
-        let (guarded, limit) = (self.guarded.clone(), self.limit);
+        let guarded = self.guarded.clone();
+        let limit = self.limit;
         Box::pin(async move {
             match timeout(limit, &mut connecting).await {
                 Ok(Ok(stream)) => Ok(TokioIo::new(Wire::new(TokioIo::new(stream)))),

@@ -66,7 +66,8 @@ impl Delivery<'_> {
     }
 
     fn uri(&self) -> Option<Uri> {
-        let (base, path) = (&self.instance.url, &self.service.delivery.path);
+        let base = &self.instance.url;
+        let path = &self.service.delivery.path;
         let mut text = String::with_capacity(base.len() + path.len());
         text.push_str(base);
         text.push_str(path);
@@ -233,7 +234,8 @@ mod tests {
             max_retries: None,
             traceparent: None,
         };
-        let (service, instance) = (service(), instance());
+        let service = service();
+        let instance = instance();
         let delivery = Delivery {
             message: &message,
             attempt: 1,

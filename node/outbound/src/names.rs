@@ -85,7 +85,8 @@ impl Names {
         let mut running = self.running.lock();
         running.retain(|_, lookup| now.saturating_duration_since(lookup.begun) < JOINED);
         let lookup = running.entry(name.clone()).or_insert_with(|| {
-            let (resolver, (host, port)) = (Arc::clone(&self.resolver), name.clone());
+            let resolver = Arc::clone(&self.resolver);
+            let (host, port) = name.clone();
             let answer = async move { resolver.resolve(&host, port).await }.boxed().shared();
             Lookup { begun: now, answer }
         });

@@ -46,9 +46,11 @@ impl Receiver {
     async fn start(then: Then) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (connections, requests) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
+        let connections = Arc::<AtomicUsize>::default();
+        let requests = Arc::<AtomicUsize>::default();
         let mut tasks = JoinSet::new();
-        let (connected, asked) = (Arc::clone(&connections), Arc::clone(&requests));
+        let connected = Arc::clone(&connections);
+        let asked = Arc::clone(&requests);
         tasks.spawn(async move {
             let mut open = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {

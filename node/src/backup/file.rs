@@ -24,7 +24,8 @@ pub(super) fn read(
     let failed =
         |error: std::io::Error| CodedError::new(Code::of_io(&error), "cannot read the backup").because(error);
     backup.rewind().map_err(failed)?;
-    let (mut decoder, mut buffer) = (Decoder::default(), vec![0; MAX_FRAME]);
+    let mut decoder = Decoder::default();
+    let mut buffer = vec![0; MAX_FRAME];
     loop {
         let count = backup.read(&mut buffer).map_err(failed)?;
         if count == 0 {

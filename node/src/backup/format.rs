@@ -50,7 +50,8 @@ impl Header {
     #[must_use]
     pub(super) fn new(now: Moment, hub: &str, cluster: Uuid, generation: u64) -> Self {
         let time = (now.time != now.date).then_some(now.time);
-        let (hub, holds) = (hub.to_owned(), Vec::new());
+        let hub = hub.to_owned();
+        let holds = Vec::new();
         Self { hub, cluster, generation, at: now.date, time, holds, database: None }
     }
 
@@ -295,7 +296,8 @@ impl Decoder {
     /// A whole frame.
     fn frame(&mut self) -> Result<Option<(u8, Bytes)>, Damage> {
         let Some(mut head) = self.waiting.get(..5) else { return Ok(None) };
-        let (kind, length) = (head.get_u8(), head.get_u32() as usize);
+        let kind = head.get_u8();
+        let length = head.get_u32() as usize;
         if length > MAX_FRAME {
             return Err(changed("a frame is too long"));
         }
@@ -385,7 +387,8 @@ mod tests {
     }
 
     fn read(bytes: &[u8], at_once: usize) -> Result<(Header, Vec<Item>), Damage> {
-        let (mut decoder, mut items) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut items = Vec::new();
         for some in bytes.chunks(at_once) {
             decoder.feed(some);
             while let Some(item) = decoder.take()? {

@@ -68,14 +68,16 @@ impl Writing {
     }
 
     fn end(self) -> (Group, SnapshotFile) {
-        let (mark, bytes) = (self.part.applied(), self.part.bytes);
+        let mark = self.part.applied();
+        let bytes = self.part.bytes;
         (self.part.name.into(), SnapshotFile { path: self.path, mark, bytes, crc32c: self.crc32c })
     }
 }
 
 /// Writes each part into a file of its own under `folder`. Do not use these files before this returns. Blocks.
 pub(super) fn unpack(backup: &File, folder: &Path) -> Result<Unpacked, CodedError> {
-    let (mut parts, mut writing) = (Vec::new(), None::<Writing>);
+    let mut parts = Vec::new();
+    let mut writing = None::<Writing>;
     let header = read(backup, |item| match item {
         Item::Header(_) => Ok(()),
         Item::Part(part) => {

@@ -46,7 +46,8 @@ pub fn restore<'a>(backup: &'a File, data: &'a Path) -> BoxFuture<'a, Result<Res
         let header = check(backup)?;
         is_free(data)?;
         let mut folder = DataFolder::open(data)?;
-        let (cluster, incarnation) = (random(), random());
+        let cluster = random();
+        let incarnation = random();
         let store = if header.database.is_some() { StoreKind::Database } else { StoreKind::Embedded };
         let identity = Identity::restoring(incarnation, cluster, header.generation + 1, store);
         // From here on the folder is known to be unfinished.

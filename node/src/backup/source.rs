@@ -233,7 +233,9 @@ impl Outlet {
             Part { name, bytes: found.bytes, index: found.mark.index, mark: found.mark.opaque.clone() };
         self.give(encoder.part(&part)).await?;
         let mut file = File::open(&found.path).await.map_err(failed)?;
-        let (mut buffer, mut sum, mut left) = (vec![0; MAX_FRAME], 0, found.bytes);
+        let mut buffer = vec![0; MAX_FRAME];
+        let mut sum = 0;
+        let mut left = found.bytes;
         while left > 0 {
             let count = file.read(&mut buffer).await.map_err(failed)?;
             let bytes = buffer.get(..count).unwrap_or_default();

@@ -185,8 +185,10 @@ fn keys(config: &Config, checker: &mut Checker<'_>) {
             checker.problems.push(problem.coded(code::NO_KEY));
         }
     }
-    let (raft, auth) = (&config.raft, &config.auth);
-    let (own, secret) = (raft.cluster_key.is_some(), auth.secret_key.is_some());
+    let raft = &config.raft;
+    let auth = &config.auth;
+    let own = raft.cluster_key.is_some();
+    let secret = auth.secret_key.is_some();
     for (path, name, key, has_first) in [
         ("raft.cluster_key", "CLUSTER_KEY", &raft.cluster_key, true),
         // Without a CLUSTER_KEY, the first key is derived from SECRET_KEY.
@@ -230,7 +232,9 @@ fn provider(auth: &Auth, checker: &mut Checker<'_>) {
 
 /// Checks the files that are read at the start.
 fn files(config: &Config, checker: &mut Checker<'_>) {
-    let (delivery, rabbitmq, redis) = (&config.delivery, &config.rabbitmq, &config.redis);
+    let delivery = &config.delivery;
+    let rabbitmq = &config.rabbitmq;
+    let redis = &config.redis;
     // A node that needs no tokens does not read the keys for them.
     checker.file("auth.jwks_file", config.auth.jwks_file.as_deref().filter(|_| config.auth.enabled), key_set);
     checker.file("delivery.ca_file", delivery.ca_file.as_deref(), authorities);
@@ -285,7 +289,8 @@ fn broker(config: &Config, checker: &mut Checker<'_>) {
 fn forming(config: &Config, checker: &mut Checker<'_>) {
     let raft = &config.raft;
     let expect = usize::from(raft.expect);
-    let (forms, named) = (expect > 0, !raft.peers.is_empty());
+    let forms = expect > 0;
+    let named = !raft.peers.is_empty();
     checker.require_with(&["raft.peers"], !forms || named, "raft.expect", "needs raft.peers");
     checker.require_with(&["raft.expect"], !named || forms, "raft.peers", "needs raft.expect");
     checker.require(
@@ -293,7 +298,8 @@ fn forming(config: &Config, checker: &mut Checker<'_>) {
         "raft.peers",
         "must name as many nodes as raft.expect says, or be one name that resolves to all",
     );
-    let (rest, own) = (config.rest.listen, raft.listen);
+    let rest = config.rest.listen;
+    let own = raft.listen;
     let is_shared = rest.ip() == own.ip() || rest.ip().is_unspecified() || own.ip().is_unspecified();
     checker.require_with(
         &["rest.listen"],
@@ -322,7 +328,8 @@ fn forming(config: &Config, checker: &mut Checker<'_>) {
 
 /// Checks that each port has the files that its mode needs, and that they can be used.
 fn tls(config: &Config, checker: &mut Checker<'_>) {
-    let (raft, rest) = (&config.raft_tls, &config.rest_tls);
+    let raft = &config.raft_tls;
+    let rest = &config.rest_tls;
     for (section, mode, name, file) in [
         ("raft.tls", raft.mode, "cert_file", &raft.cert_file),
         ("raft.tls", raft.mode, "key_file", &raft.key_file),

@@ -131,7 +131,8 @@ pub(super) fn file(path: &Path, named: bool, values: &mut Values, problems: &mut
 /// The key of a line that is wrong only because its value has no quotes.
 fn unquoted(line: &str) -> Option<&str> {
     let (key, value) = line.split_once('=')?;
-    let (key, value) = (key.trim(), value.trim());
+    let key = key.trim();
+    let value = value.trim();
     let in_brackets = value.strip_prefix('[').and_then(|rest| rest.split_once(']'));
     let is_address = in_brackets.is_some_and(|(address, _)| address.parse::<Ipv6Addr>().is_ok());
     // Lists and tables may continue on the next line.

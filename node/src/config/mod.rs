@@ -82,7 +82,8 @@ pub struct Loaded {
 /// # Errors
 /// Every mistake found.
 pub fn load(inputs: &Inputs) -> Result<Loaded, ConfigErrors> {
-    let (mut found, mut values) = (Found::default(), BTreeMap::new());
+    let mut found = Found::default();
+    let mut values = BTreeMap::new();
     let home = inputs.env.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.as_str());
     let file_has_text = match &inputs.file {
         Some(path) => {

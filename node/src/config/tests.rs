@@ -188,8 +188,8 @@ fn a_broker_stands_in_front_of_a_database() {
     let loaded = |pairs: &[(&str, &str)]| {
         load(&Inputs { file: Some(empty.path().into()), env: env(pairs), ..Inputs::default() })
     };
-    let (database, broker) =
-        (("DATABASE_URL", "postgres://hub@db/hub"), ("RABBITMQ_URL", "amqp://hub:hunter2@mq/%2f"));
+    let database = ("DATABASE_URL", "postgres://hub@db/hub");
+    let broker = ("RABBITMQ_URL", "amqp://hub:hunter2@mq/%2f");
     let fine = loaded(&[database, broker, ("QUEUE_PREFIX", "shop")]).unwrap();
     assert!(!show(&fine).contains("hunter2") && show(&fine).contains("queue_prefix = \"shop\""));
     let alone = loaded(&[broker]).unwrap_err().to_string();
@@ -349,7 +349,8 @@ fn a_section_within_another_is_read_from_every_layer() {
         ..Inputs::default()
     };
     let loaded = load(&inputs).unwrap();
-    let (raft, rest) = (&loaded.config.raft_tls, &loaded.config.rest_tls);
+    let raft = &loaded.config.raft_tls;
+    let rest = &loaded.config.rest_tls;
     let all = [&raft.ca_file, &rest.cert_file, &rest.key_file, &raft.key_file];
     assert_eq!(all.map(|path| path.as_ref().unwrap().to_str().unwrap()), ["/a", "/b", "/c", "/d"]);
     assert!(show(&loaded).contains("[raft.tls]\nmode = \"off\"\n"));

@@ -107,7 +107,9 @@ impl DataFolder {
         let known = self.identity().filter(|identity| identity.node.is_some());
         match known.map(|identity| identity.store) {
             Some(before) if before != kind => {
-                let (folder, before, now) = (self.path.display(), before.describe(), kind.describe());
+                let folder = self.path.display();
+                let before = before.describe();
+                let now = kind.describe();
                 let detail = format!(
                     "the node of {folder} has its messages {before}; with this configuration they would be {now}"
                 );

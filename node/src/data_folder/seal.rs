@@ -54,7 +54,8 @@ pub(super) fn renew(folder: &Path) -> io::Result<()> {
 
 /// Whether there is a checksum of the current identity.
 fn counts(folder: &Path) -> io::Result<bool> {
-    let (identity, seal) = (folder.join(IDENTITY), folder.join(FILE));
+    let identity = folder.join(IDENTITY);
+    let seal = folder.join(FILE);
     Ok(identity.exists() && seal.exists() && written(&seal)? > written(&identity)?)
 }
 

@@ -67,7 +67,9 @@ async fn policies(admin: &Admin) -> Finding {
 
 /// One finding for each queue that cannot be used, or one for all if every queue is usable.
 async fn queues(admin: &mut Admin, options: &Options, services: &[ServiceName]) -> Vec<Finding> {
-    let (mut findings, mut made, mut waiting) = (Vec::new(), 0, 0_u64);
+    let mut findings = Vec::new();
+    let mut made = 0;
+    let mut waiting = 0_u64;
     for service in services {
         match admin.examine(service).await {
             Ok(queues) => {
@@ -83,7 +85,8 @@ async fn queues(admin: &mut Admin, options: &Options, services: &[ServiceName]) 
         }
     }
     if findings.is_empty() {
-        let (all, window) = (services.len(), options.window);
+        let all = services.len();
+        let window = options.window;
         let found = format!(
             "{made} of {all} services have their queue, each for up to {window} ids; {waiting} messages wait in them"
         );

@@ -43,7 +43,8 @@ impl Finding {
 
     /// The part works, but not as well as it should.
     fn degraded(part: &'static str, found: impl Into<String>, cure: impl Into<String>) -> Self {
-        let (found, cure) = (found.into(), Some(cure.into()));
+        let found = found.into();
+        let cure = Some(cure.into());
         Self { part, status: CheckStatus::Degraded.as_str(), found, cure, code: None }
     }
 

@@ -76,8 +76,8 @@ pub fn configured_key(config: &Config) -> Option<ClusterKey> {
         let written = forms.next()?;
         Some(forms.fold(written, ClusterKey::clean))
     };
-    let (other, secrets) =
-        (&config.raft.other_cluster_key, [&config.auth.secret_key, &config.auth.other_secret_key]);
+    let other = &config.raft.other_cluster_key;
+    let secrets = [&config.auth.secret_key, &config.auth.other_secret_key];
     let is_other = |secret: &Secret| other.as_ref().is_some_and(|other| other.expose() == secret.expose());
     let derived = secrets.map(|secret| key(secret, ClusterKey::derived));
     let (own, further) = match key(&config.raft.cluster_key, ClusterKey::new) {
@@ -149,7 +149,8 @@ mod tests {
     async fn accepts(called: &[(&str, &str)], caller: &[(&str, &str)]) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let ((called, answers), (caller, asks)) = (node(called), node(caller));
+        let (called, answers) = node(called);
+        let (caller, asks) = node(caller);
         let transport = answers.serve(listener, NodeId(1), (1, 1), &address);
         let seen = asks.contact().probe(&address).await;
         transport.shutdown().await;
@@ -167,7 +168,8 @@ mod tests {
             &[("SECRET_KEY", SECRET), ("CLUSTER_KEY", KEY)],
         ];
         for round in rounds.windows(2) {
-            let (before, after) = (round[0], round[1]);
+            let before = round[0];
+            let after = round[1];
             assert!(accepts(before, after).await && accepts(after, before).await, "{after:?}");
         }
         assert!(!accepts(rounds[3], rounds[0]).await, "whoever has only SECRET_KEY is no node any more");

@@ -181,7 +181,8 @@ impl Admission {
         let deadline = self.base.clock.instant() + DOUBT;
         loop {
             let peers = self.others(card).await;
-            let (mut doubtful, mut foreign) = (None, None);
+            let mut doubtful = None;
+            let mut foreign = None;
             let mut answers: FuturesUnordered<_> = peers.iter().map(|peer| self.greet(peer, card)).collect();
             while let Some(answer) = answers.next().await {
                 match answer {

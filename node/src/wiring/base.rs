@@ -61,7 +61,8 @@ impl Base {
             Arc::clone(&encryption.rest),
         )
         .map_err(metrics)?;
-        let (ids, database_id) = (Arc::new(Ids::new()), Arc::default());
+        let ids = Arc::new(Ids::new());
+        let database_id = Arc::default();
         let tracer = None;
         Ok(Self { config, settings, registry, clock, ids, tasks, database_id, encryption, tracer })
     }

@@ -27,8 +27,10 @@ pub(super) fn watch(base: &Base, transport: &Transport, groups: &Groups, identit
     if !identity.founder {
         return claimed;
     }
-    let (mut invitations, me) = (transport.invitations(), transport.node());
-    let (control, messages) = (groups.control.clone(), groups.messages.group.clone());
+    let mut invitations = transport.invitations();
+    let me = transport.node();
+    let control = groups.control.clone();
+    let messages = groups.messages.group.clone();
     let name = base.config.raft.cluster_name.clone().unwrap_or_default();
     base.tasks.once(KIND, |_| async move {
         while invitations.changed().await.is_ok() {

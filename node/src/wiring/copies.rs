@@ -43,7 +43,8 @@ impl Copiers<'_> {
             look_every: copier::LOOK,
             clock: self.base.time(),
         });
-        let (on_error, on_cancel) = (OnError::StopNode, OnCancel::Drop);
+        let on_error = OnError::StopNode;
+        let on_cancel = OnCancel::Drop;
         let kind = TaskKind { name, stage: Stage::Base, on_error, on_cancel };
         self.base.tasks.work(kind, copier);
     }

@@ -35,8 +35,10 @@ pub(super) fn watch_messages(
     group: &MessageGroup,
     store: &Arc<Store>,
 ) {
-    let (me, rooms) = (transport.node(), transport.rooms().clone());
-    let (group, store) = (group.clone(), Arc::clone(store));
+    let me = transport.node();
+    let rooms = transport.rooms().clone();
+    let group = group.clone();
+    let store = Arc::clone(store);
     watch(base, transport.rooms(), folder, move |_, _| {
         let room = store.room();
         let is_low = |node| if node == me { room > Room::Enough } else { rooms.is_low(node) };
@@ -150,7 +152,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_whose_messages_are_in_a_database_knows_when_its_disk_is_low() {
-        let (data, empty) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let data = tempfile::tempdir().unwrap();
+        let empty = tempfile::NamedTempFile::new().unwrap();
         let set = vec!["messages.min_free_disk=1000000GiB".to_owned()];
         let flags = ServeFlags { set, ..ServeFlags::default() }.overrides();
         let inputs = Inputs { file: Some(empty.path().into()), flags, ..Inputs::default() };

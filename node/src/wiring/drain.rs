@@ -71,8 +71,11 @@ pub fn watch(
     let rooms = transport.rooms().clone();
     let watched = Watched { node: transport.node(), state, room: rooms.own() };
     tasks.restarting(KIND, move |_| {
-        let (watched, groups, rooms) = (watched.clone(), groups.clone(), rooms.clone());
-        let (live, clock) = (Arc::clone(&live), Arc::clone(&clock));
+        let watched = watched.clone();
+        let groups = groups.clone();
+        let rooms = rooms.clone();
+        let live = Arc::clone(&live);
+        let clock = Arc::clone(&clock);
         async move {
             // A node that is low on space does not hand over to another one that is.
             let can_lead = |bar, heir| live(heir) && (bar == Bar::Drain || !rooms.is_low(heir));

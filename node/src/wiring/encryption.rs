@@ -40,7 +40,8 @@ impl Encryption {
     /// # Errors
     /// A file cannot be used.
     pub fn open(config: &Config) -> Result<Self, CodedError> {
-        let (raft, rest) = (&config.raft_tls, &config.rest_tls);
+        let raft = &config.raft_tls;
+        let rest = &config.rest_tls;
         Ok(Self {
             raft: port("raft.tls", raft.mode, Purpose::Peers, raft.files())?,
             rest: port("rest.tls", rest.mode, Purpose::Clients, rest.files())?,

@@ -37,7 +37,8 @@ fn process(socket: &TcpNetEntry) -> Option<Process> {
 }
 
 fn is_in_the_way(socket: &TcpNetEntry, address: SocketAddr) -> bool {
-    let (theirs, ours) = (socket.local_address, address);
+    let theirs = socket.local_address;
+    let ours = address;
     let meets = theirs.ip().to_canonical() == ours.ip().to_canonical()
         || theirs.ip().is_unspecified()
         || ours.ip().is_unspecified();

@@ -130,7 +130,8 @@ impl KeySets {
         }
         let verifier = Arc::clone(verifier);
         tasks.restarting(KIND, move |_| {
-            let (sets, verifier) = (self.clone(), Arc::clone(&verifier));
+            let sets = self.clone();
+            let verifier = Arc::clone(&verifier);
             async move {
                 sets.run(&verifier, complete).await;
                 Ok(())
@@ -140,7 +141,8 @@ impl KeySets {
 
     async fn run(&self, verifier: &Verifier, mut complete: bool) {
         let stamp = || self.config.auth.jwks_file.as_deref().and_then(stamp);
-        let (mut seen, mut age) = (stamp(), Duration::ZERO);
+        let mut seen = stamp();
+        let mut age = Duration::ZERO;
         loop {
             tokio::time::sleep(LOOK).await;
             age += LOOK;

@@ -401,7 +401,8 @@ fn keep_time(
     peers: &Peers,
     steered: &LedGroups,
 ) -> Result<(), CodedError> {
-    let (asker, members) = (peers.clone(), groups.state.clone());
+    let asker = peers.clone();
+    let members = groups.state.clone();
     base.tasks.once(kind("peers"), |_| async move {
         asker.run(move || members.borrow().members.keys().copied().collect()).await;
         Ok(())
@@ -438,7 +439,8 @@ fn follow_state(
     live: &Live,
     cache: &Cache,
 ) -> Result<(), CodedError> {
-    let (led, state) = (steered.clone(), groups.cluster.clone());
+    let led = steered.clone();
+    let state = groups.cluster.clone();
     drain::watch(&base.tasks, transport, state, led, Arc::clone(live), base.time());
     standstill::tell(base, groups.cluster.clone());
     let leadership = steered.control.followed.seen.clone();
@@ -508,7 +510,8 @@ mod tests {
             joined_at: Timestamp::EPOCH,
         };
         let fresh = Identity::joiner(1, StoreKind::Embedded);
-        let (founder, joiner) = (fresh.founding(7), fresh.admitted(7, NodeId(2), 1));
+        let founder = fresh.founding(7);
+        let joiner = fresh.admitted(7, NodeId(2), 1);
         let mut state = State::default();
         assert!(is_alone(&state, &founder) && !is_alone(&state, &joiner));
         state.members.insert(NodeId(1), member(NodeId(1)));

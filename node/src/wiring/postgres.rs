@@ -125,7 +125,9 @@ pub async fn open(
     slots: &Handle,
 ) -> Result<MessagePlane, CodedError> {
     let Database { url, home, found, standing } = database;
-    let (node, generation, room) = (transport.node(), transport.generation(), transport.rooms().own());
+    let node = transport.node();
+    let generation = transport.generation();
+    let room = transport.rooms().own();
     let seen = standing.subscribe();
     let copies = Copies {
         breakers: Arc::new(postgres::Copies::new(&url, generation, base.time()).map_err(refused)?),

@@ -52,7 +52,8 @@ pub(super) fn watch(
     let (found, known) = watch::channel(None);
     let found = Arc::new(found);
     base.tasks.restarting(KIND, move |_| {
-        let (scout, found) = (Arc::clone(&scout), Arc::clone(&found));
+        let scout = Arc::clone(&scout);
+        let found = Arc::clone(&found);
         async move {
             let mut last = None;
             loop {
@@ -101,7 +102,8 @@ struct Scout {
 impl Scout {
     async fn look(&self) -> Option<Check> {
         let state = self.state.borrow().clone();
-        let (cluster, me) = (state.cluster?, state.members.get(&self.node)?);
+        let cluster = state.cluster?;
+        let me = state.members.get(&self.node)?;
         if state.members.len() == 1 {
             let raft = &self.config.raft;
             let named: Vec<String> = raft.join.iter().chain(&raft.peers).map(HostPort::to_string).collect();
@@ -219,7 +221,8 @@ mod tests {
         let settings = Settings::new(load(&inputs).unwrap().config).unwrap();
         let base = Base::new(settings, HubClock::default()).unwrap();
         let joiner = |key: &[u8]| {
-            let (key, tls) = (ClusterKey::new(key), Arc::clone(&base.encryption.raft));
+            let key = ClusterKey::new(key);
+            let tls = Arc::clone(&base.encryption.raft);
             Joiner { key, tls, boot: base.random() }
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

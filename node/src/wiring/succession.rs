@@ -107,7 +107,8 @@ mod tests {
 
     /// The error for a node that no cluster admits as a new one.
     async fn refused(join: &[String]) -> String {
-        let (folder, empty) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let empty = tempfile::NamedTempFile::new().unwrap();
         let set = [
             "rest.listen=127.0.0.1:0",
             "raft.listen=127.0.0.1:0",

@@ -31,7 +31,9 @@ fn can_finish(state: &State) -> bool {
 pub(super) fn follow(base: &Base, groups: &Groups) {
     let (setting, mut by_itself) = watch::channel(false);
     base.settings.follow(|now| now.raft.finish_upgrades, move |wanted| _ = setting.send_replace(*wanted));
-    let (base, control, mut state) = (base.clone(), groups.proposals(), groups.cluster.clone());
+    let base = base.clone();
+    let control = groups.proposals();
+    let mut state = groups.cluster.clone();
     let mut messages = groups.messages.group.clone();
     base.tasks.clone().once(KIND, |_| async move {
         let mut formats = state.borrow().formats;

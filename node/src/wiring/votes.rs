@@ -24,8 +24,10 @@ const fn second_votes(two_nodes: bool, identity: &Identity) -> bool {
 pub(super) fn second_vote(base: &Base, groups: &Groups, identity: &Identity) -> Current<bool> {
     let wanted = base.config.raft.two_nodes;
     let votes = Current::from(second_votes(wanted, identity));
-    let (later, identity) = (votes.clone(), identity.clone());
-    let (control, messages) = (groups.control.clone(), groups.messages.group.clone());
+    let later = votes.clone();
+    let identity = identity.clone();
+    let control = groups.control.clone();
+    let messages = groups.messages.group.clone();
     let kind = TaskKind {
         name: "second_vote",
         stage: Stage::Base,

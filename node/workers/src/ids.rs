@@ -142,7 +142,8 @@ mod tests {
     fn request_ids_and_secrets_differ() {
         let ids = Ids::new();
         assert_ne!(ids.request_id(), ids.request_id());
-        let (mut a, mut b) = ([0; 32], [0; 32]);
+        let mut a = [0; 32];
+        let mut b = [0; 32];
         ids.secret(&mut a);
         ids.secret(&mut b);
         assert_ne!(a, b);

@@ -74,7 +74,8 @@ impl Targets {
 
     /// The places of all members. Each registration needs them, so they are parsed only after a change.
     fn places(&self) -> Arc<Vec<Places>> {
-        let (known, state) = (self.places.get(), self.members.borrow());
+        let known = self.places.get();
+        let state = self.members.borrow();
         if known.iter().map(|places| &places.of).eq(state.members.values()) {
             return known;
         }
@@ -86,7 +87,8 @@ impl Targets {
     pub fn follow_names(&self, tasks: &Tasks, resolver: Arc<dyn Resolver>) {
         let targets = self.clone();
         tasks.restarting(KIND, move |_| {
-            let (targets, resolver) = (targets.clone(), Arc::clone(&resolver));
+            let targets = targets.clone();
+            let resolver = Arc::clone(&resolver);
             async move {
                 loop {
                     targets.look_up(&*resolver).await;

@@ -72,7 +72,8 @@ impl<M: StateMachine> Clone for Group<M> {
 }
 
 async fn open_log(options: &GroupOptions) -> Result<(LogStore, oneshot::Receiver<()>), OpenError> {
-    let (dir, log) = (options.log_dir.clone(), options.log.clone());
+    let dir = options.log_dir.clone();
+    let log = options.log.clone();
     let opened = tokio::task::spawn_blocking(move || LogStore::open(&dir, &log)).await;
     opened.map_err(|error| OpenError::start(&options.name, error))?
 }
@@ -97,13 +98,15 @@ impl<M: StateMachine> Group<M> {
         let (log, log_closed) = open_log(&options).await?;
         let last = log.last();
         let parts = AdapterParts::new(Arc::clone(&metrics), options.copies_dir.clone(), log.fault());
-        let (running, members) = (Arc::clone(&parts.running), Arc::clone(&parts.members));
+        let running = Arc::clone(&parts.running);
+        let members = Arc::clone(&parts.members);
         let copy_apart = Arc::clone(&parts.copy_apart);
         let adapter = Adapter::open(Box::new(Encoded(machine)), parts).await;
         let (adapter, applied) =
             adapter.map_err(|source| OpenError::Io { path: options.copies_dir.clone(), source })?;
         check_reach(&options, &log, &applied)?;
-        let (log_handle, fault) = (log.handle(), log.fault());
+        let log_handle = log.handle();
+        let fault = log.fault();
         let overdue = watch::Sender::new(0);
         let raft = build(&options, transport, &metrics, overdue.subscribe(), log, adapter).await?;
         let hold = Arc::new(Hold::open(&options.log_dir, last)?);
@@ -305,7 +308,9 @@ impl<M: StateMachine> Core<M> {
         self.tasks.spawn(succession::run(Arc::clone(self)));
         self.tasks.spawn(Batcher::new(Arc::clone(self), items).run());
         self.tasks.spawn(trim::run(Arc::clone(self)));
-        let (core, handle, delay) = (Arc::downgrade(self), self.log.clone(), self.options.log.mark_delay);
+        let core = Arc::downgrade(self);
+        let handle = self.log.clone();
+        let delay = self.options.log.mark_delay;
         self.tasks.spawn(async move {
             if let Err(error) = handle.keep_mark(delay).await
                 && let Some(core) = core.upgrade()

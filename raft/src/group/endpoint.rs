@@ -92,8 +92,9 @@ fn full(rooms: &Rooms) -> Option<Status> {
 impl<M: StateMachine> Core<M> {
     /// Records contact with the leader when its request arrives, because the answer may have to wait for the disk.
     fn hear(&self) -> impl Fn(&AppendEntriesRequest<C>) + Send + 'static + use<M> {
-        let (servers, clock, heard) =
-            (self.raft.server_metrics(), Arc::clone(&self.clock), Arc::clone(&self.heard));
+        let servers = self.raft.server_metrics();
+        let clock = Arc::clone(&self.clock);
+        let heard = Arc::clone(&self.heard);
         move |request| {
             let known = servers.borrow_watched().vote;
             if request.vote.is_committed() && request.vote >= known {
@@ -174,7 +175,8 @@ impl<M: StateMachine> Endpoint for Core<M> {
         requests: BoxStream<'static, AppendEntriesRequest<C>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<C>, Status>> {
         let hear = self.hear();
-        let (rooms, at_end) = (self.transport.rooms().clone(), self.transport.rooms().clone());
+        let rooms = self.transport.rooms().clone();
+        let at_end = self.transport.rooms().clone();
         let hold = Arc::clone(&self.hold);
         let deposed = Arc::new(OnceLock::new());
         let was_deposed = Arc::clone(&deposed);

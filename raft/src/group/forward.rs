@@ -77,7 +77,8 @@ impl<M: StateMachine> Core<M> {
             self.doubt(batch, "the leader returned the wrong number of results");
             return;
         }
-        let (mut again, mut doubtful) = (Vec::new(), Vec::new());
+        let mut again = Vec::new();
+        let mut doubtful = Vec::new();
         for (pending, result) in batch.into_iter().zip(results) {
             match result.result {
                 Some(pb::proposal_result::Result::Reply(pb::Reply { index, reply })) => {

@@ -100,7 +100,8 @@ impl<C: Command> Lanes<C> {
 
     /// Takes the commands of the next entry, with their callers. Refuses groups that belong to another term.
     pub(super) fn cut(&mut self, term: u64) -> (Vec<Submitted<C>>, Vec<Caller>) {
-        let (mut submitted, mut callers) = (Vec::new(), Vec::new());
+        let mut submitted = Vec::new();
+        let mut callers = Vec::new();
         let mut bytes = 0;
         while bytes < ENTRY_BYTES
             && let Some(group) = self.together.pop_front()
@@ -192,7 +193,8 @@ mod tests {
     #[test]
     fn what_was_given_up_is_not_written() {
         let mut lanes = Lanes::new();
-        let (given_up, wanted) = (Arc::<Ticket>::default(), Arc::default());
+        let given_up = Arc::<Ticket>::default();
+        let wanted = Arc::default();
         assert!(given_up.cancel());
         lanes.push(together(given_up));
         lanes.push(together(wanted));
@@ -202,7 +204,8 @@ mod tests {
     #[test]
     fn a_follower_keeps_only_writes_that_it_may_forward() {
         let mut lanes = Lanes::new();
-        let ((own, _waits), (forwarded, mut ended)) = (one(false), one(true));
+        let (own, _waits) = one(false);
+        let (forwarded, mut ended) = one(true);
         lanes.push(forwarded);
         lanes.push(own);
         lanes.push(together(Arc::default()));

@@ -191,7 +191,8 @@ pub(super) async fn watch<M: StateMachine>(core: Arc<Core<M>>, reported: watch::
     let patience = patience(core.options.profile);
     let mut servers = core.raft.server_metrics();
     let mut applied = core.applied.clone();
-    let (mut seen, mut since) = (Leadership::default(), core.clock.instant());
+    let mut seen = Leadership::default();
+    let mut since = core.clock.instant();
     loop {
         // The timer fires about a hundred times a second, which would keep an idle node busy.
         core.raft.allow_ticks(!core.leads_alone());
@@ -273,7 +274,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_leader_without_other_members_rests_until_one_joins() {
         let dir = tempfile::tempdir().unwrap();
-        let ((leader, here), (other, there)) = (transport(1).await, transport(2).await);
+        let (leader, here) = transport(1).await;
+        let (other, there) = transport(2).await;
         let follower = Arc::new(Follower { takes_entries: true, ..Follower::default() });
         other.inner.register(&"toys".into(), Arc::clone(&follower) as Arc<dyn Endpoint>);
         let (machine, _) = MemoryOptions { dir: dir.path().join("state") }.build::<Toy>().unwrap();

@@ -19,7 +19,8 @@ use crate::type_config::NodeAddr;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gets_a_copy_once_the_log_has_grown_too_large() {
     let dir = tempfile::tempdir().unwrap();
-    let ((leader, here), (follower, there)) = (transport(1).await, transport(2).await);
+    let (leader, here) = transport(1).await;
+    let (follower, there) = transport(2).await;
     let stuck = Arc::new(Follower::default());
     follower.inner.register(&"toys".into(), Arc::clone(&stuck) as Arc<dyn Endpoint>);
     let mut options = GroupOptions::new("toys", dir.path().join("toys"));

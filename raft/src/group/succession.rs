@@ -71,7 +71,8 @@ impl<M: StateMachine> Core<M> {
         let mut next = begin + TURN * u32::try_from(turn).unwrap_or(u32::MAX);
         let mut term = self.leadership_now().term;
         loop {
-            let (now, known) = (self.clock.instant(), self.leadership_now());
+            let now = self.clock.instant();
+            let known = self.leadership_now();
             let led = known.leader.is_some_and(|leader| leader != old);
             if led
                 || now >= begin + LIMIT

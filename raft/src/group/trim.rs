@@ -65,7 +65,8 @@ fn next(last: Option<u64>) -> u64 {
 }
 
 fn steps(reach: Reach, large: Large, options: &GroupOptions) -> Steps {
-    let (first, covered) = (next(reach.purged), next(reach.checkpoint));
+    let first = next(reach.purged);
+    let covered = next(reach.checkpoint);
     let lacked = reach.lacked.unwrap_or(u64::MAX);
     let end = |files: Option<Surplus>| next(files.map(|files| files.last));
     let for_space = end(large.shortfall).min(if large.is_disk_spent { covered } else { u64::MAX });
@@ -170,7 +171,8 @@ mod tests {
     }
 
     fn reach(purged: u64, checkpoint: u64) -> Reach {
-        let (purged, checkpoint) = (Some(purged), Some(checkpoint));
+        let purged = Some(purged);
+        let checkpoint = Some(checkpoint);
         Reach { purged, checkpoint, applied: Some(1_000), lacked: None }
     }
 

@@ -277,7 +277,8 @@ pub(super) struct Synced {
 impl raft_log::Callback for Synced {
     #[expect(clippy::disallowed_methods, reason = "measures how long the disk takes")]
     fn send(mut self, result: io::Result<()>) {
-        let (end, started) = (self.end, self.started);
+        let end = self.end;
+        let started = self.started;
         self.end(|shared, batch| {
             let result =
                 result.and_then(|()| shared.recent().map_or(Ok(()), |mut recent| recent.finish(end)));

@@ -187,7 +187,8 @@ impl Tail {
 fn record(file: &[u8]) -> Option<(u64, &[u8])> {
     let (head, rest) = file.split_at_checked(HEADER)?;
     let number = |at: usize| Some(u64::from_be_bytes(head.get(at..at + 8)?.try_into().ok()?));
-    let (from, length) = (number(8)?, usize::try_from(number(16)?).ok()?);
+    let from = number(8)?;
+    let length = usize::try_from(number(16)?).ok()?;
     let bytes = rest.get(..length)?;
     (header(from, bytes) == head).then_some((from, bytes))
 }

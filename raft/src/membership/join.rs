@@ -162,7 +162,8 @@ impl Joiner {
     /// See [`JoinError`].
     pub async fn join(&self, peer: &str, card: &Card, limit: Duration) -> Result<Joined, JoinError> {
         let asked = tokio::time::timeout(limit, async {
-            let (node, cluster) = (card.node.unwrap_or_default(), card.cluster.unwrap_or(0));
+            let node = card.node.unwrap_or_default();
+            let cluster = card.cluster.unwrap_or(0);
             let channel =
                 joiner_channel(peer, (&self.key, &self.tls), node, self.boot, (cluster, card.generation))
                     .await?;

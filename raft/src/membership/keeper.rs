@@ -173,7 +173,8 @@ impl<M: StateMachine> Keeper<M> {
         let [steady_control, steady_messages] = steady;
         let control = facts(&self.control, state, steady_control).and_then(|facts| {
             let wanted = facts.members.keys().filter(|id| !nodes.superseded.contains(id)).copied().collect();
-            let (quiet, silent) = (nodes.quiet.clone(), nodes.gone.clone());
+            let quiet = nodes.quiet.clone();
+            let silent = nodes.gone.clone();
             next(&Facts { wanted, quiet, silent, two_nodes: *self.options.two_nodes.get(), ..facts })
         });
         let messages = self.messages.as_ref().and_then(|group| {
@@ -413,7 +414,8 @@ mod tests {
     #[test]
     fn a_change_of_voters_that_was_left_half_done_is_completed() {
         let nodes: BTreeMap<u64, NodeAddr> = (1..=4).map(|id| (id, NodeAddr::default())).collect();
-        let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 4]));
+        let old = BTreeSet::from([1, 2, 3]);
+        let new = BTreeSet::from([1, 2, 4]);
         let half_done = Membership::new(vec![old, new.clone()], nodes.clone()).unwrap();
         assert_eq!(rest(&half_done), Some(Change::Voters(new.clone())));
         assert_eq!(rest(&Membership::new(vec![new], nodes).unwrap()), None);

@@ -42,7 +42,8 @@ mod tests {
         let begin = Instant::now();
         let at = |seconds| begin + Duration::from_secs(seconds);
         let ten = Duration::from_secs(10);
-        let (all, well) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2]));
+        let all = BTreeSet::from([1, 2, 3]);
+        let well = BTreeSet::from([1, 2]);
         let mut silence = Silence::default();
         silence.look(at(0), &all, &well);
         silence.look(at(9), &all, &well);

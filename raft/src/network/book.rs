@@ -82,7 +82,8 @@ mod tests {
 
     #[test]
     fn what_a_node_says_holds_until_the_state_changes() {
-        let (book, node) = (Book::default(), NodeId(3));
+        let book = Book::default();
+        let node = NodeId(3);
         let at = |address: &str| assert_eq!(book.address(node).as_deref(), Some(address));
         book.hint(node, "old:1");
         assert!(!book.write(node, "old:1"));

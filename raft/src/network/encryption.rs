@@ -127,7 +127,8 @@ mod tests {
     fn a_node_that_spoke_plain_is_asked_for_more_after_a_while_or_when_it_was_away() {
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
         let begin = Instant::now();
-        let (node, known) = (NodeId(2), allowing());
+        let node = NodeId(2);
+        let known = allowing();
         let at = |seconds| begin + Duration::from_secs(seconds);
         assert!(!known.plain_lately(node, at(0)));
         known.met(node, Spoken::Plain, at(0));

@@ -186,8 +186,10 @@ impl Hello {
             2 => Purpose::Joiner,
             _ => return Err(Refusal::Protocol),
         };
-        let (from, to) = (NodeId(bytes.get_u64()), NodeId(bytes.get_u64()));
-        let (boot, cluster) = (bytes.get_u128(), bytes.get_u128());
+        let from = NodeId(bytes.get_u64());
+        let to = NodeId(bytes.get_u64());
+        let boot = bytes.get_u128();
+        let cluster = bytes.get_u128();
         Ok((Self { purpose, from, to, boot, cluster, generation: bytes.get_u64() }, form))
     }
 }
@@ -251,7 +253,8 @@ pub(super) async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         stream.read_exact(&mut bytes).await?;
         let (hello, form) = Hello::decode(&bytes)?;
         let may_ask_again = form == Form::Written && key.has_clean();
-        let (key, mine) = (key.own(form), nonce()?);
+        let key = key.own(form);
+        let mine = nonce()?;
         let mut transcript = BytesMut::from(bytes.as_slice());
         transcript.put_slice(binding);
         transcript.put_slice(&mine);
@@ -289,7 +292,8 @@ mod tests {
     use super::*;
 
     fn hello() -> Hello {
-        let (from, to) = (NodeId(2), NodeId(1));
+        let from = NodeId(2);
+        let to = NodeId(1);
         Hello { purpose: Purpose::Member, from, to, boot: 7, cluster: 9, generation: 1 }
     }
 
@@ -299,7 +303,8 @@ mod tests {
         verdict: Result<(), Refusal>,
     ) -> (Result<(), HandshakeError>, Result<Hello, HandshakeError>) {
         let (mut left, mut right) = tokio::io::duplex(1_024);
-        let (caller, server) = (ClusterKey::new(caller.as_bytes()), ClusterKey::new(server.as_bytes()));
+        let caller = ClusterKey::new(caller.as_bytes());
+        let server = ClusterKey::new(server.as_bytes());
         let hello = hello();
         let call = async move { call(&mut left, (&caller, Form::Written), &hello, b"").await };
         let answer = async move { answer(&mut right, &server, b"", |_| verdict).await };
@@ -353,8 +358,9 @@ mod tests {
     #[tokio::test]
     async fn a_key_that_was_written_with_more_around_it_is_the_same() {
         let key = |text: &str| ClusterKey::new(text.as_bytes());
-        let (clean, quoted, ended) =
-            (key("key"), key("'key'").clean(key("key")), key("key\r").clean(key("key")));
+        let clean = key("key");
+        let quoted = key("'key'").clean(key("key"));
+        let ended = key("key\r").clean(key("key"));
         // An earlier version knows only the written form.
         let earlier = key("'key'");
         for (caller, server, form) in [
@@ -388,7 +394,8 @@ mod tests {
     #[tokio::test]
     async fn a_proof_cannot_be_handed_on_to_another_connection() {
         let (mut left, mut right) = tokio::io::duplex(1_024);
-        let (key, hello) = (ClusterKey::new(b"key"), hello());
+        let key = ClusterKey::new(b"key");
+        let hello = hello();
         let (called, answered) = tokio::join!(
             call(&mut left, (&key, Form::Written), &hello, b"one connection"),
             answer(&mut right, &key, b"another", |_| Ok(()))

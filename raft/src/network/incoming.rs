@@ -80,7 +80,8 @@ pub(super) async fn accept(
             tracing::warn!("too many unauthenticated connections, closing one");
             continue;
         };
-        let (transport, proven) = (Arc::clone(&transport), proven.clone());
+        let transport = Arc::clone(&transport);
+        let proven = proven.clone();
         transport.tasks.clone().spawn(async move {
             match prove(&transport, stream).await {
                 Ok(stream) => drop(proven.send(Ok(stream)).await),
@@ -115,7 +116,8 @@ async fn prove(transport: &Arc<Inner>, stream: TcpStream) -> Result<PeerStream, 
     let tls = &transport.encryption.tls;
     let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await;
     let mut stream = accepted.map_err(|_| HandshakeError::Timeout)??;
-    let (binding, spoken) = (stream.binding()?, stream.spoken());
+    let binding = stream.binding()?;
+    let spoken = stream.spoken();
     let mut entered = None;
     let judge = |hello: &handshake::Hello| {
         if !tls.mode().takes(spoken) {

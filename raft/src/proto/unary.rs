@@ -138,7 +138,8 @@ macro_rules! unary_service {
             }
 
             fn call(&mut self, request: tonic::codegen::http::Request<tonic::body::Body>) -> Self::Future {
-                let (server, uri) = (self.clone(), request.uri().clone());
+                let server = self.clone();
+                let uri = request.uri().clone();
                 Box::pin(async move { Ok(unary::serve(request, |request| server.answer(uri.path(), request)).await) })
             }
         }
@@ -156,7 +157,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_of_a_later_version_is_unimplemented() {
-        let ((one, _), (_two, address)) = (transport(1).await, transport(2).await);
+        let (one, _) = transport(1).await;
+        let (_two, address) = transport(2).await;
         one.set_address(NodeId(2), &address);
         let client = one.inner.calls(NodeId(2));
         assert_eq!(client.status(crate::proto::StatusRequest {}).await.unwrap().node, 2);

@@ -109,7 +109,8 @@ impl Adapter {
 
     /// Converts an entry for the machine. A membership change takes effect here.
     fn take(&mut self, entry: type_config::Entry, wanted: bool) -> EncodedEntry {
-        let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
+        let index = entry.log_id.index();
+        let term = entry.log_id.committed_leader_id().term;
         let commands = match entry.payload {
             Payload::Blank => None,
             Payload::Membership(membership) => {

@@ -172,7 +172,9 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
         if is_newest || self.is_closed || self.mark.opaque.is_empty() {
             return Ok(std::future::ready(Ok(saved.clone())).boxed());
         }
-        let (dir, mark, machine) = (Arc::clone(&self.dir), self.mark.clone(), self.machine.clone());
+        let dir = Arc::clone(&self.dir);
+        let mark = self.mark.clone();
+        let machine = self.machine.clone();
         let write = blocking("checkpoint", move || {
             durable::write_durably(&dir, FILE, &files::encode(&mark, &machine.encode()))?;
             *saved = Some(mark);
@@ -185,7 +187,8 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
         &mut self,
         dir: &Path,
     ) -> impl Future<Output = Result<SnapshotFile, StateMachineError>> + Send + 'static + use<M> {
-        let (mark, machine) = (self.mark.clone(), self.machine.clone());
+        let mark = self.mark.clone();
+        let machine = self.machine.clone();
         let path = dir.join(format!("export-{}", NEXT_COPY.fetch_add(1, Ordering::Relaxed)));
         blocking("export", move || {
             let bytes = files::encode(&mark, &machine.encode());
@@ -195,7 +198,8 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
     }
 
     async fn install(&mut self, file: SnapshotFile) -> Result<(), StateMachineError> {
-        let (dir, mut saved) = (Arc::clone(&self.dir), Arc::clone(&self.saved).lock_owned().await);
+        let dir = Arc::clone(&self.dir);
+        let mut saved = Arc::clone(&self.saved).lock_owned().await;
         let read = blocking("install", move || {
             let Some(bytes) = durable::read(&file.path)? else {
                 return Err(io::Error::from(io::ErrorKind::NotFound));

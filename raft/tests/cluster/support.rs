@@ -179,7 +179,8 @@ impl Node {
     }
 
     async fn open(plan: Plan, listener: TcpListener, boot: u128) -> Self {
-        let (node, version) = (plan.card.node.unwrap(), "0.1.0".into());
+        let node = plan.card.node.unwrap();
+        let version = "0.1.0".into();
         let options = TransportOptions {
             key: key(),
             cluster: *CLUSTER,

@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_limit_is_divided_among_the_live_nodes() {
-        let (clock, live) = (clock(), Arc::new(AtomicUsize::new(3)));
+        let clock = clock();
+        let live = Arc::new(AtomicUsize::new(3));
         let seen = Arc::clone(&live);
         let cache = LocalCache::new(clock.clone(), Arc::new(move || seen.load(Ordering::SeqCst)));
         assert!(taken(&cache, &ask("a", 3)));

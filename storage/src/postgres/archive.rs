@@ -43,7 +43,9 @@ pub(super) async fn write(
     ended: &[Arc<Transaction>],
     deadline: Instant,
 ) -> Result<(), StoreError> {
-    let (mut ids, mut ends, mut records) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut ends = Vec::new();
+    let mut records = Vec::new();
     for row in ended.iter().flat_map(|transaction| ArchiveRow::all_of(transaction)) {
         ids.push(row.id.0);
         ends.push(row.ended_at.as_millis());

@@ -40,7 +40,8 @@ pub(super) fn insert(records: &[Record], letters: Letters) -> Query<'static, Pos
     let texts = |of: fn(&Record) -> &str| -> Vec<String> {
         records.iter().map(|record| letters.shown(of(record)).into_owned()).collect()
     };
-    let (actors, actions) = (texts(|record| &record.actor), texts(|record| &record.action));
+    let actors = texts(|record| &record.actor);
+    let actions = texts(|record| &record.action);
     let targets = texts(|record| &record.target);
     let reasons: Vec<Option<String>> =
         records.iter().map(|record| Some(letters.shown(record.reason.as_deref()?).into_owned())).collect();

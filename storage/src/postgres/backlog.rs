@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn parts_are_not_shared_and_are_left_in_time() {
         let parts = Parts::new(7);
-        let (one, other) = (parts.take(), parts.take());
+        let one = parts.take();
+        let other = parts.take();
         assert_ne!(one.number, other.number);
         let first = one.number;
         parts.put(one);

@@ -71,7 +71,8 @@ fn int(number: u32) -> i32 {
 
 /// The fields that have no column of their own.
 fn metadata(copy: &BreakerCopy) -> Value {
-    let (record, config) = (&*copy.record, &copy.config);
+    let record = &*copy.record;
+    let config = &copy.config;
     let (opened_at, votes) = match &record.phase {
         Phase::Closed(closed) => (None, closed.votes.len()),
         Phase::Open { opened_at, .. } | Phase::HalfOpen { opened_at, .. } => (Some(*opened_at), 0),

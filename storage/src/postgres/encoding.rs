@@ -42,7 +42,8 @@ impl Node {
         let url = SecretString::from(place.url().to_owned());
         prepare(&url, deadline()).await.unwrap();
         PgConnection::connect(place.url()).await.unwrap().execute(LATIN1).await.unwrap();
-        let (slots, ids) = (Arc::new(TestSlots::default()), Arc::new(Ids::default()));
+        let slots = Arc::new(TestSlots::default());
+        let ids = Arc::new(Ids::default());
         let ports = Ports {
             node: NodeId(1),
             clock: Arc::new(RealClock),
@@ -74,7 +75,8 @@ impl Node {
 async fn a_text_that_it_cannot_store_fails_only_its_own_message() {
     let node = Node::start().await;
     node.slots.grant(&target(), 100);
-    let (plain, foreign) = (|| node.message("für"), || node.message("日本"));
+    let plain = || node.message("für");
+    let foreign = || node.message("日本");
     assert_eq!(node.accept(vec![foreign()], AcceptMode::Each).await, [false]);
     assert_eq!(node.accept(vec![plain(), foreign(), plain()], AcceptMode::Atomic).await, [false; 3]);
     assert_eq!(node.slots.free(&target()), 100, "the slots of what was refused are free");

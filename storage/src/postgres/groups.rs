@@ -63,12 +63,14 @@ pub(super) async fn dead_groups(
     deadline: Instant,
 ) -> Result<DeadGroups, Fault> {
     let during = "grouping dead letters";
-    let (most, visible_to) = (i64::from(most), visible_to.map(ServiceName::as_str));
+    let most = i64::from(most);
+    let visible_to = visible_to.map(ServiceName::as_str);
     let groups = || match target {
         None => sqlx::query(ALL).bind(most).bind(visible_to),
         Some(target) => sqlx::query(OF_TARGET).bind(most).bind(visible_to).bind(target.as_str()),
     };
-    let (link, before) = (&inner.reads, inner.ports.clock.moment());
+    let link = &inner.reads;
+    let before = inner.ports.clock.moment();
     let groups = link.read(during, deadline, groups).await?;
     let after = inner.ports.clock.moment();
     let more = || match target {

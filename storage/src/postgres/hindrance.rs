@@ -84,7 +84,8 @@ fn describe(row: &PgRow) -> sqlx::Result<String> {
         return Ok(format!("the table {relation} is locked"));
     };
     let text = |column: &str| row.try_get::<Option<String>, _>(column).map(Option::unwrap_or_default);
-    let (user, program) = (text("usename")?, text("application_name")?);
+    let user = text("usename")?;
+    let program = text("application_name")?;
     let mut told = format!("the table {relation} is locked by session {session} of {user:?}");
     if !program.is_empty() {
         told.push_str(&format!(" ({program})"));

@@ -137,7 +137,8 @@ async fn park(inner: &Inner, ids: Vec<Uuid>, deadline: Instant) -> bool {
 /// Passes released messages to the broker, or signals them to the dispatchers of this and other nodes.
 async fn hand_over(inner: &Inner, gone: Vec<Gone>, deadline: Instant) {
     let now = inner.ports.clock.now();
-    let (mut due, mut later) = (Vec::new(), None::<Timestamp>);
+    let mut due = Vec::new();
+    let mut later = None::<Timestamp>;
     for one in gone.into_iter().filter(|one| !one.dropped) {
         inner.loads.add(&one.message.target, Load { depth: 1, bytes: one.bytes });
         if one.wait.is_zero() {

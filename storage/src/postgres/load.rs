@@ -215,7 +215,8 @@ mod tests {
 
     #[test]
     fn with_another_limit_of_age_each_target_is_looked_at_again() {
-        let (loads, now) = (Loads::default(), Timestamp::EPOCH);
+        let loads = Loads::default();
+        let now = Timestamp::EPOCH;
         let target: ServiceName = "target".parse().unwrap();
         let limits = |age| BacklogLimits { age: Some(Duration::from_secs(age)), ..BacklogLimits::NONE };
         loads.add(&target, Load { depth: 1, bytes: 1 });

@@ -121,7 +121,8 @@ async fn look(connection: &mut PgConnection, when: &str) -> Vec<String> {
         let mut scans = 0;
         walk(&plan, &mut |node| {
             let of = |key: &str| node.get(key).and_then(Value::as_str).unwrap_or_default();
-            let (kind, index) = (of("Node Type"), of("Index Name"));
+            let kind = of("Node Type");
+            let index = of("Index Name");
             // A null argument may exclude every partition.
             scans += usize::from(node.get("Subplans Removed").is_some());
             if kind.starts_with("Gather") {
@@ -167,7 +168,8 @@ async fn claims_are_read_once_for_all_targets() {
     connection.execute(ALL_CLAIMED).await.unwrap();
     connection.execute(pool::SESSION).await.unwrap();
     let plan = explain(&mut connection, backlog::ALL).await;
-    let (mut once, mut for_each) = (0, 0);
+    let mut once = 0;
+    let mut for_each = 0;
     walk(&plan, &mut |node| {
         let reads_claims = |node: &Value| usize::from(node["Index Name"] == "deliveries_lease");
         once += reads_claims(node);
@@ -194,7 +196,8 @@ const FEW_TARGETS: &str = "SELECT hub_make_partitions(now(), now()); \
 /// Filters of lists, each with the index that it has to use.
 fn lists() -> Vec<(Filter, &'static str)> {
     let service: ServiceName = "a".parse().unwrap();
-    let (target, sender) = (Some(service.clone()), Some(service));
+    let target = Some(service.clone());
+    let sender = Some(service);
     let of =
         |status, target: &Option<ServiceName>| Filter { status, target: target.clone(), ..Filter::default() };
     vec![

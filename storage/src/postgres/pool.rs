@@ -252,7 +252,8 @@ impl Pool {
         if !self.may_log_in() {
             return false;
         }
-        let (now, has_some) = (self.now(), self.has_some());
+        let now = self.now();
+        let has_some = self.has_some();
         let mut state = self.state.lock();
         let Some(trouble) = state.trouble.as_mut().filter(|trouble| trouble.full) else { return true };
         let may = now.saturating_duration_since(trouble.at) >= GIVEN_UP;

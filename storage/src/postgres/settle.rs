@@ -152,7 +152,8 @@ fn give_back_query<'q>(
     settlements.iter().for_each(|settlement| columns.push(settlement, letters));
     // Without an attempt to record, the statement expects the time of the claim in this column.
     columns.started = since.unwrap_or(columns.started);
-    let (mut waits, mut counted) = (Vec::new(), Vec::new());
+    let mut waits = Vec::new();
+    let mut counted = Vec::new();
     for settlement in settlements {
         let retry = match &settlement.outcome {
             SettleOutcome::RetryAt { at, counted } => Some((at.since(now), *counted)),

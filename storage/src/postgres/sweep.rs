@@ -154,7 +154,8 @@ async fn run(
 
 /// Deletes old messages; returns how many. The next call continues where this one stopped.
 async fn prune(inner: &Inner, retention: i64, most: i64, deadline: Instant) -> Result<u64, Fault> {
-    let (now, up_to) = (inner.ports.clock.now(), &inner.pruned_up_to);
+    let now = inner.ports.clock.now();
+    let up_to = &inner.pruned_up_to;
     let (pruned, at, recent) = prune_after(inner, up_to.next(now), retention, most, deadline).await?;
     up_to.stopped(at, recent, now);
     let left = most.saturating_sub_unsigned(pruned);
@@ -230,7 +231,8 @@ mod tests {
 
     #[test]
     fn dead_letters_are_passed_again_only_now_and_then() {
-        let (search, start) = (PrunedUpTo::default(), Timestamp::EPOCH);
+        let search = PrunedUpTo::default();
+        let start = Timestamp::EPOCH;
         let after = |seconds| start.plus(Duration::from_secs(seconds));
         let id = Uuid::from_u128;
         assert_eq!(search.next(start), Uuid::nil());
@@ -247,7 +249,9 @@ mod tests {
 
     #[test]
     fn a_second_search_runs_ahead_until_the_first_has_caught_up() {
-        let (search, now, id) = (PrunedUpTo::default(), Timestamp::EPOCH, Uuid::from_u128);
+        let search = PrunedUpTo::default();
+        let now = Timestamp::EPOCH;
+        let id = Uuid::from_u128;
         search.stopped(Some(id(2)), id(50), now);
         assert_eq!(search.ahead(id(50)), Some(id(50)));
         search.stopped_ahead(Some(id(60)));

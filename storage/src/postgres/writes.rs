@@ -282,7 +282,8 @@ mod tests {
         assert!(writes.have_caught_up(at(71_000)), "a short outage needs little time");
 
         let full = || {
-            let (code, reason) = ("53100".to_owned(), "No space left".to_owned());
+            let code = "53100".to_owned();
+            let reason = "No space left".to_owned();
             Err(Fault::Refused { during: "writing messages", code, reason })
         };
         writes.ended(&full(), at(80_000));

@@ -113,7 +113,8 @@ impl Admin {
 
     fn queues(&self, service: &ServiceName, work: Option<Depth>, dead: Option<Depth>) -> Queues {
         let name = |kind| self.options.prefix.queue(kind, service);
-        let (work_name, dead_name) = (name(Kind::Work), name(Kind::Dead));
+        let work_name = name(Kind::Work);
+        let dead_name = name(Kind::Dead);
         Queues { service: service.clone(), work_name, work, dead_name, dead }
     }
 

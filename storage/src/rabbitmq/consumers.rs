@@ -133,9 +133,10 @@ impl Consumers {
             }
             let old = active.and_then(|active| shift.lines.end(active.line));
             let wish = wish.map(|prefetch| (shift.lines.number(), prefetch));
-            let (connection, topology) = (Arc::clone(&shift.connection), Arc::clone(&shift.topology));
-            let (common, queue) =
-                (shift.lines.common(), self.shared.options.prefix.queue(Kind::Work, &target));
+            let connection = Arc::clone(&shift.connection);
+            let topology = Arc::clone(&shift.topology);
+            let common = shift.lines.common();
+            let queue = self.shared.options.prefix.queue(Kind::Work, &target);
             shift.changing.insert(target.clone());
             let change = async move {
                 let changed = async {
@@ -217,7 +218,8 @@ impl Consumers {
             shared.gate.consumed(target, 1);
             return shift.lines.acknowledge(tag);
         };
-        let (count, now) = (bundle.count(), shared.now());
+        let count = bundle.count();
+        let now = shared.now();
         shared.metrics.consumed.inc_by(count.into());
         shared.gate.consumed(target, count);
         let tag = shift.lines.opened(line, delivery.delivery_tag, count);
@@ -252,7 +254,8 @@ impl Consumers {
         for unwanted in shared.shelves.unwanted(shared.now(), shared.options.patience) {
             let Unwanted { target, ids, tags } = unwanted;
             shared.metrics.parked.inc_by(ids.len() as u64);
-            let (shared, rows) = (Arc::clone(shared), Arc::clone(&self.rows));
+            let shared = Arc::clone(shared);
+            let rows = Arc::clone(&self.rows);
             let chore = async move {
                 // Acknowledge in any case: a row that could not be parked becomes overdue sooner or later.
                 match rows.park(ids).await {

@@ -201,7 +201,8 @@ mod tests {
 
     #[test]
     fn a_full_window_lets_nothing_in_until_something_is_consumed_or_seen() {
-        let (gate, a) = (Gate::new(2), name("a"));
+        let gate = Gate::new(2);
+        let a = name("a");
         gate.set_open(true);
         assert!(gate.enter(&a) && gate.enter(&a) && !gate.enter(&a));
         assert!(gate.enter(&name("b")));
@@ -217,7 +218,8 @@ mod tests {
 
     #[test]
     fn what_is_new_leaves_room_for_what_is_parked() {
-        let (gate, a) = (Gate::new(4), name("a"));
+        let gate = Gate::new(4);
+        let a = name("a");
         gate.set_open(true);
         gate.note_parked(&a);
         assert!(gate.enter(&a) && gate.enter(&a) && !gate.enter(&a));
@@ -228,7 +230,8 @@ mod tests {
 
     #[test]
     fn a_refusal_fills_the_window() {
-        let (gate, a) = (Gate::new(5), name("a"));
+        let gate = Gate::new(5);
+        let a = name("a");
         gate.set_open(true);
         assert!(gate.enter(&a));
         gate.refused(&a, 1);
@@ -239,7 +242,8 @@ mod tests {
 
     #[test]
     fn a_new_connection_starts_without_known_queue_depths() {
-        let (gate, a) = (Gate::new(1), name("a"));
+        let gate = Gate::new(1);
+        let a = name("a");
         gate.set_open(true);
         assert!(gate.enter(&a));
         gate.arrived(&a, 1);
@@ -253,9 +257,11 @@ mod tests {
         /// In any sequence of events, the gate admits no more than fit besides those pending and queued.
         #[test]
         fn never_more_than_the_limit(ops in prop::collection::vec((0..5_u8, 0..8_u32), 0..200)) {
-            let (gate, a) = (Gate::new(6), name("a"));
+            let gate = Gate::new(6);
+            let a = name("a");
             gate.set_open(true);
-            let (mut pending, mut queued) = (0_u32, 0_u32);
+            let mut pending = 0_u32;
+            let mut queued = 0_u32;
             for (op, number) in ops {
                 match op {
                     0 => {

@@ -144,7 +144,8 @@ mod tests {
     use super::*;
 
     fn outgoing(id: u128, target: &str, priority: u8) -> Outgoing {
-        let (id, priority) = (MessageId(Uuid::from_u128(id)), Priority::new(priority).unwrap());
+        let id = MessageId(Uuid::from_u128(id));
+        let priority = Priority::new(priority).unwrap();
         Outgoing { id, target: target.parse().unwrap(), priority }
     }
 

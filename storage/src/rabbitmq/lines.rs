@@ -100,7 +100,8 @@ async fn begin(channel: &Channel, queue: &str, line: u64, prefetch: u16) -> Resu
     // This applies to consumers created after it on the channel.
     let set = channel.basic_qos(prefetch, BasicQosOptions::default()).await;
     set.map_err(|source| Error::with_queue("read from", queue, source))?;
-    let (tag, options) = (tag(line).into(), BasicConsumeOptions::default());
+    let tag = tag(line).into();
+    let options = BasicConsumeOptions::default();
     let made = channel.basic_consume(queue.into(), tag, options, FieldTable::default()).await;
     made.map_err(|source| Error::with_queue("read from", queue, source))
 }

@@ -54,7 +54,8 @@ impl Parking {
     fn begin(&mut self) {
         let count = self.refused.len().min(STEP);
         let rows: Vec<_> = self.refused.drain(..count).collect();
-        let (shared, store) = (Arc::clone(&self.shared), Arc::clone(&self.rows));
+        let shared = Arc::clone(&self.shared);
+        let store = Arc::clone(&self.rows);
         self.errand.begin(async move {
             let (targets, ids): (BTreeSet<_>, Vec<_>) = rows.iter().cloned().unzip();
             match store.park(ids).await {

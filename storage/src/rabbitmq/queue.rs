@@ -51,7 +51,8 @@ impl Queue {
 
     fn take(&self, wants: Vec<Want>) -> (Vec<Wanted>, HashMap<MessageId, Taken>) {
         let now = self.shared.now();
-        let (mut wanted, mut taken) = (Vec::new(), HashMap::new());
+        let mut wanted = Vec::new();
+        let mut taken = HashMap::new();
         for want in wants {
             let found = self.shared.shelves.take(&want.target, want.count, now);
             if found.len() < want.count as usize && self.shared.gate.has_parked(&want.target) {

@@ -100,7 +100,8 @@ impl Sender {
         self.topology.ensure(kind, target).await?;
         self.published.inc_by(letter.count().into());
         let options = BasicPublishOptions { mandatory: true, ..BasicPublishOptions::default() };
-        let (body, properties) = (letter.content.body(), letter.content.properties());
+        let body = letter.content.body();
+        let properties = letter.content.properties();
         let sent =
             self.channel.basic_publish("".into(), queue.into(), options, body.as_bytes(), properties).await;
         let failed = |source| Error::with_queue("write to", queue, source);

@@ -75,7 +75,8 @@ impl Service {
     /// node go to the other nodes at once. Newly accepted messages are still published.
     pub fn run(mut self, drain: CancellationToken, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (shared, store) = (Arc::clone(&self.shared), Arc::clone(&self.store));
+            let shared = Arc::clone(&self.shared);
+            let store = Arc::clone(&self.store);
             let signals = async {
                 loop {
                     let signal = store.next().await;
@@ -138,7 +139,8 @@ impl Service {
         };
         let pair = opened?;
         let Self { shared, publisher, consumers, sweeper, .. } = self;
-        let (publishing, consuming) = (Arc::clone(&pair.publishing), Arc::clone(&pair.consuming));
+        let publishing = Arc::clone(&pair.publishing);
+        let consuming = Arc::clone(&pair.consuming);
         let topology = Arc::new(Topology::new(Arc::clone(shared), publishing, consuming));
         let mut flight = publisher.begin(&pair.publishing, &topology).await?;
         shared.metrics.connected.set(1);
@@ -188,7 +190,8 @@ async fn take_in(
 
 impl Pair {
     async fn open(shared: &Shared) -> Result<Self, Error> {
-        let (options, node) = (&shared.options, shared.ports.node);
+        let options = &shared.options;
+        let node = shared.ports.node;
         let publishing = connection::open(options, format!("message-hub node {node}, publishing")).await?;
         match connection::open(options, format!("message-hub node {node}, consuming")).await {
             Ok(consuming) => Ok(Self { publishing: Arc::new(publishing), consuming: Arc::new(consuming) }),

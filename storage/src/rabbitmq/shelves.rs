@@ -328,7 +328,8 @@ mod tests {
 
     #[test]
     fn the_first_in_line_is_taken_first() {
-        let (shelves, now) = (Shelves::new(1), start());
+        let shelves = Shelves::new(1);
+        let now = start();
         let epoch = shelves.renew();
         let target: ServiceName = "a".parse().unwrap();
         for (number, (priority, id)) in [(4, 3), (9, 4), (4, 2), (0, 1)].into_iter().enumerate() {
@@ -351,7 +352,8 @@ mod tests {
 
     #[test]
     fn a_wish_grows_with_what_can_be_used_and_is_told_once() {
-        let (shelves, now) = (Shelves::new(1), start());
+        let shelves = Shelves::new(1);
+        let now = start();
         let target: ServiceName = "a".parse().unwrap();
         assert!(shelves.take(&target, 10, now).is_empty());
         assert_eq!(shelves.changed(), [(target.clone(), Some(20))]);
@@ -365,7 +367,8 @@ mod tests {
 
     #[test]
     fn messages_travel_together_while_they_do_not_pile_up() {
-        let (shelves, now) = (Shelves::new(1), start());
+        let shelves = Shelves::new(1);
+        let now = start();
         let epoch = shelves.renew();
         let target: ServiceName = "a".parse().unwrap();
         assert_eq!(shelves.together(&target), 1, "it is not consumed here");
@@ -379,7 +382,8 @@ mod tests {
 
     #[test]
     fn messages_that_nobody_takes_are_returned_and_their_consumer_ends() {
-        let (shelves, now) = (Shelves::new(1), start());
+        let shelves = Shelves::new(1);
+        let now = start();
         let epoch = shelves.renew();
         let target: ServiceName = "a".parse().unwrap();
         shelves.take(&target, 1, now);
@@ -395,9 +399,11 @@ mod tests {
 
     #[test]
     fn leaving_a_queue_returns_its_messages_and_any_that_still_arrive() {
-        let (shelves, now) = (Shelves::new(1), start());
+        let shelves = Shelves::new(1);
+        let now = start();
         let epoch = shelves.renew();
-        let (left, kept): (ServiceName, ServiceName) = ("left".parse().unwrap(), "kept".parse().unwrap());
+        let left: ServiceName = "left".parse().unwrap();
+        let kept: ServiceName = "kept".parse().unwrap();
         let arrive = |target, number| {
             shelves.arrive(target, place(4, u128::from(number)), Tag { epoch, number }, now);
         };
@@ -427,15 +433,19 @@ mod tests {
 
     #[test]
     fn nothing_is_acknowledged_by_another_connection() {
-        let (shelves, now) = (Shelves::new(1), start());
+        let shelves = Shelves::new(1);
+        let now = start();
         let epoch = shelves.renew();
         let target: ServiceName = "a".parse().unwrap();
         for number in 1..=3 {
             shelves.arrive(&target, place(4, u128::from(number)), Tag { epoch, number }, now);
         }
         let mut taken = shelves.take(&target, 3, now);
-        let (third, second, first) = (taken.pop().unwrap(), taken.pop().unwrap(), taken.pop().unwrap());
-        let (claim_1, claim_2) = (claim(first.0.id, 1), claim(second.0.id, 1));
+        let third = taken.pop().unwrap();
+        let second = taken.pop().unwrap();
+        let first = taken.pop().unwrap();
+        let claim_1 = claim(first.0.id, 1);
+        let claim_2 = claim(second.0.id, 1);
         shelves.hold(&claim_1, &target, Some(first.1));
         shelves.hold(&claim_2, &target, Some(second.1));
         assert_eq!(shelves.release(&claim_2), Some((target.clone(), Some(second.1))));
@@ -449,7 +459,8 @@ mod tests {
 
     #[test]
     fn a_claim_that_lapsed_is_acknowledged() {
-        let (shelves, now) = (Shelves::new(1), start());
+        let shelves = Shelves::new(1);
+        let now = start();
         let epoch = shelves.renew();
         let target: ServiceName = "a".parse().unwrap();
         let tag = Tag { epoch, number: 1 };

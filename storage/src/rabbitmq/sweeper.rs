@@ -192,7 +192,8 @@ impl Sweeper {
         let missing = all.saturating_sub(here).min(*overdue);
         let mut room = missing.min(shared.gate.room(target));
         while room > 0 {
-            let (rows, target) = (Arc::clone(&self.rows), target.clone());
+            let rows = Arc::clone(&self.rows);
+            let target = target.clone();
             let bring = bring_overdue(Arc::clone(&shared), rows, target, room.min(TAKE));
             let count = self.errand.run(bring).await.unwrap_or(0);
             if count == 0 {
@@ -264,7 +265,8 @@ mod tests {
 
     #[test]
     fn a_queue_is_empty_once_it_has_said_so_for_a_while() {
-        let (mut empty, start) = (Empty::default(), RealClock.instant());
+        let mut empty = Empty::default();
+        let start = RealClock.instant();
         let target: ServiceName = "a".parse().unwrap();
         let mut says = |messages, consumers, after: u64| {
             let depth = Depth { messages, consumers };

@@ -129,7 +129,8 @@ impl Copies {
 /// to do.
 pub(super) async fn try_out(connection: &mut ConnectionManager, namespace: &str) -> RedisResult<()> {
     let hash = format!("{namespace}:circuit_breakers:trial");
-    let (mark, channel) = (format!("{hash}:mark"), format!("{hash}:changes"));
+    let mark = format!("{hash}:mark");
+    let channel = format!("{hash}:changes");
     let script = Script::new(SCRIPT);
     // A transition is announced if it came after the last state that was copied completely.
     let write = [&channel, "trial", "{}", "1", "3", "{}"];

@@ -50,7 +50,8 @@ impl Route {
             .set_pipeline_buffer_size(WAITING)
             // Callers do not wait for a second attempt: the service tries again.
             .set_number_of_retries(0);
-        let (info, authorities) = (options.endpoint.info(), options.authorities.clone());
+        let info = options.endpoint.info();
+        let authorities = options.authorities.clone();
         let manager = connect(info.clone(), authorities.as_ref(), &config)?;
         let link = RwLock::new(Link { manager, elsewhere: None, follows: false, receiver: None });
         Ok(Self { info, authorities, config, link })

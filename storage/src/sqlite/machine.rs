@@ -40,7 +40,8 @@ impl Options {
     pub fn open(self, feed: Arc<Feed>) -> BoxFuture<'static, Result<SqliteMachine, Fault>> {
         Box::pin(async move {
             let folder = Folder::open(&self.folder)?;
-            let (spare, damaged) = (Spare::default(), Damaged::default());
+            let spare = Spare::default();
+            let damaged = Damaged::default();
             let writer = Writer::open(&folder.database(), spare.clone(), damaged.clone()).await?;
             let mark = writer.pause().await?.mark().clone();
             let link = Some((writer.clone(), spare, damaged));
@@ -120,7 +121,9 @@ impl StateMachine for SqliteMachine {
         &mut self,
         dir: &Path,
     ) -> impl Future<Output = Result<SnapshotFile, StateMachineError>> + Send + 'static + use<> {
-        let (writer, database, dir) = (self.writer.clone(), self.folder.database(), dir.to_owned());
+        let writer = self.writer.clone();
+        let database = self.folder.database();
+        let dir = dir.to_owned();
         async move {
             writer.show().await?;
             snapshot::export(&database, &dir).await.map_err(Into::into)

@@ -74,7 +74,8 @@ pub(super) async fn records(
     damaged: &Damaged,
 ) -> Result<(Vec<Record>, Option<Fault>), Fault> {
     let rows = RECORDS.fetch(connection, ids, |query, id| query.bind(blob(*id))).await?;
-    let (mut whole, mut wrong) = (Vec::with_capacity(rows.len()), None);
+    let mut whole = Vec::with_capacity(rows.len());
+    let mut wrong = None;
     for found in &rows {
         match (read_record(found), id_of(found, 0)) {
             (Ok(record), _) => whole.push(record),

@@ -77,7 +77,8 @@ async fn check_room(source: &mut SqliteConnection, dir: &Path) -> Result<(), Fau
 /// Checks a received copy and moves it into the folder without using it yet; returns the name that it will get.
 pub(super) async fn receive(folder: &Folder, file: &SnapshotFile) -> Result<String, Fault> {
     let during = "receiving a copy of the database";
-    let (from, part) = (file.path.clone(), folder.part());
+    let from = file.path.clone();
+    let part = folder.part();
     let (bytes, crc32c) = blocking(during, move || {
         // Move the file if possible, otherwise copy it.
         if fs::rename(&from, &part).is_err() {
@@ -110,7 +111,8 @@ async fn connect(path: &Path, immutable: bool) -> Result<SqliteConnection, Fault
 }
 
 fn measure(mut file: File) -> io::Result<(u64, u32)> {
-    let (mut bytes, mut sum) = (0_u64, 0_u32);
+    let mut bytes = 0_u64;
+    let mut sum = 0_u32;
     let mut buffer = vec![0_u8; 1 << 20];
     loop {
         let read = file.read(&mut buffer)?;
@@ -143,7 +145,8 @@ mod tests {
 
     #[tokio::test]
     async fn copies_of_one_state_are_separate_files() {
-        let (folder, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let feed = Feed::new(NodeId(1), Arc::<TestSlots>::default());
         let options = Options { folder: folder.path().to_owned(), readers: 1 };
         let machine = options.open(feed).await.unwrap();

@@ -265,7 +265,8 @@ fn is_locked(file: &Path) -> bool {
 /// Without the lock, another program that reads the database assumes that it is alone, and deletes the write-ahead log.
 #[tokio::test]
 async fn the_database_stays_locked_through_checkpoints_and_copies() {
-    let (folder, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     for (name, index) in [("messages-0.db", 1), ("messages-1.db", 2)] {
         let database = folder.path().join(name);
@@ -298,8 +299,9 @@ async fn a_checkpoint_does_not_promise_what_a_reader_holds_back() {
 
 #[tokio::test]
 async fn a_copy_is_made_while_entries_are_applied_and_taken_in_whole() {
-    let (source, target, dir) =
-        (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let source = tempfile::tempdir().unwrap();
+    let target = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut machine = open(source.path()).await.unwrap();
     apply(&mut machine, 1..=50).await;
     let export = machine.export(dir.path());
@@ -325,7 +327,8 @@ async fn a_copy_is_made_while_entries_are_applied_and_taken_in_whole() {
 #[tokio::test]
 async fn a_crash_between_any_two_steps_of_taking_in_a_copy_leaves_one_state_whole() {
     for steps in 0..=3 {
-        let (target, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let target = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let copy = copy_of(40, dir.path()).await;
         let mut machine = open(target.path()).await.unwrap();
         apply(&mut machine, 1..=3).await;
@@ -352,7 +355,8 @@ async fn a_crash_between_any_two_steps_of_taking_in_a_copy_leaves_one_state_whol
 
 #[tokio::test]
 async fn a_copy_that_is_not_what_was_sent_changes_nothing() {
-    let (target, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let target = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut machine = open(target.path()).await.unwrap();
     apply(&mut machine, 1..=3).await;
     let good = copy_of(40, dir.path()).await;
@@ -373,8 +377,9 @@ async fn a_copy_that_is_not_what_was_sent_changes_nothing() {
 
 #[tokio::test]
 async fn a_copy_whose_open_rows_are_damaged_changes_nothing() {
-    let (source, target, dir) =
-        (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let source = tempfile::tempdir().unwrap();
+    let target = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut machine = open(source.path()).await.unwrap();
     apply(&mut machine, 1..=5).await;
     let damage = "UPDATE deliveries SET target = 'other' WHERE seq = 1";

@@ -187,7 +187,9 @@ impl Walk {
     /// Reads the next messages into `batch`, and returns the number of the last row; `None` if there are no more.
     async fn read_part(&mut self, after: i64, batch: &mut Batch) -> Result<Option<i64>, Fault> {
         let during = "reading messages";
-        let (mut last, mut weight, mut unclear) = (None, 0, Vec::new());
+        let mut last = None;
+        let mut weight = 0;
+        let mut unclear = Vec::new();
         {
             let mut rows = sqlx::query(WHOLE).bind(after).bind(MESSAGES).fetch(&mut self.connection);
             while let Some(found) = rows.try_next().await.map_err(Fault::sql(during))? {

@@ -83,8 +83,10 @@ impl WriteBack {
     /// Begins a pass after the one in progress, and syncs the database file. Returns whether everything committed before this
     /// call is then durable in that file; a reader of an old state can prevent that. Commits may go on meanwhile.
     pub(super) fn sync(&mut self, tasks: &TaskTracker) -> impl Future<Output = Result<bool, Fault>> + use<> {
-        let (database, file) = (self.database.clone(), Arc::clone(&self.file));
-        let (before, idle) = (self.running.take(), self.idle.take());
+        let database = self.database.clone();
+        let file = Arc::clone(&self.file);
+        let before = self.running.take();
+        let idle = self.idle.take();
         let (tell, told) = oneshot::channel();
         let task = tasks.spawn(async move {
             let done = run_and_sync(database, file, before, idle).await;

@@ -284,7 +284,8 @@ impl Writer {
     pub(super) fn begin_checkpoint(&self) -> BoxFuture<'_, Result<Checkpoint, Fault>> {
         Box::pin(async move {
             let mut paused = self.pause().await?;
-            let (synced, mark) = (paused.write_back.sync(&self.steps), paused.mark.clone());
+            let synced = paused.write_back.sync(&self.steps);
+            let mark = paused.mark.clone();
             Ok(Box::pin(async move { Ok(synced.await?.then_some(mark)) }) as Checkpoint)
         })
     }

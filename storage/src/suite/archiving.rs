@@ -68,7 +68,8 @@ pub(super) async fn keeps_what_has_ended(stage: &Stage) -> Verdict {
     for number in 1..401 {
         all.push(ended(number, stage.now(), 1_000)?);
     }
-    let (kept, rest) = (all[0].clone(), all[399].clone());
+    let kept = all[0].clone();
+    let rest = all[399].clone();
     ensure_eq!(stage.archived(&kept).await?, None, "before it was archived");
     stage.transactions.archive(Vec::new(), stage.deadline()).await?;
     stage.transactions.archive(all.clone(), stage.deadline()).await?;
@@ -85,7 +86,8 @@ pub(super) async fn keeps_what_has_ended(stage: &Stage) -> Verdict {
 }
 
 async fn finds_them_by_their_keys(stage: &Stage) -> Verdict {
-    let (one, two) = (begun_under("one", 601, stage.now())?, begun_under("two", 602, stage.now())?);
+    let one = begun_under("one", 601, stage.now())?;
+    let two = begun_under("two", 602, stage.now())?;
     let without = Transaction { key: None, ..(*ended(603, stage.now(), 0)?).clone() };
     ensure_eq!(stage.archived_under("sender", "one").await?, None, "by its key, before it was archived");
     let all = vec![one.clone(), two.clone(), Arc::new(without.clone())];
@@ -122,7 +124,8 @@ pub(super) async fn forgets_what_ended_long_ago(stage: &Stage) -> Verdict {
     ensure_eq!((found(&old[2]).await?, found(&new).await?), (false, true), "what is not old stays");
 
     // With a row for the key of each, too.
-    let (one, two) = (begun_under("one", 21, stage.now())?, begun_under("two", 22, stage.now())?);
+    let one = begun_under("one", 21, stage.now())?;
+    let two = begun_under("two", 22, stage.now())?;
     stage.transactions.archive(vec![one.clone(), two.clone()], stage.deadline()).await?;
     stage.advance(KEPT + Duration::from_secs(1)).await?;
     ensure_eq!(forget(3).await?, true, "as many as there are");

@@ -33,7 +33,8 @@ impl Stage {
 pub(super) async fn writes_each_record_once(stage: &Stage) -> Verdict {
     stage.write(&[]).await?;
     ensure_eq!(stage.audits(&Filter::default(), None, 10).await?, Page::default(), "nothing");
-    let (one, two) = (record(stage, 1, "a", "x.y", "s"), record(stage, 2, "b", "x.y", "t"));
+    let one = record(stage, 1, "a", "x.y", "s");
+    let two = record(stage, 2, "b", "x.y", "t");
     stage.write(&[one.clone(), two.clone()]).await?;
     // The same records again, with others, and with a different text under the same id: the first version stays.
     let changed = Record { reason: Some("another".into()), ..one.clone() };
@@ -54,7 +55,8 @@ pub(super) async fn pages_and_filters(stage: &Stage) -> Verdict {
         .collect();
     stage.write(&all).await?;
     let newest: Vec<Record> = all.iter().rev().cloned().collect();
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     loop {
         let page = stage.audits(&Filter::default(), after, 3).await?;
         found.extend(page.items);

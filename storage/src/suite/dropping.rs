@@ -60,7 +60,8 @@ pub(super) async fn drops_old_dead_letters(stage: &Stage) -> Verdict {
     ensure_eq!(stage.left(&ids).await?, [false, true, false, false, true], "a discarded and a young one");
     ensure_eq!(stage.drop_some(Surplus::Older(2 * HOUR), 10).await?, counted(&[]), "again");
     ensure_eq!(stage.status(waiting).await?, Status::Pending, "a waiting message");
-    let (a, b) = (stage.backlog("a").await?, stage.backlog("b").await?);
+    let a = stage.backlog("a").await?;
+    let b = stage.backlog("b").await?;
     ensure_eq!((a.dead_letters, a.depth, b.dead_letters), (0, 1, 1), "counters");
     let gone = stage.store.replay(ids[0], stage.deadline()).await?;
     ensure_eq!(gone, DeadLetterOutcome::NotFound, "a replay afterwards");

@@ -50,7 +50,8 @@ pub(super) async fn buries_the_old(stage: &Stage) -> Verdict {
     stage.claim_one("held").await?;
     stage.advance(LEASE).await?;
     let young = stage.accept(stage.message(4, "sender", "here")?).await?.id;
-    let (mut buried, mut dead) = (0, Vec::new());
+    let mut buried = 0;
+    let mut dead = Vec::new();
     for _ in 0..4 {
         let report = stage.sweep(1).await?;
         buried += report.buried;

@@ -16,7 +16,8 @@ pub(super) async fn many_do_not_hold_up_few(stage: &Stage) -> Verdict {
         stage.advance(Duration::from_millis(10)).await?;
     }
     // The store looks at the backlog now and then. Until it has, it treats all senders alike.
-    let (deadline, mut newcomer) = (stage.deadline(), 0);
+    let deadline = stage.deadline();
+    let mut newcomer = 0;
     let calm = loop {
         newcomer += 1;
         let name = format!("calm-{newcomer}");

@@ -24,13 +24,15 @@ impl Stage {
     ) -> Result<MessageId, Failure> {
         let id = self.accept(self.message(number, sender, target)?).await?.id;
         let claim = self.claim_one(target).await?.claim;
-        let (outcome, error) = (SettleOutcome::Dead(reason), error.map(Arc::from));
+        let outcome = SettleOutcome::Dead(reason);
+        let error = error.map(Arc::from);
         ensure!(self.settle_raw(Settlement { claim, outcome, attempt: None, error }).await?, "a burial");
         Ok(id)
     }
 
     async fn groups(&self, target: Option<&str>, visible_to: Option<&str>) -> Result<DeadGroups, Failure> {
-        let (target, visible_to) = (target.map(service).transpose()?, visible_to.map(service).transpose()?);
+        let target = target.map(service).transpose()?;
+        let visible_to = visible_to.map(service).transpose()?;
         Ok(self.store.dead_groups(target.as_ref(), visible_to.as_ref(), MOST).await?)
     }
 
@@ -79,7 +81,8 @@ pub(super) async fn groups_by_cause(stage: &Stage) -> Verdict {
         newest: at(of.last().map_or(0, |number| *number as u64)),
         example: of.last().and_then(|number| ids.get(*number)).copied().unwrap_or(discarded),
     };
-    let (x, y) = (service("x")?, service("y")?);
+    let x = service("x")?;
+    let y = service("y")?;
     let late = group(&x, Exhausted, Some("late"), &[2]);
     let old = group(&x, TooOld, None, &[3]);
     let other = group(&y, Exhausted, Some("refused"), &[4]);

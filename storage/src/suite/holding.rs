@@ -52,7 +52,8 @@ impl Stage {
 pub(super) async fn travels_when_it_is_released(stage: &Stage) -> Verdict {
     stage.slots.grant(&service("target")?, 1);
     let message = held(stage.message(1, "sender", "target")?);
-    let (id, bytes) = (message.id, message.bytes());
+    let id = message.id;
+    let bytes = message.bytes();
     ensure_eq!(stage.accept(message).await?.status, Status::Held, "as it was accepted");
     ensure_eq!(stage.slots.free(&service("target")?), 1, "it takes no slot");
     let record = stage.get(id).await?;
@@ -205,7 +206,8 @@ pub(super) async fn tells_what_is_held_and_for_whom(stage: &Stage) -> Verdict {
         let check_at = stage.now().plus(SECOND * 30);
         let asked = Hold::Sender { path: "/check?a=b".into(), check_at };
         let hold = if number % 2 == 0 { asked } else { Hold::Transaction(TransactionId(message.id.0)) };
-        let (id, created_at) = (message.id, message.created_at);
+        let id = message.id;
+        let created_at = message.created_at;
         stage.accept(NewMessage { hold: Some(hold.clone()), ..message }).await?;
         wanted.push(Held { id, sender: service("sender")?, hold, created_at });
         stage.advance(SECOND).await?;

@@ -12,7 +12,8 @@ use super::{Failure, Stage, Verdict, ensure, ensure_eq};
 impl Stage {
     /// All pages of a list, each of at most `limit`.
     async fn pages(&self, filter: &Filter, limit: u32) -> Result<Vec<MessageId>, Failure> {
-        let (mut ids, mut after) = (Vec::new(), None);
+        let mut ids = Vec::new();
+        let mut after = None;
         loop {
             let page = self.store.list(filter, after, limit).await?;
             ensure!(page.items.len() <= limit as usize, "a page of {} for {limit}", page.items.len());
@@ -154,7 +155,8 @@ fn some_filters(start: hub_core::time::Timestamp) -> Result<Vec<Filter>, Failure
         filters.push(Filter { status, correlation_id: Some("c".into()), ..Filter::default() });
         filters.push(Filter { status, message_type: Some("y".into()), ..Filter::default() });
         filters.push(Filter { status, message_type: Some("y\0".into()), ..Filter::default() });
-        let (created_after, created_before) = (minutes(5), minutes(17));
+        let created_after = minutes(5);
+        let created_before = minutes(17);
         filters.push(Filter { status, created_after, created_before, ..Filter::default() });
     }
     Ok(filters)

@@ -113,7 +113,8 @@ macro_rules! ensure {
 /// Fails the case unless both are equal.
 macro_rules! ensure_eq {
     ($left:expr, $right:expr, $what:expr) => {{
-        let (left, right) = (&$left, &$right);
+        let left = &$left;
+        let right = &$right;
         if left != right {
             let what: &str = $what;
             return Err($crate::suite::Failure::new(format!("{what}: found {left:?}, expected {right:?}")));

@@ -40,7 +40,8 @@ pub(super) async fn lets_none_wait_for_ever(stage: &Stage) -> Verdict {
     let lowest = send(1, 0).await?;
     // Longer than the head start of the usual priority, and shorter than that of the highest.
     stage.advance(LIFT * 4 + Duration::from_secs(30)).await?;
-    let (usual, highest) = (send(2, 4).await?, send(3, 9).await?);
+    let usual = send(2, 4).await?;
+    let highest = send(3, 9).await?;
     let mut order = Vec::new();
     for _ in 0..3 {
         order.push(stage.claim_one("target").await?.message.id);

@@ -199,7 +199,8 @@ async fn permits_come_back(nodes: &Nodes) -> Verdict {
     let cache = &nodes.first;
     let rate = Rate::every(Duration::from_millis(40), 3);
     let started = Instant::now();
-    let (mut taken, mut refused) = (0_u32, 0_u32);
+    let mut taken = 0_u32;
+    let mut refused = 0_u32;
     while taken < 12 {
         let ruling = take_of_caller(cache, caller("a", rate, 1)).await?;
         if ruling.fate == Fate::Taken {
@@ -241,10 +242,12 @@ fn chance(seed: &mut u64, bound: u64) -> u64 {
 async fn decides_as_the_rule_says(nodes: &Nodes) -> Verdict {
     let bursts = [40, 20, 7];
     let mut meters = [Meter::default(); 3];
-    let (mut seed, mut fates) = (11, Vec::new());
+    let mut seed = 11;
+    let mut fates = Vec::new();
     for round in 0..200 {
         let number = |seed: &mut u64| u32::try_from(chance(seed, 5)).unwrap_or(0);
-        let (first, second) = (number(&mut seed), number(&mut seed));
+        let first = number(&mut seed);
+        let second = number(&mut seed);
         let whole = chance(&mut seed, 2) == 0;
         let mut targets = Vec::new();
         let mut places = Vec::new();

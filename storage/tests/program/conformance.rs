@@ -16,7 +16,8 @@ use uuid::Uuid;
 
 async fn on_fresh_stage(formats: Formats, case: impl AsyncFnOnce(&Stage) -> Verdict) -> Verdict {
     let folder = tempfile::tempdir().unwrap();
-    let (clock, slots) = (Arc::new(ManualClock::default()), Arc::new(TestSlots::default()));
+    let clock = Arc::new(ManualClock::default());
+    let slots = Arc::new(TestSlots::default());
     let feed = Feed::new(NodeId(1), slots.clone());
     let options = Options { folder: folder.path().join("db"), readers: 2 };
     let machine = options.open(feed.clone()).await.unwrap();

@@ -149,13 +149,16 @@ async fn on_stage_beside<F: Future<Output = ()>>(
     disk_limit: DiskLimit,
     test: impl FnOnce(Arc<Stage>) -> F,
 ) {
-    let (clock, slots) = (Arc::new(ManualClock::default()), Arc::new(TestSlots::default()));
+    let clock = Arc::new(ManualClock::default());
+    let slots = Arc::new(TestSlots::default());
     let feed = Feed::new(ME, slots.clone());
     let options = Options { folder: folder.path().join("db"), readers: 2 };
     let machine = options.open(feed.clone()).await.unwrap();
     let reader = machine.reader();
     let local = Arc::new(LocalReplicator::new(machine, ME, feed.clone(), clock.clone()));
-    let (tasks, plan, seen) = (TaskTracker::new(), Mutex::default(), Mutex::default());
+    let tasks = TaskTracker::new();
+    let plan = Mutex::default();
+    let seen = Mutex::default();
     let replicator = Arc::new(Faulty { local, tasks, plan, seen });
     let mut options = StoreOptions::new(folder.path().to_owned());
     options.disk_limit = disk_limit.into();
@@ -406,7 +409,8 @@ async fn messages_claimed_at_accept_wait_for_no_lease_when_leadership_is_lost() 
     on_stage(|stage| async move {
         assert_eq!(stage.signal().await, QueueSignal::Started);
         stage.slots.grant(&target(), 2);
-        let (first, second) = (stage.accept(1).await, stage.accept(2).await);
+        let first = stage.accept(1).await;
+        let second = stage.accept(2).await;
         let QueueSignal::Claimed(taken) = stage.signal().await else { panic!("no claims") };
         let third = {
             stage.slots.grant(&target(), 1);

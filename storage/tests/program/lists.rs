@@ -206,7 +206,9 @@ async fn pages(
     filter: &Filter,
     limit: u32,
 ) -> Result<(Vec<(MessageId, Status)>, usize), String> {
-    let (mut all, mut after, mut count) = (Vec::new(), None::<Cursor>, 0);
+    let mut all = Vec::new();
+    let mut after = None::<Cursor>;
+    let mut count = 0;
     loop {
         let page = store.list(filter, after, limit).await.map_err(|error| error.to_string())?;
         count += 1;

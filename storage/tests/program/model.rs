@@ -51,10 +51,13 @@ async fn against_the_model(
     tamper: Tamper,
 ) -> Result<(Vec<Entry<Command>>, Vec<Vec<Vec<Reply>>>, String), TestCaseError> {
     let folder = tempfile::tempdir().unwrap();
-    let (clock, slots) = (ManualClock::default(), Arc::new(TestSlots::default()));
+    let clock = ManualClock::default();
+    let slots = Arc::new(TestSlots::default());
     let (mut machine, feed) = machine(folder.path(), slots.clone()).await;
-    let (mut model, mut world) = (Model::default(), World::default());
-    let (mut entries, mut answers) = (Vec::new(), Vec::new());
+    let mut model = Model::default();
+    let mut world = World::default();
+    let mut entries = Vec::new();
+    let mut answers = Vec::new();
     let mut before = BTreeMap::new();
     for (at, op) in all.iter().enumerate() {
         if let Op::Advance(millis) = op {
@@ -106,7 +109,8 @@ async fn in_portions(
 ) -> Result<String, TestCaseError> {
     let folder = tempfile::tempdir().unwrap();
     let (mut other, _) = machine(folder.path(), Arc::default()).await;
-    let (mut rest, mut sizes) = (entries, sizes.iter().cycle());
+    let mut rest = entries;
+    let mut sizes = sizes.iter().cycle();
     let mut replies = Vec::new();
     while !rest.is_empty() {
         let (portion, more) = rest.split_at(*sizes.next().unwrap_or(&1).min(&rest.len()));

@@ -76,7 +76,9 @@ impl Collector {
             .http2_keep_alive_interval(silence)
             .http2_keep_alive_timeout(silence)
             .build(connector);
-        let (protocol, uri, headers) = (options.protocol, options.uri.clone(), options.headers.clone());
+        let protocol = options.protocol;
+        let uri = options.uri.clone();
+        let headers = options.headers.clone();
         Ok(Self { client, protocol, uri, headers })
     }
 

@@ -71,7 +71,9 @@ impl Options {
             InstrumentationScope::builder("message-hub").with_version(env!("CARGO_PKG_VERSION")).build();
         let queue = Queue { spans: queue, dropped: dropped.clone() };
         let recorder = Recorder { sampler: self.sampler, ids, scope, queue };
-        let (resource, failing_since, pause) = (self.resource, None, FIRST_PAUSE);
+        let resource = self.resource;
+        let failing_since = None;
+        let pause = FIRST_PAUSE;
         let courier = Courier { spans, collector, resource, sent, dropped, failing_since, pause };
         Ok((recorder, courier))
     }

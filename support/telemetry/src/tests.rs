@@ -51,7 +51,8 @@ fn settings(endpoint: &str) -> Settings<'_> {
 }
 
 fn built(settings: Settings<'_>) -> (Recorder, Courier, Registry) {
-    let (options, registry) = (settings.read().unwrap().unwrap(), Registry::new());
+    let options = settings.read().unwrap().unwrap();
+    let registry = Registry::new();
     let (recorder, courier) = options.build(None, Arc::new(Counted::default()), &registry).unwrap();
     (recorder, courier, registry)
 }
@@ -136,7 +137,8 @@ fn headers_and_names_are_taken_as_written() {
 fn a_span_stands_between_its_parent_and_what_follows() {
     let (recorder, _courier, _registry) = built(settings("http://127.0.0.1:9"));
     let span = recorder.begin("a".into(), SpanKind::Server, Some(SAMPLED)).context();
-    let (parent, own) = (TraceContext::read(SAMPLED).unwrap(), TraceContext::read(&span).unwrap());
+    let parent = TraceContext::read(SAMPLED).unwrap();
+    let own = TraceContext::read(&span).unwrap();
     assert_eq!((own.trace_id(), own.state, own.flags()), (parent.trace_id(), Some("rojo=1"), 1));
     assert_ne!(own.span_id(), parent.span_id());
     let unsampled = recorder.begin("a".into(), SpanKind::Server, Some(UNSAMPLED)).context();
@@ -161,7 +163,8 @@ fn nodes_agree_on_the_share_of_transactions() {
         sampler_arg: Some("0.25"),
         ..settings("http://127.0.0.1:9")
     };
-    let ((one, ..), (other, ..)) = (built(share()), built(share()));
+    let (one, ..) = built(share());
+    let (other, ..) = built(share());
     // Like the ids of transactions, they differ little, and only at the front.
     let ids = (0..4_000_u128).map(|index| (index << 80) | 0x8000_0000_0000_0000_8000_0000_0000_0001);
     let sampled = ids.filter(|id| {

@@ -33,7 +33,8 @@ impl<'a> BrokerAdmin<'a> {
     /// Evaluates Erlang expressions in the broker, and returns what they print. `Host` is the name of the virtual host, and `Me`
     /// the acting user. To check a result, match it: `ok = …`.
     pub async fn eval(&self, expressions: &str) -> anyhow::Result<String> {
-        let (host, me) = (binary(self.virtual_host), binary(LOGIN));
+        let host = binary(self.virtual_host);
+        let me = binary(LOGIN);
         let program = format!("Host = {host}, Me = {me}, {expressions}, done.");
         let call = r#"printf '%s\n' "$1" | erl_call -sname "$2" -R -fetch_stdout -e"#;
         let printed =
@@ -73,7 +74,8 @@ impl<'a> BrokerAdmin<'a> {
 
     /// Adds a user without any right to the server.
     pub async fn add_user(&self, name: &str, password: &str) -> anyhow::Result<()> {
-        let (name, password) = (binary(name), binary(password));
+        let name = binary(name);
+        let password = binary(password);
         self.change(&format!("rabbit_auth_backend_internal:add_user({name}, {password}, Me)")).await
     }
 

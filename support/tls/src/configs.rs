@@ -120,7 +120,8 @@ fn refusal_of_clients(
 ) -> Option<String> {
     let (own, intermediates) = chain.split_first()?;
     let algorithms = provider.signature_verification_algorithms.all;
-    let (certificate, nobody) = (ParsedCertificate::try_from(own).ok()?, RootCertStore::empty());
+    let certificate = ParsedCertificate::try_from(own).ok()?;
+    let nobody = RootCertStore::empty();
     match verify_server_cert_signed_by_trust_anchor(&certificate, &nobody, intermediates, now, algorithms) {
         Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) | Ok(()) => None,
         Err(Error::InvalidCertificate(

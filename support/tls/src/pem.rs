@@ -129,7 +129,8 @@ fn tidy(text: &str) -> Result<String, PemError> {
     let text =
         text.replace("\\r", "").replace("\\n", "\n").replace(['\u{2013}', '\u{2014}', '\u{2212}'], "--");
     let is_kept = |name: &&str| name.ends_with("CERTIFICATE") || name.ends_with("KEY");
-    let (mut tidy, mut open) = (String::with_capacity(text.len()), None);
+    let mut tidy = String::with_capacity(text.len());
+    let mut open = None;
     for line in text.lines() {
         // Before the first hyphens there is no mark.
         for (place, part) in line.split("--").enumerate() {

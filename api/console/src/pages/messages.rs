@@ -78,10 +78,8 @@ pub(crate) async fn one(ask: Ask) -> Result<Page, Problem> {
     };
     let message = &answer.body;
     let target = message["target_service"].as_str().unwrap_or_default();
-    let (service, audit) = (
-        format!("/api/v1/services/{}", path_part(target)),
-        format!("/api/v1/audit?target={}", path_part(&id)),
-    );
+    let service = format!("/api/v1/services/{}", path_part(target));
+    let audit = format!("/api/v1/audit?target={}", path_part(&id));
     let breaker = format!("/api/v1/circuit-breakers/{}", path_part(target));
     let breaker = async {
         // Only for these does the page offer to change the breaker.

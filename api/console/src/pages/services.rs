@@ -32,7 +32,8 @@ pub(crate) async fn one(ask: Ask) -> Result<Page, Problem> {
     let name = ask.name();
     let part = path_part(&name);
     let reads = format!("/api/v1/services/{part}");
-    let (health, backlog) = (format!("{reads}/health"), format!("{reads}/backlog"));
+    let health = format!("{reads}/health");
+    let backlog = format!("{reads}/backlog");
     let breaker = format!("/api/v1/circuit-breakers/{part}");
     let events = format!("{breaker}/events");
     let groups = format!("/api/v1/dead-letters/groups?service={part}");

@@ -62,10 +62,12 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     caller.require_any(&READERS)?;
     let consistency = params.consistency();
-    let (wanted, page) = (wanted_state(&mut params), Page::take(&mut params));
+    let wanted = wanted_state(&mut params);
+    let page = Page::take(&mut params);
     params.finish()?;
     let seen = read(&hub, consistency).await?;
-    let (state, now) = (&seen.state, hub.clock.now());
+    let state = &seen.state;
+    let now = hub.clock.now();
     // Every registered service has a breaker, even if it has never changed.
     let (items, next_cursor) = page.of(state, |service| {
         let record = record(state, &service.name);

@@ -72,7 +72,8 @@ async fn set_draining(
 ) -> Result<Json<DrainView>, Problem> {
     let node = chosen_node(hub, change, params, body).await?;
     let work = async {
-        let (cluster, deadline) = (&hub.cluster, hub.long_deadline());
+        let cluster = &hub.cluster;
+        let deadline = hub.long_deadline();
         let call = if draining { cluster.drain(node, deadline) } else { cluster.undrain(node, deadline) };
         Ok(hub.bounded(deadline, call).await.unwrap_or_else(unfinished)?)
     };

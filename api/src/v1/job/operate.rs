@@ -108,7 +108,8 @@ async fn begin(
         return Err(Problem::fields(vec![FieldError::invalid("/action", Formats::V0_2.needed())]));
     }
     change.reason.clone_from(&order.reason);
-    let (action, target) = (audited_as(order.action), target(&order));
+    let action = audited_as(order.action);
+    let target = target(&order);
     let command = Command::Job(JobCommand::Begin(Box::new(order)));
     let work = async { change.propose(hub, command, hub.deadline()).await };
     let job = job(change.audited(hub, action, target, work).await?)?;
@@ -200,7 +201,8 @@ async fn stop(
     let id = job_id(id)?;
     let state = hub.read_control(true, hub.deadline()).await?;
     state.jobs.get(id).filter(|job| about.has(job)).ok_or(Refusal::NoJob)?;
-    let (by, at) = (change.actor(), hub.clock.now());
+    let by = change.actor();
+    let at = hub.clock.now();
     let command = Command::Job(JobCommand::Stop { job: id, by, at });
     let work = async { change.propose(hub, command, hub.deadline()).await };
     let job = job(change.audited(hub, "job.stop", id, work).await?)?;

@@ -22,8 +22,10 @@ const AT_ONCE: u32 = 500;
 const PATIENCE: Duration = Duration::from_secs(8);
 
 pub(super) async fn preview(hub: &Hub, caller: &Caller, order: &Order) -> Result<Response, Problem> {
-    let (deadline, enough) = (hub.long_deadline(), hub.clock.instant() + PATIENCE);
-    let (mut matched, mut newest) = (0_u64, Vec::<Record>::new());
+    let deadline = hub.long_deadline();
+    let enough = hub.clock.instant() + PATIENCE;
+    let mut matched = 0_u64;
+    let mut newest = Vec::<Record>::new();
     let mut place = Some(Place::default());
     while let Some(at) = place {
         if matched > COUNTED || hub.clock.instant() >= enough {

@@ -186,7 +186,8 @@ async fn write(
     admission: &Admission<'_>,
     ids: Vec<Option<String>>,
 ) -> Result<Vec<Outcome>, Problem> {
-    let (deadline, count) = (admission.deadline(), messages.len());
+    let deadline = admission.deadline();
+    let count = messages.len();
     let ties: Vec<_> = messages.iter().map(NewMessage::transaction).collect();
     let written = accept(hub, messages, mode, deadline).await;
     let written = written.and_then(|results| {

@@ -51,7 +51,9 @@ impl Sending<'_> {
             return Ok(Vec::new());
         }
         self.caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
-        let (hub, caller, trace) = (self.hub, self.caller, self.trace);
+        let hub = self.hub;
+        let caller = self.caller;
+        let trace = self.trace;
         let mut admission = Admission::new(hub, caller, trace, self.allow_unregistered)
             .within(Within::Transaction(self.transaction));
         let mut admitted = Vec::with_capacity(texts.len());

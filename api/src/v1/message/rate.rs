@@ -101,7 +101,8 @@ fn judge(hub: &Hub, ask: &Ask, verdict: &Verdict) -> Result<Passage, Problem> {
 }
 
 fn told(rate: Rate, ruling: &Ruling) -> String {
-    let (quota, window) = (rate.burst(), seconds(rate.window()));
+    let quota = rate.burst();
+    let window = seconds(rate.window());
     format!("the whole cluster allows {quota} messages in {window} s, and this node has {} left", ruling.left)
 }
 
@@ -139,10 +140,12 @@ impl Passage {
 fn headers(ask: &Ask, verdict: &Verdict) -> HeaderMap {
     let caller = ask.caller.iter().zip(&verdict.caller).map(|pair| (CALLER, pair));
     let scarcest = ask.targets.iter().zip(&verdict.targets).min_by_key(|(_, ruling)| ruling.left);
-    let (mut policy, mut limit) = (String::new(), String::new());
+    let mut policy = String::new();
+    let mut limit = String::new();
     for (name, (demand, ruling)) in caller.chain(scarcest.map(|pair| (TARGET, pair))) {
         let comma = if policy.is_empty() { "" } else { ", " };
-        let (quota, window) = (demand.rate.burst(), seconds(demand.rate.window()));
+        let quota = demand.rate.burst();
+        let window = seconds(demand.rate.window());
         let _ = write!(policy, "{comma}\"{name}\";q={quota};w={window}");
         let more =
             if ruling.fate == Fate::Refused { ruling.wait } else { more_in(demand.rate, ruling.full_in) };

@@ -141,7 +141,8 @@ pub(super) async fn get(
     keep_ended(&hub, &record).await;
     let planned = record.retry_at.or(record.deliver_at);
     let held_back_by = held_back(&hub, &mut record).await;
-    let (state, now) = (hub.view.now(), hub.clock.now());
+    let state = hub.view.now();
+    let now = hub.clock.now();
     let held_by = if record.status == Status::Held { held_by(&hub, id, &state).await? } else { None };
     let waiting_for = waiting_for(&record, held_by.as_ref(), planned, held_back_by, &state, now);
     hide_past(&mut record, &state, now);
@@ -244,7 +245,8 @@ pub(super) async fn list(
     let query = list_query(params, &caller, "target_service", None)?;
     let page = hub.store.list(&query.filter, query.after, query.limit);
     let mut page = hub.store_call(hub.deadline(), page).await.map_err(read_fault)?;
-    let (state, now) = (hub.view.now(), hub.clock.now());
+    let state = hub.view.now();
+    let now = hub.clock.now();
     for record in &mut page.items {
         wait_for_breaker(&hub, record);
         hide_past(record, &state, now);

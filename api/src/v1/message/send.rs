@@ -106,7 +106,8 @@ async fn write(
     trace: &Trace,
     deadline: Instant,
 ) -> Result<Response, Problem> {
-    let (id, transaction) = (message.id, message.transaction());
+    let id = message.id;
+    let transaction = message.transaction();
     let traced = trace.span.as_ref().map(|span| (span, message.target.clone()));
     let accepted = accept(hub, vec![message], AcceptMode::Each, deadline).await;
     match accepted.map(|mut results| results.pop()) {
@@ -260,8 +261,10 @@ pub(super) struct Item<'a> {
 
 impl<'a> Admission<'a> {
     pub(super) fn new(hub: &'a Hub, caller: &'a Caller, trace: &'a Trace, allow_unregistered: bool) -> Self {
-        let (now, deadline) = (hub.clock.now(), hub.deadline());
-        let (within, transactions) = (Within::Nothing, BTreeMap::new());
+        let now = hub.clock.now();
+        let deadline = hub.deadline();
+        let within = Within::Nothing;
+        let transactions = BTreeMap::new();
         let view = hub.view.now();
         Self {
             hub,

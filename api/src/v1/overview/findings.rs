@@ -196,7 +196,8 @@ fn of_cluster(seen: &Seen<'_>) -> Vec<Finding> {
 
 /// What threatens the cluster although all its nodes seem to answer: one has just stopped, or only one or two are left.
 fn of_few(seen: &Seen<'_>, own: &[Trouble]) -> Option<Finding> {
-    let (nodes, voters) = (&seen.cluster.nodes, &seen.cluster.control.voters);
+    let nodes = &seen.cluster.nodes;
+    let voters = &seen.cluster.control.voters;
     if nodes.iter().any(|node| !node.live) {
         return None;
     }
@@ -320,7 +321,8 @@ pub(super) fn of_retries(backlog: &Backlog, last: &message::Record) -> Finding {
 
 /// `idle_at` is the current time, if no message waits.
 fn of_breaker(service: &Service, record: &Record, idle_at: Option<Timestamp>) -> Option<Finding> {
-    let (name, retry_at) = (&service.name, record.retry_at());
+    let name = &service.name;
+    let retry_at = record.retry_at();
     if let Some(explanation) = held_open(name, record) {
         let auto = format!("breakers auto {name}");
         let finding = Finding::new("circuit_breaker", Severity::Warning, explanation, &auto);
@@ -493,10 +495,12 @@ mod tests {
     fn a_health_check_ends_the_notice_of_a_service_that_gets_no_messages() {
         let name: ServiceName = "stock".parse().unwrap();
         let health = |health| {
-            let (service, instance) = (name.clone(), "a".parse().unwrap());
+            let service = name.clone();
+            let instance = "a".parse().unwrap();
             Command::SetHealth(vec![HealthChange { service, instance, url: STOCK_URL.into(), health }])
         };
-        let (fails, passes) = (health(Health::Critical), health(Health::Passing));
+        let fails = health(Health::Critical);
+        let passes = health(Health::Passing);
         let state = with_stock(CheckKind::Http, vec![(5, fails), (20, passes)]);
         let severity = |failed: i64, idle: bool| {
             let phase = Phase::Open { opened_at: at(1), retry_at: at(30), asked_until: None };

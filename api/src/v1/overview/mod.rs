@@ -148,7 +148,8 @@ async fn is_fragile(hub: &Hub, cluster: &ClusterStatus) -> bool {
 async fn blame_messages(hub: &Hub, findings: &mut [Finding]) {
     let gone = answered(410);
     for finding in findings.iter_mut().filter(|finding| finding.is_gone()).take(MOST_RETRIES) {
-        let (target, status) = (finding.service.clone(), Some(Status::Retrying));
+        let target = finding.service.clone();
+        let status = Some(Status::Retrying);
         let filter = Filter { target, status, ..Filter::default() };
         match hub.store_call(hub.deadline(), hub.store.list(&filter, None, MOST_GONE)).await {
             Ok(page) => {

@@ -96,7 +96,8 @@ async fn page<T>(
 ) -> Result<(Seen, Vec<T>, Option<String>), Problem> {
     caller.require_any(&READERS)?;
     let consistency = params.consistency();
-    let (filter, page) = (Filter::take(&mut params), Page::take(&mut params));
+    let filter = Filter::take(&mut params);
+    let page = Page::take(&mut params);
     params.finish()?;
     let seen = read(hub, consistency).await?;
     let state = &seen.state;

@@ -198,7 +198,8 @@ mod tests {
             (state.services[&name].paused, hindrance(&name, &state, at(9)))
         };
         assert_eq!(hindrance(vec![]), (false, None));
-        let (service, instance) = (name.clone(), "a".parse().unwrap());
+        let service = name.clone();
+        let instance = "a".parse().unwrap();
         let gone = Command::Gone(Gone { service, instance, url: STOCK_URL.into(), as_of: at(0) });
         assert_eq!(hindrance(vec![(1, gone.clone())]), (true, None));
         let pause = Command::SetPaused { service: name.clone(), paused: true };

@@ -179,7 +179,9 @@ pub struct TransactionsView {
 impl ServiceView {
     /// The service as `caller` may see it.
     pub(super) fn new(service: &Service, state: &control::State, caller: &Principal) -> Self {
-        let (delivery, retry, check) = (&service.delivery, &service.retry, &service.health_check);
+        let delivery = &service.delivery;
+        let retry = &service.retry;
+        let check = &service.health_check;
         let values = headers::may_see(caller, &service.name);
         Self {
             name: service.name.to_string(),

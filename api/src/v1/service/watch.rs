@@ -58,10 +58,12 @@ impl Services {
     }
 
     fn since(&self, old: &control::State, state: &control::State) -> ServiceChanges {
-        let (mut changed, mut removed) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut removed = Vec::new();
         // A service's status also depends on its breaker.
         let tripped = state.tripped_since(old).filter_map(|name| {
-            let (before, after) = (old.services.get(name)?, state.services.get(name)?);
+            let before = old.services.get(name)?;
+            let after = state.services.get(name)?;
             (before == after).then_some((Some(before), Some(after)))
         });
         for (before, after) in state.changed_services(old).chain(tripped) {

@@ -240,7 +240,8 @@ pub(super) fn mark_repeat(response: &mut Response) {
 /// Rolls the transaction back, since its messages were not accepted, and returns the problem that they had. If it was committed
 /// before, by another request with the same key or by one whose answer was lost, that is the result.
 async fn give_up(hub: &Hub, begun: &Transaction, refused: Problem) -> Result<Found, Problem> {
-    let (id, by) = (begun.id, Arc::clone(&begun.owner));
+    let id = begun.id;
+    let by = Arc::clone(&begun.owner);
     let told = propose(hub, id, TransactionCommand::RollBack { id, by }, hub.deadline()).await;
     Err(match told {
         Ok(found) => {

@@ -79,7 +79,9 @@ pub struct PreparedView {
 
 impl From<&Transaction> for PreparedView {
     fn from(transaction: &Transaction) -> Self {
-        let (id, status, expires_at) = (transaction.id, transaction.status(), transaction.expires_at());
+        let id = transaction.id;
+        let status = transaction.status();
+        let expires_at = transaction.expires_at();
         Self { id, prepared: true, status, expires_at }
     }
 }
@@ -118,7 +120,9 @@ impl SplitView {
     pub(super) fn all(transaction: &Transaction) -> Vec<Self> {
         let split = |branch: &Branch| {
             let (End::Heuristic { note } | End::Stuck { reason: note }) = &branch.end else { return None };
-            let (participant, state, note) = (&branch.participant, branch.end.as_str(), Arc::clone(note));
+            let participant = &branch.participant;
+            let state = branch.end.as_str();
+            let note = Arc::clone(note);
             Some(Self { branch: participant.id.clone(), service: participant.service.clone(), state, note })
         };
         transaction.branches.iter().filter_map(split).collect()

@@ -48,7 +48,8 @@ async fn is_another(stage: &mut Stage, how: &str, before: &str) -> anyhow::Resul
 /// unknown.
 pub(crate) async fn paused(stage: &mut Stage) -> anyhow::Result<()> {
     stage.accepts(sizes::of_this_run().between).await?;
-    let (told, standstill) = (told(stage)?, sizes::of_this_run().standstill);
+    let told = told(stage)?;
+    let standstill = sizes::of_this_run().standstill;
     stage.servers.postgres.pause().await?;
     let probes = async {
         nothing_is_accepted(stage).await?;
@@ -56,7 +57,8 @@ pub(crate) async fn paused(stage: &mut Stage) -> anyhow::Result<()> {
         Ok(stage.ledger.accepted())
     };
     let (before, ()) = tokio::join!(probes, tokio::time::sleep(standstill));
-    let (before, after): (anyhow::Result<usize>, _) = (before, stage.ledger.accepted());
+    let before: anyhow::Result<usize> = before;
+    let after = stage.ledger.accepted();
     let answered = stage.servers.postgres.is_ready().await;
     stage.servers.postgres.unpause().await?;
     let before = before?;

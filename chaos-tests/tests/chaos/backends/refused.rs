@@ -88,7 +88,8 @@ pub(super) fn tells_no_secret(told: &str) -> anyhow::Result<()> {
 
 /// Runs SQL in one database, as the superuser.
 pub(super) async fn sql(server: &Server, database: &str, sql: &str) -> anyhow::Result<String> {
-    let (database, command) = (format!("--dbname={database}"), format!("--command={sql}"));
+    let database = format!("--dbname={database}");
+    let command = format!("--command={sql}");
     server
         .exec(&["psql", "--username=message_hub", &database, "-v", "ON_ERROR_STOP=1", "-qAt", &command])
         .await

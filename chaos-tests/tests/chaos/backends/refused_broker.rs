@@ -36,7 +36,8 @@ impl Pair {
 #[test]
 fn a_broker_that_will_not_do_is_refused_with_a_code() -> anyhow::Result<()> {
     scenario::run_beside("refused-rabbitmq", async |folder| {
-        let (pair, mut hubs) = (Pair::find().await?, Hubs::new(folder)?);
+        let pair = Pair::find().await?;
+        let mut hubs = Hubs::new(folder)?;
         let [_, broker] = pair.environment(WORD, WORD);
         hubs.refuses(&[broker], "HUB-2001", "DATABASE_URL").await?;
         hubs.refuses(&pair.environment(WORD, "hunter2"), "HUB-2024", "password").await?;
@@ -47,7 +48,8 @@ fn a_broker_that_will_not_do_is_refused_with_a_code() -> anyhow::Result<()> {
 #[test]
 fn a_right_that_is_missing_at_the_broker_is_named() -> anyhow::Result<()> {
     scenario::run_beside("refused-rights", async |folder| {
-        let (pair, mut hubs) = (Pair::find().await?, Hubs::new(folder)?);
+        let pair = Pair::find().await?;
+        let mut hubs = Hubs::new(folder)?;
         // Users belong to the whole broker.
         let poor = format!("poor_{}", pair.broker.name());
         pair.broker.admin().add_user(&poor, "hunter2").await?;
@@ -73,7 +75,8 @@ fn a_right_that_is_missing_at_the_broker_is_named() -> anyhow::Result<()> {
 #[test]
 fn a_queue_that_is_another_is_named() -> anyhow::Result<()> {
     scenario::run_beside("refused-queue", async |folder| {
-        let (pair, mut hubs) = (Pair::find().await?, Hubs::new(folder)?);
+        let pair = Pair::find().await?;
+        let mut hubs = Hubs::new(folder)?;
         let environment = pair.environment(WORD, WORD);
         let mut node = hubs.hub(&environment)?;
         node.start(&[]).await?;

@@ -223,7 +223,8 @@ impl Stage {
         self.ended(limit).await?;
         let balance = delivered(&self.ledger, &self.receiver).await?;
         arrived_or_cancelled(&self.cluster, &self.ledger, &self.receiver).await?;
-        let (broken, few) = (balance.broken.len(), balance.broken.iter().take(5).collect::<Vec<_>>());
+        let broken = balance.broken.len();
+        let few = balance.broken.iter().take(5).collect::<Vec<_>>();
         anyhow::ensure!(broken == 0, "{broken} arrived although cancelled, for example {few:?}");
         anyhow::ensure!(balance.cancelled > 0, "nothing was cancelled");
         let lost = lost(&self.ledger, &self.stored().await?);
@@ -238,8 +239,10 @@ impl Stage {
         }
         let ends = self.servers.postgres.sql(ENDS).await?;
         writeln!(out, "how attempts ended: {}", ends.replace('\n', ", "))?;
-        let (accepted, cancelled) = (balance.accepted, balance.cancelled);
-        let (duplicated, repeats) = (balance.duplicated, self.ledger.repeats());
+        let accepted = balance.accepted;
+        let cancelled = balance.cancelled;
+        let duplicated = balance.duplicated;
+        let repeats = self.ledger.repeats();
         writeln!(out, "{accepted} accepted, {cancelled} of them cancelled, none lost")?;
         writeln!(out, "{duplicated} arrived more than once, {repeats} requests were repeated")?;
         Ok(())

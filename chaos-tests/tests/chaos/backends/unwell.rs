@@ -115,7 +115,8 @@ fn a_redis_that_wants_another_password_is_said_once_and_changes_nothing() -> any
             let mut node = hubs.hub(&environment)?;
             node.start(&[]).await?;
             is_ready(&node).await?;
-            let (lone, target) = (Lone::new(&node).await?, format!("target-{number}"));
+            let lone = Lone::new(&node).await?;
+            let target = format!("target-{number}");
             lone.register(&target).await?;
             lone.delivers(&target).await?;
             // The hub tries again about every second. If it logged each time, there would be several lines by now.

@@ -78,7 +78,8 @@ impl Arena {
         };
         let environment = servers.as_ref().map(Backends::environment).unwrap_or_default();
         let cluster = Cluster::start_with(folder, 3, settings, &environment).await?;
-        let (well, ledger) = (Receiver::start(Duration::ZERO).await?, Arc::new(Ledger::default()));
+        let well = Receiver::start(Duration::ZERO).await?;
+        let ledger = Arc::new(Ledger::default());
         let arena = Self { cluster, servers, sick, well, ledger, load: None };
         arena.register(SICK, &arena.sick.url()).await?;
         arena.register(WELL, &arena.well.url()).await?;
@@ -264,7 +265,8 @@ impl Arena {
         self.ledger.as_expected()?;
         let balance = wait::until("everything due is taken", DELIVERED, async || {
             let balance = self.ledger.balance(&[&self.sick, &self.well]);
-            let (missing, example) = (balance.missing.len(), balance.missing.first().cloned());
+            let missing = balance.missing.len();
+            let example = balance.missing.first().cloned();
             anyhow::ensure!(missing == 0, "{missing} of {} are not, for example {example:?}", balance.due);
             Ok(Some(balance))
         })

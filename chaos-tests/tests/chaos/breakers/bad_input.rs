@@ -13,7 +13,9 @@ fn what_makes_no_sense_is_refused_with_a_code_at_every_node() -> anyhow::Result<
         let before = arena.breaker(0, SICK).await?;
         let breaker = format!("circuit-breakers/{SICK}");
         let reason = json!({ "reason": "a test" });
-        let (post, put, get) = (Method::POST, Method::PUT, Method::GET);
+        let post = Method::POST;
+        let put = Method::PUT;
+        let get = Method::GET;
         let calls = [
             (&get, "circuit-breakers/nobody".to_owned(), None, 404, "HUB-1301"),
             (&get, "circuit-breakers/nobody/events".to_owned(), None, 404, "HUB-1301"),

@@ -75,7 +75,8 @@ async fn cut(folder: &Folder, store: Store) -> anyhow::Result<()> {
     arena.until(arena.nodes(), "the node sends again", |view| !shunned(view)).await?;
     delivers(&arena, id).await?;
     for node in arena.nodes() {
-        let (view, events) = (arena.breaker(node, SICK).await?, arena.events(node, SICK).await?);
+        let view = arena.breaker(node, SICK).await?;
+        let events = arena.events(node, SICK).await?;
         let opened = events.since(before.epoch, "votes");
         anyhow::ensure!(opened == 0 && view.trip_count == 0, "node {node}: {view:?} {events:?}");
         anyhow::ensure!(view.epoch == before.epoch, "it moved: {view:?} {events:?}");

@@ -60,7 +60,8 @@ fn trips_cost_little_and_deliveries_and_open_breakers_nothing() -> anyhow::Resul
         let parked = arena.posts(arena.nodes(), SICK, 8).await?;
         arena.until(arena.nodes(), "open everywhere", |view| !view.is_closed()).await?;
         let tripped = written(&arena).await?;
-        let (entries, commands) = (tripped.0 - after.0, tripped.1 - after.1);
+        let entries = tripped.0 - after.0;
+        let commands = tripped.1 - after.1;
         let most = arena.nodes().len() as u64 + 1;
         anyhow::ensure!(entries <= most && commands <= most, "a trip: {after:?} became {tripped:?}");
         anyhow::ensure!(commands > 0, "nothing was counted");
@@ -74,7 +75,8 @@ fn trips_cost_little_and_deliveries_and_open_breakers_nothing() -> anyhow::Resul
         anyhow::ensure!(!view.is_closed(), "{view:?}");
         // Three reset timeouts pass: a probe is due after the first.
         arena.passes(15).await?;
-        let (after, now) = (written(&arena).await?, arena.breaker(0, SICK).await?);
+        let after = written(&arena).await?;
+        let now = arena.breaker(0, SICK).await?;
         anyhow::ensure!(before == after, "open with an empty queue: {before:?} became {after:?}");
         anyhow::ensure!(view.epoch == now.epoch && view.retry_at == now.retry_at, "{view:?} became {now:?}");
         say("three reset timeouts open with an empty queue: 0 entries")?;
@@ -107,7 +109,8 @@ async fn deliver(arena: &Arena, count: usize) -> anyhow::Result<()> {
          WHERE a.outcome = 'delivered' AND m.message_type = 'chaos.batch' AND m.target_service = '{WELL}'"
     );
     wait::until("all are delivered", MOVED, async || {
-        let (taken, written) = (arena.well.all_taken().len(), arena.sql(&written).await?);
+        let taken = arena.well.all_taken().len();
+        let written = arena.sql(&written).await?;
         let all = taken >= count && written == count.to_string();
         anyhow::ensure!(all, "{taken} of {count} are accepted, {written} are recorded");
         Ok(Some(()))
@@ -126,8 +129,10 @@ fn an_idle_cluster_writes_next_to_nothing() -> anyhow::Result<()> {
             let before = at_rest(&arena).await?;
             let checks = arena.well.checks();
             arena.passes(sizes.idle_s).await?;
-            let (after, checked) = (written(&arena).await?, arena.well.checks() - checks);
-            let (entries, seconds) = (after.0 - before.0, sizes.idle_s);
+            let after = written(&arena).await?;
+            let checked = arena.well.checks() - checks;
+            let entries = after.0 - before.0;
+            let seconds = sizes.idle_s;
             anyhow::ensure!(checked > 0, "nothing was checked, so this test proves nothing");
             anyhow::ensure!(entries <= seconds, "{entries} entries in {seconds} s: {before:?}, {after:?}");
             anyhow::ensure!(before.1 == after.1, "about breakers: {before:?}, {after:?}");

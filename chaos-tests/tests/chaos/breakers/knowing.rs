@@ -31,7 +31,8 @@ fn every_node_knows_soon_where_every_node_delivers() -> anyhow::Result<()> {
 
 async fn measured(folder: &Folder, store: Store) -> anyhow::Result<()> {
     let mut arena = Arena::start(folder, store).await?;
-    let (mut first, mut last) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut last = Vec::new();
     for _ in 0..sizes::of_this_run().trips {
         let mut known = trip(&arena).await?;
         known.sort_unstable();
@@ -46,7 +47,8 @@ async fn measured(folder: &Folder, store: Store) -> anyhow::Result<()> {
     ))?;
     say(format!("  the first node: {}", spread(&mut first)))?;
     say(format!("  every node:     {}", spread(&mut last)))?;
-    let (mut sum, mut count) = (0.0, 0.0);
+    let mut sum = 0.0;
+    let mut count = 0.0;
     for node in arena.nodes() {
         sum += arena.metric(node, "hub_breaker_decision_seconds_sum").await?;
         count += arena.metric(node, "hub_breaker_decision_seconds_count").await?;

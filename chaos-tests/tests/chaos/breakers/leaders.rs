@@ -126,7 +126,8 @@ enum Victim {
 
 /// Freezes a node while the target holds a probe. Returns the node, and the breaker at that moment.
 async fn stopped_while_held(arena: &Arena, victim: Victim) -> anyhow::Result<(usize, Breaker)> {
-    let (places, leader) = (arena.places().await?, arena.cluster.control_leader().await?);
+    let places = arena.places().await?;
+    let leader = arena.cluster.control_leader().await?;
     arena.sick.set_mood(Mood::Holds);
     wait::until("a node is frozen while the target holds a probe", MOVED, async || {
         let view = arena.breaker(0, SICK).await?;

@@ -92,8 +92,9 @@ pub(super) struct Transfers {
 impl Transfers {
     /// Moves money between `banks` from now on, through any node.
     pub(super) fn start(client: &Client, urls: &[String], banks: usize) -> Self {
-        let (told, stop, mut clients) =
-            (Arc::<Told>::default(), Arc::<AtomicBool>::default(), JoinSet::new());
+        let told = Arc::<Told>::default();
+        let stop = Arc::<AtomicBool>::default();
+        let mut clients = JoinSet::new();
         let hurry = Arc::<AtomicBool>::default();
         for number in 0..sizes::of_this_run().clients {
             let mover = Mover {
@@ -152,8 +153,8 @@ impl Mover {
 
     /// Makes one transfer: repeats the same request at one node after another until one of them knows the outcome.
     async fn transfer(&self, round: usize) {
-        let (from, way) =
-            ((self.number + round) % self.banks, 1 + (self.number * 7 + round) % (self.banks - 1));
+        let from = (self.number + round) % self.banks;
+        let way = 1 + (self.number * 7 + round) % (self.banks - 1);
         let to = (from + way) % self.banks;
         let amount = 1 + (self.number + round) % 40;
         let amount = i64::try_from(amount).unwrap_or(1);

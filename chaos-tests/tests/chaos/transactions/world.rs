@@ -65,7 +65,8 @@ impl World {
     /// bear.
     pub(super) async fn kill_leaders(&mut self) -> anyhow::Result<()> {
         let sizes = sizes::of_this_run();
-        let ((kills, reign), (for_each_leader, _)) = (sizes.kills_in_turn, sizes.transfers);
+        let (kills, reign) = sizes.kills_in_turn;
+        let (for_each_leader, _) = sizes.transfers;
         let mut reigns = tokio::time::interval(reign);
         // On a busy machine, an election takes long. The next leader still gets its full time.
         reigns.set_missed_tick_behavior(MissedTickBehavior::Delay);

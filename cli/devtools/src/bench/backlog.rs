@@ -121,8 +121,10 @@ pub fn run<'a>(
         };
         let mut singles = shots(stage, &subject(Subject::Messages))?;
         let mut batches = shots(stage, &subject(Subject::Batch(100)))?;
-        let (mut steps, mut failures) = (Vec::new(), BTreeMap::new());
-        let (mut depth, mut empty) = (0, 0);
+        let mut steps = Vec::new();
+        let mut failures = BTreeMap::new();
+        let mut depth = 0;
+        let mut empty = 0;
         loop {
             let measured = Load { duration: options.probe, rate: None }.run(&mut singles).await?;
             let seconds = measured.elapsed.as_secs_f64().max(f64::EPSILON);

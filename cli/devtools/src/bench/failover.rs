@@ -123,7 +123,8 @@ pub fn run<'a>(
         };
         let nodes = stage.nodes();
         let mut probe = Probe::new(stage, options.control)?;
-        let (mut latencies, mut usual) = (Latencies::new()?, Latencies::new()?);
+        let mut latencies = Latencies::new()?;
+        let mut usual = Latencies::new()?;
         let mut gaps_ms = Vec::with_capacity(options.kills);
         for kill in 1..=options.kills {
             let leader = leader(stage, group).await?;
@@ -245,7 +246,9 @@ impl Probe {
         watched: Duration,
     ) -> Result<Duration, Error> {
         let mut flying = FuturesUnordered::new();
-        let (mut last, mut gap, mut is_over) = (killed, Duration::ZERO, false);
+        let mut last = killed;
+        let mut gap = Duration::ZERO;
+        let mut is_over = false;
         let mut tick = tokio::time::interval(STEP);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -283,7 +286,8 @@ impl Probe {
         let body = self.body();
         let key =
             HeaderValue::from_str(&source::request_key().map_err(message_hub_client::Error::from)?).ok();
-        let (path, control) = (self.path.clone(), self.control);
+        let path = self.path.clone();
+        let control = self.control;
         Ok(async move {
             let reply = connection.request(Method::POST, &path, key.as_ref(), body, ANSWER).await;
             let result = match reply {

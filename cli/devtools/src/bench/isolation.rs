@@ -193,7 +193,8 @@ async fn rounds(
     failures: &mut BTreeMap<String, u64>,
 ) -> Result<(Quantiles, Quantiles), Error> {
     let load = Load { duration: options.round, rate: Some(options.rate) };
-    let (mut deliveries, mut accepts) = (Vec::new(), Vec::new());
+    let mut deliveries = Vec::new();
+    let mut accepts = Vec::new();
     for _ in 0..options.rounds {
         stage.ledger.lock().measure_anew();
         let outcome = load.run(clients).await?;

@@ -131,7 +131,8 @@ impl Report {
 impl std::fmt::Display for NodeUsage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-        let (rss, written) = (mib(self.rss_bytes), mib(self.written_bytes));
+        let rss = mib(self.rss_bytes);
+        let written = mib(self.written_bytes);
         write!(f, "{:.1} s CPU, {rss:.0} MiB memory, {written:.1} MiB written", self.cpu_s)?;
         if !self.leads.is_empty() {
             write!(f, ", leads {}", self.leads.join(" and "))?;

@@ -128,7 +128,8 @@ impl Stage {
             })
         } else {
             let timeout = Duration::from_secs(10);
-            let (urls, token) = (options.urls.clone(), options.token.clone());
+            let urls = options.urls.clone();
+            let token = options.token.clone();
             let client =
                 client::Options { urls: urls.clone(), token: token.clone(), timeout, authorities: None }
                     .build()?;

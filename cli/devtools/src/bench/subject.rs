@@ -369,7 +369,8 @@ mod tests {
     #[test]
     fn a_batch_is_written_down_item_by_item() {
         let ledger = SharedLedger::new().unwrap();
-        let (a, b) = (uuid::Uuid::from_u128(1), uuid::Uuid::from_u128(2));
+        let a = uuid::Uuid::from_u128(1);
+        let b = uuid::Uuid::from_u128(2);
         let good =
             format!(r#"{{"results":[{{"id":"{a}","status":"pending"}},{{"id":"{b}","status":"pending"}}]}}"#);
         assert_eq!(batch(good.as_bytes(), &ledger), Ok(2));

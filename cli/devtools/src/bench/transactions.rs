@@ -141,7 +141,8 @@ pub fn run<'a>(
         if options.lose_one {
             stage.branches().lose_one();
         }
-        let (before, entries_before) = (stage.usage(), entries(stage).await?);
+        let before = stage.usage();
+        let entries_before = entries(stage).await?;
         say(&format!("measuring for {:.0} s", options.duration.as_secs_f64()));
         let outcome = Load { duration: options.duration, rate: options.rate }.run(&mut clients).await?;
         let seconds = outcome.elapsed.as_secs_f64().max(f64::EPSILON);

@@ -48,7 +48,8 @@ impl DevCluster {
         let folder = Folder::open(options.data.as_deref(), options.nodes)?;
         let ports = ports(options, &folder)?;
         let key = folder.key()?;
-        let (auth, authorities) = (options.auth, options.authorities.clone());
+        let auth = options.auth;
+        let authorities = options.authorities.clone();
         let mut cluster = Self { nodes: Vec::new(), ids: Vec::new(), key, auth, authorities, folder };
         let deadline = source::instant() + options.ready_within;
         for (number, (rest_port, raft_port)) in (1..).zip(ports) {
@@ -301,7 +302,8 @@ fn ports(options: &Options, folder: &Folder) -> Result<Vec<(u16, u16)>, Error> {
 
 /// Chooses the ports. Nodes that ran before keep theirs, since the others know them by these ports.
 fn chosen(options: &Options, folder: &Folder) -> Result<Vec<(u16, u16)>, Error> {
-    let (mut pairs, before) = (wanted(options)?, folder.ports());
+    let mut pairs = wanted(options)?;
+    let before = folder.ports();
     if options.nodes > 1 {
         for (pair, old) in pairs.iter_mut().zip(before) {
             if options.base_port == 0 {

@@ -99,7 +99,8 @@ impl Node {
                     changed = watch.changed() => changed.map_err(Error::folder(&self.plan.folder))?,
                     status = child.wait() => {
                         let status = status.map_err(|source| Error::Spawn { source })?;
-                        let (number, log) = (self.plan.number, self.plan.log.clone());
+                        let number = self.plan.number;
+                        let log = self.plan.log.clone();
                         return Err(Error::Ended { number, status, tail: folder::tail(&log, 15), log });
                     }
                 }

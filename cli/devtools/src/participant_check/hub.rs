@@ -112,7 +112,8 @@ impl Hub {
             updated_at: now,
         };
         let outbound = outbound::Options::default().build(Arc::new(Anywhere), Arc::new(SystemResolver))?;
-        let (metadata, own_metadata) = (options.metadata.clone(), options.own_metadata.clone());
+        let metadata = options.metadata.clone();
+        let own_metadata = options.own_metadata.clone();
         Ok(Self { outbound, service, instance, timeout: options.timeout, metadata, own_metadata })
     }
 

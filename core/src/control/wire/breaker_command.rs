@@ -87,12 +87,14 @@ pub(super) fn encode(command: &BreakerCommand) -> Envelope {
             Envelope::required(KIND_BREAKER_ASK_PROBE, 1, &body)
         }
         BreakerCommand::ProbeDone { service, node, epoch, outcome } => {
-            let (service, outcome) = (service.clone(), (*outcome).into());
+            let service = service.clone();
+            let outcome = (*outcome).into();
             let body = ProbeDoneV1 { service, node: *node, epoch: *epoch, outcome };
             Envelope::required(KIND_BREAKER_PROBE_DONE, 1, &body)
         }
         BreakerCommand::Order { service, order, change } => {
-            let (order, change) = (order.clone().into(), change.into());
+            let order = order.clone().into();
+            let change = change.into();
             let body = OrderedV1 { service: service.clone(), order, change };
             Envelope::required(KIND_BREAKER_ORDER, 1, &body)
         }

@@ -280,7 +280,8 @@ fn deregister(service: &ServiceName, force: bool) -> Envelope {
 }
 
 fn change_at(service: &ServiceName, revisions: &[u64], change: &ServiceChange) -> Envelope {
-    let (service, revisions) = (service.clone(), revisions.to_vec());
+    let service = service.clone();
+    let revisions = revisions.to_vec();
     Envelope::required(KIND_CHANGE_AT, 1, &ChangeAtV1 { service, revisions, change: change.clone().into() })
 }
 
@@ -332,13 +333,16 @@ impl codec::Command for Command {
                 Envelope::required(KIND_SET_PAUSED, 1, &body)
             }
             Self::Pause { service, by, comment } => {
-                let (service, by, comment) = (service.clone(), by.clone(), comment.clone());
+                let service = service.clone();
+                let by = by.clone();
+                let comment = comment.clone();
                 Envelope::required(KIND_SET_PAUSED, 2, &SetPausedV2 { service, by, comment })
             }
             Self::Gone(gone) => Envelope::required(KIND_SET_PAUSED, 3, &SetPausedV3::from(gone.clone())),
             Self::GoneForMessage(gone, message) => gone_for_message(gone, *message),
             Self::SetMaintenance { service, instance, maintenance } => {
-                let (service, instance) = (service.clone(), instance.clone());
+                let service = service.clone();
+                let instance = instance.clone();
                 let body = SetMaintenanceV1 { service, instance, maintenance: *maintenance };
                 Envelope::required(KIND_SET_MAINTENANCE, 1, &body)
             }

@@ -155,7 +155,9 @@ impl From<Job> for JobV1 {
             stopped_by,
             ended_at,
         } = job;
-        let (order, tally, place) = (order.into(), tally.into(), place.map(PlaceV1::from));
+        let order = order.into();
+        let tally = tally.into();
+        let place = place.map(PlaceV1::from);
         let page = each(page.iter().copied());
         Self { id: id.0, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at }
     }
@@ -164,7 +166,9 @@ impl From<Job> for JobV1 {
 impl From<JobV1> for Job {
     fn from(job: JobV1) -> Self {
         let JobV1 { id, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at } = job;
-        let (order, tally, place) = (order.into(), tally.into(), place.map(Place::from));
+        let order = order.into();
+        let tally = tally.into();
+        let place = place.map(Place::from);
         let page = each::<_, Item>(page).into();
         let deferred = Deferred::new();
         Self {
@@ -186,7 +190,9 @@ impl From<JobV1> for Job {
 impl From<Turn> for TurnV1 {
     fn from(turn: Turn) -> Self {
         let Turn { job, turn, at, matched, tally, left, next, place, deferred: _, waits_for } = turn;
-        let (left, next, place) = (each(left), each(next), place.map(PlaceV1::from));
+        let left = each(left);
+        let next = each(next);
+        let place = place.map(PlaceV1::from);
         Self { job: job.0, turn, at, matched, tally: tally.into(), left, next, place, waits_for }
     }
 }
@@ -194,7 +200,9 @@ impl From<Turn> for TurnV1 {
 impl From<TurnV1> for Turn {
     fn from(turn: TurnV1) -> Self {
         let TurnV1 { job, turn, at, matched, tally, left, next, place, waits_for } = turn;
-        let (left, next, place) = (each(left), each(next), place.map(Place::from));
+        let left = each(left);
+        let next = each(next);
+        let place = place.map(Place::from);
         let deferred = Deferred::new();
         Self {
             job: JobId(job),

@@ -81,7 +81,8 @@ impl From<&Phase> for PhaseV1 {
 impl From<PhaseV1> for Phase {
     fn from(phase: PhaseV1) -> Self {
         let vote = |vote: VoteV1| {
-            let (at, asked_until) = (vote.at, vote.asked_until);
+            let at = vote.at;
+            let asked_until = vote.asked_until;
             let held = Vote { at, stand: vote.stand.into(), counts: vote.counts.into(), asked_until };
             (vote.node, held)
         };

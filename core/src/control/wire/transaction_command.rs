@@ -136,7 +136,8 @@ impl From<StepV1> for Step {
 impl From<&Begin> for BeginV1 {
     fn from(begin: &Begin) -> Self {
         let Begin { owner, key, participants, timeout_s, metadata, asked, limit } = begin.clone();
-        let (participants, asked) = (each(participants), asked.map(AskedV1::from));
+        let participants = each(participants);
+        let asked = asked.map(AskedV1::from);
         Self { owner, key, participants, timeout_s, metadata, asked, limit }
     }
 }
@@ -144,7 +145,8 @@ impl From<&Begin> for BeginV1 {
 impl From<BeginV1> for Begin {
     fn from(begin: BeginV1) -> Self {
         let BeginV1 { owner, key, participants, timeout_s, metadata, asked, limit } = begin;
-        let (participants, asked) = (each(participants), asked.map(Asked::from));
+        let participants = each(participants);
+        let asked = asked.map(Asked::from);
         Self { owner, key, participants, timeout_s, metadata, asked, limit }
     }
 }
@@ -208,7 +210,8 @@ pub(super) fn later(envelope: &Envelope) -> Result<Option<TransactionCommand>, C
         }
         (KIND_TRANSACTION_ENLIST, 2) => {
             let EnlistV2 { first, own_metadata } = decode_body(&envelope.body)?;
-            let (id, mut participants) = (first.id, each(first.participants));
+            let id = first.id;
+            let mut participants = each(first.participants);
             own_metadata.apply(participants.iter_mut());
             TransactionCommand::Enlist { id, participants }
         }

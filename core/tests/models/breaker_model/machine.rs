@@ -137,7 +137,8 @@ impl Replica {
         if !self.record.transitions.is_empty() {
             self.record.transitions.clear();
             let closed = State::Closed;
-            let (why, who) = (Why::Reset, Who::Cluster);
+            let why = Why::Reset;
+            let who = Who::Cluster;
             let moved = Transition { at: at(0), epoch: 0, from: closed, to: closed, why, who };
             self.record.transitions.push_back(moved);
         }

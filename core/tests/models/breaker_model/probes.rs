@@ -88,7 +88,8 @@ impl Probes {
 
     /// The epoch of the lease that the node gives back now, and what it knows after that.
     fn returns(&self, world: &World, node: usize) -> Option<(u64, Local)> {
-        let (record, mut local) = (&world.replicas[node].record, world.locals[node].clone());
+        let record = &world.replicas[node].record;
+        let mut local = world.locals[node].clone();
         let now = clock(world, node);
         let is_due = match self.mistake {
             Mistake::ReturnsUsed => holds(record, node),

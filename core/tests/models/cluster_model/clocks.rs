@@ -70,7 +70,8 @@ impl World {
             self.begin_time(at);
         }
         let newest = self.folder(at).and_then(|folder| folder.log.last()).map(|entry| entry.time);
-        let (samples, since_boot) = (self.samples(at), self.since_boot());
+        let samples = self.samples(at);
+        let since_boot = self.since_boot();
         if let Some(process) = self.machines[at].process.as_mut()
             && let Some(clock) = process.clock.take()
         {

@@ -81,7 +81,8 @@ impl World {
         let machine =
             |at: usize| Machine { address: format!("a{at}:1"), joins: at > 0, ..Machine::default() };
         let machines = (0..nodes).map(machine).collect();
-        let (promised, committed) = (Vec::new(), BTreeMap::new());
+        let promised = Vec::new();
+        let committed = BTreeMap::new();
         Self { machines, mistake, tick: 0, next: 100, seen: None, promised, committed }
     }
 
@@ -192,7 +193,8 @@ impl World {
     /// The machine on which a node of the same cluster answers.
     pub(crate) fn reach(&self, from: usize, id: u64) -> Option<usize> {
         let there = self.at(from, &self.address_of(from, id)?)?;
-        let (own, other) = (self.folder(from)?, self.folder(there)?);
+        let own = self.folder(from)?;
+        let other = self.folder(there)?;
         (other.cluster == own.cluster && other.id == id).then_some(there)
     }
 
@@ -233,7 +235,8 @@ impl World {
         match seek(&facts) {
             Step::Join(peers) => self.join(at, &peers),
             Step::Found => {
-                let (cluster, incarnation) = (self.fresh(), self.machines[at].incarnation);
+                let cluster = self.fresh();
+                let incarnation = self.machines[at].incarnation;
                 let mut folder = Folder::new(cluster, 1);
                 let address = self.machines[at].address.clone();
                 let nodes = BTreeMap::from([(1, address.clone())]);
@@ -264,7 +267,8 @@ impl World {
     }
 
     fn join(&mut self, at: usize, peers: &[String]) -> Result<(), String> {
-        let (incarnation, address) = (self.machines[at].incarnation, self.machines[at].address.clone());
+        let incarnation = self.machines[at].incarnation;
+        let address = self.machines[at].address.clone();
         let asked = peers.iter().filter_map(|peer| self.at(at, peer));
         let leads =
             |there: usize| self.process(there).is_some_and(|process| process.leads && !process.closed);
@@ -367,7 +371,8 @@ impl World {
         if folder.holds_its_vote() || !voters.contains(&folder.id) {
             return Ok(());
         }
-        let (id, end) = (folder.id, folder.end());
+        let id = folder.id;
+        let end = folder.end();
         let mut newest: Vote = folder.vote;
         let mut granted = vec![(id, at)];
         for voter in voters.union(&before).filter(|voter| **voter != id) {
@@ -388,8 +393,11 @@ impl World {
             }
         }
         if let Some(process) = self.machines[at].process.as_mut() {
-            let (heard, said, closed) = (self.tick, std::mem::take(&mut process.said), process.closed);
-            let (clock, settled) = (process.clock.take(), process.settled);
+            let heard = self.tick;
+            let said = std::mem::take(&mut process.said);
+            let closed = process.closed;
+            let clock = process.clock.take();
+            let settled = process.settled;
             let answered = std::mem::take(&mut process.answered);
             *process =
                 Process { leads: true, heard, said, answered, closed, clock, settled, ..Process::default() };

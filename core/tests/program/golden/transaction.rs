@@ -160,7 +160,8 @@ pub(super) fn replies() -> Vec<(&'static str, Reply)> {
         let decision = Decision { outcome, reason, at: at(4), index: 70_000 };
         shown(Phase::Decided { decision, settled: ended_at.is_some(), ended_at })
     };
-    let (committed, aborted) = (Outcome::Committed, Outcome::Aborted);
+    let committed = Outcome::Committed;
+    let aborted = Outcome::Aborted;
     let taking_part = |service| {
         let service = Arc::new(Service { transactions_path: Some("/tx".into()), ..service });
         Reply::Service { service, created: false, secret: None }

@@ -43,7 +43,8 @@ fn wishing_for_all() -> Registration {
 }
 
 pub(super) fn commands() -> Vec<(&'static str, Command)> {
-    let (service, by) = (name(), Arc::from("ops"));
+    let service = name();
+    let by = Arc::from("ops");
     let gone =
         Gone { service: name(), instance: instance_id(1), url: "http://10.0.0.1:9000".into(), as_of: at(3) };
     vec![
@@ -57,7 +58,8 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
 
 pub(super) fn guarded() -> Vec<(&'static str, Command)> {
     let at = |change| Command::ChangeAt { service: name(), revisions: vec![7, 70_000], change };
-    let (by, comment) = (Arc::from("ops"), Some(Arc::from("Wartung")));
+    let by = Arc::from("ops");
+    let comment = Some(Arc::from("Wartung"));
     let instance = instance_id(1);
     vec![
         ("deregister_at", Command::DeregisterAt { service: name(), force: true, revision: 7 }),

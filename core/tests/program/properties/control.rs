@@ -504,9 +504,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// Runs the machine and the model side by side; `tamper` plants a mistake in the machine's input.
 fn run(steps: &[Step], tamper: fn(&mut Submitted<Command>)) -> Result<(), String> {
-    let (mut machine, mut model) = (Machine::default(), Model::new());
+    let mut machine = Machine::default();
+    let mut model = Model::new();
     let mut sent: Vec<(u8, Cmd)> = Vec::new();
-    let (mut index, mut now) = (0, T);
+    let mut index = 0;
+    let mut now = T;
     for step in steps {
         let commands = match step {
             Step::Snapshot => {

@@ -73,7 +73,8 @@ proptest! {
         for _ in 0..500 { round(&mut limiter, capacity); }
         for _ in 0..100 {
             round(&mut limiter, capacity);
-            let (least, most) = (u32::from(capacity) * 8 / 10, u32::from(capacity) + 1);
+            let least = u32::from(capacity) * 8 / 10;
+            let most = u32::from(capacity) + 1;
             prop_assert!((least.max(1)..=most).contains(&u32::from(limiter.limit())), "{} for {capacity}", limiter.limit());
         }
     }
@@ -89,7 +90,9 @@ proptest! {
         let mut budget = RetryBudget::new(nodes, 0);
         let rate = i128::from(10_000 / nodes);
         let most_saved = (100 * RETRY / i128::from(nodes)).max(RETRY);
-        let (mut now, mut first, mut exact) = (0_u64, 0_i128, most_saved);
+        let mut now = 0_u64;
+        let mut first = 0_i128;
+        let mut exact = most_saved;
         let mut turns: Vec<u64> = Vec::new();
         for (pause, kind) in steps {
             now += pause;

@@ -141,7 +141,8 @@ proptest! {
                     bench.machine = copy;
                 }
                 Event::Stop => {
-                    let (by, at) = ("ops".into(), Timestamp::EPOCH);
+                    let by = "ops".into();
+                    let at = Timestamp::EPOCH;
                     let stopped = bench.apply(Command::Job(JobCommand::Stop { job: JOB, by, at }));
                     prop_assert!(matches!(stopped, Reply::Job(_)));
                 }

@@ -17,7 +17,8 @@ struct Bucket {
 
 impl Bucket {
     fn new(interval: u64, burst: u32) -> Self {
-        let (interval, burst) = (i128::from(interval), i128::from(burst));
+        let interval = i128::from(interval);
+        let burst = i128::from(burst);
         Self { interval, burst, drops: interval * burst, seen: 0 }
     }
 
@@ -142,7 +143,9 @@ proptest! {
     fn the_rate_holds((interval, burst) in rate(), steps in prop::collection::vec((0_u64..20_000, 1_u32..30), 1..200)) {
         let rate = Rate::every(Duration::from_nanos(interval), burst);
         let mut meter = [Meter::default()];
-        let (mut now, mut passed, mut largest) = (0, 0_u64, 0_u32);
+        let mut now = 0;
+        let mut passed = 0_u64;
+        let mut largest = 0_u32;
         for (pause, permits) in steps {
             now += pause;
             let demand = Demand { key: key(0), rate, permits };

@@ -152,7 +152,8 @@ struct Pair {
 impl Pair {
     fn new(keeps: bool) -> Self {
         let plain = vec![Plain::default(); COUNT];
-        let (service, real) = (service(), Outliers::default());
+        let service = service();
+        let real = Outliers::default();
         Self { now: BEGIN, service, real, plain, moves: [0; COUNT], open: Vec::new(), keeps }
     }
 
@@ -386,7 +387,8 @@ fn shares(real: &Outliers, service: &Service, in_flight: [u32; COUNT], troubled:
 
 #[test]
 fn failing_fast_earns_nothing() {
-    let (service, mut real) = (service(), Outliers::default());
+    let service = service();
+    let mut real = Outliers::default();
     let busy = [0, 9, 9, 9];
     assert_eq!(shares(&real, &service, busy, false)[0], 36 + 36, "if idle, it wins each draw that it is in");
     calls(&mut real, &service, 0, Evidence::Failure, 1, 0);
@@ -398,7 +400,8 @@ fn failing_fast_earns_nothing() {
 
 #[test]
 fn an_instance_whose_checks_fail_gets_what_the_others_cannot_take() {
-    let (mut service, mut real) = (service(), Outliers::default());
+    let mut service = service();
+    let mut real = Outliers::default();
     service.delivery.max_concurrency = 40;
     for which in 1..COUNT {
         service.instances.get_mut(&id(which)).unwrap().health = Health::Critical;
@@ -417,7 +420,8 @@ fn leave_alone(real: &mut Outliers, service: &Service, which: usize, millis: i64
 
 #[test]
 fn a_service_rests_only_when_all_its_instances_do() {
-    let (service, mut real) = (service(), Outliers::default());
+    let service = service();
+    let mut real = Outliers::default();
     for (which, millis) in [(0, 3_000), (1, 2_000), (2, 5_000)] {
         leave_alone(&mut real, &service, which, millis);
         assert_eq!(real.cooldown(&service, at(0)), None);
@@ -433,7 +437,8 @@ fn a_service_rests_only_when_all_its_instances_do() {
 
 #[test]
 fn the_only_instance_rests_until_it_listens_elsewhere() {
-    let (mut service, mut real) = (service(), Outliers::default());
+    let mut service = service();
+    let mut real = Outliers::default();
     for which in 1..COUNT {
         service.instances.remove(&id(which));
     }
@@ -454,7 +459,8 @@ fn the_only_instance_rests_until_it_listens_elsewhere() {
 
 #[test]
 fn one_that_answers_nothing_is_left_out_at_once_where_there_are_others() {
-    let (mut service, mut real) = (service(), Outliers::default());
+    let mut service = service();
+    let mut real = Outliers::default();
     let instance = service.instances[&id(0)].clone();
     assert!(real.leave_out(&service, &instance, at(0)) && !real.leave_out(&service, &instance, at(1)));
     assert_eq!(real.standing(&service, &instance, at(4_999)), Standing::Out);
@@ -467,7 +473,8 @@ fn one_that_answers_nothing_is_left_out_at_once_where_there_are_others() {
 
 #[test]
 fn failing_instances_take_turns_and_a_newly_healthy_one_goes_first() {
-    let (mut service, mut real) = (service(), Outliers::default());
+    let mut service = service();
+    let mut real = Outliers::default();
     for which in 0..COUNT {
         calls(&mut real, &service, which, Evidence::Failure, 3, i64::try_from(which).unwrap());
     }

@@ -92,7 +92,8 @@ proptest! {
     fn a_node_that_comes_or_goes_moves_only_its_own_checks(
         live in prop::collection::btree_set(1_u64..50, 0..8), newcomer in 1_u64..50, name in "[a-z]{1,8}",
         instance in "[a-z0-9]{1,8}") {
-        let (name, instance): (ServiceName, InstanceId) = (name.parse().unwrap(), instance.parse().unwrap());
+        let name: ServiceName = name.parse().unwrap();
+        let instance: InstanceId = instance.parse().unwrap();
         let nodes: BTreeSet<NodeId> = live.iter().copied().map(NodeId).collect();
         let checker = checker_of(&name, &instance, &nodes);
         prop_assert_eq!(checker.is_none(), nodes.is_empty());

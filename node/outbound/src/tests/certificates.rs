@@ -60,8 +60,8 @@ impl Own {
 
 /// How a client reacts to the certificate of `host`.
 async fn ask(own: &Own, client: &Outbound, host: &str) -> Result<u16, TransportError> {
-    let (listener, acceptor) =
-        (TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap(), own.acceptor(&["http/1.1"]));
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let acceptor = own.acceptor(&["http/1.1"]);
     let uri = format!("https://{host}:{}/", listener.local_addr().unwrap().port()).parse().unwrap();
     let mut server = JoinSet::new();
     server.spawn(async move {

@@ -13,7 +13,8 @@ use crate::connector::Guarded;
 async fn closing(lives: bool) -> (Uri, Arc<AtomicUsize>, JoinSet<()>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let uri = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
-    let (requests, mut tasks) = (Arc::<AtomicUsize>::default(), JoinSet::new());
+    let requests = Arc::<AtomicUsize>::default();
+    let mut tasks = JoinSet::new();
     let seen = Arc::clone(&requests);
     tasks.spawn(async move {
         let (mut first, _) = listener.accept().await.unwrap();
@@ -101,8 +102,8 @@ async fn a_connection_that_is_given_up_in_good_order_costs_no_attempt() {
     /// Settings, and `GOAWAY` without an error: no request was processed.
     const FAREWELL: [u8; 26] = [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let own = Own::new(|_| {});
-    let (listener, acceptor) =
-        (TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap(), own.acceptor(&["h2"]));
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let acceptor = own.acceptor(&["h2"]);
     let uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
     let mut server = JoinSet::new();
     server.spawn(async move {
@@ -126,10 +127,11 @@ async fn a_connection_that_is_given_up_in_good_order_costs_no_attempt() {
 #[tokio::test]
 async fn a_connection_that_has_died_in_silence_is_replaced() {
     let own = Own::new(|_| {});
-    let (listener, acceptor) =
-        (TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap(), own.acceptor(&["h2"]));
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let acceptor = own.acceptor(&["h2"]);
     let uri: Uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
-    let (dies, mut server) = (Arc::new(Notify::new()), JoinSet::new());
+    let dies = Arc::new(Notify::new());
+    let mut server = JoinSet::new();
     let died = Arc::clone(&dies);
     server.spawn(async move {
         let mut kept = Vec::new();

@@ -202,7 +202,8 @@ fn rows() -> Vec<(&'static str, String, After, Words)> {
 
 #[tokio::test]
 async fn every_caller_makes_the_best_of_an_odd_answer() {
-    let (client, rows) = (client(), rows());
+    let client = client();
+    let rows = rows();
     let played = rows.iter().flat_map(|(name, answer, then, words)| {
         let client = &client;
         Caller::ALL.into_iter().zip(words).map(move |(caller, expected)| async move {

@@ -169,10 +169,12 @@ async fn a_founder_with_too_few_promises_gives_up() {
     let others = [B, C, "127.0.0.1:1004", "127.0.0.1:1005"];
     let fake = Fake { promised: others[1..].to_vec(), ..Fake::default() };
     let fake = others.iter().fold(fake, |fake, peer| fake.probes(peer, &[Probe::Fresh]));
-    let (card, clock) = (card(A), HubClock::default());
+    let card = card(A);
+    let clock = HubClock::default();
     let listen = A.parse().unwrap();
     let seeker = Seeker { contact: &fake, around: &fake, card: &card, clock: &clock, listen };
-    let (order, others) = (Order::Form { expect: 5, first: true }, others.map(str::to_owned).to_vec());
+    let order = Order::Form { expect: 5, first: true };
+    let others = others.map(str::to_owned).to_vec();
     let deadline = clock.instant() + Duration::from_secs(1);
     assert_eq!(seeker.seek(order, others, "", deadline).await.unwrap_err().code, code::NOT_REACHABLE);
 }
@@ -197,8 +199,11 @@ impl Machine for Unset {
 
 #[tokio::test]
 async fn a_node_founds_nothing_before_its_clock_is_set() {
-    let (fake, card, machine) = (Fake::default(), card(A), Unset::default());
-    let (clock, listen) = (HubClock::new(machine.clone()), A.parse().unwrap());
+    let fake = Fake::default();
+    let card = card(A);
+    let machine = Unset::default();
+    let clock = HubClock::new(machine.clone());
+    let listen = A.parse().unwrap();
     let seeker = Seeker { contact: &fake, around: &fake, card: &card, clock: &clock, listen };
     let found =
         |limit: Duration| seeker.seek(Order::Found(Duration::ZERO), Vec::new(), "", clock.instant() + limit);

@@ -75,7 +75,8 @@ mod tests {
         let today = Timestamp::EARLIEST_NOW.plus(2 * DAY);
         // The last time in the state; after a founding with a wrong clock, that may be later than today.
         for last in [today.minus(DAY), today.plus(DAY)] {
-            let (machine, reasons) = (Unset::default(), Mutex::new(Vec::new()));
+            let machine = Unset::default();
+            let reasons = Mutex::new(Vec::new());
             let clock = HubClock::new(machine.clone());
             clock.reach(last);
             let say = |reason: &str| {

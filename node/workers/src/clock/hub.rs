@@ -132,7 +132,8 @@ impl HubClock {
             return;
         }
         let _change = self.change.lock();
-        let (before, since_boot) = (Running::clone(&self.time.load()), self.machine.since_boot());
+        let before = Running::clone(&self.time.load());
+        let since_boot = self.machine.since_boot();
         // Until a clock has shown the date, the cluster's time is the best date known.
         if self.ahead.lock().is_measured() {
             self.ahead.lock().jumped(time.since(before.clock.now(since_boot)));
@@ -145,7 +146,8 @@ impl HubClock {
     /// founding with a wrong clock, it stays ahead of the true date.
     #[must_use]
     pub fn off(&self) -> Duration {
-        let (wall, date) = (self.machine.wall(), self.moment().date);
+        let wall = self.machine.wall();
+        let date = self.moment().date;
         wall.since(date).max(date.since(wall))
     }
 }

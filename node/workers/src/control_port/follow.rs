@@ -61,7 +61,8 @@ pub fn follow<C: Command, R: Reply>(
     let first = replicator.leadership();
     let leaderless = first.leader.is_none().then(|| clock.instant());
     let (seen, seen_by_all) = watch::channel(Seen { leadership: first, leaderless });
-    let (watched, time) = (Arc::clone(replicator), Arc::clone(clock));
+    let watched = Arc::clone(replicator);
+    let time = Arc::clone(clock);
     tasks.once(kind(leadership_name), |_| async move {
         let mut last = first;
         loop {
@@ -72,7 +73,8 @@ pub fn follow<C: Command, R: Reply>(
         }
     });
     let (done, caught_up) = watch::channel(false);
-    let (watched, time) = (Arc::clone(replicator), Arc::clone(clock));
+    let watched = Arc::clone(replicator);
+    let time = Arc::clone(clock);
     tasks.once(kind(barrier_name), |_| async move {
         while watched.read_barrier(time.instant() + BARRIER).await.is_err() {
             tokio::time::sleep(PAUSE).await;

@@ -104,7 +104,8 @@ impl ControlPort {
     fn facts(&self, led: &Led) -> GroupFacts {
         let leaderless = led.followed.seen.borrow().leaderless;
         let now = self.parts.clock.instant();
-        let (status, live) = (led.steered.status(), self.parts.peers.live());
+        let status = led.steered.status();
+        let live = self.parts.peers.live();
         let others = status.voters.iter().filter(|voter| **voter != self.parts.node);
         let lost = led.steered.has_lost_majority();
         let silent: Vec<NodeId> = others.filter(|voter| !live.contains(voter)).copied().collect();

@@ -95,7 +95,8 @@ fn leads(status: &GroupStatus) -> String {
 fn without_majority(facts: &GroupFacts) -> String {
     let since = facts.leaderless.unwrap_or_default().as_secs();
     let silent: Vec<String> = facts.silent.iter().map(ToString::to_string).collect();
-    let (silent, all) = (silent.join(", "), facts.status.voters.len());
+    let silent = silent.join(", ");
+    let all = facts.status.voters.len();
     // That node is not gone, so a recovery would only lose data.
     if let Some((node, reason)) = &facts.tls_failure {
         return format!(

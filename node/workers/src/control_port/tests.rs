@@ -196,7 +196,8 @@ async fn fixture_over(
     embedded: bool,
     store: impl FnOnce(watch::Sender<State>) -> StoreChecks,
 ) -> Fixture {
-    let (control, messages) = (FakeGroup::new(1, voters), FakeGroup::new(2, voters));
+    let control = FakeGroup::new(1, voters);
+    let messages = FakeGroup::new(2, voters);
     let mut state = State::default();
     for id in voters {
         state.members.insert(NodeId(*id), member(*id));
@@ -308,7 +309,8 @@ async fn without_a_majority_the_node_with_the_newest_data_is_named() {
 async fn the_state_can_change_while_readiness_is_told() {
     let fixture = fixture_over(&[1], &[], true, |state| {
         Arc::new(move || {
-            let (state, (done, changed)) = (state.clone(), std::sync::mpsc::channel());
+            let state = state.clone();
+            let (done, changed) = std::sync::mpsc::channel();
             std::thread::spawn(move || {
                 state.send_modify(|state| state.cluster = None);
                 done.send(()).unwrap();

@@ -31,9 +31,11 @@ async fn a_failed_task_starts_again() {
     let (tasks, _registry) = tasks();
     let runs = Arc::new(AtomicU32::new(0));
     let done = Arc::new(Notify::new());
-    let (counted, third) = (runs.clone(), done.clone());
+    let counted = runs.clone();
+    let third = done.clone();
     tasks.restarting(kind(Stage::Work, OnError::Restart, OnCancel::Finish), move |_| {
-        let (runs, done) = (counted.clone(), third.clone());
+        let runs = counted.clone();
+        let done = third.clone();
         async move {
             match runs.fetch_add(1, Ordering::SeqCst) {
                 0 => Err("first".into()),

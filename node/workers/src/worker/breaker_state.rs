@@ -77,7 +77,8 @@ impl BreakerState {
         )?;
         registry.register(Box::new(standing.clone()))?;
         registry.register(Box::new(Moves { all: moves.clone(), state: state.clone() }))?;
-        let (labels, counted) = (Labels::new(LABELS), Labels::new(LABELS));
+        let labels = Labels::new(LABELS);
+        let counted = Labels::new(LABELS);
         Ok(Self { state, standing, labels, moves, counted, seen: None })
     }
 

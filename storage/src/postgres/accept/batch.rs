@@ -70,8 +70,10 @@ impl Batch {
     pub(super) fn of(mut units: Vec<Unit>) -> Self {
         let deadline = units.iter().map(|unit| unit.deadline).max();
         let atomic = units.iter().any(|unit| unit.atomic);
-        let (mut rows, mut followers): (Vec<Row>, Vec<Follower>) = (Vec::new(), Vec::new());
-        let (mut ids, mut keys) = (HashMap::new(), HashMap::new());
+        let mut rows: Vec<Row> = Vec::new();
+        let mut followers: Vec<Follower> = Vec::new();
+        let mut ids = HashMap::new();
+        let mut keys = HashMap::new();
         for (of, unit) in units.iter_mut().enumerate() {
             for (at, message) in std::mem::take(&mut unit.messages).into_iter().enumerate() {
                 let place = (of, at);

@@ -128,7 +128,8 @@ fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
 
 /// Writes the rows. While the outcome is unknown, repeats the write with the same ids.
 async fn write(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Result<(), StoreError> {
-    let (mut unknown, mut mends) = (false, 0);
+    let mut unknown = false;
+    let mut mends = 0;
     loop {
         let under_way = inner.writes.begin(inner.ports.clock.instant());
         let tried = attempt(inner, batch, unknown, deadline).await;
@@ -305,8 +306,10 @@ fn claim(inner: &Inner, row: &Row, started: Timestamp, lease: Duration) -> Claim
 
 /// Passes committed messages to the dispatcher or the broker. The others wait.
 fn hand_over(inner: &Inner, batch: &mut Batch, started: Timestamp) {
-    let (mut claimed, mut outgoing) = (Vec::new(), Vec::new());
-    let (mut due, mut later) = (std::collections::BTreeSet::new(), None::<Timestamp>);
+    let mut claimed = Vec::new();
+    let mut outgoing = Vec::new();
+    let mut due = std::collections::BTreeSet::new();
+    let mut later = None::<Timestamp>;
     for row in &mut batch.rows {
         if row.message.hold.is_some() {
             continue;
@@ -332,7 +335,8 @@ fn hand_over(inner: &Inner, batch: &mut Batch, started: Timestamp) {
         // If the message existed, an earlier try has usually written it, and only the answer was lost.
         let is_written = matches!(row.verdict, Some(Verdict::New | Verdict::Known { .. }));
         if is_written && row.publish.is_some() {
-            let (id, priority) = (row.message.id, row.message.priority);
+            let id = row.message.id;
+            let priority = row.message.priority;
             outgoing.push(Outgoing { id, target: row.message.target.clone(), priority });
             continue;
         }

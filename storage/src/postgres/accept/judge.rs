@@ -51,7 +51,8 @@ pub(super) async fn known(
         rows.iter().map(|row| Some(text::exact(&key(row)?.key).into_owned())).collect();
     let query = sqlx::query(KNOWN).bind(ids).bind(callers).bind(keys).fetch_all(connection);
     let found = within("looking messages up", deadline, query).await?;
-    let (mut by_id, mut by_key) = (HashMap::new(), HashMap::new());
+    let mut by_id = HashMap::new();
+    let mut by_key = HashMap::new();
     for found in &found {
         let asked: Uuid = row::get(found, 1)?;
         let at = row::time(found, 3)?;

@@ -65,7 +65,8 @@ pub(super) async fn accept(
     if let Some(fault) = inner.work.refusal() {
         return Err(fault.into());
     }
-    let (mut handed, mut failed) = (Vec::new(), None);
+    let mut handed = Vec::new();
+    let mut failed = None;
     for (bytes, messages) in cut(messages, mode) {
         let (answer, receiver) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
@@ -79,7 +80,8 @@ pub(super) async fn accept(
             }
         }
     }
-    let (mut results, mut unknown) = (Vec::new(), false);
+    let mut results = Vec::new();
+    let mut unknown = false;
     for one in handed {
         match wait(inner, one, deadline).await {
             Ok(part) => results.extend(part),

@@ -194,7 +194,9 @@ impl State {
     }
 
     fn next_flush(&mut self) -> Vec<Unit> {
-        let (mut flush, mut rows, mut bytes) = (Vec::new(), 0, 0);
+        let mut flush = Vec::new();
+        let mut rows = 0;
+        let mut bytes = 0;
         while let Some(unit) = self.units.front() {
             rows += unit.messages.len();
             bytes += unit.bytes;

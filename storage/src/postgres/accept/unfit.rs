@@ -50,7 +50,8 @@ async fn find(
     deadline: Instant,
 ) -> Result<HashSet<Uuid>, Fault> {
     let during = "trying to write messages";
-    let (mut unfit, mut failed) = (HashSet::new(), vec![rows]);
+    let mut unfit = HashSet::new();
+    let mut failed = vec![rows];
     while let Some(rows) = failed.pop() {
         if let [] | [_] = rows {
             unfit.extend(rows.iter().map(|row| row.message.id.0));

@@ -115,7 +115,8 @@ async fn on_fresh_stage(number: usize, tables: &str, broker: &str, case: &suite:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rabbitmq_before_postgres_passes_every_case() {
-    let (tables, broker) = (database().await, virtual_host().await);
+    let tables = database().await;
+    let broker = virtual_host().await;
     sql(&tables, HANDS).await;
     make_partitions(PgConnection::connect(&tables).await.unwrap()).await.unwrap();
     let cases = suite::cases();

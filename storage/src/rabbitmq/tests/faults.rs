@@ -30,7 +30,8 @@ async fn is_published_again(options: &Options, count: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purged_queue_is_filled_again() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let settings = options(&broker);
     let mut hub = Hub::start(1, &database, settings.clone());
     hub.is_connected().await;
@@ -48,7 +49,8 @@ async fn a_purged_queue_is_filled_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_queue_is_made_again() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let settings = options(&broker);
     let mut hub = Hub::start(1, &database, settings.clone());
     hub.is_connected().await;
@@ -114,7 +116,8 @@ async fn a_wrong_address_or_password_is_said() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_closed_by_the_broker_come_back_and_lose_nothing() {
-    let (database, broker) = (database().await, broker().await);
+    let database = database().await;
+    let broker = broker().await;
     let mut hub = Hub::start(1, &database, options(broker.url()));
     hub.is_connected().await;
     hub.deliver(20);
@@ -133,10 +136,12 @@ async fn connections_closed_by_the_broker_come_back_and_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_full_queue_refused_is_parked_though_the_connection_ends() {
-    let (database, broker) = (database().await, broker().await);
+    let database = database().await;
+    let broker = broker().await;
     let mut settings = options(broker.url());
     settings.window = 1_000;
-    let (one, two) = (Hub::start(1, &database, settings.clone()), Hub::start(2, &database, settings));
+    let one = Hub::start(1, &database, settings.clone());
+    let two = Hub::start(2, &database, settings);
     one.is_connected().await;
     two.is_connected().await;
     one.accept("target", 1_000).await;
@@ -168,7 +173,8 @@ async fn what_a_full_queue_refused_is_parked_though_the_connection_ends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_draining_node_takes_from_the_store_it_publishes() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let mut settings = options(&broker);
     settings.window = 100;
     let hub = Hub::start(1, &database, settings.clone());
@@ -195,7 +201,8 @@ async fn what_a_draining_node_takes_from_the_store_it_publishes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_and_a_wiped_broker_lose_nothing() {
-    let (database, server) = (database().await, Server::launch(Engine::RabbitMq).await.unwrap());
+    let database = database().await;
+    let server = Server::launch(Engine::RabbitMq).await.unwrap();
     let settings = options(&server.url());
     let mut hub = Hub::start(1, &database, settings.clone());
     hub.is_connected().await;
@@ -220,7 +227,8 @@ async fn a_restarted_and_a_wiped_broker_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_broker_is_given_up_and_found_again() {
-    let (database, server) = (database().await, Server::launch(Engine::RabbitMq).await.unwrap());
+    let database = database().await;
+    let server = Server::launch(Engine::RabbitMq).await.unwrap();
     let mut hub = Hub::start(1, &database, options(&server.url()));
     hub.is_connected().await;
     hub.deliver(20);
@@ -243,7 +251,8 @@ async fn a_frozen_broker_is_given_up_and_found_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_without_memory_pauses_publishing_and_not_accepting() {
-    let (database, server) = (database().await, Server::launch(Engine::RabbitMq).await.unwrap());
+    let database = database().await;
+    let server = Server::launch(Engine::RabbitMq).await.unwrap();
     let mut hub = Hub::start(1, &database, options(&server.url()));
     hub.is_connected().await;
     hub.deliver(20);

@@ -115,7 +115,8 @@ impl Hub {
         clock: Arc<dyn Clock>,
         backlog: BacklogLimits,
     ) -> Self {
-        let (ids, registry) = (Arc::new(Ids::default()), prometheus::Registry::new());
+        let ids = Arc::new(Ids::default());
+        let registry = prometheus::Registry::new();
         let node = NodeId(node);
         let ports = Ports {
             node,
@@ -138,7 +139,8 @@ impl Hub {
         };
         let (store_service, store) = settings.build(ports).unwrap();
         let (service, queue) = broker.attach(Arc::new(store.clone()), Arc::new(store.clone()));
-        let (drain, stop) = (CancellationToken::new(), CancellationToken::new());
+        let drain = CancellationToken::new();
+        let stop = CancellationToken::new();
         let running =
             vec![spawn(store_service.run(stop.clone())), spawn(service.run(drain.clone(), stop.clone()))];
         let shared = queue.shared();

@@ -23,7 +23,8 @@ async fn works(hub: &Hub) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_limit_of_the_virtual_host_is_named_and_concerns_the_queues_beyond_it() {
-    let (database, broker) = (database().await, broker().await);
+    let database = database().await;
+    let broker = broker().await;
     let settings = options(broker.url());
     let mut admin = Admin::connect(settings.clone()).await.unwrap();
     admin.set_up(&service("first")).await.unwrap();
@@ -52,7 +53,8 @@ async fn a_limit_of_the_virtual_host_is_named_and_concerns_the_queues_beyond_it(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_right_that_is_taken_away_is_named() {
-    let (database, broker) = (database().await, broker().await);
+    let database = database().await;
+    let broker = broker().await;
     // Users belong to the whole broker.
     let poor = format!("poor_{}", broker.name());
     broker.admin().add_user(&poor, "poor").await.unwrap();
@@ -81,7 +83,8 @@ async fn a_right_that_is_taken_away_is_named() {
 /// empty, confirms nothing, and closes the connection of any consumer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_that_does_not_answer_is_named_and_holds_up_no_other() {
-    let (database, server) = (database().await, Server::launch(Engine::RabbitMq).await.unwrap());
+    let database = database().await;
+    let server = Server::launch(Engine::RabbitMq).await.unwrap();
     let mut hub = Hub::start(1, &database, options(&server.url()));
     hub.is_connected().await;
     let leader = async |does: &str| {

@@ -32,7 +32,8 @@ async fn claim_one(hub: &Hub, target: &str) -> hub_core::port::Claimed {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_goes_through_the_broker_once() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let mut hub = Hub::start(1, &database, options(&broker));
     hub.is_connected().await;
     hub.deliver(50);
@@ -77,7 +78,8 @@ async fn delivered(hub: &Hub, claims: Vec<Claim>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_letter_is_kept_until_its_last_message_has_ended() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let hub = Hub::start(1, &database, options(&broker));
     hub.is_connected().await;
     for target in ["many", "one"] {
@@ -99,7 +101,8 @@ async fn a_letter_is_kept_until_its_last_message_has_ended() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_broker_holds_a_window_and_the_rest_follows() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let mut settings = options(&broker);
     settings.window = 100;
     let mut hub = Hub::start(1, &database, settings.clone());
@@ -119,7 +122,8 @@ async fn the_broker_holds_a_window_and_the_rest_follows() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_finds_no_room_is_looked_for_once_it_is_written() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let mut settings = options(&broker);
     settings.window = 1;
     let hub = Hub::start(1, &database, settings);
@@ -140,10 +144,12 @@ async fn what_finds_no_room_is_looked_for_once_it_is_written() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_queue_refuses_what_another_node_takes_for_room() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let mut settings = options(&broker);
     settings.window = 100;
-    let (mut one, two) = (Hub::start(1, &database, settings.clone()), Hub::start(2, &database, settings));
+    let mut one = Hub::start(1, &database, settings.clone());
+    let two = Hub::start(2, &database, settings);
     one.is_connected().await;
     two.is_connected().await;
     let mut ids = one.accept("target", 100).await;
@@ -165,7 +171,8 @@ async fn a_full_queue_refuses_what_another_node_takes_for_room() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retry_comes_again_when_it_is_due_and_a_dead_letter_is_shown() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let hub = Hub::start(1, &database, options(&broker));
     hub.is_connected().await;
     let id = hub.accept("target", 1).await[0];
@@ -191,7 +198,8 @@ async fn a_retry_comes_again_when_it_is_due_and_a_dead_letter_is_shown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_died_while_it_waited_is_shown_too() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let hub = Hub::start(1, &database, options(&broker));
     hub.is_connected().await;
     let mut old = message(RealClock.now(), 1, "gone");
@@ -211,7 +219,8 @@ async fn what_died_while_it_waited_is_shown_too() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_nobody_wants_goes_back_to_the_store_until_somebody_does() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let mut settings = options(&broker);
     settings.patience = Duration::from_millis(500);
     let mut hub = Hub::start(1, &database, settings);
@@ -229,11 +238,13 @@ async fn what_nobody_wants_goes_back_to_the_store_until_somebody_does() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_leaves_a_target_gives_its_messages_to_the_others() {
-    let (database, broker) = (database().await, virtual_host().await);
+    let database = database().await;
+    let broker = virtual_host().await;
     let mut settings = options(&broker);
     // Messages of targets that are not left are kept for longer than the test waits.
     settings.patience = Duration::from_secs(3_600);
-    let (one, mut two) = (Hub::start(1, &database, settings.clone()), Hub::start(2, &database, settings));
+    let one = Hub::start(1, &database, settings.clone());
+    let mut two = Hub::start(2, &database, settings);
     one.is_connected().await;
     two.is_connected().await;
     let ids = one.accept("target", 50).await;
@@ -250,9 +261,10 @@ async fn a_node_that_leaves_a_target_gives_its_messages_to_the_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_drains_leaves_its_messages_to_the_others() {
-    let (database, broker) = (database().await, virtual_host().await);
-    let (one, mut two) =
-        (Hub::start(1, &database, options(&broker)), Hub::start(2, &database, options(&broker)));
+    let database = database().await;
+    let broker = virtual_host().await;
+    let one = Hub::start(1, &database, options(&broker));
+    let mut two = Hub::start(2, &database, options(&broker));
     one.is_connected().await;
     two.is_connected().await;
     let ids = one.accept("target", 50).await;

@@ -174,7 +174,8 @@ impl Work<'_> {
             }
             return None;
         }
-        let (attempt, retry_count) = (open.attempt.saturating_add(1), open.retry_count);
+        let attempt = open.attempt.saturating_add(1);
+        let retry_count = open.retry_count;
         self.hold(id, attempt, hold).then_some(Granted {
             message: id,
             attempt,
@@ -291,7 +292,8 @@ impl Work<'_> {
 
     /// Whether the attempt's row shows that it was already settled: the answer was lost, and this is a repeat.
     async fn settled_before(&mut self, settlement: &Settlement) -> Result<bool, Fault> {
-        let (id, claim) = (settlement.claim.message, &settlement.claim);
+        let id = settlement.claim.message;
+        let claim = &settlement.claim;
         let Some(attempt) = &settlement.attempt else { return Ok(false) };
         let same = |node: u64, started_at: i64, outcome: &str| {
             node == attempt.node.0

@@ -13,7 +13,8 @@ impl Work<'_> {
         if open.status != Status::Retrying || open.due <= clock {
             return false;
         }
-        let (target, due) = (open.target.clone(), open.due);
+        let target = open.target.clone();
+        let due = open.due;
         self.ledger.no_longer_waits(&target, due);
         self.change(id, |open| open.due = clock);
         self.waits(&target, clock, clock);

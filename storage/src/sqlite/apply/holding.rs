@@ -55,7 +55,9 @@ impl Work<'_> {
             error: None,
             bytes: known.bytes,
         };
-        let (target, due, bytes) = (open.target.clone(), open.due, open.bytes);
+        let target = open.target.clone();
+        let due = open.due;
+        let bytes = open.bytes;
         slot.open = Some(open);
         self.set.unheld.push(id);
         self.touch(id);

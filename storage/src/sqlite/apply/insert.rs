@@ -62,7 +62,9 @@ impl Work<'_> {
 
     /// The refusals of an atomic batch; `None` if all its messages can be accepted in sequence.
     fn refuse_together(&self, insert: &Insert) -> Option<Vec<Judged>> {
-        let (mut ids, mut keys, mut more) = (HashSet::new(), HashMap::new(), HashMap::new());
+        let mut ids = HashSet::new();
+        let mut keys = HashMap::new();
+        let mut more = HashMap::new();
         let mut refusals = Vec::with_capacity(insert.items.len());
         let limits = insert.limits.for_sender(insert.extra_room);
         for item in &insert.items {
@@ -152,7 +154,8 @@ impl Work<'_> {
         claim: Option<&Claim>,
         turn: Option<Timestamp>,
     ) -> Open {
-        let (clock, bytes) = (self.clock(), message.bytes());
+        let clock = self.clock();
+        let bytes = message.bytes();
         let hold = claim.map(|claim| Hold {
             owner: claim.owner,
             term: claim.term,
@@ -244,7 +247,8 @@ mod tests {
         let feed = Feed::new(NodeId(1), Arc::<TestSlots>::default());
         let options = Options { folder: folder.path().to_owned(), readers: 1 };
         let mut machine = options.open(feed).await.unwrap();
-        let (now, age) = (Timestamp::from_millis(1_800_000_000_000), Duration::from_secs(60));
+        let now = Timestamp::from_millis(1_800_000_000_000);
+        let age = Duration::from_secs(60);
         let item = |number| {
             let id = MessageId(Uuid::from_u128(number));
             let message = plain_message(id, "sender".parse().unwrap(), "target".parse().unwrap(), now);

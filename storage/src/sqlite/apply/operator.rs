@@ -97,7 +97,8 @@ impl Work<'_> {
             error: None,
             last_request: Some(request.0),
         });
-        let (target, bytes) = (known.target.clone(), known.bytes);
+        let target = known.target.clone();
+        let bytes = known.bytes;
         slot.open = Some(open);
         self.touch(id);
         self.count(&target, |counters| {

@@ -297,7 +297,9 @@ impl WorkingSet {
         // A message that has already ended is inserted with its end.
         let mut fate_of = |id| self.slots.get_mut(&id).and_then(|slot| slot.fate.take());
         let new: Vec<New<'_>> = inserts.iter().map(|insert| (insert, fate_of(insert.1.id))).collect();
-        let (mut fates, mut open, mut closed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut fates = Vec::new();
+        let mut open = Vec::new();
+        let mut closed = Vec::new();
         for id in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
             slot.dirty = false;

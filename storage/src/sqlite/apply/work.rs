@@ -251,7 +251,8 @@ impl Work<'_> {
     pub(super) fn hold(&mut self, id: MessageId, attempt: u32, hold: Hold) -> bool {
         let Some(open) = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return false };
         let Some(status) = open.status.after(Transition::Claim, open.retry_count > 0) else { return false };
-        let (target, due) = (open.target.clone(), open.due);
+        let target = open.target.clone();
+        let due = open.due;
         self.ledger.no_longer_waits(&target, due);
         self.change(id, |open| {
             open.status = status;
@@ -267,7 +268,8 @@ impl Work<'_> {
         let clock = self.clock();
         let Some(open) = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return false };
         let Some(status) = open.status.after(transition, open.retry_count > 0) else { return false };
-        let (target, due) = (open.target.clone(), due.unwrap_or(open.due));
+        let target = open.target.clone();
+        let due = due.unwrap_or(open.due);
         self.change(id, |open| {
             open.status = status;
             open.due = due;

@@ -51,7 +51,8 @@ impl Reader {
             if step.is_empty() {
                 return Ok(());
             }
-            let (mut numbers, mut bytes) = (BTreeMap::new(), 0);
+            let mut numbers = BTreeMap::new();
+            let mut bytes = 0;
             for found in &step {
                 after = row::get(found, 1, "seq")?;
                 numbers.extend(id_of(found, 0).map(|id| (id, after)));

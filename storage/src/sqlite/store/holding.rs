@@ -28,7 +28,9 @@ fn given((message, hold_end): (MessageId, HoldEnd)) -> Given {
 
 /// Splits the ended transactions into commands. The rows of one transaction stay together.
 fn cut(ended: &[Arc<Transaction>]) -> Vec<Command> {
-    let (mut commands, mut part, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut commands = Vec::new();
+    let mut part = Vec::new();
+    let mut bytes = 0;
     for transaction in ended {
         let rows = ArchiveRow::all_of(transaction).into_iter();
         let rows: Vec<Ended> =

@@ -270,7 +270,8 @@ impl MessageStore for Store {
         if !endings.work {
             return Ok(SweepReport { next: endings.next, ..SweepReport::default() });
         }
-        let (mut gone, mut dead) = (Vec::new(), Vec::new());
+        let mut gone = Vec::new();
+        let mut dead = Vec::new();
         for (target, old) in endings.targets {
             let reason = if registered(&target) { DeadReason::TooOld } else { DeadReason::NoTarget };
             if reason == DeadReason::NoTarget {

@@ -53,7 +53,8 @@ impl Store {
         };
         let mut messages = expected.messages();
         let mut last_errors = expected.last_errors();
-        let (mut claimed, mut damaged) = (Vec::with_capacity(granted.len()), Vec::new());
+        let mut claimed = Vec::with_capacity(granted.len());
+        let mut damaged = Vec::new();
         for one in granted {
             let claim = one.claim(owner, term);
             match messages.remove(&one.message) {
@@ -133,7 +134,8 @@ impl DeliveryQueue for Store {
 
 /// Splits settlements, in order, into the parts that become commands.
 fn cut(settlements: Vec<Settlement>) -> Vec<Vec<Settlement>> {
-    let (mut parts, mut bytes) = (Vec::<Vec<Settlement>>::new(), 0);
+    let mut parts = Vec::<Vec<Settlement>>::new();
+    let mut bytes = 0;
     for settlement in settlements {
         let size = settlement_size(&settlement);
         let has_room = |part: &&mut Vec<_>| part.len() < AT_ONCE && bytes + size <= COMMAND_BYTES;

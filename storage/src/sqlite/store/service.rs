@@ -81,7 +81,8 @@ async fn measure(inner: &Inner, stop: &CancellationToken) {
         }
         Ok::<_, Fault>(lines)
     };
-    let (clock, lines) = (&*inner.ports.clock, inner.ports.feed.lines());
+    let clock = &*inner.ports.clock;
+    let lines = inner.ports.feed.lines();
     let work = async {
         loop {
             drop(tokio::time::timeout(LONGEST_PAUSE, lines.joined()).await);

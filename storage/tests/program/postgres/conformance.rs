@@ -34,7 +34,8 @@ async fn on_fresh_stage(number: usize, tables: &Base, case: &suite::Case) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgres_passes_every_case() {
-    let (tables, cases) = (Base::with_hands().await, suite::cases());
+    let tables = Base::with_hands().await;
+    let cases = suite::cases();
     make_partitions(tables.connect().await).await.unwrap();
     let runs = cases.iter().enumerate().map(|(number, case)| on_fresh_stage(number, &tables, case));
     stream::iter(runs).buffer_unordered(suite::AT_A_TIME).collect::<()>().await;

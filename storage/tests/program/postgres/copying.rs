@@ -170,7 +170,8 @@ impl Embedded {
 }
 
 fn key(key: &str, body: u8) -> Option<IdempotencyKey> {
-    let (caller, key) = ("caller\0".to_owned(), key.to_owned());
+    let caller = "caller\0".to_owned();
+    let key = key.to_owned();
     Some(IdempotencyKey { caller, key, fingerprint: Fingerprint([body; 16]) })
 }
 
@@ -226,7 +227,9 @@ async fn begin(base: &Base, origin: Origin, start_over: bool) -> Result<(Import,
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_copied_reads_and_goes_on_as_before() {
-    let (folder, base, clock) = (tempfile::tempdir().unwrap(), Base::with_hands().await, Arc::default());
+    let folder = tempfile::tempdir().unwrap();
+    let base = Base::with_hands().await;
+    let clock = Arc::default();
     let embedded = Embedded::open(folder.path(), &clock).await;
     let ids = embedded.fill().await;
     let (mut records, pages, mut backlogs) = picture(&embedded.store, &ids).await;
@@ -244,7 +247,8 @@ async fn what_was_copied_reads_and_goes_on_as_before() {
     let (found, found_pages, found_backlogs) = picture(&node.store, &ids).await;
     // What was claimed waits again, and says that nobody knows how its attempt ended.
     for (at, status) in [(10, Status::Pending), (11, Status::Retrying)] {
-        let (before, after) = (&mut records[at], &found[at]);
+        let before = &mut records[at];
+        let after = &found[at];
         assert_eq!((before.status, after.status), (Status::Delivering, status));
         let lapsed = after.attempts.last().unwrap();
         assert_eq!((lapsed.outcome, lapsed.node), (AttemptOutcome::NoAnswer, NODE));
@@ -294,7 +298,9 @@ async fn what_was_copied_reads_and_goes_on_as_before() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_held_waits_on_and_ended_transactions_are_known() {
-    let (folder, base, clock) = (tempfile::tempdir().unwrap(), Base::with_hands().await, Arc::default());
+    let folder = tempfile::tempdir().unwrap();
+    let base = Base::with_hands().await;
+    let clock = Arc::default();
     let embedded = Embedded::open(folder.path(), &clock).await;
     let hold = Hold::Transaction(TransactionId(embedded.ids.message_id(clock.now()).0));
     let check = Hold::Sender { path: "/check".into(), check_at: clock.now().plus(LEASE) };
@@ -336,7 +342,9 @@ async fn a_wrong_clock_of_the_database_changes_no_copied_time() {
     let ahead: fn(Timestamp) -> Timestamp = |now| now.plus(3 * HOUR);
     let behind: fn(Timestamp) -> Timestamp = |now| now.minus(3 * HOUR);
     for there in [ahead, behind] {
-        let (folder, base, clock) = (tempfile::tempdir().unwrap(), Base::with_hands().await, Arc::default());
+        let folder = tempfile::tempdir().unwrap();
+        let base = Base::with_hands().await;
+        let clock = Arc::default();
         let embedded = Embedded::open(folder.path(), &clock).await;
         let keyed = NewMessage { idempotency: key("new", 1), ..embedded.message("keyed") };
         let keyed = embedded.send(keyed).await;
@@ -372,7 +380,9 @@ async fn a_wrong_clock_of_the_database_changes_no_copied_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_is_cut_off_goes_on() {
-    let (folder, base, clock) = (tempfile::tempdir().unwrap(), Base::empty().await, Arc::default());
+    let folder = tempfile::tempdir().unwrap();
+    let base = Base::empty().await;
+    let clock = Arc::default();
     let embedded = Embedded::open(folder.path(), &clock).await;
     let mut ids = Vec::new();
     for number in 0..2_600_usize {
@@ -435,7 +445,9 @@ async fn a_copy_that_is_cut_off_goes_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_messages_are_left_out_and_named() {
-    let (folder, base, clock) = (tempfile::tempdir().unwrap(), Base::empty().await, Arc::default());
+    let folder = tempfile::tempdir().unwrap();
+    let base = Base::empty().await;
+    let clock = Arc::default();
     let embedded = Embedded::open(folder.path(), &clock).await;
     let mut ids = Vec::new();
     for _ in 0..3 {

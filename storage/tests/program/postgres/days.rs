@@ -48,7 +48,8 @@ async fn messages_and_keys_work_across_midnight() {
     advance(&base, &clock, midnight.since(clock.now()).saturating_sub(Duration::from_millis(1))).await;
     let with_key = || {
         let mut message = node.message("target");
-        let (caller, key) = ("caller".to_owned(), "key".to_owned());
+        let caller = "caller".to_owned();
+        let key = "key".to_owned();
         message.idempotency = Some(IdempotencyKey { caller, key, fingerprint: Fingerprint([1; 16]) });
         message
     };

@@ -245,7 +245,8 @@ async fn a_server_that_says_nothing_holds_nobody_longer_than_the_deadline() {
     proxy.set_stalled(true);
     let brief = Duration::from_secs(2);
     let calls = (0..6).map(|number| {
-        let (message, node) = (node.message("target"), &node);
+        let message = node.message("target");
+        let node = &node;
         async move {
             tokio::time::sleep(Duration::from_millis(number * 100)).await;
             (message.id, node.accept_within(message, brief).await)
@@ -351,8 +352,10 @@ async fn a_claim_that_was_rolled_back_takes_no_other_with_it() {
 async fn a_batch_of_which_a_part_is_written_is_not_refused() {
     let base = Base::migrated().await;
     let node = Node::start(&base.url, 1);
-    let (mut old, new) = (node.message("target"), node.message("target"));
-    let (caller, key) = ("caller".to_owned(), "key".to_owned());
+    let mut old = node.message("target");
+    let new = node.message("target");
+    let caller = "caller".to_owned();
+    let key = "key".to_owned();
     old.idempotency = Some(IdempotencyKey { caller, key, fingerprint: Fingerprint([1; 16]) });
     node.accept(old.clone()).await.unwrap();
     // Only looking up the old message fails.

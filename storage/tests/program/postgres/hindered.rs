@@ -80,7 +80,8 @@ async fn who_locks_the_tables_is_named_and_holds_nobody_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_result_is_still_written_if_its_lease_ended_while_the_tables_were_locked() {
-    let (base, clock) = (Base::with_hands().await, Arc::new(ManualClock::default()));
+    let base = Base::with_hands().await;
+    let clock = Arc::new(ManualClock::default());
     let node = Node::start_with(&base.url, 1, clock.clone(), |_| {});
     for _ in 0..2 {
         node.accept(node.message("target")).await.unwrap();

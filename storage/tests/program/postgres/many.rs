@@ -53,7 +53,8 @@ async fn work(base: &Base, node: &Node) -> Vec<Uuid> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_hubs_never_hold_one_message() {
     let base = Base::migrated().await;
-    let (one, other) = (Node::start(&base.url, 1), Node::start(&base.url, 2));
+    let one = Node::start(&base.url, 1);
+    let other = Node::start(&base.url, 2);
     let messages: Vec<_> = (0..400).map(|_| one.message("target")).collect();
     let results = one.store.accept(messages, AcceptMode::Each, deadline()).await.unwrap();
     assert!(results.iter().all(Result::is_ok));
@@ -72,7 +73,8 @@ async fn two_hubs_never_hold_one_message() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_is_used_once_whichever_hub_is_asked() {
     let base = Base::migrated().await;
-    let (one, other) = (Node::start(&base.url, 1), Node::start(&base.url, 2));
+    let one = Node::start(&base.url, 1);
+    let other = Node::start(&base.url, 2);
     let batch = |node: &Node, reversed: bool| {
         let mut batch: Vec<_> = (0..100)
             .map(|number| {
@@ -146,7 +148,8 @@ async fn what_a_dead_hub_held_goes_to_another() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_one_hub_has_no_slot_for_another_finds() {
     let base = Base::migrated().await;
-    let (busy, idle) = (Node::start(&base.url, 1), Node::start(&base.url, 2));
+    let busy = Node::start(&base.url, 1);
+    let idle = Node::start(&base.url, 2);
     busy.accept(busy.message("target")).await.unwrap();
     until("the idle hub hears of it", || async {
         let signal = tokio::time::timeout(Duration::from_millis(50), idle.store.next()).await;

@@ -114,9 +114,11 @@ async fn went_down(down: &mut watch::Receiver<bool>) {
 
 async fn carry(mut client: TcpStream, server: SocketAddr, plan: Arc<Plan>) {
     let Ok(mut server) = TcpStream::connect(server).await else { return };
-    let (mut asked, mut answered) = (vec![0; 64 << 10], vec![0; 64 << 10]);
+    let mut asked = vec![0; 64 << 10];
+    let mut answered = vec![0; 64 << 10];
     let mut doomed = false;
-    let (mut down, mut stalled) = (plan.down.subscribe(), plan.stalled.subscribe());
+    let mut down = plan.down.subscribe();
+    let mut stalled = plan.stalled.subscribe();
     loop {
         let passes = !*stalled.borrow_and_update();
         tokio::select! {

@@ -55,7 +55,8 @@ async fn a_copy_shows_all_of_a_transaction() {
 async fn what_is_newer_stays() {
     let base = Base::with_hands().await;
     let now = ManualClock::default().now();
-    let (first, anew) = (copies(&base, 1), copies(&base, 2));
+    let first = copies(&base, 1);
+    let anew = copies(&base, 2);
     first.write(vec![ended(1, now, 0).unwrap(), open(2, 7)], 10, deadline()).await.unwrap();
     first.write(vec![open(1, 1), open(2, 6), open(3, 1)], 9, deadline()).await.unwrap();
     let all = [one(1, "aborted", 3), one(2, "active", 7), one(3, "active", 1)];

@@ -56,13 +56,17 @@ async fn spoil(url: String, hash: String) {
 }
 
 async fn run(case: &Case, url: &str) {
-    let (before, mut after) = (patient(url), patient(url));
+    let before = patient(url);
+    let mut after = patient(url);
     after.namespace.clone_from(&before.namespace);
     after.generation = before.generation + 1;
-    let (mut before, mut after) = (Cluster::new(before), Cluster::new(after));
+    let mut before = Cluster::new(before);
+    let mut after = Cluster::new(after);
     let copies = Arc::new(Copies::new(&before.sharing(1).await));
     let place = (url.to_owned(), copies.hash().to_owned());
-    let (reader, writer, wiper) = (place.clone(), place.clone(), place);
+    let reader = place.clone();
+    let writer = place.clone();
+    let wiper = place;
     let kept = Kept {
         copies,
         anew: Arc::new(Copies::new(&after.sharing(1).await)),
@@ -145,8 +149,10 @@ impl Listener {
 async fn each_move_is_told_once_whoever_leads() {
     let place = Place::on_shared(Kind::Redis).await.unwrap();
     let mut cluster = Cluster::new(patient(place.url()));
-    let (one, other) = (cluster.sharing(2).await, cluster.sharing(2).await);
-    let (one, other) = (Copies::new(&one), Copies::new(&other));
+    let one = cluster.sharing(2).await;
+    let other = cluster.sharing(2).await;
+    let one = Copies::new(&one);
+    let other = Copies::new(&other);
     let mut listener = Listener::to(place.url(), one.channel()).await;
     let deadline = || ManualClock::default().instant() + Duration::from_secs(60);
     let named = |epoch| ("a".to_owned(), epoch);

@@ -35,7 +35,8 @@ async fn keys_are_followed_through_a_redis_cluster() {
     run(&server, "redis-cli cluster meet $(hostname -i) 7002").await;
     says(&server, "MOVED").await;
     let mut cluster = Cluster::new(patient(&server.url()));
-    let (one, other) = (cluster.sharing(2).await, cluster.sharing(2).await);
+    let one = cluster.sharing(2).await;
+    let other = cluster.sharing(2).await;
     for (node, left) in [(&one, 3), (&other, 2), (&one, 1)] {
         let ruling = take(node, "a", frozen(4), 1).await;
         assert_eq!((ruling.fate, ruling.left), (Fate::Taken, left), "both count together");

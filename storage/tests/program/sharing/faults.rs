@@ -24,7 +24,8 @@ async fn command(server: &Server, words: &[&str]) -> String {
 async fn an_emptied_redis_forgets_and_nothing_else() {
     let server = server().await;
     let mut cluster = Cluster::new(patient(&server.url()));
-    let (one, other) = (cluster.sharing(2).await, cluster.sharing(2).await);
+    let one = cluster.sharing(2).await;
+    let other = cluster.sharing(2).await;
     assert_eq!(taken(&one, "a", frozen(4), 3).await + taken(&other, "a", frozen(4), 3).await, 4);
     for what in [&["FLUSHALL"][..], &["SCRIPT", "FLUSH"]] {
         assert_eq!(command(&server, &["EXISTS", "nothing"]).await, "0");

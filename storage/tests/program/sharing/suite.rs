@@ -31,7 +31,8 @@ async fn redis_passes_every_case() {
     let cases = cases();
     for case in &cases {
         let mut cluster = Cluster::new(patient(place.url()));
-        let (first, second) = (cluster.sharing(2).await, cluster.sharing(2).await);
+        let first = cluster.sharing(2).await;
+        let second = cluster.sharing(2).await;
         let nodes = Nodes { first: Arc::new(first.clone()), second: Arc::new(second.clone()), keeps: true };
         run(case, nodes).await;
         for node in [first, second] {

@@ -75,7 +75,8 @@ async fn meet(caller: &Tls, called: &Tls) -> (io::Result<Stream>, io::Result<Str
 async fn nodes_of_one_authority_meet_under_any_name() {
     let authority = Authority::new();
     let (called, answered) = meet(&authority.node(Mode::Require), &authority.node(Mode::Allow)).await;
-    let (called, answered) = (called.unwrap(), answered.unwrap());
+    let called = called.unwrap();
+    let answered = answered.unwrap();
     assert_eq!((called.spoken(), answered.spoken()), (Spoken::Tls, Spoken::Tls));
     let binding = called.binding().unwrap();
     assert!(binding.len() == 32 && binding == answered.binding().unwrap());
@@ -83,9 +84,11 @@ async fn nodes_of_one_authority_meet_under_any_name() {
 
 #[tokio::test]
 async fn another_authority_is_refused_and_both_sides_say_why() {
-    let (ours, theirs) = (Authority::new().node(Mode::Allow), Authority::new().node(Mode::Allow));
+    let ours = Authority::new().node(Mode::Allow);
+    let theirs = Authority::new().node(Mode::Allow);
     let (called, answered) = meet(&ours, &theirs).await;
-    let (called, answered) = (called.unwrap_err(), answered.unwrap_err());
+    let called = called.unwrap_err();
+    let answered = answered.unwrap_err();
     assert!(!is_unspoken(&called), "{called:?}");
     assert!(explain(&called).unwrap().contains("was not issued by"), "{called:?}");
     assert!(explain(&answered).unwrap().contains("was not issued by"), "{answered:?}");
@@ -122,7 +125,9 @@ async fn one_that_speaks_no_tls_ends_the_connection_without_a_word() {
 
 #[tokio::test]
 async fn new_files_are_used_and_unfit_ones_are_told_once() {
-    let (folder, authority, other) = (tempfile::tempdir().unwrap(), Authority::new(), Authority::new());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
+    let other = Authority::new();
     let files = authority.issue(folder.path());
     let node = Tls::open(Mode::Require, Purpose::Peers, files.clone()).unwrap();
     assert!(node.refresh().is_none());
@@ -154,7 +159,8 @@ fn a_certificate_that_others_refuse_does_not_replace_a_good_one() {
         (|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth], "is not valid for"),
     ];
     for purpose in [Purpose::Peers, Purpose::Clients] {
-        let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+        let folder = tempfile::tempdir().unwrap();
+        let authority = Authority::new();
         let port = Tls::open(Mode::Require, purpose, authority.issue(folder.path())).unwrap();
         assert!(port.refusal().is_none());
         for (change, reason) in cases {
@@ -208,7 +214,8 @@ fn a_certificate_without_its_key_is_not_in_use_until_the_key_follows() {
 
 #[test]
 fn a_certificate_of_another_authority_does_not_replace_a_good_one() {
-    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let files = authority.issue(folder.path());
     let node = Tls::open(Mode::Require, Purpose::Peers, files.clone()).unwrap();
     Authority::new().issue(folder.path());

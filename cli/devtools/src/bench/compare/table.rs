@@ -28,7 +28,8 @@ impl Line {
 
     fn cell(&self, median: Option<f64>, rounds: &[f64]) -> String {
         let Some(median) = median else { return String::new() };
-        let (digits, unit) = (usize::from(median.abs() < 100.0), self.unit);
+        let digits = usize::from(median.abs() < 100.0);
+        let unit = self.unit;
         match rounds {
             [least, .., most] => format!("{median:.digits$} {unit} ({least:.digits$} to {most:.digits$})"),
             _ => format!("{median:.digits$} {unit}"),

@@ -163,7 +163,9 @@ impl World {
     }
 
     fn end_calls(&mut self, at: usize) {
-        let (now, clock, broken) = (self.now, self.clock(at), self.broken[at]);
+        let now = self.now;
+        let clock = self.clock(at);
+        let broken = self.broken[at];
         let node = &mut self.nodes[at];
         let (ended, going): (Vec<_>, Vec<_>) = node.under_way.drain(..).partition(|(end, _)| *end <= now);
         node.under_way = going;
@@ -276,7 +278,8 @@ proptest! {
         prop_assert!(world.entries <= world.nodes.len() + 1, "{} entries", world.entries);
         // A long outage: probes fail, one at a time, and nothing else goes out.
         let calls = |world: &World| world.nodes.iter().map(|node| node.calls).sum::<u32>();
-        let (sent, probes) = (calls(&world), world.probes);
+        let sent = calls(&world);
+        let probes = world.probes;
         world.run(8_000);
         prop_assert_eq!(calls(&world) - sent, world.probes - probes, "only probes go out");
         prop_assert!((1..=4).contains(&(world.probes - probes)), "{} probes", world.probes - probes);

@@ -236,7 +236,8 @@ impl Pair {
 
     /// `(what the machine did, what the model did)`.
     fn step(&mut self, step: &Step) -> (bool, bool) {
-        let (defaults, now) = (self.defaults, self.now);
+        let defaults = self.defaults;
+        let now = self.now;
         match step.clone() {
             Step::Wait(millis) => self.now += millis,
             Step::WaitDue => self.now = self.due().unwrap_or(self.now),
@@ -261,7 +262,8 @@ impl Pair {
             }
             Step::Unused(node, epoch) => {
                 let (epoch, plain) = self.epoch(epoch);
-                let (service, outcome) = (service(), Outcome::Unused);
+                let service = service();
+                let outcome = Outcome::Unused;
                 let done = BreakerCommand::ProbeDone { service, node: NodeId(node), epoch, outcome };
                 let took = matches!(self.breaker(done), Reply::Breaker(_));
                 return (took, self.plain.unused((defaults, now), node, plain));
@@ -322,7 +324,8 @@ impl Pair {
 
     fn green(&mut self) {
         for health in [Health::Critical, Health::Passing] {
-            let (service, instance) = (service(), "i0".parse().unwrap());
+            let service = service();
+            let instance = "i0".parse().unwrap();
             let url = "http://10.0.0.1:9000".into();
             self.apply(Command::SetHealth(vec![HealthChange { service, instance, url, health }]));
         }
@@ -353,7 +356,8 @@ impl Pair {
         failure: Option<i64>,
         wait: Option<i64>,
     ) -> (bool, bool) {
-        let (defaults, now) = (self.defaults, self.now);
+        let defaults = self.defaults;
+        let now = self.now;
         let set = self.plain.own.unwrap_or(defaults);
         let say = match (say, verdict(numbers, set)) {
             (Say::Bad { since, .. }, Some(by_rate)) if fit => Say::Bad { by_rate, since },
@@ -437,7 +441,8 @@ fn plain(record: &Record, base: u64) -> Plain {
                 .iter()
                 .map(|(node, vote)| {
                     let numbers = (vote.counts.calls, vote.counts.failures, vote.counts.consecutive);
-                    let (at, asked) = (vote.at.as_millis(), millis(vote.asked_until));
+                    let at = vote.at.as_millis();
+                    let asked = millis(vote.asked_until);
                     (node.0, Vote { at, say: say(vote.stand), numbers, asked })
                 })
                 .collect(),
@@ -482,7 +487,8 @@ fn plain(record: &Record, base: u64) -> Plain {
 fn run(steps: &[Step], tamper: fn(&mut BreakerCommand, &Record)) -> Result<(), String> {
     let mut pair = Pair::new(tamper);
     for step in steps {
-        let (before, logged) = (pair.record(), pair.plain.log.last().copied());
+        let before = pair.record();
+        let logged = pair.plain.log.last().copied();
         let (did, expected) = pair.step(step);
         if pair.plain.log.last().copied() != logged {
             pair.moved = pair.now;
@@ -510,7 +516,8 @@ proptest! {
 }
 
 fn fails(node: u64) -> Step {
-    let (say, numbers) = (Say::Bad { by_rate: false, since: 100 }, (3, 3, 3));
+    let say = Say::Bad { by_rate: false, since: 100 };
+    let numbers = (3, 3, 3);
     Step::Report { node, epoch: Epoch::Now, say, fit: true, numbers, failure: Some(0), wait: None }
 }
 

@@ -27,7 +27,8 @@ proptest! {
     /// A call counts for 90 to 100 % of the window's length; the streak is not limited to the window.
     #[test]
     fn counts_the_calls_of_the_window(calls in prop::collection::vec(call(), 1..120), window_s in 10_u32..60) {
-        let (mut window, config) = (Window::default(), config(window_s));
+        let mut window = Window::default();
+        let config = config(window_s);
         let width = i64::from(window_s) * 100;
         let mut now = 1_800_000_000_000;
         let mut seen: Vec<(i64, Evidence, u64)> = Vec::new();

@@ -187,7 +187,8 @@ pub(super) fn plain(one: &Transaction) -> Tx {
                 Reason::TimedOut { during } => Why::Late(during.as_str()),
                 Reason::RolledBack { .. } => Why::CalledOff,
             };
-            let (commits, at) = (decision.outcome == Outcome::Committed, decision.at.as_millis());
+            let commits = decision.outcome == Outcome::Committed;
+            let at = decision.at.as_millis();
             Is::Over { commits, why, at, index: decision.index, settled: *settled, ended: millis(*ended_at) }
         }
     };

@@ -104,7 +104,8 @@ impl Target {
 
     fn new(born: Timestamp, ceiling: u16, nanos: u64) -> Self {
         let budget = RetryBudget::new(1, nanos);
-        let (local, concurrency) = (Local::default(), Concurrency::new(ceiling));
+        let local = Local::default();
+        let concurrency = Concurrency::new(ceiling);
         let outliers = Outliers::default();
         Self {
             born,
@@ -263,7 +264,8 @@ impl BreakerView for Handle {
         let config = record.map_or(*base, |record| record.settings(base));
         let table = self.0.table();
         let target = table.targets.get(service)?;
-        let (latch, now) = (target.local.latch(), self.0.clock.now());
+        let latch = target.local.latch();
+        let now = self.0.clock.now();
         let registered = state.services.get(service);
         Some(LiveBreaker {
             verdict: latch.map(|latch| latch.cause),
@@ -375,7 +377,8 @@ impl Shared {
             Some(false) => target.turned = None,
             None => {}
         }
-        let (pass, whose) = (open.started.pass, (service, seen.record));
+        let pass = open.started.pass;
+        let whose = (service, seen.record);
         let others_first = target.local.others_first(pass, call, whose, seen.defaults, seen.now);
         drop((table, state));
         begun::tell(service, visit.map(|(visit, _)| visit), turn);
@@ -430,7 +433,8 @@ impl Shared {
 
     /// Collects what to report, given the current state. Without `report`, leaves reports out, because others are on their way.
     pub(super) fn tell(&self, state: &State, report: bool) -> Tell {
-        let (now, instant) = (self.clock.now(), self.clock.instant());
+        let now = self.clock.now();
+        let instant = self.clock.instant();
         let mut tell = Tell::default();
         let mut table = self.table();
         table.targets.retain(|service, target| state.services.contains_key(service) || target.under_way > 0);

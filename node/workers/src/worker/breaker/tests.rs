@@ -117,7 +117,8 @@ async fn a_new_service_with_an_old_name_starts_with_a_clean_breaker() {
     let (_state, registry) = watch::channel(State::default());
     let handle = handle(registry, Arc::new(HubClock::default()));
     let old = service("combat", &["http://10.0.0.1"]);
-    let (late, later) = (begin(&handle, &old), begin(&handle, &old));
+    let late = begin(&handle, &old);
+    let later = begin(&handle, &old);
     fail(&handle, &old);
     assert!(matches!(handle.room(&old).gate, Gate::ParkedUntil(_)));
     let new = Service { created_at: old.created_at.plus(Duration::from_secs(1)), ..old };

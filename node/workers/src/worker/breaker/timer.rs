@@ -9,7 +9,8 @@ const DUE: usize = 1_000;
 
 /// The breakers that are due, each at its epoch, and when the next one will be.
 pub(super) fn due(state: &State, now: Timestamp) -> (Vec<(ServiceName, u64)>, Option<Timestamp>) {
-    let (mut due, mut next) = (Vec::new(), None::<Timestamp>);
+    let mut due = Vec::new();
+    let mut next = None::<Timestamp>;
     for (service, record) in &state.breakers {
         let Some(at) = record.due_at() else { continue };
         if at > now {

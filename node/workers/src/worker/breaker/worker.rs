@@ -185,7 +185,8 @@ impl Worker {
         kind: &'static str,
         done: impl FnOnce(Answer) -> Done + Send + 'static,
     ) {
-        let (control, shared) = (Arc::clone(&self.ports.control), Arc::clone(&self.shared));
+        let control = Arc::clone(&self.ports.control);
+        let shared = Arc::clone(&self.shared);
         let deadline = self.ports.clock.instant() + TELL;
         let proposal = Submitted { request: self.ports.ids.request_id(), command: Command::Breaker(command) };
         let call = async move {

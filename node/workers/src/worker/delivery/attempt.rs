@@ -173,7 +173,8 @@ impl Attempter {
             // The instance's URL is not valid.
             return (Some(Err(TransportError::NameNotFound)), false);
         };
-        let (departure, span) = (call.departure.clone(), ready.span.as_deref());
+        let departure = call.departure.clone();
+        let span = ready.span.as_deref();
         if let Some(span) = span {
             asked(span, &call);
         }
@@ -480,7 +481,8 @@ mod tests {
     #[test]
     fn new_failures_are_remembered_however_many_came_before() {
         let failures = Failures::default();
-        let (first, second): (InstanceId, InstanceId) = ("a".parse().unwrap(), "b".parse().unwrap());
+        let first: InstanceId = "a".parse().unwrap();
+        let second: InstanceId = "b".parse().unwrap();
         for number in 0..10 * GENERATION {
             failures.remember(message(number), first.clone());
             let generations = failures.lock();

@@ -31,7 +31,8 @@ pub struct Direct {
 impl DirectDelivery for Direct {
     async fn deliver(&self, service: &Service, message: &Message) -> Option<Tried> {
         let instance = any_instance(service, |bound| self.ids.below(bound))?;
-        let (now, began) = (self.clock.moment(), self.clock.instant());
+        let now = self.clock.moment();
+        let began = self.clock.instant();
         let context = message.traceparent.as_deref();
         let delivery = Delivery { message, attempt: 1, service, instance, now, context };
         let timeout = Duration::from_millis(u64::from(service.delivery.timeout_ms));

@@ -384,7 +384,9 @@ impl Engine {
     /// Chooses the claims to request, and takes slots for them. Requests those for probes itself. Also returns when to try again
     /// with the targets left out.
     fn choose_claims(&mut self, now: Timestamp) -> (Vec<Want>, Vec<Held>, Option<Timestamp>) {
-        let (mut wants, mut slots, mut retry_at) = (Vec::new(), Vec::new(), None::<Timestamp>);
+        let mut wants = Vec::new();
+        let mut slots = Vec::new();
+        let mut retry_at = None::<Timestamp>;
         let mut room = CLAIM_AT_MOST;
         let waiting = self.shared.table().waiting_after(self.last_served.as_ref());
         for target in waiting {

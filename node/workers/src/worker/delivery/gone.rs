@@ -113,7 +113,8 @@ impl Pauser {
         if !is_news {
             return;
         }
-        let (service, instance) = (gone.service.clone(), gone.instance.clone());
+        let service = gone.service.clone();
+        let instance = gone.instance.clone();
         let can_name = self.shared.registry().borrow().formats >= Formats::V0_3;
         let command = if can_name { Command::GoneForMessage(gone, message) } else { Command::Gone(gone) };
         let proposal = Submitted { request: self.ids.request_id(), command };

@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn without_a_rate_nothing_is_asked() {
-        let (pace, free) = (Pace::default(), service("free", &["http://10.0.0.1"]));
+        let pace = Pace::default();
+        let free = service("free", &["http://10.0.0.1"]);
         assert!(pace.spend_one(&free, at(0)));
         assert_eq!(pace.spend(&free, 7, at(0)), Pay::Go(7));
         assert!(pace.purses().is_empty());
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn permits_are_bought_once_spent_and_good_for_a_moment() {
-        let (pace, target) = (Pace::default(), limited(50));
+        let pace = Pace::default();
+        let target = limited(50);
         assert!(!pace.spend_one(&target, at(0)), "nothing was bought yet");
         assert_eq!(asked(pace.spend(&target, 40, at(0))), 5, "a tenth of a second's worth");
         assert_eq!(pace.spend(&target, 40, at(0)), Pay::Soon);
@@ -201,7 +203,8 @@ mod tests {
 
     #[test]
     fn another_rate_begins_anew_and_none_is_forgotten() {
-        let (pace, target) = (Pace::default(), limited(50));
+        let pace = Pace::default();
+        let target = limited(50);
         pace.spend(&target, 5, at(0));
         pace.bought(&target.name, 5, ruling(Fate::Taken, 0), at(0));
         assert!(!pace.spend_one(&limited(1), at(1)), "bought at another rate");

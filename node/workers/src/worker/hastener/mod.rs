@@ -86,7 +86,8 @@ impl Hastener {
         let now = self.ports.clock.now();
         let plan = self.plan.get_or_insert_with(|| Plan::since(now.minus(LOOK_BACK)));
         let (turns, next) = plan.turns(&state, now);
-        let (ports, mut rest) = (&self.ports, Duration::ZERO);
+        let ports = &self.ports;
+        let mut rest = Duration::ZERO;
         let calls = stream::iter(turns).map(|turn| async move { (hasten(ports, &turn).await, turn) });
         let mut calls = calls.buffer_unordered(CALLS);
         while let Some((result, turn)) = calls.next().await {

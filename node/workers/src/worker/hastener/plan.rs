@@ -62,7 +62,8 @@ impl Plan {
         self.open.extend(state.touched_since(&self.seen).cloned());
         self.seen =
             State { revivals: state.revivals.clone(), breakers: state.breakers.clone(), ..State::default() };
-        let (mut turns, mut next) = (Vec::new(), None::<Timestamp>);
+        let mut turns = Vec::new();
+        let mut next = None::<Timestamp>;
         for service in std::mem::take(&mut self.open) {
             if !state.services.contains_key(&service) {
                 self.done.remove(&service);

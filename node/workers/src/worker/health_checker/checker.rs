@@ -205,7 +205,8 @@ impl Checker {
             }
             let Some(due) = self.schedule.pop(now, left) else { return };
             let Due { key, url, check, round } = due;
-            let (outbound, clock) = (self.ports.outbound.clone(), Arc::clone(&self.ports.clock));
+            let outbound = self.ports.outbound.clone();
+            let clock = Arc::clone(&self.ports.clock);
             self.running.spawn(async move {
                 let begun = clock.instant();
                 // Without a result, the instance would never be checked again.

@@ -82,7 +82,8 @@ impl<'a> Worker<'a> {
         }
         if let Some(job) = self.ports.state.borrow().jobs.get(self.id) {
             let Tally { done, skipped, failed } = job.tally;
-            let (action, status) = (job.order.action.as_str(), job.status().as_str());
+            let action = job.order.action.as_str();
+            let status = job.status().as_str();
             tracing::info!(job = %self.id, action, status, done, skipped, failed, "a job has ended");
         }
     }
@@ -150,7 +151,8 @@ impl<'a> Worker<'a> {
 
     /// Counts the messages.
     async fn count(&self, job: &Job) -> Result<u64, StoreError> {
-        let (mut matched, mut place) = (0_u64, Some(Place::default()));
+        let mut matched = 0_u64;
+        let mut place = Some(Place::default());
         while let Some(at) = place.filter(|_| self.job().is_some()) {
             let deadline = self.ports.clock.instant() + CALL;
             let found = find(&*self.ports.store, &job.order, at, PAGE, deadline).await?;

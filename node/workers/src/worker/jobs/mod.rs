@@ -80,7 +80,8 @@ impl Jobs {
     /// Works on all jobs at once. Returns when the node ends.
     async fn lead(&self, term: u64) {
         let mut state = self.ports.state.clone();
-        let (mut busy, mut work) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut busy = BTreeSet::new();
+        let mut work = FuturesUnordered::new();
         loop {
             let now = state.borrow_and_update().clone();
             // Restored messages stay unchanged until an operator has checked them.

@@ -54,7 +54,8 @@ impl Page<'_> {
                 (item, self.one(item).await)
             })
             .buffer_unordered(AT_ONCE);
-        let (mut tally, mut left) = (Tally::default(), Vec::new());
+        let mut tally = Tally::default();
+        let mut left = Vec::new();
         while let Some((item, verdict)) = ended.next().await {
             match verdict {
                 Some(Verdict::Done) => tally.done += 1,
@@ -85,7 +86,9 @@ impl Page<'_> {
     }
 
     async fn act(&self, item: Item) -> Result<Verdict, StoreError> {
-        let (store, action, until) = (&self.ports.store, self.job.order.action, self.until);
+        let store = &self.ports.store;
+        let action = self.job.order.action;
+        let until = self.until;
         if self.is_doubtful {
             let now = store.get(item.id, Consistency::Linearizable, until).await?;
             if let Some(verdict) = settled(action, item, now.as_ref()) {

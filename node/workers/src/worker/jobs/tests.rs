@@ -336,7 +336,8 @@ async fn a_job_that_is_stopped_leaves_the_rest() {
         let has_begun =
             |state: &hub_core::control::State| state.jobs.get(JobId(1)).is_some_and(|job| job.tally.done > 0);
         drop(state.wait_for(has_begun).await.unwrap());
-        let (by, at) = ("ops".into(), stage.clock.now());
+        let by = "ops".into();
+        let at = stage.clock.now();
         stage.control.apply(Command::Job(JobCommand::Stop { job: JobId(1), by, at }));
         stage.reaches(JobStatus::Stopped).await
     };

@@ -143,7 +143,8 @@ impl Book {
             if now < self.begun + check.lease() {
                 continue;
             }
-            let (after, spared_for) = (Duration::from_secs(after.into()), service.spared_for());
+            let after = Duration::from_secs(after.into());
+            let spared_for = service.spared_for();
             let outage_ended = self.outages.ended(service, state.clock);
             if outage_ended.is_some_and(|ended| clock < ended.plus(after.max(check.lease()))) {
                 continue;

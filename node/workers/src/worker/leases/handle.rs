@@ -85,7 +85,8 @@ impl Handle {
         if found.health_check.kind != CheckKind::Ttl {
             return Err(HeartbeatError::NotExpected);
         }
-        let (now, at) = (self.0.clock.instant(), self.0.clock.now());
+        let now = self.0.clock.instant();
+        let at = self.0.clock.now();
         if book.hear((service.clone(), instance.clone()), &found, known, now, at) {
             self.0.news.notify_one();
         }

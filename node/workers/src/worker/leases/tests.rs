@@ -73,7 +73,8 @@ const fn secs(seconds: u64) -> Duration {
 #[test]
 fn who_is_not_heard_of_is_critical_until_it_is_heard_of_again() {
     let mut state = holding(told("combat", 2, ttl(10, None)));
-    let (quiet, loud) = (key(&state, "i0"), key(&state, "i1"));
+    let quiet = key(&state, "i0");
+    let loud = key(&state, "i1");
     let begin = some_moment();
     let mut book = Book::new(begin);
     book.follow(&state, begin);

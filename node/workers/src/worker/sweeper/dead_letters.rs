@@ -221,7 +221,8 @@ impl DeadLetters {
         let mut names: Vec<_> =
             services.iter().take(NAMED).map(|(service, count)| format!("{service}: {count}")).collect();
         names.extend((others > 0).then(|| format!("{others} more")));
-        let (limit, services) = (self.exceeded, names.join(", "));
+        let limit = self.exceeded;
+        let services = names.join(", ");
         tracing::warn!(count, limit, services, "old dead letters were dropped");
     }
 }

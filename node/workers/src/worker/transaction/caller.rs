@@ -152,7 +152,9 @@ impl Caller {
     }
 
     async fn ask_for_vote(&self, task: &Task) -> Vote {
-        let (mut pause, mut call, mut doubts) = (FIRST_PAUSE, Some(Call::Prepare), Doubts::default());
+        let mut pause = FIRST_PAUSE;
+        let mut call = Some(Call::Prepare);
+        let mut doubts = Doubts::default();
         let mut has_failed = false;
         loop {
             // A participant that is already working on its vote may finish, even if it gets no new work.
@@ -180,7 +182,9 @@ impl Caller {
 
     /// Sends a participant the decision until it has acknowledged it.
     pub(super) async fn tell(&self, task: &Task, decision: Call) -> End {
-        let (mut pause, mut call, mut doubts) = (FIRST_PAUSE, Some(decision), Doubts::default());
+        let mut pause = FIRST_PAUSE;
+        let mut call = Some(decision);
+        let mut doubts = Doubts::default();
         loop {
             let Ok(Reached { answer, .. }) = self.call(task, call, Aim::Decision).await else {
                 return End::Stuck { reason: UNREGISTERED.into() };
@@ -211,7 +215,9 @@ impl Caller {
     /// Asks a participant for the outcome that it knows, until it answers; `None` if it knows none. The cluster may have lost the
     /// decision.
     pub(super) async fn recall(&self, task: &Task) -> Option<Outcome> {
-        let (mut pause, mut has_failed, mut unclear) = (FIRST_PAUSE, false, 0);
+        let mut pause = FIRST_PAUSE;
+        let mut has_failed = false;
+        let mut unclear = 0;
         loop {
             let answer = match self.call(task, None, Aim::Vote { failed: has_failed }).await {
                 Ok(reached) => {

@@ -135,7 +135,8 @@ mod tests {
             assert!(calls.insist().now_or_never().is_none(), "one at a time");
             turn.ended(false);
         }
-        let (last, behind) = (calls.insist().await, calls.insist());
+        let last = calls.insist().await;
+        let behind = calls.insist();
         last.ended(true);
         behind.await.ended(true);
         let many = [calls.insist(), calls.insist()].map(|turn| turn.now_or_never().expect("all follow"));

@@ -54,7 +54,8 @@ impl Gauges {
 
     fn read(&self) {
         let transactions = self.state.borrow().transactions.clone();
-        let (mut count, mut oldest) = (0, None);
+        let mut count = 0;
+        let mut oldest = None;
         let mut stuck: BTreeMap<&ServiceName, i64> = BTreeMap::new();
         for transaction in transactions.all().values() {
             for branch in transaction.branches.iter().filter(|branch| branch.needs_operator()) {

@@ -77,7 +77,8 @@ impl Search {
         use TransactionCommand as C;
         let id = self.transaction.id;
         let voted = |votes| C::Drive { term: self.term, steps: vec![Step::Voted { id, votes }] };
-        let (were_asked, commit) = (voted(Vec::new()), C::Ask { id, asked: Asked::Commit, if_version: None });
+        let were_asked = voted(Vec::new());
+        let commit = C::Ask { id, asked: Asked::Commit, if_version: None };
         match found {
             None => vec![were_asked],
             Some((branch, Outcome::Aborted)) => {

@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn the_longest_report_fits_into_an_entry() {
-        let (id, branch) = (TransactionId(Uuid::nil()), "b".repeat(100).parse::<BranchId>().unwrap());
+        let id = TransactionId(Uuid::nil());
+        let branch = "b".repeat(100).parse::<BranchId>().unwrap();
         let vote = Vote::No { reason: "n".repeat(MAX_TEXT_BYTES).into() };
         let long = Step::Voted { id, votes: vec![(branch, vote); MAX_BRANCHES] };
         let steps = vec![long; AT_ONCE];

@@ -259,7 +259,8 @@ impl<'a> Session<'a> {
         let asking = CancellationToken::new();
         for branch in &transaction.branches {
             let task = self.task(transaction, branch, deadline);
-            let (caller, stop) = (Arc::clone(self.caller), asking.clone());
+            let caller = Arc::clone(self.caller);
+            let stop = asking.clone();
             let work = async move {
                 let vote = stop.run_until_cancelled(caller.collect(&task)).await.flatten();
                 Done::Voted(task.transaction.id, task.participant.id, vote)
@@ -290,7 +291,8 @@ impl<'a> Session<'a> {
             None => return,
         };
         let task = self.task(transaction, branch, self.ports.clock.now());
-        let (caller, stop) = (Arc::clone(self.caller), CancellationToken::new());
+        let caller = Arc::clone(self.caller);
+        let stop = CancellationToken::new();
         let place = (transaction.id, branch.participant.id.clone());
         self.telling.insert(place, stop.clone().drop_guard());
         let work = async move {
@@ -305,7 +307,8 @@ impl<'a> Session<'a> {
     }
 
     fn task(&self, transaction: &Arc<Transaction>, branch: &Branch, deadline: Timestamp) -> Task {
-        let (transaction, participant) = (Arc::clone(transaction), branch.participant.clone());
+        let transaction = Arc::clone(transaction);
+        let participant = branch.participant.clone();
         Task { transaction, participant, epoch: self.term, deadline }
     }
 
@@ -335,7 +338,8 @@ impl<'a> Session<'a> {
     /// The votes on a transaction when the time for them is over. Each missing vote counts as a no, so that the transaction shows
     /// who did not vote. `None` if no vote is missing, or if one is a no: such votes are already being reported.
     fn overdue(&self, id: TransactionId) -> Option<Step> {
-        let (transaction, known) = (self.seen.get(id)?, self.votes.get(&id)?);
+        let transaction = self.seen.get(id)?;
+        let known = self.votes.get(&id)?;
         if known.missing == 0 || known.votes.iter().any(|(_, vote)| matches!(vote, Vote::No { .. })) {
             return None;
         }
@@ -356,7 +360,8 @@ impl<'a> Session<'a> {
         self.driving = true;
         let steps: Vec<Step> = self.steps.drain(..count_fitting(&self.steps)).collect();
         let control = Arc::clone(&self.ports.control);
-        let (term, deadline) = (self.term, self.ports.clock.instant() + TELL);
+        let term = self.term;
+        let deadline = self.ports.clock.instant() + TELL;
         let work = async move {
             let command = TransactionCommand::Drive { term, steps: steps.clone() };
             // Each step checks its own guard, so the request id does not matter.
@@ -378,13 +383,15 @@ impl<'a> Session<'a> {
             return;
         }
         self.settling = true;
-        let (mut transactions, mut hold_ends) = (Vec::new(), Vec::new());
+        let mut transactions = Vec::new();
+        let mut hold_ends = Vec::new();
         while hold_ends.len() < MESSAGES {
             let Some(transaction) = self.unsettled.pop() else { break };
             hold_ends.extend(hold_ends_of(&transaction));
             transactions.push(transaction);
         }
-        let (store, deadline) = (Arc::clone(&self.ports.store), self.ports.clock.instant() + TELL);
+        let store = Arc::clone(&self.ports.store);
+        let deadline = self.ports.clock.instant() + TELL;
         let work = async move {
             let told = store.end_hold(hold_ends, deadline).await.map(drop);
             if let Err(error) = &told {
@@ -403,7 +410,8 @@ impl<'a> Session<'a> {
         }
         self.archiving = true;
         let ended: Vec<_> = self.ended.drain(..self.ended.len().min(AT_ONCE)).collect();
-        let (store, deadline) = (Arc::clone(&self.ports.store), self.ports.clock.instant() + TELL);
+        let store = Arc::clone(&self.ports.store);
+        let deadline = self.ports.clock.instant() + TELL;
         let work = async move {
             let told = store.archive(ended.clone(), deadline).await;
             if let Err(error) = &told {

@@ -67,8 +67,8 @@ pub(crate) enum Op {
 
 fn new() -> impl Strategy<Value = New> {
     let key = prop::option::weighted(0.3, (0_u8..3, 0_u8..2));
-    let (delay, ttl) =
-        (prop::option::weighted(0.2, 0_u16..20_000), prop::option::weighted(0.3, 0_u16..30_000));
+    let delay = prop::option::weighted(0.2, 0_u16..20_000);
+    let ttl = prop::option::weighted(0.3, 0_u16..30_000);
     let held = prop::bool::weighted(0.25);
     (0_u8..20, 0_u8..3, 0_u8..10, delay, ttl, held, key).prop_map(
         |(number, target, priority, delay, ttl, held, key)| New {

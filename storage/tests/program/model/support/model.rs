@@ -170,7 +170,8 @@ impl Model {
         item: &Item,
         bounds: &BacklogLimits,
     ) -> Result<Accepted, AcceptRefusal> {
-        let (new, turn) = (&item.message, item.turn.map(Timestamp::as_millis));
+        let new = &item.message;
+        let turn = item.turn.map(Timestamp::as_millis);
         let claim = item.claim.as_ref().map(|claim| (claim.owner.0, claim.lease_end.as_millis()));
         let answer =
             |id, created_at, replayed| Accepted { id, status: Status::Pending, created_at, replayed };

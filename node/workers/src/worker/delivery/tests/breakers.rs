@@ -45,7 +45,8 @@ fn closed(epoch: u64) -> Record {
 
 pub(super) fn half_open(bench: &Bench, epoch: u64, node: hub_core::id::NodeId) -> Record {
     let now = bench.clock.now();
-    let (begin_before, lease_until) = (now.plus(HOUR), now.plus(2 * HOUR));
+    let begin_before = now.plus(HOUR);
+    let lease_until = now.plus(2 * HOUR);
     let probe = Probe { node, granted_at: now, begin_before, lease_until };
     Record { epoch, phase: Phase::HalfOpen { opened_at: now, probe }, ..Record::default() }
 }
@@ -102,7 +103,8 @@ async fn a_target_that_asks_for_hours_gets_five_minutes_or_less_after_a_reset() 
     assert!((minutes(5)..minutes(6)).contains(&live.cooldowns[0].1.until));
 
     let mut record = Record::default();
-    let (defaults, clock) = (Config::default(), bench.clock.now());
+    let defaults = Config::default();
+    let clock = bench.clock.now();
     let cx = Context {
         service: &name,
         clock,

@@ -76,7 +76,8 @@ async fn paused_and_unregistered_targets_wait_and_go_on_by_themselves() {
     let mut paused = service("paused", &[&target.url]);
     paused.paused = true;
     bench.register(paused);
-    let (first, second) = (bench.send(bench.message("paused")), bench.send(bench.message("later")));
+    let first = bench.send(bench.message("paused"));
+    let second = bench.send(bench.message("later"));
     bench.send_and_wait_elsewhere().await;
     assert_eq!(bench.queue.row(first).status, Status::Pending);
     assert_eq!(bench.queue.row(second).status, Status::Pending);
@@ -94,7 +95,8 @@ async fn a_scheduled_message_wakes_the_dispatcher_when_it_is_due() {
     bench.register(service("combat", &[&target.url]));
     bench.send_and_wait_elsewhere().await;
     let message = bench.message("combat");
-    let (id, due) = (message.id, bench.clock.now().plus(Duration::from_millis(300)));
+    let id = message.id;
+    let due = bench.clock.now().plus(Duration::from_millis(300));
     bench.queue.put(message, due);
     bench.queue.signal(QueueSignal::Later(due));
     let row = bench.wait_status(id, Status::Delivered).await;
@@ -238,8 +240,10 @@ async fn a_message_due_later_than_others_of_its_target_is_not_forgotten() {
     let bench = Bench::start_following(Options::default());
     bench.register(service("later", &[&target.url]));
     // Both messages exist before the queue is asked. It names the target, but does not mention the second message.
-    let (first, second) = (bench.message("later"), bench.message("later"));
-    let (now, ids) = (bench.clock.now(), [first.id, second.id]);
+    let first = bench.message("later");
+    let second = bench.message("later");
+    let now = bench.clock.now();
+    let ids = [first.id, second.id];
     bench.queue.put(first, now);
     bench.queue.put(second, now.plus(Duration::from_millis(700)));
     bench.queue.signal(QueueSignal::Started);

@@ -81,8 +81,8 @@ async fn one_that_refuses_connections_costs_a_slow_one_nothing() {
 
 #[tokio::test]
 async fn the_healthy_one_of_three_gets_the_messages() {
-    let (one, other) =
-        (Target::start(|_| Answer::Status(500)).await, Target::start(|_| Answer::Status(500)).await);
+    let one = Target::start(|_| Answer::Status(500)).await;
+    let other = Target::start(|_| Answer::Status(500)).await;
     let slow = Target::start(|_| Answer::WhenOpened).await;
     let bench = start(&[&one.url, &other.url, &slow.url]).await;
     bench.delivers_by(&slow).await;

@@ -103,7 +103,8 @@ impl Bench {
 
     /// The same, on a node that does not lead.
     fn start_following(options: Options) -> Self {
-        let (clock, ids) = (Arc::new(TestClock::default()), Arc::new(Ids::new()));
+        let clock = Arc::new(TestClock::default());
+        let ids = Arc::new(Ids::new());
         // Targets may fail often in these tests without opening a breaker.
         let patient = Config { failure_threshold: 1_000, min_calls: 10_000, ..Config::default() };
         let control = Control::new(NODE, &Arc::new(HubClock::default()));

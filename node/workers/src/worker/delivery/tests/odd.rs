@@ -96,8 +96,10 @@ async fn serve(answer: &'static str, then: Then, count: Arc<AtomicUsize>, tasks:
 /// Fails if the one of `count` instances that works does not soon get nearly all attempts, or if a message does not arrive.
 async fn share((name, answer, then): (&str, &'static str, Then), count: usize) -> Result<(), String> {
     let mut servers = JoinSet::new();
-    let (bad, good) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
-    let (mut urls, mut held) = (Vec::new(), Vec::new());
+    let bad = Arc::<AtomicUsize>::default();
+    let good = Arc::<AtomicUsize>::default();
+    let mut urls = Vec::new();
+    let mut held = Vec::new();
     for _ in 1..count {
         if name == "refuses" {
             let (socket, url) = refusing();

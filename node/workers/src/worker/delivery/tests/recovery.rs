@@ -62,7 +62,8 @@ async fn delivers_after(kind: CheckKind, before: Option<Command>, back: impl FnO
 }
 
 fn health(url: &str, health: Health) -> Command {
-    let (service, instance) = ("back".parse().unwrap(), "i0".parse().unwrap());
+    let service = "back".parse().unwrap();
+    let instance = "i0".parse().unwrap();
     Command::SetHealth(vec![HealthChange { service, instance, url: url.into(), health }])
 }
 
@@ -94,8 +95,8 @@ async fn after_a_pause() {
 
 #[tokio::test]
 async fn after_an_instance_was_under_maintenance() {
-    let (service, instance) =
-        ("back".parse::<ServiceName>().unwrap(), "i0".parse::<hub_core::id::InstanceId>().unwrap());
+    let service = "back".parse::<ServiceName>().unwrap();
+    let instance = "i0".parse::<hub_core::id::InstanceId>().unwrap();
     let set = |maintenance| Command::SetMaintenance {
         service: service.clone(),
         instance: instance.clone(),
@@ -133,7 +134,8 @@ async fn a_reset_brings_the_message_of_the_failed_probe_forward() {
     let due = bench.wait_status(id, Status::Retrying).await.due;
     assert!(due > now.plus(Duration::from_secs(30)), "the breaker keeps it until {due}");
 
-    let (defaults, clock) = (Config::default(), bench.clock.now());
+    let defaults = Config::default();
+    let clock = bench.clock.now();
     let cx = Context {
         service: &name,
         clock,

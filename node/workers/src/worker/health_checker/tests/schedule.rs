@@ -103,7 +103,8 @@ fn stable_instances_cost_no_proposals() {
         (spread.get() >> 33) % bound.max(1)
     };
     schedule.assign(&state, &[ME].into(), ME, begin, below);
-    let (mut checks, mut most) = (0_u32, 0_u32);
+    let mut checks = 0_u32;
+    let mut most = 0_u32;
     for second in 0..600_u64 {
         let now = begin + Duration::from_secs(second);
         let mut at_once = 0;

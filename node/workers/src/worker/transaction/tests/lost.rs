@@ -30,7 +30,8 @@ async fn a_commit_is_made_again_wherever_the_cluster_had_lost_it() {
         (Some(Asked::Prepare), true),
         (Some(Asked::Commit), false),
     ] {
-        let (one, two) = (Bank::start().await, Bank::start().await);
+        let one = Bank::start().await;
+        let two = Bank::start().await;
         let stage = Stage::start(&[("one", &one), ("two", &two)]);
         let begun = begin(&stage, asked, 60);
         let id = begun.id;
@@ -51,7 +52,8 @@ async fn a_commit_is_made_again_wherever_the_cluster_had_lost_it() {
 
 #[tokio::test]
 async fn the_end_of_the_upgrade_starts_the_search_once_a_majority_confirms_the_leader() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     let stage = Stage::start(&[("one", &one), ("two", &two)]);
     let begun = stage.begin(&["one", "two"], None, 60);
     one.remember(begun.id, "committed");
@@ -70,7 +72,8 @@ async fn the_end_of_the_upgrade_starts_the_search_once_a_majority_confirms_the_l
 
 #[tokio::test]
 async fn a_lost_rollback_is_made_again() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     let stage = Stage::start(&[("one", &one), ("two", &two)]);
     let begun = begin(&stage, None, 60);
     one.remember(begun.id, "prepared");
@@ -83,7 +86,8 @@ async fn a_lost_rollback_is_made_again() {
 
 #[tokio::test]
 async fn a_transaction_waits_for_a_silent_participant_and_then_continues() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     two.fault(Fault::Fails);
     let stage = Stage::start(&[("one", &one), ("two", &two)]);
     let id = begin(&stage, None, 1).id;
@@ -106,7 +110,8 @@ async fn a_transaction_waits_for_a_silent_participant_and_then_continues() {
 
 #[tokio::test]
 async fn an_operator_can_end_a_transaction_without_the_answer_of_a_silent_participant() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     two.fault(Fault::Fails);
     let stage = Stage::start(&[("one", &one), ("two", &two)]);
     let id = begin(&stage, Some(Asked::Commit), 60).id;

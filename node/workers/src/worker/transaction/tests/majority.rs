@@ -18,7 +18,8 @@ pub(super) struct Majority {
 
 impl Majority {
     pub(super) fn new(control: &Arc<Control>) -> Arc<Self> {
-        let (control, is_lost) = (Arc::clone(control), AtomicBool::new(false));
+        let control = Arc::clone(control);
+        let is_lost = AtomicBool::new(false);
         Arc::new(Self { control, is_lost, refused: Notify::new() })
     }
 

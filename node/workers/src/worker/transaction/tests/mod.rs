@@ -78,7 +78,8 @@ impl Stage {
             metrics: prometheus::Registry::new(),
         };
         let driver = ports.build().unwrap();
-        let (ports, caller) = (Arc::clone(&driver.ports), Arc::clone(&driver.caller));
+        let ports = Arc::clone(&driver.ports);
+        let caller = Arc::clone(&driver.caller);
         let news = News::new(registry);
         let mut tasks = JoinSet::new();
         let tokens = Tokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
@@ -168,7 +169,8 @@ fn decision(transaction: &Transaction) -> (Outcome, &Reason) {
 
 #[tokio::test]
 async fn all_say_yes_and_all_commit() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     let stage = Stage::start(&[("one", &one), ("two", &two)]);
     let begun = stage.begin(&["one", "two"], Some(Asked::Commit), 60);
     let ended = stage.wait(begun, Until::Ended).await;
@@ -205,7 +207,8 @@ async fn what_began_with_a_key_is_archived_under_it() {
 
 #[tokio::test]
 async fn one_says_no_and_nothing_happens() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     two.fault(Fault::VotesNo);
     let stage = Stage::start(&[("one", &one), ("two", &two)]);
     let ended = stage.wait(stage.begin(&["one", "two"], Some(Asked::Commit), 60), Until::Ended).await;
@@ -217,7 +220,8 @@ async fn one_says_no_and_nothing_happens() {
 
 #[tokio::test]
 async fn a_no_at_the_end_of_a_long_answer_is_heard() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     two.say("prepare", at_length("aborted"));
     let stage = Stage::start(&[("one", &one), ("two", &two)]);
     let ended = stage.wait(stage.begin(&["one", "two"], Some(Asked::Commit), 60), Until::Ended).await;
@@ -302,7 +306,8 @@ async fn decisions_do_not_wait_until_a_breaker_closes() {
     let mut all = Vec::new();
     for _ in 0..20 {
         let begun = stage.begin(&["one"], None, 60);
-        let (id, asked) = (begun.id, Asked::Prepare);
+        let id = begun.id;
+        let asked = Asked::Prepare;
         all.push(stage.tell(TransactionCommand::Ask { id, asked, if_version: None }));
     }
     for transaction in &mut all {
@@ -310,7 +315,8 @@ async fn decisions_do_not_wait_until_a_breaker_closes() {
     }
     bank.fault(Fault::Fails);
     for transaction in &mut all {
-        let (id, asked) = (transaction.id, Asked::Commit);
+        let id = transaction.id;
+        let asked = Asked::Commit;
         *transaction = stage.tell(TransactionCommand::Ask { id, asked, if_version: None });
     }
     let service = stage.control.state.borrow().services.values().next().cloned().unwrap();
@@ -331,7 +337,8 @@ async fn messages_travel_if_it_commits_and_only_then() {
     {
         let begun = stage.begin(&["one"], None, 60);
         let message = stage.hold(begun.id);
-        let (id, messages) = (begun.id, vec![message]);
+        let id = begun.id;
+        let messages = vec![message];
         stage.tell(TransactionCommand::Attach { id, messages, asked: None });
         assert_eq!(stage.store.hold_end(message), None);
         let asked = if roll_back {

@@ -34,7 +34,8 @@ async fn refused(stage: &Stage, one: &Bank) -> String {
 
 #[tokio::test]
 async fn a_paused_service_is_refused_and_a_removed_one() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     let stage = start(&one, &two).await;
     let service = || "two".parse().unwrap();
     stage.control.apply(Command::SetPaused { service: service(), paused: true });
@@ -42,7 +43,8 @@ async fn a_paused_service_is_refused_and_a_removed_one() {
     stage.control.apply(Command::SetPaused { service: service(), paused: false });
     let begun = stage.begin(&["one", "two"], None, 60);
     stage.control.apply(Command::Deregister { service: service(), force: true });
-    let (id, asked) = (begun.id, Asked::Commit);
+    let id = begun.id;
+    let asked = Asked::Commit;
     let asked = stage.tell(TransactionCommand::Ask { id, asked, if_version: None });
     let ended = stage.wait(asked, Until::Ended).await;
     let Some(Vote::No { reason }) = &ended.branches[1].vote else { panic!("{ended:?}") };
@@ -52,11 +54,13 @@ async fn a_paused_service_is_refused_and_a_removed_one() {
 
 #[tokio::test]
 async fn a_service_without_a_healthy_instance_is_refused() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     let stage = start(&one, &two).await;
     // Only a service with health checks can be unhealthy.
     stage.control.register("two", &two.url, HealthCheck { kind: CheckKind::Http, ..HealthCheck::default() });
-    let (service, instance) = ("two".parse().unwrap(), "i0".parse().unwrap());
+    let service = "two".parse().unwrap();
+    let instance = "i0".parse().unwrap();
     let change = HealthChange { service, instance, url: two.url.as_str().into(), health: Health::Critical };
     stage.control.apply(Command::SetHealth(vec![change]));
     assert_eq!(refused(&stage, &one).await, "the service has no healthy instance");
@@ -64,7 +68,8 @@ async fn a_service_without_a_healthy_instance_is_refused() {
 
 #[tokio::test]
 async fn a_service_whose_breaker_is_open_is_refused_until_it_may_be_tried() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     let stage = start(&one, &two).await;
     let order =
         || hub_core::breaker::Order { actor: "ops".into(), reason: Some("story".into()), if_epoch: None };
@@ -84,7 +89,8 @@ async fn a_service_whose_breaker_is_open_is_refused_until_it_may_be_tried() {
 
 #[tokio::test]
 async fn a_participant_that_goes_away_while_it_is_asked_ends_the_transaction() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     let stage = start(&one, &two).await;
     two.fault(Fault::Fails);
     let begun = stage.begin(&["one", "two"], Some(Asked::Commit), 60);

@@ -55,7 +55,8 @@ async fn a_sender_that_was_away_is_asked_as_soon_as_it_registers_again() {
 #[tokio::test]
 async fn nothing_is_remembered_about_messages_that_are_no_longer_held() {
     let stage = resting(&[]);
-    let (asked, lost) = (stage.hold_for_sender(), stage.ids.message_id(stage.clock.now()));
+    let asked = stage.hold_for_sender();
+    let lost = stage.ids.message_id(stage.clock.now());
     let old = stage.clock.now().minus(Duration::from_secs(31));
     stage.store.hold(lost, Hold::Transaction(TransactionId::issue(7, 1, 1)), old);
     let mut keeper = Keeper::new(&stage.ports, &stage.caller);
@@ -112,7 +113,8 @@ async fn the_question_to_a_sender_can_be_the_probe_of_its_breaker() {
     set(1, Phase::Open { opened_at: now, retry_at: now, asked_until: None });
     // The cluster grants the probe once the keeper has asked for it.
     let grant = async {
-        let (begin_before, lease_until) = (now.plus(LONG), now.plus(2 * LONG));
+        let begin_before = now.plus(LONG);
+        let lease_until = now.plus(2 * LONG);
         let probe = Probe { node: NodeId(7), granted_at: now, begin_before, lease_until };
         set(2, Phase::HalfOpen { opened_at: now, probe });
     };
@@ -137,7 +139,8 @@ async fn every_call_has_the_headers_that_the_service_registered() {
     let ended = stage.wait(stage.begin(&["story"], Some(Asked::Commit), 60), Until::Ended).await;
     stage.hold_for_sender();
     stage.look_after_held().await;
-    let (got, trace) = (bank.got(), ended.id.0.simple().to_string());
+    let got = bank.got();
+    let trace = ended.id.0.simple().to_string();
     assert!(got.iter().any(|got| got.call == "check"), "the sender was asked");
     for Got { call, headers, .. } in &got {
         assert_eq!(headers["x-api-key"], "secret", "{call}");

@@ -15,7 +15,8 @@ fn shown(stage: &Stage) -> f64 {
 
 #[tokio::test]
 async fn a_split_stays_in_sight_until_it_is_settled() {
-    let (one, two) = (Bank::start().await, Bank::start().await);
+    let one = Bank::start().await;
+    let two = Bank::start().await;
     two.say("commit", r#"{"state":"aborted"}"#.to_owned());
     let stage = Stage::start(&[("one", &one), ("two", &two)]);
     stage.control.apply(Command::FinishUpgrade(Formats::V0_2));
