@@ -125,8 +125,6 @@ impl Shared {
         (shared, closed)
     }
 
-    // A poisoned lock is safe to read: records are checked before they are written, so a panic cannot leave a partial change in
-    // memory. Writes fail in `check` if the log itself has failed.
     pub(super) fn read(&self) -> RwLockReadGuard<'_, RaftLog<Types>> {
         self.log.read()
     }

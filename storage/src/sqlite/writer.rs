@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use hub_core::codec::Command as _;
+use futures::future::BoxFuture;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Line, Record};
 use hub_core::port::{AppliedMark, Checkpoint, Entry};

@@ -155,7 +155,7 @@ impl SharedLedger {
         })
     }
 
-    /// Locks the ledger. Ignores poisoning, since entries are complete even after a panic.
+    /// Locks the ledger.
     pub fn lock(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock()
     }

@@ -82,7 +82,7 @@ impl Stage {
         let soft = CancellationToken::new();
         let mut running = JoinSet::new();
         running.spawn(
-            Copier::new(ports).copy_until(Tokens { soft: soft.clone(), hard: CancellationToken::new() }),
+            Copier::new(ports).run(Tokens { soft: soft.clone(), hard: CancellationToken::new() }),
         );
         Self { state, leadership, told, asked, soft, running }
     }
