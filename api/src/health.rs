@@ -23,7 +23,7 @@ use crate::hub::Hub;
 use crate::problem::Problem;
 
 /// How long to wait before checking again whether the node is ready.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
@@ -63,18 +63,18 @@ async fn readyz(State(hub): State<Arc<Hub>>, mut params: Params) -> Result<Strin
     // Ignore all other parameters: probes add some to bypass caches.
     let verbose = params.flag("verbose");
     let readiness = hub.cluster.readiness();
-    let lines = lines(&readiness);
+    let lines = check_lines(&readiness);
     if !readiness.is_ready() {
         let failing = readiness.checks.iter().filter(|check| check.status == CheckStatus::Failing);
         let failing: Vec<String> = failing.map(|check| format!("{}: {}", check.name, check.detail)).collect();
         let detail = if verbose { lines.join("\n") } else { failing.join("; ") };
-        return Err(Problem::new(code::NOT_READY, detail).retry_after(RETRY));
+        return Err(Problem::new(code::NOT_READY, detail).retry_after(RETRY_AFTER));
     }
     let word = readiness.status().as_str();
     Ok(if verbose { format!("{word}\n{}\n", lines.join("\n")) } else { word.to_owned() })
 }
 
-fn lines(readiness: &Readiness) -> Vec<String> {
+fn check_lines(readiness: &Readiness) -> Vec<String> {
     let line = |check: &hub_core::port::Check| {
         let mark = match check.status {
             CheckStatus::Ok => '+',
@@ -166,7 +166,7 @@ async fn health(State(hub): State<Arc<Hub>>) -> Json<HealthReport> {
 )]
 async fn metrics(State(hub): State<Arc<Hub>>, parts: Parts) -> Result<Response, Problem> {
     if !hub.options.get().open_metrics {
-        Caller::of(&parts, &hub)?;
+        Caller::authenticate(&parts, &hub)?;
     }
     let encoder = TextEncoder::new();
     let mut text = Vec::new();

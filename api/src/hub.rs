@@ -5,24 +5,24 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::control::{self, Formats, State};
-use hub_core::current::Current;
 use hub_core::error::code;
 use hub_core::id::{RequestId, ServiceName};
 use hub_core::message::NewMessage;
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backups, BreakerNeighbours, BreakerView, Clock,
-    ClusterControl, Committed, DirectDelivery, HealthReports, Heartbeats, IdSource, MessageStore,
-    ProposeError, ReadError, Replicator, SharedCache, Span, SpanKind, StoreError, Submitted, Tracer,
-    TransactionNews, TransactionStore,
+    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backups, BreakerPeers, BreakerView, Clock, ClusterControl,
+    Committed, DirectDelivery, HealthReports, Heartbeats, IdSource, MessageStore, ProposeError, ReadError,
+    Replicator, SharedCache, Span, SpanKind, StoreError, Submitted, Tracer, TransactionNotifier,
+    TransactionStore,
 };
 use hub_core::registry::Service;
+use hub_core::reloadable::Reloadable;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::Access;
-use crate::load::{Load, Worth};
+use crate::load::{LoadShedder, ShedClass};
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::problem::Problem;
@@ -51,7 +51,7 @@ pub struct Ports {
     /// Stores the operators' actions.
     pub audit: Arc<dyn AuditLog>,
     /// Reports the progress of transactions.
-    pub news: Arc<dyn TransactionNews>,
+    pub transaction_notifier: Arc<dyn TransactionNotifier>,
     /// Counts rates, and caches messages in a final state.
     pub cache: Arc<dyn SharedCache>,
     /// Takes control commands.
@@ -65,7 +65,7 @@ pub struct Ports {
     /// This node's view of its targets.
     pub breakers: Arc<dyn BreakerView>,
     /// Other nodes' views of their targets.
-    pub neighbours: Arc<dyn BreakerNeighbours>,
+    pub peer_breakers: Arc<dyn BreakerPeers>,
     /// Takes heartbeats.
     pub heartbeats: Arc<dyn Heartbeats>,
     /// Delivers test messages.
@@ -85,26 +85,26 @@ pub struct Ports {
     /// Where metrics are registered, and what `/metrics` shows.
     pub registry: Registry,
     /// The current limits and switches.
-    pub options: Current<Options>,
+    pub options: Reloadable<Options>,
 }
 
 /// The slot of a client that waits for changes. The reference count is the number of slots in use.
 #[derive(Clone, Default)]
-pub(crate) struct WatchPlace(Arc<()>);
+pub(crate) struct WatchSlot(Arc<()>);
 
 /// The state behind every handler.
 pub struct Hub {
     pub(crate) store: Arc<dyn MessageStore>,
     pub(crate) transactions: Arc<dyn TransactionStore>,
     pub(crate) audit: Arc<dyn AuditLog>,
-    pub(crate) news: Arc<dyn TransactionNews>,
+    pub(crate) transaction_notifier: Arc<dyn TransactionNotifier>,
     pub(crate) cache: Arc<dyn SharedCache>,
     pub(crate) control: ControlGroup,
-    pub(crate) view: View,
+    pub(crate) view: StateWatcher,
     pub(crate) cluster: Arc<dyn ClusterControl>,
     pub(crate) health: Arc<dyn HealthReports>,
     pub(crate) breakers: Arc<dyn BreakerView>,
-    pub(crate) neighbours: Arc<dyn BreakerNeighbours>,
+    pub(crate) peer_breakers: Arc<dyn BreakerPeers>,
     pub(crate) heartbeats: Arc<dyn Heartbeats>,
     pub(crate) direct: Arc<dyn DirectDelivery>,
     pub(crate) backups: Arc<dyn Backups>,
@@ -114,13 +114,13 @@ pub struct Hub {
     pub(crate) access: Access,
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
     pub(crate) registry: Registry,
-    pub(crate) options: Current<Options>,
+    pub(crate) options: Reloadable<Options>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) request_log: RequestLog,
-    watches: WatchPlace,
-    leaving: Leaving,
+    watches: WatchSlot,
+    shutdown: ShutdownNotice,
     pub(crate) traffic: Traffic,
-    pub(crate) load: Arc<Load>,
+    pub(crate) load: Arc<LoadShedder>,
 }
 
 impl Hub {
@@ -131,18 +131,18 @@ impl Hub {
     pub fn new(ports: Ports) -> Result<Arc<Self>, prometheus::Error> {
         let metrics = Arc::new(Metrics::register(&ports.registry)?);
         Ok(Arc::new(Self {
-            load: Load::new(ports.options.clone(), metrics.in_flight.clone()),
+            load: LoadShedder::new(ports.options.clone(), metrics.in_flight.clone()),
             store: ports.store,
             transactions: ports.transactions,
             audit: ports.audit,
-            news: ports.news,
+            transaction_notifier: ports.transaction_notifier,
             cache: ports.cache,
             control: ports.control,
-            view: View::new(ports.view),
+            view: StateWatcher::new(ports.view),
             cluster: ports.cluster,
             health: ports.health,
             breakers: ports.breakers,
-            neighbours: ports.neighbours,
+            peer_breakers: ports.peer_breakers,
             heartbeats: ports.heartbeats,
             direct: ports.direct,
             backups: ports.backups,
@@ -154,8 +154,8 @@ impl Hub {
             tracer: ports.tracer,
             registry: ports.registry,
             request_log: RequestLog::new(ports.options.clone()),
-            watches: WatchPlace::default(),
-            leaving: Leaving::default(),
+            watches: WatchSlot::default(),
+            shutdown: ShutdownNotice::default(),
             traffic: Traffic::default(),
             options: ports.options,
         }))
@@ -169,29 +169,29 @@ impl Hub {
 
     /// Tells clients to leave before the server stops. Pending watches are answered then.
     #[must_use]
-    pub fn leaving(&self) -> Leaving {
-        self.leaving.clone()
+    pub fn shutdown(&self) -> ShutdownNotice {
+        self.shutdown.clone()
     }
 
     /// Reads the counters of messages for the traffic of the last hour. Call this once a minute.
     ///
     /// # Errors
     /// The store does not answer.
-    pub async fn count_traffic(&self) -> Result<(), StoreError> {
+    pub async fn sample_traffic(&self) -> Result<(), StoreError> {
         let backlogs = self.store_call(self.deadline(), self.store.backlogs()).await?;
-        self.traffic.note(self.clock.now(), &backlogs);
+        self.traffic.record(self.clock.now(), &backlogs);
         Ok(())
     }
 
     /// A slot for a client that waits for changes; refused if none is free.
-    pub(crate) fn watch_place(&self) -> Result<WatchPlace, Problem> {
+    pub(crate) fn acquire_watch_slot(&self) -> Result<WatchSlot, Problem> {
         let options = self.options.get();
         // Waiting clients must not use up the limit on requests in flight.
-        let most = options.max_watches.min(options.max_in_flight / 2);
-        let place = self.watches.clone();
+        let max = options.max_watches.min(options.max_in_flight / 2);
+        let slot = self.watches.clone();
         // The hub itself holds one reference.
-        if Arc::strong_count(&place.0) <= most + 1 {
-            return Ok(place);
+        if Arc::strong_count(&slot.0) <= max + 1 {
+            return Ok(slot);
         }
         self.metrics.rejected("watches");
         let detail = "too many clients are waiting on this node";
@@ -209,11 +209,11 @@ impl Hub {
     }
 
     /// Refuses a request if the node is too busy for its priority.
-    pub(crate) fn shed(&self, worth: Worth) -> Result<(), Problem> {
-        if self.load.takes(worth) {
+    pub(crate) fn shed(&self, class: ShedClass) -> Result<(), Problem> {
+        if self.load.admits(class) {
             return Ok(());
         }
-        self.metrics.rejected(worth.reason());
+        self.metrics.rejected(class.reason());
         let detail = "this node is busy: batches are refused first, then messages of low and normal priority";
         Err(Problem::new(code::OVERLOADED, detail).retry_after(Duration::from_secs(1)))
     }
@@ -226,7 +226,7 @@ impl Hub {
         deadline: Instant,
     ) -> Result<Committed<control::Reply>, ProposeError> {
         let proposal = self.control.propose(Submitted { request, command }, deadline);
-        self.bounded(deadline, proposal)
+        self.with_deadline(deadline, proposal)
             .await
             .unwrap_or_else(|| Err(ProposeError::Unknown("deadline".into())))
     }
@@ -235,15 +235,20 @@ impl Hub {
     pub(crate) async fn read_control(&self, fresh: bool, deadline: Instant) -> Result<State, ReadError> {
         if fresh {
             let barrier = self.control.read_barrier(deadline);
-            self.bounded(deadline, barrier).await.unwrap_or(Err(ReadError::NoLeader))?;
+            self.with_deadline(deadline, barrier).await.unwrap_or(Err(ReadError::NoLeader))?;
         }
-        Ok(self.view.now())
+        Ok(self.view.current())
     }
 
     /// Whether the cluster writes these formats. Formats are never withdrawn, so this node asks the cluster only while it does
     /// not know of them.
-    pub(crate) async fn writes(&self, formats: Formats, deadline: Instant) -> Result<bool, ReadError> {
-        Ok(self.view.now().formats >= formats || self.read_control(true, deadline).await?.formats >= formats)
+    pub(crate) async fn writes_formats(
+        &self,
+        formats: Formats,
+        deadline: Instant,
+    ) -> Result<bool, ReadError> {
+        Ok(self.view.current().formats >= formats
+            || self.read_control(true, deadline).await?.formats >= formats)
     }
 
     /// The target's registration: from the local view or, if missing there, from a fresh one.
@@ -252,7 +257,7 @@ impl Hub {
         name: &ServiceName,
         deadline: Instant,
     ) -> Result<Option<Arc<Service>>, ReadError> {
-        if let Some(service) = self.view.now().services.get(name) {
+        if let Some(service) = self.view.current().services.get(name) {
             return Ok(Some(Arc::clone(service)));
         }
         Ok(self.read_control(true, deadline).await?.services.get(name).cloned())
@@ -264,7 +269,7 @@ impl Hub {
         deadline: Instant,
         call: impl Future<Output = Result<T, StoreError>> + Send,
     ) -> Result<T, StoreError> {
-        self.bounded(deadline, call)
+        self.with_deadline(deadline, call)
             .await
             .unwrap_or_else(|| Err(StoreError::Unknown("the store did not answer in time".into())))
     }
@@ -276,7 +281,7 @@ impl Hub {
         mode: AcceptMode,
         deadline: Instant,
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
-        let commit = self.tracer.as_deref().and_then(|tracer| Commit::begin(tracer, &messages));
+        let commit = self.tracer.as_deref().and_then(|tracer| CommitSpan::begin(tracer, &messages));
         let accepted = self.store_call(deadline, self.store.accept(messages, mode, deadline)).await;
         if let Some(commit) = commit {
             commit.end(&accepted);
@@ -285,20 +290,24 @@ impl Hub {
     }
 
     /// Limits a call; `None` if it exceeds its deadline by more than [`PORT_GRACE`].
-    pub(crate) async fn bounded<T>(&self, deadline: Instant, call: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn with_deadline<T>(
+        &self,
+        deadline: Instant,
+        call: impl Future<Output = T>,
+    ) -> Option<T> {
         let limit = tokio::time::Instant::from_std(deadline + PORT_GRACE);
         tokio::time::timeout_at(limit, call).await.ok()
     }
 }
 
 /// The span of messages on their way to stable storage.
-struct Commit {
+struct CommitSpan {
     span: Arc<dyn Span>,
     /// The target, if there is only one message.
     target: Option<ServiceName>,
 }
 
-impl Commit {
+impl CommitSpan {
     fn begin(tracer: &dyn Tracer, messages: &[NewMessage]) -> Option<Self> {
         let (first, others) = messages.split_first()?;
         let span = tracer.begin("commit".to_owned(), SpanKind::Internal, first.traceparent.as_deref());
@@ -311,7 +320,7 @@ impl Commit {
 
     fn end(self, accepted: &Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError>) {
         match (accepted.as_deref(), &self.target) {
-            (Ok([Ok(accepted)]), Some(target)) => describe(&*self.span, target, accepted),
+            (Ok([Ok(accepted)]), Some(target)) => record_message_attributes(&*self.span, target, accepted),
             (Ok(_), _) => {}
             (Err(error), _) => self.span.fail(&Problem::from(error.clone()).code().to_string()),
         }
@@ -319,7 +328,7 @@ impl Commit {
 }
 
 /// Adds the message's attributes to a span.
-pub(crate) fn describe(span: &dyn Span, target: &ServiceName, accepted: &Accepted) {
+pub(crate) fn record_message_attributes(span: &dyn Span, target: &ServiceName, accepted: &Accepted) {
     span.set("messaging.system", "message-hub".into());
     span.set("messaging.destination.name", target.as_str().into());
     span.set("messaging.message.id", accepted.id.to_string().into());
@@ -327,7 +336,7 @@ pub(crate) fn describe(span: &dyn Span, target: &ServiceName, accepted: &Accepte
 
 /// What can be watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum WatchTopic {
     /// The registry, with the health that each service shows.
     Services,
     /// Circuit breakers and their default settings.
@@ -336,75 +345,75 @@ pub(crate) enum Part {
 
 /// The control state that this node has applied. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct View {
+pub(crate) struct StateWatcher {
     state: watch::Receiver<State>,
-    known: Arc<Mutex<Known>>,
+    last_seen: Arc<Mutex<LastSeen>>,
 }
 
 /// The state at the last look. Several changes between two looks may be reported as one later change, but never as none.
-struct Known {
+struct LastSeen {
     state: State,
     services_at: u64,
     breakers_at: u64,
 }
 
-impl View {
+impl StateWatcher {
     /// Creates a view over a channel that always holds the newest state.
     pub(crate) fn new(state: watch::Receiver<State>) -> Self {
         let first = state.borrow().clone();
         let at = first.revision;
-        let known = Known { state: first, services_at: at, breakers_at: at };
-        Self { state, known: Arc::new(Mutex::new(known)) }
+        let last_seen = LastSeen { state: first, services_at: at, breakers_at: at };
+        Self { state, last_seen: Arc::new(Mutex::new(last_seen)) }
     }
 
     /// The current state.
-    pub(crate) fn now(&self) -> State {
+    pub(crate) fn current(&self) -> State {
         self.state.borrow().clone()
     }
 
     /// The current state, and a log index at or after the last change of this part. Nodes may give different indexes for the
     /// same change, so a client that switches to another node may see a change twice.
-    pub(crate) fn look(&self, part: Part) -> (State, u64) {
-        let mut known = self.known.lock();
-        let state = self.now();
-        if state.revision != known.state.revision {
-            let services =
-                known.state.services.ptr_eq(&state.services) || known.state.services == state.services;
-            let may_have_tripped = !known.state.breakers.ptr_eq(&state.breakers);
-            if !services || (may_have_tripped && state.tripped_since(&known.state).next().is_some()) {
-                known.services_at = state.revision;
+    pub(crate) fn current_with_index(&self, topic: WatchTopic) -> (State, u64) {
+        let mut last_seen = self.last_seen.lock();
+        let state = self.current();
+        if state.revision != last_seen.state.revision {
+            let services = last_seen.state.services.ptr_eq(&state.services)
+                || last_seen.state.services == state.services;
+            let may_have_tripped = !last_seen.state.breakers.ptr_eq(&state.breakers);
+            if !services || (may_have_tripped && state.tripped_since(&last_seen.state).next().is_some()) {
+                last_seen.services_at = state.revision;
             }
-            let breakers = (known.state.breakers.ptr_eq(&state.breakers)
-                || known.state.breakers == state.breakers)
-                && (services || same_bases(&known.state, &state));
-            if !breakers || known.state.breaker_defaults != state.breaker_defaults {
-                known.breakers_at = state.revision;
+            let breakers = (last_seen.state.breakers.ptr_eq(&state.breakers)
+                || last_seen.state.breakers == state.breakers)
+                && (services || same_base_settings(&last_seen.state, &state));
+            if !breakers || last_seen.state.breaker_defaults != state.breaker_defaults {
+                last_seen.breakers_at = state.revision;
             }
-            known.state = state.clone();
+            last_seen.state = state.clone();
         }
-        let at = match part {
-            Part::Services => known.services_at,
-            Part::Breakers => known.breakers_at,
+        let at = match topic {
+            WatchTopic::Services => last_seen.services_at,
+            WatchTopic::Breakers => last_seen.breakers_at,
         };
         (state, at)
     }
 
     /// A channel that wakes its receivers at the next state.
-    pub(crate) fn follow(&self) -> watch::Receiver<State> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<State> {
         self.state.clone()
     }
 }
 
 /// Whether all breakers have the same base settings as before.
-fn same_bases(before: &State, now: &State) -> bool {
-    now.breakers.keys().all(|service| before.breaker_base(service) == now.breaker_base(service))
+fn same_base_settings(before: &State, now: &State) -> bool {
+    now.breakers.keys().all(|service| before.base_breaker_config(service) == now.base_breaker_config(service))
 }
 
 /// Asks clients to disconnect before the server stops.
 #[derive(Clone, Debug, Default)]
-pub struct Leaving(CancellationToken);
+pub struct ShutdownNotice(CancellationToken);
 
-impl Leaving {
+impl ShutdownNotice {
     /// From now on, every HTTP/1 answer has `Connection: close`, so that clients open their next connection elsewhere.
     /// Pending watches are answered at once.
     pub fn announce(&self) {

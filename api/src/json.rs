@@ -7,7 +7,7 @@ pub use shape::{Fields, Shape, first_items, shape_of};
 use std::borrow::Cow;
 
 use hub_core::error::{FieldError, code};
-use hub_core::json::{pointer, whole};
+use hub_core::json::{parse_integer, pointer};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
@@ -60,7 +60,7 @@ pub fn read_fields<'a, T>(
 ///
 /// # Errors
 /// `NOT_JSON` if the body is not JSON; otherwise the errors in its fields.
-pub fn read_whole<'a, T>(
+pub fn read_valid<'a, T>(
     body: &'a [u8],
     read: impl FnOnce(&mut Reader<'a, '_, '_>) -> T,
 ) -> Result<T, Problem> {
@@ -123,19 +123,19 @@ pub struct Reader<'a, 'p, 'e> {
     path: &'p Path<'p>,
     errors: &'e mut Vec<FieldError>,
     /// Whether the value is not an object. Its fields are then not reported as missing.
-    void: bool,
+    not_an_object: bool,
 }
 
 impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     /// Starts to read what should be an object; reports it if it is not, and then finds no fields.
     pub fn new(shape: Shape<'a>, path: &'p Path<'p>, errors: &'e mut Vec<FieldError>) -> Self {
-        let void = !matches!(shape, Shape::Object(_));
+        let not_an_object = !matches!(shape, Shape::Object(_));
         let fields = match shape {
             Shape::Object(mut fields) => {
-                report_doubles(&mut fields, path, errors);
+                report_duplicates(&mut fields, path, errors);
                 fields
             }
-            Shape::Crowded => {
+            Shape::TooManyFields => {
                 FieldError::invalid(path.pointer(), format!("has more than {MAX_FIELDS} fields"))
                     .add_to(errors);
                 Vec::new()
@@ -145,7 +145,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
                 Vec::new()
             }
         };
-        Self { fields, path, errors, void }
+        Self { fields, path, errors, not_an_object }
     }
 
     /// Takes a value as text; null counts as a value.
@@ -173,7 +173,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     pub fn required_text(&mut self, name: &str) -> Option<Cow<'a, str>> {
         let before = self.errors.len();
         let text = self.text(name);
-        if text.is_none() && self.errors.len() == before && !self.void {
+        if text.is_none() && self.errors.len() == before && !self.not_an_object {
             self.invalid(name, "is required");
         }
         text
@@ -207,7 +207,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     /// Takes a whole number of `min` to `max`.
     pub fn number(&mut self, name: &str, min: u64, max: u64) -> Option<u64> {
         let value = self.value(name)?;
-        match whole(value.get()).and_then(|number| u64::try_from(number).ok()) {
+        match parse_integer(value.get()).and_then(|number| u64::try_from(number).ok()) {
             Some(number) if (min..=max).contains(&number) => Some(number),
             _ => {
                 self.invalid(name, format!("must be a whole number from {min} to {max}"));
@@ -227,16 +227,16 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     pub fn array<T>(
         &mut self,
         name: &str,
-        most: usize,
+        max: usize,
         mut read: impl FnMut(&'a RawValue, &Path<'_>, &mut Vec<FieldError>) -> Option<T>,
     ) -> Option<Vec<T>> {
         let value = self.value(name)?;
-        let Ok((items, count)) = first_items(value.get(), most) else {
+        let Ok((items, count)) = first_items(value.get(), max) else {
             self.wrong_type(name, "an array", value);
             return None;
         };
-        if count > most {
-            self.invalid(name, format!("must have at most {most} items, not {count}"));
+        if count > max {
+            self.invalid(name, format!("must have at most {max} items, not {count}"));
             return None;
         }
         let path = Path::Key(self.path, name);
@@ -245,11 +245,11 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     /// Takes an array of strings.
-    pub fn texts(&mut self, name: &str, most: usize) -> Option<Vec<Cow<'a, str>>> {
-        self.array(name, most, |item, path, errors| {
+    pub fn texts(&mut self, name: &str, max: usize) -> Option<Vec<Cow<'a, str>>> {
+        self.array(name, max, |item, path, errors| {
             let text = as_str(item);
             if text.is_none() {
-                FieldError::invalid(path.pointer(), wrong("a string", item)).add_to(errors);
+                FieldError::invalid(path.pointer(), type_mismatch("a string", item)).add_to(errors);
             }
             text
         })
@@ -261,8 +261,8 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     /// Reports a value of `name` that belongs to a later version.
-    pub fn later_value(&mut self, name: &str) {
-        FieldError::not_built(self.path.pointer_to(name)).add_to(self.errors);
+    pub fn unsupported_value(&mut self, name: &str) {
+        FieldError::unsupported(self.path.pointer_to(name)).add_to(self.errors);
     }
 
     /// Whether every field was taken.
@@ -273,7 +273,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
 
     /// Whether nothing has been reported so far.
     #[must_use]
-    pub fn is_good(&self) -> bool {
+    pub fn has_no_errors(&self) -> bool {
         self.errors.is_empty()
     }
 
@@ -286,11 +286,11 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     fn wrong_type(&mut self, name: &str, what: &str, value: &RawValue) {
-        self.invalid(name, wrong(what, value));
+        self.invalid(name, type_mismatch(what, value));
     }
 }
 
-fn wrong(what: &str, value: &RawValue) -> String {
+fn type_mismatch(what: &str, value: &RawValue) -> String {
     let found = type_name(value);
     if found == what {
         format!("is not {what} that can be read")
@@ -299,7 +299,7 @@ fn wrong(what: &str, value: &RawValue) -> String {
     }
 }
 
-fn report_doubles(fields: &mut Fields<'_>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn report_duplicates(fields: &mut Fields<'_>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut at = 1;
     while at < fields.len() {
         let (before, rest) = fields.split_at(at);
@@ -331,7 +331,7 @@ mod tests {
         let name = reader.text("name").map(Cow::into_owned);
         let size = reader.number("size", 1, 10);
         if reader.value("mode").is_some() {
-            reader.later_value("mode");
+            reader.unsupported_value("mode");
         }
         reader.object("inner", |mut inner| {
             inner.text("a");

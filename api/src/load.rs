@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use hub_core::current::Current;
 use hub_core::message::Priority;
+use hub_core::reloadable::Reloadable;
 use prometheus::IntGauge;
 
 use crate::options::Options;
 
 /// The kinds of work that may be refused to keep the node responsive, least important first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Worth {
+pub(crate) enum ShedClass {
     /// A batch of messages: its sender can wait.
     Batch,
     /// A message of priority 0 to 3.
@@ -23,7 +23,7 @@ pub(crate) enum Worth {
     High,
 }
 
-impl Worth {
+impl ShedClass {
     /// The worth of one message.
     pub(crate) const fn of(priority: Priority) -> Self {
         match priority.get() {
@@ -34,7 +34,7 @@ impl Worth {
     }
 
     /// Accepted while less than this percentage of the node's capacity is in use.
-    const fn limit(self) -> usize {
+    const fn max_load_percent(self) -> usize {
         match self {
             Self::Batch => 50,
             Self::Low => 65,
@@ -56,16 +56,16 @@ impl Worth {
 
 /// The requests in flight and the bytes of their bodies, with their limits.
 #[derive(Debug)]
-pub(crate) struct Load {
+pub(crate) struct LoadShedder {
     requests: AtomicUsize,
     bytes: AtomicUsize,
     /// Holds the limits.
-    options: Current<Options>,
+    options: Reloadable<Options>,
     gauge: IntGauge,
 }
 
-impl Load {
-    pub(crate) fn new(options: Current<Options>, gauge: IntGauge) -> Arc<Self> {
+impl LoadShedder {
+    pub(crate) fn new(options: Reloadable<Options>, gauge: IntGauge) -> Arc<Self> {
         let requests = AtomicUsize::new(0);
         let bytes = AtomicUsize::new(0);
         Arc::new(Self { requests, bytes, options, gauge })
@@ -79,18 +79,19 @@ impl Load {
     }
 
     /// Reserves memory for a body, and says whether it is within the limit.
-    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> (BodyRoom, bool) {
+    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> (BodyReservation, bool) {
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let is_enough = before.saturating_add(bytes) <= self.options.get().max_body_memory;
-        (BodyRoom { load: Arc::clone(self), bytes }, is_enough)
+        (BodyReservation { load: Arc::clone(self), bytes }, is_enough)
     }
 
     /// Whether a request of this worth, which is counted already, is accepted at this moment.
-    pub(crate) fn takes(&self, worth: Worth) -> bool {
+    pub(crate) fn admits(&self, class: ShedClass) -> bool {
         let requests = self.requests.load(Ordering::Relaxed).saturating_sub(1);
         let bytes = self.bytes.load(Ordering::Relaxed);
         let options = self.options.get();
-        let under = |used: usize, most: usize| used.saturating_mul(100) < most.saturating_mul(worth.limit());
+        let under =
+            |used: usize, max: usize| used.saturating_mul(100) < max.saturating_mul(class.max_load_percent());
         // A single body that fits is not refused for its size alone.
         under(requests, options.max_in_flight) && (requests == 0 || under(bytes, options.max_body_memory))
     }
@@ -98,7 +99,7 @@ impl Load {
 
 /// A request in flight.
 #[derive(Debug)]
-pub(crate) struct InFlight(Arc<Load>);
+pub(crate) struct InFlight(Arc<LoadShedder>);
 
 impl Drop for InFlight {
     fn drop(&mut self) {
@@ -109,12 +110,12 @@ impl Drop for InFlight {
 
 /// Memory reserved for one body.
 #[derive(Debug)]
-pub(crate) struct BodyRoom {
-    load: Arc<Load>,
+pub(crate) struct BodyReservation {
+    load: Arc<LoadShedder>,
     bytes: usize,
 }
 
-impl Drop for BodyRoom {
+impl Drop for BodyReservation {
     fn drop(&mut self) {
         self.load.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -124,15 +125,15 @@ impl Drop for BodyRoom {
 mod tests {
     use super::*;
 
-    const ALL: [Worth; 4] = [Worth::Batch, Worth::Low, Worth::Normal, Worth::High];
+    const ALL: [ShedClass; 4] = [ShedClass::Batch, ShedClass::Low, ShedClass::Normal, ShedClass::High];
 
-    fn load(max_in_flight: usize, max_body_memory: usize) -> Arc<Load> {
+    fn load(max_in_flight: usize, max_body_memory: usize) -> Arc<LoadShedder> {
         let options = Options { max_in_flight, max_body_memory, ..Options::default() };
-        Load::new(options.into(), IntGauge::new("a", "a").unwrap())
+        LoadShedder::new(options.into(), IntGauge::new("a", "a").unwrap())
     }
 
-    fn taken(load: &Load) -> Vec<Worth> {
-        ALL.into_iter().filter(|worth| load.takes(*worth)).collect()
+    fn taken(load: &LoadShedder) -> Vec<ShedClass> {
+        ALL.into_iter().filter(|class| load.admits(*class)).collect()
     }
 
     #[test]
@@ -142,14 +143,15 @@ mod tests {
         let mut refused = Vec::new();
         let mut before = ALL.to_vec();
         for number in 1..=101 {
-            let (place, free) = load.enter();
+            let (in_flight, free) = load.enter();
             assert_eq!(free, number <= 100);
-            places.push(place);
+            places.push(in_flight);
             let now = taken(&load);
-            refused.extend(before.iter().filter(|worth| !now.contains(worth)).map(|worth| (number, *worth)));
+            refused.extend(before.iter().filter(|class| !now.contains(class)).map(|class| (number, *class)));
             before = now;
         }
-        let expected = [(51, Worth::Batch), (66, Worth::Low), (81, Worth::Normal), (101, Worth::High)];
+        let expected =
+            [(51, ShedClass::Batch), (66, ShedClass::Low), (81, ShedClass::Normal), (101, ShedClass::High)];
         assert_eq!(refused, expected);
         drop(places);
         assert_eq!(taken(&load), ALL);
@@ -159,13 +161,13 @@ mod tests {
     fn bodies_count_like_requests() {
         let load = load(100, 1_000);
         let (_first, _) = load.enter();
-        let (room, free) = load.reserve(700);
+        let (reservation, free) = load.reserve(700);
         assert!(free);
         assert_eq!(taken(&load), ALL, "alone it takes what fits");
         let (_second, _) = load.enter();
-        assert_eq!(taken(&load), [Worth::Normal, Worth::High]);
+        assert_eq!(taken(&load), [ShedClass::Normal, ShedClass::High]);
         assert!(!load.reserve(400).1);
-        drop(room);
+        drop(reservation);
         assert_eq!(taken(&load), ALL);
     }
 

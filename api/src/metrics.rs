@@ -30,12 +30,12 @@ pub struct Metrics {
     requests: IntCounterVec,
     seconds: HistogramVec,
     rejected: IntCounterVec,
-    limited: IntCounterVec,
-    series: RwLock<HashMap<String, HashMap<Answer, Arc<Series>>>>,
+    rate_limited: IntCounterVec,
+    series: RwLock<HashMap<String, HashMap<SeriesKey, Arc<Series>>>>,
 }
 
 /// Method and status.
-type Answer = (&'static str, u16);
+type SeriesKey = (&'static str, u16);
 
 /// The two series of one route, method and status.
 struct Series {
@@ -82,7 +82,7 @@ impl Metrics {
                 Opts::new("hub_http_rejected_total", "Requests rejected and connections closed, by reason"),
                 &["reason"],
             )?,
-            limited: IntCounterVec::new(
+            rate_limited: IntCounterVec::new(
                 Opts::new(
                     "hub_messages_rate_limited_total",
                     "Messages refused by a rate limit, by limit: caller or target",
@@ -98,18 +98,18 @@ impl Metrics {
         registry.register(Box::new(metrics.requests.clone()))?;
         registry.register(Box::new(metrics.seconds.clone()))?;
         registry.register(Box::new(metrics.rejected.clone()))?;
-        registry.register(Box::new(metrics.limited.clone()))?;
+        registry.register(Box::new(metrics.rate_limited.clone()))?;
         Ok(metrics)
     }
 
     /// Counts an answered request. `route` is a route's template, never a path.
-    pub fn answered(&self, route: &str, method: &Method, status: StatusCode, seconds: f64) {
-        let answer = (method_label(method), status.as_u16());
+    pub fn observe_request(&self, route: &str, method: &Method, status: StatusCode, seconds: f64) {
+        let key = (method_label(method), status.as_u16());
         let known = {
             let series = self.series.read();
-            series.get(route).and_then(|answers| answers.get(&answer)).cloned()
+            series.get(route).and_then(|answers| answers.get(&key)).cloned()
         };
-        let series = known.unwrap_or_else(|| self.open(route, answer));
+        let series = known.unwrap_or_else(|| self.open(route, key));
         series.count.inc();
         series.seconds.observe(seconds);
     }
@@ -120,18 +120,18 @@ impl Metrics {
     }
 
     /// Counts messages refused by this limit.
-    pub fn limited(&self, limit: &'static str, messages: u32) {
-        self.limited.with_label_values(&[limit]).inc_by(messages.into());
+    pub fn rate_limited(&self, limit: &'static str, messages: u32) {
+        self.rate_limited.with_label_values(&[limit]).inc_by(messages.into());
     }
 
-    fn open(&self, route: &str, answer: Answer) -> Arc<Series> {
-        let (method, status) = answer;
+    fn open(&self, route: &str, key: SeriesKey) -> Arc<Series> {
+        let (method, status) = key;
         let series = Arc::new(Series {
             count: self.requests.with_label_values(&[route, method, &status.to_string()]),
             seconds: self.seconds.with_label_values(&[route, method]),
         });
         let mut all = self.series.write();
-        all.entry(route.to_owned()).or_default().insert(answer, Arc::clone(&series));
+        all.entry(route.to_owned()).or_default().insert(key, Arc::clone(&series));
         series
     }
 }

@@ -6,40 +6,40 @@ use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::{Object, Type};
 
 /// `consistency`: how fresh the answer must be.
-pub(crate) struct Freshness;
+pub(crate) struct ConsistencyParam;
 
 /// `Hub-Reason`: why an operator makes a change.
-pub(crate) struct HubReason;
+pub(crate) struct ReasonHeader;
 
 /// `Idempotency-Key` of a change to the control state.
-pub(crate) struct RepeatKey;
+pub(crate) struct IdempotencyKeyHeader;
 
-impl IntoParams for Freshness {
+impl IntoParams for ConsistencyParam {
     fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
-        let about = "`stale`: this node's own state, which may lag; default `linearizable`.";
-        optional("consistency", ParameterIn::Query, about)
+        let description = "`stale`: this node's own state, which may lag; default `linearizable`.";
+        optional("consistency", ParameterIn::Query, description)
     }
 }
 
-impl IntoParams for HubReason {
+impl IntoParams for ReasonHeader {
     fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
         optional("Hub-Reason", ParameterIn::Header, "The reason, for the audit log.")
     }
 }
 
-impl IntoParams for RepeatKey {
+impl IntoParams for IdempotencyKeyHeader {
     fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
-        let about = "Up to 255 characters, quoted or not; remembered for a minute.";
-        optional("Idempotency-Key", ParameterIn::Header, about)
+        let description = "Up to 255 characters, quoted or not; remembered for a minute.";
+        optional("Idempotency-Key", ParameterIn::Header, description)
     }
 }
 
-fn optional(name: &str, place: ParameterIn, about: &str) -> Vec<Parameter> {
+fn optional(name: &str, location: ParameterIn, description: &str) -> Vec<Parameter> {
     let parameter = ParameterBuilder::new()
         .name(name)
-        .parameter_in(place)
+        .parameter_in(location)
         .required(Required::False)
-        .description(Some(about))
+        .description(Some(description))
         .schema(Some(Object::with_type(Type::String)));
     vec![parameter.build()]
 }

@@ -23,9 +23,9 @@ pub const PROBLEM_JSON: &str = "application/problem+json";
 const TYPE_BASE: &str = "urn:message-hub:problem:";
 
 /// Longest detail, in bytes. Details and pointers may quote the request.
-const MAX_DETAIL: usize = 2_048;
+const MAX_DETAIL_BYTES: usize = 2_048;
 /// Longest pointer or detail of one field, in bytes.
-const MAX_FIELD_TEXT: usize = 512;
+const MAX_FIELD_TEXT_BYTES: usize = 512;
 
 /// One field that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -53,12 +53,12 @@ impl From<&FieldError> for FieldProblem {
 pub struct Problem {
     code: Code,
     detail: Cow<'static, str>,
-    parts: Option<Box<Parts>>,
+    extensions: Option<Box<ProblemExtensions>>,
 }
 
 /// Fields that only some problems have.
 #[derive(Clone, Debug, Default)]
-struct Parts {
+struct ProblemExtensions {
     cause: Option<String>,
     retry_after: Option<Duration>,
     errors: Vec<FieldError>,
@@ -161,9 +161,9 @@ impl Problem {
     pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
         let mut detail = detail.into();
         if let Cow::Owned(text) = &mut detail {
-            shorten(text, MAX_DETAIL);
+            truncate(text, MAX_DETAIL_BYTES);
         }
-        Self { code, detail, parts: None }
+        Self { code, detail, extensions: None }
     }
 
     /// A fault of the hub itself. The answer gives no details: the cause is in the log.
@@ -177,8 +177,8 @@ impl Problem {
     pub fn fields(mut errors: Vec<FieldError>) -> Self {
         errors.truncate(FieldError::MAX_LISTED);
         for error in &mut errors {
-            shorten(&mut error.pointer, MAX_FIELD_TEXT);
-            shorten(&mut error.detail, MAX_FIELD_TEXT);
+            truncate(&mut error.pointer, MAX_FIELD_TEXT_BYTES);
+            truncate(&mut error.detail, MAX_FIELD_TEXT_BYTES);
         }
         let first = errors.first().map_or(code::INVALID_FIELDS, |error| error.code);
         let shared = errors.iter().all(|error| error.code == first);
@@ -190,15 +190,15 @@ impl Problem {
             (count, _) => Cow::Owned(format!("{count} fields are not valid; see `errors`")),
         };
         let mut problem = Self::new(if shared { first } else { code::INVALID_FIELDS }, detail);
-        problem.parts().errors = errors;
+        problem.extensions().errors = errors;
         problem
     }
 
     /// The errors of a part of a larger body, at `pointer`; the problem itself if the part is not the cause.
     pub(crate) fn into_fields(self, pointer: &str) -> Result<Vec<FieldError>, Self> {
-        match self.parts {
+        match self.extensions {
             Some(parts) if !parts.errors.is_empty() => {
-                Ok(parts.errors.into_iter().map(|error| error.under(pointer)).collect())
+                Ok(parts.errors.into_iter().map(|error| error.with_prefix(pointer)).collect())
             }
             None if self.code == code::UNKNOWN_TARGET => {
                 let pointer = format!("{pointer}/target_service");
@@ -208,28 +208,28 @@ impl Problem {
         }
     }
 
-    fn parts(&mut self) -> &mut Parts {
-        self.parts.get_or_insert_with(Box::default)
+    fn extensions(&mut self) -> &mut ProblemExtensions {
+        self.extensions.get_or_insert_with(Box::default)
     }
 
     /// Sets the time after which a retry may succeed.
     #[must_use]
     pub fn retry_after(mut self, wait: Duration) -> Self {
-        self.parts().retry_after = Some(wait);
+        self.extensions().retry_after = Some(wait);
         self
     }
 
     /// Marks the outcome as unknown.
     #[must_use]
-    pub fn unknown(mut self) -> Self {
-        self.parts().outcome = Some("unknown");
+    pub fn outcome_unknown(mut self) -> Self {
+        self.extensions().outcome = Some("unknown");
         self
     }
 
     /// Adds the state of the transaction that the problem is about.
     #[must_use]
     pub fn transaction_status(mut self, status: Status) -> Self {
-        let parts = self.parts();
+        let parts = self.extensions();
         parts.transaction_status = Some(status);
         parts.outcome = match status {
             Status::Committing | Status::Committed => Some(Outcome::Committed.as_str()),
@@ -243,88 +243,88 @@ impl Problem {
     #[must_use]
     pub fn transaction(self, transaction: &Transaction) -> Self {
         let mut problem = self.transaction_status(transaction.status());
-        problem.parts().transaction = Some(transaction.id);
+        problem.extensions().transaction = Some(transaction.id);
         problem
     }
 
     /// Adds the participants' votes.
     #[must_use]
     pub fn votes(mut self, votes: Vec<BranchVote>) -> Self {
-        self.parts().votes = votes;
+        self.extensions().votes = votes;
         self
     }
 
     /// Whether the request certainly had no effect.
-    pub(crate) fn says_not_done(&self) -> bool {
-        let unknown = self.parts.as_ref().is_some_and(|parts| parts.outcome == Some("unknown"));
+    pub(crate) fn had_no_effect(&self) -> bool {
+        let unknown = self.extensions.as_ref().is_some_and(|parts| parts.outcome == Some("unknown"));
         !unknown && self.code != code::INTERNAL
     }
 
     /// Whether a retry may succeed shortly.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         matches!(self.status().as_u16(), 429 | 503 | 504)
     }
 
     /// Adds the cause, which only the log shows.
     #[must_use]
-    pub fn because(mut self, cause: impl Into<String>) -> Self {
-        self.parts().cause = Some(cause.into());
+    pub fn with_cause(mut self, cause: impl Into<String>) -> Self {
+        self.extensions().cause = Some(cause.into());
         self
     }
 
     /// Adds the id of the message that the problem is about.
     #[must_use]
     pub fn message_id(mut self, id: impl ToString) -> Self {
-        self.parts().message_id = Some(id.to_string());
+        self.extensions().message_id = Some(id.to_string());
         self
     }
 
     /// Adds the ids of a batch's messages, in order; `None` for one that was refused.
     #[must_use]
     pub fn message_ids(mut self, ids: Vec<Option<String>>) -> Self {
-        self.parts().message_ids = Some(ids);
+        self.extensions().message_ids = Some(ids);
         self
     }
 
     /// Adds the message's state, which did not allow the change.
     #[must_use]
     pub fn message_status(mut self, status: &'static str) -> Self {
-        self.parts().message_status = Some(status);
+        self.extensions().message_status = Some(status);
         self
     }
 
     /// The result for each message of an atomic batch.
     #[must_use]
     pub fn results(mut self, results: Box<RawValue>) -> Self {
-        self.parts().results = Some(results);
+        self.extensions().results = Some(results);
         self
     }
 
     /// Adds the methods that the path supports.
     #[must_use]
     pub fn allow(mut self, methods: HeaderValue) -> Self {
-        self.parts().allow = Some(methods);
+        self.extensions().allow = Some(methods);
         self
     }
 
     /// Adds a scope that would allow the call.
     #[must_use]
-    pub fn needs(mut self, scope: Scope) -> Self {
-        self.parts().scope = Some(scope);
+    pub fn required_scope(mut self, scope: Scope) -> Self {
+        self.extensions().scope = Some(scope);
         self
     }
 
     /// Adds the bound of the backlog that was reached.
     #[must_use]
     pub fn bound(mut self, name: &'static str) -> Self {
-        self.parts().bound = Some(name);
+        self.extensions().bound = Some(name);
         self
     }
 
     /// Adds the name of an exceeded limit.
     #[must_use]
     pub fn violated_policy(mut self, name: &'static str) -> Self {
-        self.parts().violated_policies.push(name);
+        self.extensions().violated_policies.push(name);
         self
     }
 
@@ -332,7 +332,7 @@ impl Problem {
     #[must_use]
     pub fn headers(mut self, headers: HeaderMap) -> Self {
         if !headers.is_empty() {
-            self.parts().headers.extend(headers);
+            self.extensions().headers.extend(headers);
         }
         self
     }
@@ -345,7 +345,7 @@ impl Problem {
 
     /// Why it happened, for the log: its cause if known, otherwise its detail.
     pub(crate) fn reason(&self) -> &str {
-        let cause = self.parts.as_ref().and_then(|parts| parts.cause.as_deref());
+        let cause = self.extensions.as_ref().and_then(|parts| parts.cause.as_deref());
         cause.unwrap_or(&self.detail)
     }
 
@@ -360,7 +360,7 @@ impl Problem {
     /// As it is written, for the request `trace_id` of the path `instance`.
     #[must_use]
     pub fn body<'a>(&'a self, trace_id: Option<&'a str>, instance: Option<&'a str>) -> Body<'a> {
-        let parts = self.parts.as_deref();
+        let parts = self.extensions.as_deref();
         Body {
             kind: format!("{TYPE_BASE}{}", self.code),
             title: explain(self.code).map_or("Internal error", |entry| entry.title),
@@ -393,15 +393,15 @@ impl Problem {
         let mut response = Response::new(bytes.into());
         *response.status_mut() = self.status();
         let headers = response.headers_mut();
-        headers.extend(self.parts.iter().flat_map(|parts| parts.headers.clone()));
+        headers.extend(self.extensions.iter().flat_map(|parts| parts.headers.clone()));
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
-        if let Some(wait) = self.parts.as_ref().and_then(|parts| parts.retry_after) {
+        if let Some(wait) = self.extensions.as_ref().and_then(|parts| parts.retry_after) {
             headers.insert(RETRY_AFTER, HeaderValue::from(millis(wait).div_ceil(1_000).max(1)));
         }
-        if let Some(methods) = self.parts.as_ref().and_then(|parts| parts.allow.clone()) {
+        if let Some(methods) = self.extensions.as_ref().and_then(|parts| parts.allow.clone()) {
             headers.insert(axum::http::header::ALLOW, methods);
         }
-        let scope = self.parts.as_ref().and_then(|parts| parts.scope);
+        let scope = self.extensions.as_ref().and_then(|parts| parts.scope);
         if let Some(challenge) = challenge(self.code, &self.detail, scope) {
             headers.insert(axum::http::header::WWW_AUTHENTICATE, challenge);
         }
@@ -420,7 +420,7 @@ impl IntoResponse for Problem {
 }
 
 /// Cuts a text after `max` bytes, marks the cut, and frees the rest.
-fn shorten(text: &mut String, max: usize) {
+fn truncate(text: &mut String, max: usize) {
     if text.len() > max {
         text.truncate(text.floor_char_boundary(max));
         text.push('…');

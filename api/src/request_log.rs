@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use axum::http::{Method, StatusCode, Uri};
-use hub_core::current::Current;
 use hub_core::error::Code;
-use hub_core::repeats::Repeats;
+use hub_core::log_throttle::LogThrottle;
+use hub_core::reloadable::Reloadable;
 
-use crate::extract::{Origin, Trace};
+use crate::extract::{PeerAddr, Trace};
 use crate::options::Options;
 use crate::problem::Problem;
 
@@ -15,26 +15,26 @@ use crate::problem::Problem;
 /// refusals are counted and reported every ten seconds, unless every request should have its own line. Successes are logged only
 /// on demand, because a line for each message costs more than the message. A fault of the hub itself is always logged.
 pub(crate) struct RequestLog {
-    options: Current<Options>,
-    refused: Repeats<Kind>,
+    options: Reloadable<Options>,
+    rejections: LogThrottle<RejectionKey>,
 }
 
 /// Groups similar refusals.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Kind {
+struct RejectionKey {
     code: Code,
     /// The caller; `None` for all callers, if the hub is at fault.
     caller: Option<String>,
 }
 
 /// A request that was answered.
-pub(crate) struct Answered<'a> {
+pub(crate) struct CompletedRequest<'a> {
     pub(crate) method: &'a Method,
     pub(crate) uri: &'a Uri,
     pub(crate) trace: &'a Trace,
     /// The token's subject.
     pub(crate) caller: Option<&'a str>,
-    pub(crate) origin: Option<Origin>,
+    pub(crate) origin: Option<PeerAddr>,
     pub(crate) status: StatusCode,
     pub(crate) problem: Option<&'a Problem>,
     pub(crate) elapsed: Duration,
@@ -45,12 +45,12 @@ pub(crate) struct Answered<'a> {
 
 impl RequestLog {
     /// While [`Options::log_requests`] is on, every request has its own line.
-    pub(crate) fn new(options: Current<Options>) -> Self {
-        Self { options, refused: Repeats::default() }
+    pub(crate) fn new(options: Reloadable<Options>) -> Self {
+        Self { options, rejections: LogThrottle::default() }
     }
 
     /// Writes the line of a request that was answered at `now`.
-    pub(crate) fn write(&self, request: &Answered<'_>, now: Instant) {
+    pub(crate) fn write(&self, request: &CompletedRequest<'_>, now: Instant) {
         let all = self.options.get().log_requests;
         let code = request.problem.map(Problem::code);
         let failed = request.status.is_server_error();
@@ -58,7 +58,7 @@ impl RequestLog {
         let unsaid = match code {
             Some(code) if !(all || fault || request.is_minor) => {
                 let caller = request.caller.filter(|_| !failed).map(str::to_owned);
-                self.refused.may_tell(Kind { code, caller }, now)
+                self.rejections.should_log(RejectionKey { code, caller }, now)
             }
             _ => Some(0),
         };
@@ -72,10 +72,10 @@ impl RequestLog {
                     code = code.map(tracing::field::display),
                     reason = request.problem.map(Problem::reason),
                     caller = request.caller,
-                    from = request.origin.map(|Origin(from)| tracing::field::display(from)),
+                    from = request.origin.map(|PeerAddr(from)| tracing::field::display(from)),
                     ms = request.elapsed.as_secs_f64() * 1_000.0,
                     trace_id = &*request.trace.id,
-                    request_id = request.trace.echo.to_str().ok(),
+                    request_id = request.trace.request_id.to_str().ok(),
                     unsaid = unsaid.filter(|count| *count > 0),
                     "request"
                 )
@@ -93,8 +93,8 @@ impl RequestLog {
     }
 
     /// Logs how many refusals had no line of their own.
-    pub(crate) fn tell_left_out(&self, now: Instant) {
-        for (Kind { code, caller }, count) in self.refused.left_out(now) {
+    pub(crate) fn log_suppressed(&self, now: Instant) {
+        for (RejectionKey { code, caller }, count) in self.rejections.take_suppressed(now) {
             tracing::info!(target: "hub_api::request", %code, caller, count, "more requests were refused in the same way");
         }
     }

@@ -14,44 +14,44 @@ use axum::routing::get;
 use bytes::Bytes;
 use hub_core::error::code;
 
-use crate::edge::{as_page, framed};
-use crate::extract::{Caller, fingerprint, read_body, read_order};
+use crate::extract::{Caller, fingerprint, read_body, read_priority_body};
 use crate::hub::Hub;
+use crate::middleware::{with_middleware, with_page_context};
 use crate::problem::Problem;
 use crate::{health, swagger, v1};
 
 /// What `openapi.json` has in the place of the version.
-pub(crate) const NO_VERSION: &str = "0.0.0";
+pub(crate) const VERSION_PLACEHOLDER: &str = "0.0.0";
 
 /// Where the pages for people begin.
-const PAGES: &str = "/ui";
+const CONSOLE_PREFIX: &str = "/ui";
 
 /// How much larger a form can be than the content of the message that it corrects. It holds the content twice, once with line
 /// breaks and indentation, and URL encoding triples many characters.
-const FORM_FACTOR: usize = 10;
+const FORM_SIZE_FACTOR: usize = 10;
 
 /// The room for the other fields of a form, in bytes.
-const FORM_REST: usize = 256 << 10;
+const FORM_OVERHEAD_BYTES: usize = 256 << 10;
 
 /// The router for the whole API.
 pub fn router(hub: Arc<Hub>) -> Router {
     let version = hub.options.get().version.clone();
-    let served = Arc::new(LazyLock::new(move || Document::new(&version)));
-    let serve = |State(hub): State<Arc<Hub>>, parts: Parts| async move { served.answer(&hub, &parts) };
+    let served = Arc::new(LazyLock::new(move || OpenApiDocument::new(&version)));
+    let serve = |State(hub): State<Arc<Hub>>, parts: Parts| async move { served.respond(&hub, &parts) };
     let router = Router::from(v1::routes().merge(health::routes()))
         .route("/", get(home))
         .route("/openapi.json", get(serve))
-        .merge(swagger::routes().layer(from_fn_with_state(Arc::clone(&hub), while_open)))
-        .fallback(nothing)
+        .merge(swagger::routes().layer(from_fn_with_state(Arc::clone(&hub), require_open_docs)))
+        .fallback(not_found)
         .method_not_allowed_fallback(|| async { StatusCode::METHOD_NOT_ALLOWED });
-    framed(router, &hub).with_state(hub)
+    with_middleware(router, &hub).with_state(hub)
 }
 
 /// The OpenAPI document (version 3.1) of this version of the hub, as JSON.
 #[must_use]
 pub fn document(version: &str) -> String {
     let field = |version| format!(r#""version": {}"#, serde_json::Value::from(version));
-    include_str!("../openapi.json").replacen(&field(NO_VERSION), &field(version), 1)
+    include_str!("../openapi.json").replacen(&field(VERSION_PLACEHOLDER), &field(version), 1)
 }
 
 /// The whole API with pages for people, which `pages` makes. They call the API that it gets.
@@ -60,8 +60,8 @@ pub(crate) fn with_pages(hub: &Arc<Hub>, api: Router, pages: impl FnOnce(Router)
         // `read_form` has limits of its own.
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn_with_state(Arc::clone(hub), read_form))
-        .layer(from_fn(as_page));
-    api.merge(framed(pages, hub))
+        .layer(from_fn(with_page_context));
+    api.merge(with_middleware(pages, hub))
 }
 
 /// Reads a form before its page is made, in the same way as the API reads its bodies: it must arrive in time, and there must be
@@ -75,12 +75,12 @@ async fn read_form(State(hub): State<Arc<Hub>>, request: Request, next: Next) ->
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.extend(parts.headers.get(CONTENT_LENGTH).cloned().map(|length| (CONTENT_LENGTH, length)));
-    let form = if Caller::of(&parts, &hub).is_ok() {
+    let form = if Caller::authenticate(&parts, &hub).is_ok() {
         let content = hub.options.get().limits.max_content_bytes;
-        let limit = content.saturating_mul(FORM_FACTOR).saturating_add(FORM_REST);
+        let limit = content.saturating_mul(FORM_SIZE_FACTOR).saturating_add(FORM_OVERHEAD_BYTES);
         read_body(&hub, &headers, body, limit, false).await?
     } else {
-        read_order(&hub, &headers, body).await?
+        read_priority_body(&hub, &headers, body).await?
     };
     // The memory stays reserved until there is an answer.
     let request = Request::from_parts(parts, Body::from(form.bytes.clone()));
@@ -91,45 +91,45 @@ async fn read_form(State(hub): State<Arc<Hub>>, request: Request, next: Next) ->
 async fn home(State(hub): State<Arc<Hub>>) -> Response {
     let options = hub.options.get();
     match (options.pages, options.open_docs) {
-        (true, _) => Redirect::temporary(PAGES).into_response(),
+        (true, _) => Redirect::temporary(CONSOLE_PREFIX).into_response(),
         (false, true) => Redirect::temporary("/docs/").into_response(),
         (false, false) => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
 /// The problem for a path without a route.
-async fn nothing(uri: Uri) -> Problem {
+async fn not_found(uri: Uri) -> Problem {
     let slash = uri.path().len() > 1 && uri.path().ends_with('/');
     let hint = if slash { ": leave out the slash at its end" } else { "" };
     Problem::new(code::NO_ROUTE, format!("nothing is served under this path{hint}"))
 }
 
 /// The page loads the document without a token, so it is available only while the document is open.
-async fn while_open(State(hub): State<Arc<Hub>>, request: Request, next: Next) -> Response {
+async fn require_open_docs(State(hub): State<Arc<Hub>>, request: Request, next: Next) -> Response {
     if hub.options.get().open_docs { next.run(request).await } else { StatusCode::NOT_FOUND.into_response() }
 }
 
 /// The description of all calls, as it is served.
-struct Document {
+struct OpenApiDocument {
     text: Bytes,
-    tag: String,
+    etag: String,
 }
 
-impl Document {
+impl OpenApiDocument {
     fn new(version: &str) -> Self {
         let text = Bytes::from(document(version));
-        let tag = format!("\"{:x}\"", u128::from_be_bytes(fingerprint(&text).0));
-        Self { text, tag }
+        let etag = format!("\"{:x}\"", u128::from_be_bytes(fingerprint(&text).0));
+        Self { text, etag }
     }
 
-    fn answer(&self, hub: &Hub, parts: &Parts) -> Result<Response, Problem> {
+    fn respond(&self, hub: &Hub, parts: &Parts) -> Result<Response, Problem> {
         if !hub.options.get().open_docs {
-            Caller::of(parts, hub)?;
+            Caller::authenticate(parts, hub)?;
         }
         let headers = [
             (CONTENT_TYPE, "application/json".to_owned()),
             (CACHE_CONTROL, "private, no-cache".to_owned()),
-            (ETAG, self.tag.clone()),
+            (ETAG, self.etag.clone()),
         ];
         Ok((headers, self.text.clone()).into_response())
     }

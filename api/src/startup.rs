@@ -14,35 +14,35 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::events::{is_for_stream, later};
 use crate::problem::Problem;
-use crate::server::{Entrance, read_on};
+use crate::server::{Acceptor, drain};
+use crate::sse::{is_stream_request, retry_later_stream};
 
 /// How long clients should wait before a retry.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long the last answers may take once the node is up.
-const LEAVE: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a connection may take to set up.
-const GREETING: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the node is waiting for, as text.
-pub type Reason = watch::Receiver<Arc<str>>;
+pub type WaitReason = watch::Receiver<Arc<str>>;
 
 /// Answers until `stop`: `/livez` succeeds, and everything else fails with `reason`.
 pub async fn serve_startup(
     listener: TcpListener,
     tls: Arc<Tls>,
-    reason: Reason,
+    reason: WaitReason,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
-    let answers = Router::new().fallback(answer).with_state(reason);
+    let answers = Router::new().fallback(respond).with_state(reason);
     let left = stop.clone();
-    let served = axum::serve(Entrance::new(listener, tls, GREETING), answers)
+    let served = axum::serve(Acceptor::new(listener, tls, HANDSHAKE_TIMEOUT), answers)
         .with_graceful_shutdown(stop.cancelled_owned());
     let late = async {
         left.cancelled().await;
-        tokio::time::sleep(LEAVE).await;
+        tokio::time::sleep(DRAIN_TIMEOUT).await;
     };
     tokio::select! {
         served = served => served,
@@ -50,18 +50,18 @@ pub async fn serve_startup(
     }
 }
 
-async fn answer(State(reason): State<Reason>, request: Request) -> Response {
+async fn respond(State(reason): State<WaitReason>, request: Request) -> Response {
     let path = request.uri().path();
     let mut response = if path == "/livez" {
         "ok".into_response()
-    } else if is_for_stream(request.method(), request.uri(), request.headers()) {
-        later()
+    } else if is_stream_request(request.method(), request.uri(), request.headers()) {
+        retry_later_stream()
     } else {
         let reason = Arc::clone(&reason.borrow());
-        Problem::new(code::NOT_READY, reason.to_string()).retry_after(RETRY).render("", path)
+        Problem::new(code::NOT_READY, reason.to_string()).retry_after(RETRY_AFTER).render("", path)
     };
     if !request.headers().contains_key(EXPECT) {
-        read_on(request.into_body()).await;
+        drain(request.into_body()).await;
     }
     // The next request should reach the node itself.
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -92,11 +92,11 @@ mod tests {
                 let mut stream = TcpStream::connect(address).await.unwrap();
                 let request = format!("GET {path} HTTP/1.1\r\nhost: hub\r\naccept: {accept}\r\n\r\n");
                 stream.write_all(request.as_bytes()).await.unwrap();
-                let mut answer = String::new();
-                stream.read_to_string(&mut answer).await.unwrap();
+                let mut response = String::new();
+                stream.read_to_string(&mut response).await.unwrap();
                 assert!(
-                    answer.split(' ').nth(1) == Some(status) && answer.contains(text),
-                    "{path}: {answer}"
+                    response.split(' ').nth(1) == Some(status) && response.contains(text),
+                    "{path}: {response}"
                 );
             }
             stop.cancel();
@@ -117,9 +117,9 @@ mod tests {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(head.as_bytes()).await.unwrap();
             stream.write_all(&body).await.unwrap();
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.unwrap();
-            assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.unwrap();
+            assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
             stop.cancel();
         };
         tokio::join!(served, asked).0.unwrap();

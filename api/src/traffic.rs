@@ -10,7 +10,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 /// Samples for an hour, each a minute after the one before.
-const SAMPLES: usize = 61;
+const MAX_SAMPLES: usize = 61;
 
 /// The store's counters over all services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,9 +50,9 @@ pub(crate) struct Traffic(Mutex<VecDeque<(Timestamp, Totals)>>);
 
 impl Traffic {
     /// Adds a sample.
-    pub(crate) fn note(&self, at: Timestamp, backlogs: &[(ServiceName, Backlog)]) {
+    pub(crate) fn record(&self, at: Timestamp, backlogs: &[(ServiceName, Backlog)]) {
         let mut samples = self.0.lock();
-        if samples.len() == SAMPLES {
+        if samples.len() == MAX_SAMPLES {
             samples.pop_front();
         }
         samples.push_back((at, Totals::of(backlogs)));
@@ -84,7 +84,7 @@ mod tests {
             let counted = u64::from(minute) * 10;
             let backlog =
                 Backlog { accepted_total: counted, delivered_total: counted / 2, ..Backlog::default() };
-            traffic.note(Timestamp::from_millis(i64::from(minute) * 60_000), &[(service.clone(), backlog)]);
+            traffic.record(Timestamp::from_millis(i64::from(minute) * 60_000), &[(service.clone(), backlog)]);
         }
         let minutes = traffic.minutes();
         assert_eq!(minutes.len(), 60);

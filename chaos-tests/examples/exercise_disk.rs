@@ -8,11 +8,11 @@ fn main() -> io::Result<()> {
     for line in io::stdin().lock().lines() {
         let line = line?;
         let words: Vec<&str> = line.split(' ').collect();
-        let answer = match step(&words) {
+        let response = match step(&words) {
             Ok(()) => "ok".to_owned(),
             Err(error) => format!("{:?}", error.raw_os_error().unwrap_or_default()),
         };
-        writeln!(io::stdout(), "{answer}")?;
+        writeln!(io::stdout(), "{response}")?;
         io::stdout().flush()?;
     }
     Ok(())

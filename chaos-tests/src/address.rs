@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 /// The address that ends in this number.
 #[must_use]
-pub fn own(last: u8) -> Ipv4Addr {
+pub fn loopback(last: u8) -> Ipv4Addr {
     let [.., high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 64 | (high & 63), low, last)
 }

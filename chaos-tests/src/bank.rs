@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::client::Client;
-use crate::node::START;
+use crate::node::START_TIMEOUT;
 use crate::{address, program};
 
 /// The one account of each bank.
@@ -21,7 +21,7 @@ pub const ACCOUNT: &str = "all";
 
 /// The stored data of a bank.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Books {
+pub struct BankState {
     /// Account to balance.
     pub accounts: BTreeMap<String, i64>,
     /// Transaction, branch, state.
@@ -37,7 +37,7 @@ pub struct Bank {
     database: String,
     hub: String,
     token: String,
-    money: i64,
+    initial_balance: i64,
     address: String,
     child: Option<Child>,
 }
@@ -54,7 +54,7 @@ impl Bank {
         database: Option<&str>,
         hub: &[String],
         client: &Client,
-        money: i64,
+        initial_balance: i64,
     ) -> anyhow::Result<Self> {
         let name = format!("bank-{number}");
         let folder = folder.join(&name);
@@ -62,10 +62,10 @@ impl Bank {
         let file = folder.join("bank.db").into_os_string().into_string();
         let file = file.ok().context("a folder whose name is text")?;
         let database = database.map_or(file, str::to_owned);
-        let address = format!("{}:0", address::own(u8::try_from(100 + number)?));
+        let address = format!("{}:0", address::loopback(u8::try_from(100 + number)?));
         let hub = hub.join(",");
         let token = client.token().to_owned();
-        let mut bank = Self { name, folder, database, hub, token, money, address, child: None };
+        let mut bank = Self { name, folder, database, hub, token, initial_balance, address, child: None };
         bank.start().await?;
         Ok(bank)
     }
@@ -78,7 +78,7 @@ impl Bank {
         let log = fs::OpenOptions::new().create(true).append(true).open(self.folder.join("bank.log"))?;
         let mut child = Command::new(program::participant()?)
             .args(["--listen", &self.address, "--hub", &self.hub, "--failure-rate", "0.05"])
-            .args(["--account", &format!("{ACCOUNT}={}", self.money)])
+            .args(["--account", &format!("{ACCOUNT}={}", self.initial_balance)])
             .args(["--database", &self.database])
             .env("MESSAGE_HUB_TOKEN", &self.token)
             .stdin(Stdio::null())
@@ -87,7 +87,7 @@ impl Bank {
             .kill_on_drop(true)
             .spawn()?;
         let mut lines = BufReader::new(child.stdout.take().context("its output is read")?).lines();
-        let line = tokio::time::timeout(START, lines.next_line()).await;
+        let line = tokio::time::timeout(START_TIMEOUT, lines.next_line()).await;
         let line = line.with_context(|| format!("{} does not report where it listens", self.name))??;
         let url = line.context("it ended before it listened")?;
         self.address = url.strip_prefix("http://").context("it reports its URL")?.to_owned();
@@ -134,8 +134,8 @@ impl Bank {
     ///
     /// # Errors
     /// It does not answer.
-    pub async fn books(&self, client: &Client) -> anyhow::Result<Books> {
-        let answer = client.get(&format!("{}/books", self.url())).await?.success()?;
-        Ok(serde_json::from_value(answer.body)?)
+    pub async fn state(&self, client: &Client) -> anyhow::Result<BankState> {
+        let response = client.get(&format!("{}/books", self.url())).await?.success()?;
+        Ok(serde_json::from_value(response.body)?)
     }
 }

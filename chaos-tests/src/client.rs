@@ -12,26 +12,26 @@ use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 
 /// Default time limit for an answer.
-const LIMIT: Duration = Duration::from_secs(15);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The key of all clusters under test.
 pub const SECRET_KEY: &str = "chaos-tests-secret-key-of-more-than-32-bytes";
 
 /// In seconds; longer than any test sets the clocks of its nodes ahead.
-const LIFETIME: u64 = 60 * 24 * 3600;
+const TOKEN_LIFETIME: u64 = 60 * 24 * 3600;
 
 const SCOPES: &str = "messages:send messages:read messages:admin services:register services:read transactions breakers:admin cluster:admin";
 
 /// An answer of a node.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct ApiResponse {
     /// HTTP status.
     pub status: u16,
     /// The JSON body. Any other body becomes a JSON string.
     pub body: Value,
 }
 
-impl Answer {
+impl ApiResponse {
     /// Whether the status is 2xx.
     pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
@@ -78,7 +78,7 @@ impl Client {
         #[expect(clippy::disallowed_methods, reason = "a token expires by the wall clock")]
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs();
         let claims =
-            serde_json::json!({ "sub": service, "scope": SCOPES, "iat": now, "exp": now + LIFETIME });
+            serde_json::json!({ "sub": service, "scope": SCOPES, "iat": now, "exp": now + TOKEN_LIFETIME });
         let key = jsonwebtoken::EncodingKey::from_secret(SECRET_KEY.as_bytes());
         let token = jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key)?;
         let mut connector = HttpConnector::new();
@@ -87,7 +87,7 @@ impl Client {
         Ok(Self {
             http: Http::builder(TokioExecutor::new()).build(connector),
             token,
-            limit: LIMIT,
+            limit: DEFAULT_TIMEOUT,
             header: None,
         })
     }
@@ -99,7 +99,7 @@ impl Client {
 
     /// The same client with this time limit for answers.
     #[must_use]
-    pub fn with_limit(&self, limit: Duration) -> Self {
+    pub fn with_timeout(&self, limit: Duration) -> Self {
         Self { limit, ..self.clone() }
     }
 
@@ -119,7 +119,7 @@ impl Client {
         url: &str,
         key: Option<&str>,
         body: Option<&Value>,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<ApiResponse> {
         let body = body.map(serde_json::to_vec).transpose()?;
         self.send(method, url, key, body.map(Bytes::from)).await
     }
@@ -130,7 +130,7 @@ impl Client {
         url: &str,
         key: Option<&str>,
         body: Option<Bytes>,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<ApiResponse> {
         let mut request = Request::builder().method(method).uri(url);
         request = request.header("authorization", format!("Bearer {}", self.token));
         if let Some(key) = key {
@@ -152,14 +152,14 @@ impl Client {
         let (status, bytes) =
             tokio::time::timeout(self.limit, exchange).await.context("no answer in time")??;
         let as_text = || Value::String(String::from_utf8_lossy(&bytes).into_owned());
-        Ok(Answer { status, body: serde_json::from_slice(&bytes).unwrap_or_else(|_| as_text()) })
+        Ok(ApiResponse { status, body: serde_json::from_slice(&bytes).unwrap_or_else(|_| as_text()) })
     }
 
     /// GET.
     ///
     /// # Errors
     /// No answer.
-    pub async fn get(&self, url: &str) -> anyhow::Result<Answer> {
+    pub async fn get(&self, url: &str) -> anyhow::Result<ApiResponse> {
         self.call(Method::GET, url, None, None).await
     }
 
@@ -167,7 +167,7 @@ impl Client {
     ///
     /// # Errors
     /// No answer.
-    pub async fn post(&self, url: &str, body: &Value) -> anyhow::Result<Answer> {
+    pub async fn post(&self, url: &str, body: &Value) -> anyhow::Result<ApiResponse> {
         self.call(Method::POST, url, None, Some(body)).await
     }
 
@@ -175,7 +175,7 @@ impl Client {
     ///
     /// # Errors
     /// No answer.
-    pub async fn post_text(&self, url: &str, body: String) -> anyhow::Result<Answer> {
+    pub async fn post_text(&self, url: &str, body: String) -> anyhow::Result<ApiResponse> {
         self.send(Method::POST, url, None, Some(Bytes::from(body))).await
     }
 }

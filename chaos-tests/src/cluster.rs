@@ -9,16 +9,16 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::client::Client;
-use crate::folder::Folder;
 use crate::node::Node;
+use crate::test_dir::TestDir;
 use crate::{shim, wait};
 
 /// Time limit until a started or changed cluster is complete again.
-pub const READY: Duration = Duration::from_secs(90);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// `GET /api/v1/cluster`, with the fields that tests read.
 #[derive(Clone, Debug, Deserialize)]
-pub struct View {
+pub struct ClusterView {
     /// The node that answered.
     pub node_id: u64,
     /// Its groups.
@@ -93,8 +93,8 @@ impl Cluster {
     ///
     /// # Errors
     /// The cluster does not form.
-    pub async fn start(folder: &Folder, nodes: usize, settings: &[&str]) -> anyhow::Result<Self> {
-        Self::start_with(folder, nodes, settings, &[]).await
+    pub async fn start(dir: &TestDir, nodes: usize, settings: &[&str]) -> anyhow::Result<Self> {
+        Self::start_with(dir, nodes, settings, &[]).await
     }
 
     /// The same, with additional environment variables for each node.
@@ -102,25 +102,25 @@ impl Cluster {
     /// # Errors
     /// The cluster does not form.
     pub async fn start_with(
-        folder: &Folder,
+        dir: &TestDir,
         nodes: usize,
         settings: &[&str],
         environment: &[(&'static str, String)],
     ) -> anyhow::Result<Self> {
-        let library = shim::compile(folder.path())?;
+        let library = shim::compile(dir.path())?;
         let made = (1..=nodes).map(|number| {
-            let mut node = Node::new(number, &library, folder.path(), settings)?;
-            environment.iter().for_each(|(name, value)| node.set(name, value));
+            let mut node = Node::new(number, &library, dir.path(), settings)?;
+            environment.iter().for_each(|(name, value)| node.set_env(name, value));
             anyhow::Ok(node)
         });
-        Self::of(made.collect::<Result<_, _>>()?).await
+        Self::from_nodes(made.collect::<Result<_, _>>()?).await
     }
 
     /// The same for nodes that were never started.
     ///
     /// # Errors
     /// The cluster does not form.
-    pub async fn of(nodes: Vec<Node>) -> anyhow::Result<Self> {
+    pub async fn from_nodes(nodes: Vec<Node>) -> anyhow::Result<Self> {
         let mut cluster = Self { nodes, client: Client::new("sender")? };
         let (first, others) = cluster.nodes.split_first_mut().context("a cluster has nodes")?;
         first.start(&[]).await?;
@@ -128,7 +128,7 @@ impl Cluster {
             node.launch(&["--join", first.raft_addr()?])?;
         }
         for node in others {
-            node.listening().await?;
+            node.wait_until_listening().await?;
         }
         cluster.ready().await?;
         Ok(cluster)
@@ -146,10 +146,10 @@ impl Cluster {
     ///
     /// # Errors
     /// The node does not answer.
-    pub async fn view(&self, node: usize) -> anyhow::Result<View> {
+    pub async fn view(&self, node: usize) -> anyhow::Result<ClusterView> {
         let url = self.nodes.get(node).context("no such node")?.url()?.trim_end_matches('/');
-        let answer = self.client.get(&format!("{url}/api/v1/cluster")).await?.success()?;
-        Ok(serde_json::from_value(answer.body)?)
+        let response = self.client.get(&format!("{url}/api/v1/cluster")).await?.success()?;
+        Ok(serde_json::from_value(response.body)?)
     }
 
     /// Waits until every node is ready and all of them vote in all groups, with leaders that all of them agree on.
@@ -157,7 +157,7 @@ impl Cluster {
     /// # Errors
     /// This takes too long.
     pub async fn ready(&self) -> anyhow::Result<()> {
-        wait::until("the cluster is complete", READY, async || {
+        wait::until("the cluster is complete", READY_TIMEOUT, async || {
             let mut leaders = Vec::new();
             for (index, url) in self.urls()?.iter().enumerate() {
                 self.client.get(&format!("{url}/readyz")).await?.success()?;
@@ -195,12 +195,12 @@ impl Cluster {
     ///
     /// # Errors
     /// It does not lead in time.
-    pub async fn lead_control(&self, node: usize) -> anyhow::Result<()> {
-        wait::until("the node leads", READY, async || {
+    pub async fn move_control_leader(&self, node: usize) -> anyhow::Result<()> {
+        wait::until("the node leads", READY_TIMEOUT, async || {
             if self.control_leader().await? == node {
                 return Ok(Some(()));
             }
-            self.offer_control(node).await?;
+            self.request_control_transfer(node).await?;
             Ok(None)
         })
         .await
@@ -210,7 +210,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It cannot lead now.
-    pub async fn offer_control(&self, node: usize) -> anyhow::Result<()> {
+    pub async fn request_control_transfer(&self, node: usize) -> anyhow::Result<()> {
         let url = self.urls()?.get(node).cloned().context("no such node")?;
         let body = json!({ "group": "control", "to": self.view(node).await?.node_id });
         self.client.post(&format!("{url}/api/v1/cluster/transfer-leader"), &body).await?.success()?;
@@ -218,7 +218,7 @@ impl Cluster {
     }
 
     async fn leader_of(&self, of: impl Fn(&Groups) -> anyhow::Result<Option<u64>>) -> anyhow::Result<usize> {
-        wait::until("a leader is known", READY, async || {
+        wait::until("a leader is known", READY_TIMEOUT, async || {
             let looks = (0..self.nodes.len())
                 .map(|index| tokio::time::timeout(Duration::from_secs(2), self.view(index)));
             let mut views: FuturesUnordered<_> = looks.collect();
@@ -259,7 +259,7 @@ impl Cluster {
         anyhow::ensure!(led, "node {leader} does not lead any more: {before:?}");
         self.kill(leader).await?;
         let other = (leader + 1) % self.nodes.len();
-        wait::until("another node leads", READY, async || {
+        wait::until("another node leads", READY_TIMEOUT, async || {
             let now = self.view(other).await?.groups.control;
             let followed = now.leader.is_some_and(|id| id != before.node_id);
             Ok((followed && now.term > before.groups.control.term).then_some(leader))
@@ -284,7 +284,7 @@ impl Cluster {
             node.signal(rustix::process::Signal::KILL)?;
         }
         for node in &mut self.nodes {
-            node.died().await?;
+            node.wait_killed().await?;
         }
         Ok(())
     }
@@ -299,7 +299,7 @@ impl Cluster {
             node.launch(&[])?;
         }
         for node in &mut self.nodes {
-            node.listening().await?;
+            node.wait_until_listening().await?;
         }
         self.ready().await
     }

@@ -27,7 +27,7 @@ pub struct Finding {
 
 impl Finding {
     /// Whether something is wrong.
-    pub fn is_complaint(&self) -> bool {
+    pub fn is_problem(&self) -> bool {
         self.status != "ok"
     }
 }
@@ -36,7 +36,7 @@ impl Finding {
 ///
 /// # Errors
 /// The output contains anything other than findings, the exit code does not match them, or a problem has no remedy.
-pub async fn examine(data: &Path, environment: &[(&'static str, String)]) -> anyhow::Result<Vec<Finding>> {
+pub async fn run_doctor(data: &Path, environment: &[(&'static str, String)]) -> anyhow::Result<Vec<Finding>> {
     let output = Command::new(program::message_hub()?)
         // Other tests may hold the usual ports.
         .args(["doctor", "--output", "json", "--rest", "127.0.0.1:0", "--raft", "127.0.0.1:0", "--data"])
@@ -54,7 +54,7 @@ pub async fn examine(data: &Path, environment: &[(&'static str, String)]) -> any
     let findings: Vec<Finding> = serde_json::from_str(&told).with_context(|| told.clone())?;
     let failing = findings.iter().any(|finding| finding.status == "failing");
     anyhow::ensure!(output.status.code() == Some(i32::from(failing)), "{}: {told}", output.status);
-    let helpless = findings.iter().find(|finding| finding.is_complaint() && finding.cure.is_none());
+    let helpless = findings.iter().find(|finding| finding.is_problem() && finding.cure.is_none());
     anyhow::ensure!(helpless.is_none(), "no cure: {helpless:?}");
     Ok(findings)
 }

@@ -9,7 +9,7 @@ use crate::receiver::Receiver;
 
 /// What the hub promised for a message it answered with 2xx.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Promise {
+pub enum Expectation {
     /// The target will accept it at least once.
     Arrives,
     /// It was cancelled with `may_have_arrived: false`: if it ever arrived, the target refused it.
@@ -25,15 +25,15 @@ pub enum Promise {
 /// Promises by message id, and the counters of the senders.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    promises: Mutex<HashMap<String, Promise>>,
+    expectations: Mutex<HashMap<String, Expectation>>,
     unexpected: Mutex<Vec<String>>,
     unanswered: AtomicUsize,
-    repeats: AtomicUsize,
+    retries: AtomicUsize,
 }
 
 /// The result of all promises.
 #[derive(Clone, Debug, Default)]
-pub struct Balance {
+pub struct LedgerReport {
     /// Messages that the hub answered with 2xx.
     pub accepted: usize,
     /// How many of them had to arrive.
@@ -47,14 +47,14 @@ pub struct Balance {
     /// Messages that were certainly cancelled.
     pub cancelled: usize,
     /// Those of them that arrived nevertheless and were not refused.
-    pub broken: Vec<String>,
+    pub violated: Vec<String>,
 }
 
 /// Counts a request as unanswered until it is dropped.
 #[derive(Debug)]
-pub struct Unanswered<'a>(&'a Ledger);
+pub struct PendingRequest<'a>(&'a Ledger);
 
-impl Drop for Unanswered<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         self.0.unanswered.fetch_sub(1, Ordering::SeqCst);
     }
@@ -62,18 +62,18 @@ impl Drop for Unanswered<'_> {
 
 impl Ledger {
     /// Records a promise; a later one replaces it.
-    pub fn promise(&self, id: &str, promise: Promise) {
-        self.promises.lock().insert(id.to_owned(), promise);
+    pub fn set_expectation(&self, id: &str, expectation: Expectation) {
+        self.expectations.lock().insert(id.to_owned(), expectation);
     }
 
     /// A copy of all promises.
-    pub fn promises(&self) -> HashMap<String, Promise> {
-        self.promises.lock().clone()
+    pub fn expectations(&self) -> HashMap<String, Expectation> {
+        self.expectations.lock().clone()
     }
 
     /// How many messages were answered with 2xx.
     pub fn accepted(&self) -> usize {
-        self.promises.lock().len()
+        self.expectations.lock().len()
     }
 
     /// Records an answer that should not have come.
@@ -85,7 +85,7 @@ impl Ledger {
     ///
     /// # Errors
     /// There was such an answer; the error shows the first few.
-    pub fn as_expected(&self) -> anyhow::Result<()> {
+    pub fn check_no_unexpected(&self) -> anyhow::Result<()> {
         let unexpected = self.unexpected.lock();
         let count = unexpected.len();
         let first = unexpected.iter().take(3).collect::<Vec<_>>();
@@ -94,50 +94,50 @@ impl Ledger {
     }
 
     /// Counts a request as unanswered until the guard is dropped.
-    pub fn request(&self) -> Unanswered<'_> {
+    pub fn begin_request(&self) -> PendingRequest<'_> {
         self.unanswered.fetch_add(1, Ordering::SeqCst);
-        Unanswered(self)
+        PendingRequest(self)
     }
 
     /// Number of requests without an answer.
-    pub fn waiting(&self) -> usize {
+    pub fn pending_requests(&self) -> usize {
         self.unanswered.load(Ordering::SeqCst)
     }
 
     /// Counts a request that got no answer, or one that asks to try again.
-    pub fn repeated(&self) {
-        self.repeats.fetch_add(1, Ordering::Relaxed);
+    pub fn count_retry(&self) {
+        self.retries.fetch_add(1, Ordering::Relaxed);
     }
 
     /// How many requests had to be repeated.
-    pub fn repeats(&self) -> usize {
-        self.repeats.load(Ordering::Relaxed)
+    pub fn retries(&self) -> usize {
+        self.retries.load(Ordering::Relaxed)
     }
 
     /// Compares the promises with what arrived at any of these receivers.
-    pub fn balance(&self, receivers: &[&Receiver]) -> Balance {
-        let promises = self.promises();
+    pub fn report(&self, receivers: &[&Receiver]) -> LedgerReport {
+        let expectations = self.expectations();
         let arrivals: HashMap<_, _> = receivers.iter().flat_map(|receiver| receiver.arrivals()).collect();
         let taken: HashSet<_> =
-            receivers.iter().flat_map(|receiver| receiver.all_taken().into_keys()).collect();
-        let mut balance = Balance { accepted: promises.len(), ..Balance::default() };
+            receivers.iter().flat_map(|receiver| receiver.all_accepted().into_keys()).collect();
+        let mut balance = LedgerReport { accepted: expectations.len(), ..LedgerReport::default() };
         balance.duplicated = arrivals.values().filter(|attempts| attempts.len() > 1).count();
-        for (id, promise) in promises {
-            match promise {
-                Promise::Arrives => {
+        for (id, expectation) in expectations {
+            match expectation {
+                Expectation::Arrives => {
                     balance.due += 1;
                     if !taken.contains(&id) {
                         balance.missing.push(id);
                     }
                 }
-                Promise::Never => {
+                Expectation::Never => {
                     balance.cancelled += 1;
-                    if receivers.iter().any(|receiver| receiver.kept(&id) > 0) {
-                        balance.broken.push(id);
+                    if receivers.iter().any(|receiver| receiver.not_rejected(&id) > 0) {
+                        balance.violated.push(id);
                     }
                 }
-                Promise::ArrivesOrCancelled if !taken.contains(&id) => balance.undecided.push(id),
-                Promise::ArrivesOrCancelled | Promise::Cancelled | Promise::Either => {}
+                Expectation::ArrivesOrCancelled if !taken.contains(&id) => balance.undecided.push(id),
+                Expectation::ArrivesOrCancelled | Expectation::Cancelled | Expectation::Either => {}
             }
         }
         balance
@@ -152,7 +152,7 @@ mod tests {
 
     use super::*;
     use crate::client::Client;
-    use crate::receiver::Mood;
+    use crate::receiver::Behavior;
 
     #[tokio::test]
     async fn the_balance_finds_what_is_wrong() -> anyhow::Result<()> {
@@ -162,22 +162,22 @@ mod tests {
         for id in ["once", "twice", "twice", "broken", "either"] {
             client.call(Method::POST, &url, Some(id), None).await?.success()?;
         }
-        receiver.set_mood(Mood::Refuses(503, None));
+        receiver.set_behavior(Behavior::Rejects(503, None));
         client.call(Method::POST, &url, Some("refused"), None).await?;
         let ledger = Ledger::default();
         for id in ["once", "twice", "missing"] {
-            ledger.promise(id, Promise::Arrives);
+            ledger.set_expectation(id, Expectation::Arrives);
         }
-        ledger.promise("broken", Promise::Never);
-        ledger.promise("kept", Promise::Never);
-        ledger.promise("refused", Promise::Never);
-        ledger.promise("either", Promise::ArrivesOrCancelled);
-        ledger.promise("undecided", Promise::ArrivesOrCancelled);
-        let balance = ledger.balance(&[&receiver]);
+        ledger.set_expectation("broken", Expectation::Never);
+        ledger.set_expectation("kept", Expectation::Never);
+        ledger.set_expectation("refused", Expectation::Never);
+        ledger.set_expectation("either", Expectation::ArrivesOrCancelled);
+        ledger.set_expectation("undecided", Expectation::ArrivesOrCancelled);
+        let balance = ledger.report(&[&receiver]);
         assert_eq!((balance.accepted, balance.due, balance.cancelled, balance.duplicated), (8, 3, 3, 1));
         assert_eq!(balance.undecided, ["undecided"]);
         assert_eq!(
-            (balance.missing, balance.broken),
+            (balance.missing, balance.violated),
             (vec!["missing".to_owned()], vec!["broken".to_owned()])
         );
         Ok(())

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::client::{Answer, Client};
-use crate::ledger::{Ledger, Promise};
+use crate::client::{ApiResponse, Client};
+use crate::ledger::{Expectation, Ledger};
 use crate::sizes;
 
 /// After this time, a request is repeated at the next node, so that a frozen node does not hold up all senders.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One message in this many is scheduled and then cancelled.
 const CANCEL_EVERY: usize = 10;
@@ -59,7 +59,7 @@ impl Load {
         ledger: &Arc<Ledger>,
     ) -> Self {
         let shared = Arc::new(Shared {
-            client: client.with_limit(PATIENCE),
+            client: client.with_timeout(REQUEST_TIMEOUT),
             urls,
             targets: targets.iter().map(|target| (*target).to_owned()).collect(),
             ledger: ledger.clone(),
@@ -70,7 +70,7 @@ impl Load {
         let mut tasks = JoinSet::new();
         for sender in 0..senders {
             let shared = shared.clone();
-            tasks.spawn(async move { shared.send_on_and_on(sender).await });
+            tasks.spawn(async move { shared.run_sender(sender).await });
         }
         Self { shared, senders: tasks }
     }
@@ -88,13 +88,13 @@ impl Load {
     }
 
     /// Stops all senders at once: their current requests get no answer.
-    pub async fn cut_off(mut self) {
+    pub async fn abort(mut self) {
         self.senders.shutdown().await;
     }
 }
 
 impl Shared {
-    async fn send_on_and_on(&self, sender: usize) {
+    async fn run_sender(&self, sender: usize) {
         let mut pace = self.pace.subscribe();
         loop {
             let pause = *pace.borrow_and_update();
@@ -123,8 +123,8 @@ impl Shared {
             }
             let Some(id) = self.send(number, &key, &body).await else { continue };
             // A scheduled message is not due within the test. Until its cancellation is answered, either outcome is correct.
-            let promise = if delay == Some(3600) { Promise::Either } else { Promise::Arrives };
-            self.ledger.promise(&id, promise);
+            let expectation = if delay == Some(3600) { Expectation::Either } else { Expectation::Arrives };
+            self.ledger.set_expectation(&id, expectation);
             if let Some(delay) = delay {
                 if delay == 1 {
                     // This makes the cancellation race with the delivery.
@@ -132,10 +132,10 @@ impl Shared {
                 }
                 // The load may be cut off before the answer. A message that is due within the test must end all the same.
                 if delay == 1 {
-                    self.ledger.promise(&id, Promise::ArrivesOrCancelled);
+                    self.ledger.set_expectation(&id, Expectation::ArrivesOrCancelled);
                 }
-                if let Some(promise) = self.cancel(number, &id).await {
-                    self.ledger.promise(&id, promise);
+                if let Some(expectation) = self.cancel(number, &id).await {
+                    self.ledger.set_expectation(&id, expectation);
                 }
             }
         }
@@ -143,39 +143,39 @@ impl Shared {
 
     /// Sends a message until it is accepted.
     async fn send(&self, number: usize, key: &str, body: &Value) -> Option<String> {
-        let (answer, _) =
-            self.answered(number, Method::POST, "/api/v1/messages", Some(key), Some(body)).await;
-        match answer.text("id") {
-            Ok(id) if answer.is_success() => Some(id.to_owned()),
+        let (response, _) =
+            self.call_with_retry(number, Method::POST, "/api/v1/messages", Some(key), Some(body)).await;
+        match response.text("id") {
+            Ok(id) if response.is_success() => Some(id.to_owned()),
             _ => {
-                self.ledger.unexpected(format!("POST: {answer:?}"));
-                tokio::time::sleep(sizes::of_this_run().again).await;
+                self.ledger.unexpected(format!("POST: {response:?}"));
+                tokio::time::sleep(sizes::current().retry_backoff).await;
                 None
             }
         }
     }
 
     /// Cancels a message; `None` if the answer is not one that the hub may give.
-    async fn cancel(&self, number: usize, id: &str) -> Option<Promise> {
-        let (answer, repeated) =
-            self.answered(number, Method::DELETE, &format!("/api/v1/messages/{id}"), None, None).await;
-        let state = answer.body.get("message_status").and_then(Value::as_str).unwrap_or_default();
-        match answer.status {
-            200 => match answer.body.get("may_have_arrived").and_then(Value::as_bool) {
-                Some(false) => Some(Promise::Never),
-                Some(true) => Some(Promise::Cancelled),
+    async fn cancel(&self, number: usize, id: &str) -> Option<Expectation> {
+        let (response, repeated) =
+            self.call_with_retry(number, Method::DELETE, &format!("/api/v1/messages/{id}"), None, None).await;
+        let state = response.body.get("message_status").and_then(Value::as_str).unwrap_or_default();
+        match response.status {
+            200 => match response.body.get("may_have_arrived").and_then(Value::as_bool) {
+                Some(false) => Some(Expectation::Never),
+                Some(true) => Some(Expectation::Cancelled),
                 None => {
-                    self.ledger.unexpected(format!("DELETE: {answer:?}"));
+                    self.ledger.unexpected(format!("DELETE: {response:?}"));
                     None
                 }
             },
             // An earlier request, whose answer was lost, has cancelled it.
-            409 if state == "cancelled" => Some(Promise::Cancelled),
+            409 if state == "cancelled" => Some(Expectation::Cancelled),
             // An earlier one may still be running, and cancel it if the claim is released unused.
-            409 if state == "delivering" && repeated => Some(Promise::ArrivesOrCancelled),
-            409 => Some(Promise::Arrives),
+            409 if state == "delivering" && repeated => Some(Expectation::ArrivesOrCancelled),
+            409 => Some(Expectation::Arrives),
             _ => {
-                self.ledger.unexpected(format!("DELETE: {answer:?}"));
+                self.ledger.unexpected(format!("DELETE: {response:?}"));
                 None
             }
         }
@@ -183,27 +183,27 @@ impl Shared {
 
     /// Repeats the request, at one node after another, until there is an answer other than "try again". Also returns whether it
     /// was repeated.
-    async fn answered(
+    async fn call_with_retry(
         &self,
         number: usize,
         method: Method,
         path: &str,
         key: Option<&str>,
         body: Option<&Value>,
-    ) -> (Answer, bool) {
+    ) -> (ApiResponse, bool) {
         let mut node = number;
         loop {
             let url = self.urls.get(node % self.urls.len().max(1)).map_or("", String::as_str);
-            let answer = {
-                let _unanswered = self.ledger.request();
+            let response = {
+                let _unanswered = self.ledger.begin_request();
                 self.client.call(method.clone(), &format!("{url}{path}"), key, body).await
             };
-            match answer {
-                Ok(answer) if !asks_to_repeat(&answer) => return (answer, node != number),
+            match response {
+                Ok(response) if !is_retryable(&response) => return (response, node != number),
                 _ => {
-                    self.ledger.repeated();
+                    self.ledger.count_retry();
                     node += 1;
-                    tokio::time::sleep(sizes::of_this_run().again).await;
+                    tokio::time::sleep(sizes::current().retry_backoff).await;
                 }
             }
         }
@@ -212,6 +212,6 @@ impl Shared {
 
 /// Whether the node is busy, has no leader or is draining, the outcome is unknown, or an earlier request with the same key is
 /// still running.
-fn asks_to_repeat(answer: &Answer) -> bool {
-    matches!(answer.status, 429 | 503 | 504) || answer.code() == "HUB-1205"
+fn is_retryable(response: &ApiResponse) -> bool {
+    matches!(response.status, 429 | 503 | 504) || response.code() == "HUB-1205"
 }

@@ -20,7 +20,7 @@ use crate::{address, program, sizes, wait};
 pub const MIN_FREE_PERCENT: &str = "MESSAGE_HUB_MESSAGES__MIN_FREE_PERCENT";
 
 /// Time limit until a started process reports where it listens.
-pub(crate) const START: Duration = Duration::from_secs(60);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a node writes to its data folder once it listens.
 #[derive(Clone, Debug, Deserialize)]
@@ -70,12 +70,12 @@ impl Node {
     }
 
     /// Makes its next processes run this program instead of the one under test.
-    pub fn install(&mut self, program: &Path) {
+    pub fn set_program(&mut self, program: &Path) {
         self.program = Some(program.to_owned());
     }
 
     /// Sets an environment variable for its next processes.
-    pub fn set(&mut self, name: &'static str, value: &str) {
+    pub fn set_env(&mut self, name: &'static str, value: &str) {
         self.environment.retain(|(known, _)| *known != name);
         self.environment.push((name, value.to_owned()));
     }
@@ -137,7 +137,7 @@ impl Node {
     pub fn launch(&mut self, arguments: &[&str]) -> anyhow::Result<()> {
         anyhow::ensure!(self.child.is_none(), "node {} runs already", self.number);
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
-        let address = address::own(u8::try_from(10 + self.number)?);
+        let address = address::loopback(u8::try_from(10 + self.number)?);
         let port = |from: Option<&str>, first| match from.and_then(|addr| addr.rsplit(':').next()) {
             Some(port) => Ok(port.parse()?),
             None => free_port(address, first),
@@ -163,7 +163,7 @@ impl Node {
             .env("CIRCUIT_BREAKER_TIMEOUT", "1s")
             // The machine's disk may be nearly full.
             .env(MIN_FREE_PERCENT, "0")
-            .env("MESSAGE_HUB_NODE__DRAIN_DELAY", sizes::of_this_run().drain_delay)
+            .env("MESSAGE_HUB_NODE__DRAIN_DELAY", sizes::current().drain_delay)
             .env("RUST_BACKTRACE", "1")
             .envs(self.disk.environment())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
@@ -181,19 +181,19 @@ impl Node {
     /// The process ended instead, or takes too long.
     pub async fn start(&mut self, arguments: &[&str]) -> anyhow::Result<()> {
         self.launch(arguments)?;
-        self.listening().await
+        self.wait_until_listening().await
     }
 
     /// Waits until the launched process listens.
     ///
     /// # Errors
     /// The process ended instead, or takes too long.
-    pub async fn listening(&mut self) -> anyhow::Result<()> {
+    pub async fn wait_until_listening(&mut self) -> anyhow::Result<()> {
         let file = self.data().join("endpoints.json");
         let what = format!("node {} listens", self.number);
         let child = self.child.as_mut().context("launched")?;
         let number = self.number;
-        let endpoints = wait::until(&what, START, async || {
+        let endpoints = wait::until(&what, START_TIMEOUT, async || {
             if let Some(status) = child.try_wait()? {
                 return Ok(Some(Err(anyhow::anyhow!("node {number} ended: {status}"))));
             }
@@ -210,7 +210,7 @@ impl Node {
     /// The process was not running, or ended in another way.
     pub async fn kill(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::KILL)?;
-        self.died().await
+        self.wait_killed().await
     }
 
     /// Sends a signal, without waiting for its effect.
@@ -252,16 +252,16 @@ impl Node {
     ///
     /// # Errors
     /// The process ended in another way.
-    pub async fn died(&mut self) -> anyhow::Result<()> {
-        self.killed_within(Duration::from_secs(30)).await
+    pub async fn wait_killed(&mut self) -> anyhow::Result<()> {
+        self.wait_killed_within(Duration::from_secs(30)).await
     }
 
     /// The same, with another time limit.
     ///
     /// # Errors
     /// It ended otherwise, or not in time.
-    pub async fn killed_within(&mut self, limit: Duration) -> anyhow::Result<()> {
-        let status = self.ended(limit).await?;
+    pub async fn wait_killed_within(&mut self, limit: Duration) -> anyhow::Result<()> {
+        let status = self.wait_exit(limit).await?;
         anyhow::ensure!(
             status.signal() == Some(9),
             "node {} ended with {status}, not by SIGKILL",
@@ -274,7 +274,7 @@ impl Node {
     ///
     /// # Errors
     /// It did not end within `limit`, or was not running.
-    pub async fn ended(&mut self, limit: Duration) -> anyhow::Result<ExitStatus> {
+    pub async fn wait_exit(&mut self, limit: Duration) -> anyhow::Result<ExitStatus> {
         let child = self.child.as_mut().context("the node does not run")?;
         let what = || format!("node {} still runs after {limit:?}", self.number);
         let status = tokio::time::timeout(limit, child.wait()).await.with_context(what)??;
@@ -288,7 +288,7 @@ impl Node {
     /// It did not end, or not successfully.
     pub async fn stop(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::TERM)?;
-        let status = self.ended(Duration::from_secs(60)).await?;
+        let status = self.wait_exit(Duration::from_secs(60)).await?;
         anyhow::ensure!(status.success(), "node {} left with {status}", self.number);
         Ok(())
     }
@@ -297,7 +297,7 @@ impl Node {
     ///
     /// # Errors
     /// The system does not report it.
-    pub fn runs(&mut self) -> anyhow::Result<bool> {
+    pub fn is_running(&mut self) -> anyhow::Result<bool> {
         Ok(match self.child.as_mut() {
             Some(child) => child.try_wait()?.is_none(),
             None => false,

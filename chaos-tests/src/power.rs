@@ -10,7 +10,7 @@ use anyhow::Context;
 use crate::shim::Disk;
 
 /// Sectors are written either completely or not at all.
-const SECTOR: usize = 512;
+const SECTOR_SIZE: usize = 512;
 
 /// What happens to bytes that were written but not synced.
 #[derive(Clone, Copy, Debug)]
@@ -40,14 +40,14 @@ pub struct Loss {
 /// No process has run on the disk, or its files cannot be copied.
 pub fn cut(disk: &Disk, unsynced: Unsynced) -> anyhow::Result<Loss> {
     let shadow = Shadow::read(disk)?;
-    let mut coins = match unsynced {
+    let mut rng = match unsynced {
         Unsynced::Lost => None,
-        Unsynced::Torn { seed } => Some(Coins(seed | 1)),
+        Unsynced::Torn { seed } => Some(Xorshift(seed | 1)),
     };
     let rebuilt = disk.root().with_extension("rebuilt");
     let mut loss = Loss::default();
     let root = fs::read_link(disk.shadow().join("root"))?;
-    shadow.rebuild(&disk.shadow().join(root), &rebuilt, &mut coins, &mut loss)?;
+    shadow.rebuild(&disk.shadow().join(root), &rebuilt, &mut rng, &mut loss)?;
     fs::remove_dir_all(disk.root())?;
     fs::rename(rebuilt, disk.root())?;
     fs::remove_dir_all(disk.shadow())?;
@@ -80,7 +80,7 @@ impl Shadow {
         &self,
         names: &Path,
         to: &Path,
-        coins: &mut Option<Coins>,
+        rng: &mut Option<Xorshift>,
         loss: &mut Loss,
     ) -> anyhow::Result<()> {
         fs::create_dir(to)?;
@@ -90,9 +90,9 @@ impl Shadow {
             let kind = entry.file_type()?;
             if kind.is_symlink() {
                 let inode = fs::read_link(entry.path())?;
-                self.rebuild(&self.folder.join("dirs").join(inode), &to.join(name), coins, loss)?;
+                self.rebuild(&self.folder.join("dirs").join(inode), &to.join(name), rng, loss)?;
             } else if !name.to_string_lossy().ends_with("-shm") {
-                self.rebuild_file(&entry.path(), &to.join(name), coins, loss)?;
+                self.rebuild_file(&entry.path(), &to.join(name), rng, loss)?;
             }
         }
         Ok(())
@@ -102,7 +102,7 @@ impl Shadow {
         &self,
         synced: &Path,
         to: &Path,
-        coins: &mut Option<Coins>,
+        rng: &mut Option<Xorshift>,
         loss: &mut Loss,
     ) -> anyhow::Result<()> {
         fs::copy(synced, to)?;
@@ -114,19 +114,19 @@ impl Shadow {
         let lost_before = loss.sectors;
         let written = real.metadata()?.len();
         let durable = rebuilt.metadata()?.len();
-        let keep_length = written != durable && coins.as_mut().is_some_and(Coins::flip);
+        let keep_length = written != durable && rng.as_mut().is_some_and(Xorshift::next_bool);
         if keep_length {
             rebuilt.set_len(written)?;
         }
         let length = if keep_length { written } else { durable };
-        loss.sectors += (written.saturating_sub(length) as usize).div_ceil(SECTOR);
-        for at in (0..length.min(written)).step_by(SECTOR) {
+        loss.sectors += (written.saturating_sub(length) as usize).div_ceil(SECTOR_SIZE);
+        for at in (0..length.min(written)).step_by(SECTOR_SIZE) {
             let new = sector(&real, at)?;
             let old = sector(&rebuilt, at)?;
             if new == old {
                 continue;
             }
-            if coins.as_mut().is_some_and(Coins::flip) {
+            if rng.as_mut().is_some_and(Xorshift::next_bool) {
                 let end = new.len().min((length - at) as usize);
                 rebuilt.write_all_at(new.get(..end).unwrap_or(&new), at)?;
             } else {
@@ -140,7 +140,7 @@ impl Shadow {
 
 /// The bytes of a sector, fewer at the end of the file.
 fn sector(file: &File, at: u64) -> anyhow::Result<Vec<u8>> {
-    let mut bytes = vec![0; SECTOR];
+    let mut bytes = vec![0; SECTOR_SIZE];
     let mut filled = 0;
     while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
         let got = file.read_at(rest, at + filled as u64)?;
@@ -167,10 +167,10 @@ fn list_files(folder: &Path, by_number: &mut HashMap<u64, PathBuf>) -> anyhow::R
 }
 
 /// A repeatable random sequence: xorshift, never zero.
-struct Coins(u64);
+struct Xorshift(u64);
 
-impl Coins {
-    fn flip(&mut self) -> bool {
+impl Xorshift {
+    fn next_bool(&mut self) -> bool {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;

@@ -30,11 +30,11 @@ pub const POISON: &str = "chaos.poison";
 
 /// How a receiver answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mood {
+pub enum Behavior {
     /// With success.
-    Well,
+    Healthy,
     /// With this status, and this `Retry-After`, in seconds.
-    Refuses(u16, Option<u64>),
+    Rejects(u16, Option<u64>),
     /// With 503 for the first two of every three calls.
     Flaps,
     /// Never.
@@ -53,52 +53,52 @@ pub struct Receiver {
 
 #[derive(Debug)]
 struct State {
-    book: Mutex<Book>,
+    records: Mutex<Records>,
     /// How long each answer takes, in milliseconds.
     delay: AtomicU64,
-    mood: watch::Sender<Mood>,
+    behavior: watch::Sender<Behavior>,
     /// Whether a connection serves many calls or only one.
-    keeps: bool,
+    keep_alive: bool,
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct Records {
     /// Message id to the attempts that arrived, in order.
     arrivals: HashMap<String, Vec<u32>>,
     /// Message ids, and how often each was answered with success.
-    taken: HashMap<String, usize>,
+    accepted: HashMap<String, usize>,
     /// Message ids, and how often each was refused.
-    refused: HashMap<String, usize>,
+    rejected: HashMap<String, usize>,
     /// Message ids of deliveries that have arrived but are not answered yet.
-    under_way: Vec<String>,
+    in_flight: Vec<String>,
     /// When the first unsuccessful call since the last change of mood arrived.
-    turned_away: Option<Instant>,
+    first_rejection: Option<Instant>,
     /// Calls since the last reset of the count.
-    calls: Calls,
+    calls: CallStats,
     /// Calls that were not deliveries.
     checks: usize,
 }
 
 /// Calls within a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Calls {
+pub struct CallStats {
     /// All calls that arrived.
-    pub all: usize,
+    pub total: usize,
     /// Those that were answered with success.
-    pub taken: usize,
+    pub accepted: usize,
     /// Maximum number at the same time.
     pub peak: usize,
 }
 
 impl State {
-    fn book(&self) -> MutexGuard<'_, Book> {
-        self.book.lock()
+    fn records(&self) -> MutexGuard<'_, Records> {
+        self.records.lock()
     }
 }
 
 /// An unanswered delivery, and how often its message had arrived when this was recorded.
 #[derive(Clone, Debug)]
-pub struct UnderWay {
+pub struct InFlightDelivery {
     id: String,
     arrived: usize,
 }
@@ -109,23 +109,23 @@ impl Receiver {
     /// # Errors
     /// There is no free port.
     pub async fn start(delay: Duration) -> anyhow::Result<Self> {
-        Self::with(delay, true).await
+        Self::start_with(delay, true).await
     }
 
     /// The same, but every call needs its own connection.
     ///
     /// # Errors
     /// There is no free port.
-    pub async fn that_hangs_up(delay: Duration) -> anyhow::Result<Self> {
-        Self::with(delay, false).await
+    pub async fn without_keep_alive(delay: Duration) -> anyhow::Result<Self> {
+        Self::start_with(delay, false).await
     }
 
-    async fn with(delay: Duration, keeps: bool) -> anyhow::Result<Self> {
-        let listener = TcpListener::bind((address::own(HOST), 0)).await?;
+    async fn start_with(delay: Duration, keep_alive: bool) -> anyhow::Result<Self> {
+        let listener = TcpListener::bind((address::loopback(HOST), 0)).await?;
         let address = listener.local_addr()?;
         let delay = AtomicU64::new(delay.as_millis() as u64);
-        let mood = watch::Sender::new(Mood::Well);
-        let state = Arc::new(State { book: Mutex::default(), delay, mood, keeps });
+        let behavior = watch::Sender::new(Behavior::Healthy);
+        let state = Arc::new(State { records: Mutex::default(), delay, behavior, keep_alive });
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(listener, state.clone()));
         Ok(Self { address, state, tasks })
@@ -152,47 +152,47 @@ impl Receiver {
     }
 
     /// Sets how it answers from now on.
-    pub fn set_mood(&self, mood: Mood) {
-        self.state.book().turned_away = None;
-        self.state.mood.send_replace(mood);
+    pub fn set_behavior(&self, behavior: Behavior) {
+        self.state.records().first_rejection = None;
+        self.state.behavior.send_replace(behavior);
     }
 
     /// When the first unsuccessful call since the last change of mood arrived.
-    pub fn turned_away(&self) -> Option<Instant> {
-        self.state.book().turned_away
+    pub fn first_rejection(&self) -> Option<Instant> {
+        self.state.records().first_rejection
     }
 
     /// Resets the count of calls, unless one is in progress.
-    pub fn count_anew(&self) -> Option<()> {
-        let mut book = self.state.book();
-        book.under_way.is_empty().then(|| book.calls = Calls::default())
+    pub fn reset_calls(&self) -> Option<()> {
+        let mut records = self.state.records();
+        records.in_flight.is_empty().then(|| records.calls = CallStats::default())
     }
 
     /// Calls since the last reset.
-    pub fn calls(&self) -> Calls {
-        self.state.book().calls
+    pub fn calls(&self) -> CallStats {
+        self.state.records().calls
     }
 
     /// Calls that were not deliveries: health checks.
-    pub fn checks(&self) -> usize {
-        self.state.book().checks
+    pub fn health_checks(&self) -> usize {
+        self.state.records().checks
     }
 
     /// How often this message was answered with success.
-    pub fn taken(&self, id: &str) -> usize {
-        self.state.book().taken.get(id).copied().unwrap_or_default()
+    pub fn accepted(&self, id: &str) -> usize {
+        self.state.records().accepted.get(id).copied().unwrap_or_default()
     }
 
     /// A copy of the successful deliveries: message id, and how often.
-    pub fn all_taken(&self) -> HashMap<String, usize> {
-        self.state.book().taken.clone()
+    pub fn all_accepted(&self) -> HashMap<String, usize> {
+        self.state.records().accepted.clone()
     }
 
     /// How often this message has arrived without being refused: it was accepted, or may have been.
-    pub fn kept(&self, id: &str) -> usize {
-        let book = self.state.book();
-        let refused = book.refused.get(id).copied().unwrap_or_default();
-        book.arrivals.get(id).map_or(0, Vec::len).saturating_sub(refused)
+    pub fn not_rejected(&self, id: &str) -> usize {
+        let records = self.state.records();
+        let refused = records.rejected.get(id).copied().unwrap_or_default();
+        records.arrivals.get(id).map_or(0, Vec::len).saturating_sub(refused)
     }
 
     /// The URL of an instance at this receiver.
@@ -202,36 +202,38 @@ impl Receiver {
 
     /// How many deliveries have arrived but are not answered yet.
     pub fn in_flight(&self) -> usize {
-        self.state.book().under_way.len()
+        self.state.records().in_flight.len()
     }
 
     /// Deliveries that have arrived but are not answered yet.
-    pub fn under_way(&self) -> Vec<UnderWay> {
-        let book = self.state.book();
-        let arrived = |id: &String| book.arrivals.get(id).map_or(0, Vec::len);
-        book.under_way.iter().map(|id| UnderWay { id: id.clone(), arrived: arrived(id) }).collect()
+    pub fn in_flight_deliveries(&self) -> Vec<InFlightDelivery> {
+        let records = self.state.records();
+        let arrived = |id: &String| records.arrivals.get(id).map_or(0, Vec::len);
+        records.in_flight.iter().map(|id| InFlightDelivery { id: id.clone(), arrived: arrived(id) }).collect()
     }
 
     /// How many of these messages have arrived again since then.
-    pub fn repeated(&self, noted: &[UnderWay]) -> usize {
-        let book = self.state.book();
-        let again = |one: &&UnderWay| book.arrivals.get(&one.id).is_some_and(|all| all.len() > one.arrived);
+    pub fn redelivered(&self, noted: &[InFlightDelivery]) -> usize {
+        let records = self.state.records();
+        let again = |one: &&InFlightDelivery| {
+            records.arrivals.get(&one.id).is_some_and(|all| all.len() > one.arrived)
+        };
         noted.iter().filter(again).count()
     }
 
     /// How many different messages have arrived.
     pub fn distinct(&self) -> usize {
-        self.state.book().arrivals.len()
+        self.state.records().arrivals.len()
     }
 
     /// How often this message has arrived.
     pub fn arrived(&self, id: &str) -> usize {
-        self.state.book().arrivals.get(id).map_or(0, Vec::len)
+        self.state.records().arrivals.get(id).map_or(0, Vec::len)
     }
 
     /// A copy of all arrivals: message id to the attempts, in order.
     pub fn arrivals(&self) -> HashMap<String, Vec<u32>> {
-        self.state.book().arrivals.clone()
+        self.state.records().arrivals.clone()
     }
 
     /// Changes how long an answer takes.
@@ -246,8 +248,8 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
         let state = state.clone();
         connections.spawn(async move {
             let mut builder = auto::Builder::new(TokioExecutor::new());
-            builder.http1().keep_alive(state.keeps);
-            let service = service_fn(move |request| answer(request, state.clone()));
+            builder.http1().keep_alive(state.keep_alive);
+            let service = service_fn(move |request| handle(request, state.clone()));
             // A hub that dies cuts its connections, which these tests provoke.
             let _ = builder.serve_connection(TokioIo::new(stream), service).await;
         });
@@ -256,83 +258,83 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
 }
 
 /// Removes a delivery from the list, however it ends.
-struct InFlight(Arc<State>, String);
+struct InFlightGuard(Arc<State>, String);
 
-impl InFlight {
+impl InFlightGuard {
     fn new(state: &Arc<State>, id: String, attempt: u32) -> Self {
-        let mut book = state.book();
-        book.arrivals.entry(id.clone()).or_default().push(attempt);
-        book.under_way.push(id.clone());
-        book.calls.all += 1;
-        book.calls.peak = book.calls.peak.max(book.under_way.len());
+        let mut records = state.records();
+        records.arrivals.entry(id.clone()).or_default().push(attempt);
+        records.in_flight.push(id.clone());
+        records.calls.total += 1;
+        records.calls.peak = records.calls.peak.max(records.in_flight.len());
         Self(Arc::clone(state), id)
     }
 
     /// How to answer this call.
-    fn mood(&self, is_poison: bool) -> Mood {
-        let mut book = self.0.book();
-        let mood = match *self.0.mood.borrow() {
-            _ if is_poison => Mood::Refuses(500, None),
-            Mood::Flaps if !book.calls.all.is_multiple_of(3) => Mood::Refuses(503, None),
-            Mood::Flaps => Mood::Well,
-            mood => mood,
+    fn behavior(&self, is_poison: bool) -> Behavior {
+        let mut records = self.0.records();
+        let behavior = match *self.0.behavior.borrow() {
+            _ if is_poison => Behavior::Rejects(500, None),
+            Behavior::Flaps if !records.calls.total.is_multiple_of(3) => Behavior::Rejects(503, None),
+            Behavior::Flaps => Behavior::Healthy,
+            behavior => behavior,
         };
-        if mood != Mood::Well && book.turned_away.is_none() {
+        if behavior != Behavior::Healthy && records.first_rejection.is_none() {
             #[expect(clippy::disallowed_methods, reason = "for a measurement")]
             let now = Instant::now();
-            book.turned_away = Some(now);
+            records.first_rejection = Some(now);
         }
-        mood
+        behavior
     }
 
-    fn take(&self) {
-        let mut book = self.0.book();
-        *book.taken.entry(self.1.clone()).or_default() += 1;
-        book.calls.taken += 1;
+    fn accept(&self) {
+        let mut records = self.0.records();
+        *records.accepted.entry(self.1.clone()).or_default() += 1;
+        records.calls.accepted += 1;
     }
 
-    fn refuse(&self) {
-        *self.0.book().refused.entry(self.1.clone()).or_default() += 1;
+    fn reject(&self) {
+        *self.0.records().rejected.entry(self.1.clone()).or_default() += 1;
     }
 }
 
-impl Drop for InFlight {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        let mut book = self.0.book();
-        if let Some(at) = book.under_way.iter().position(|id| *id == self.1) {
-            book.under_way.swap_remove(at);
+        let mut records = self.0.records();
+        if let Some(at) = records.in_flight.iter().position(|id| *id == self.1) {
+            records.in_flight.swap_remove(at);
         }
     }
 }
 
-async fn answer(request: Request<Incoming>, state: Arc<State>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn handle(request: Request<Incoming>, state: Arc<State>) -> Result<Response<Full<Bytes>>, Infallible> {
     let header =
         |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let attempt = header("hub-attempt").and_then(|number| number.parse().ok()).unwrap_or_default();
-    let in_flight = header("idempotency-key").map(|id| InFlight::new(&state, id, attempt));
+    let in_flight = header("idempotency-key").map(|id| InFlightGuard::new(&state, id, attempt));
     if in_flight.is_none() {
-        state.book().checks += 1;
+        state.records().checks += 1;
     }
     let is_poison = header("ce-type").is_some_and(|kind| kind == POISON);
-    let mood = in_flight.as_ref().map_or(Mood::Well, |call| call.mood(is_poison));
-    let mut changes = state.mood.subscribe();
+    let behavior = in_flight.as_ref().map_or(Behavior::Healthy, |call| call.behavior(is_poison));
+    let mut changes = state.behavior.subscribe();
     let _ = request.into_body().collect().await;
     tokio::time::sleep(Duration::from_millis(state.delay.load(Ordering::Relaxed))).await;
-    match mood {
-        Mood::Well | Mood::Flaps => {}
-        Mood::Refuses(status, retry_after) => {
-            in_flight.as_ref().into_iter().for_each(InFlight::refuse);
-            return Ok(refusal(status, retry_after));
+    match behavior {
+        Behavior::Healthy | Behavior::Flaps => {}
+        Behavior::Rejects(status, retry_after) => {
+            in_flight.as_ref().into_iter().for_each(InFlightGuard::reject);
+            return Ok(rejection(status, retry_after));
         }
-        Mood::Hangs => std::future::pending().await,
-        Mood::Holds => drop(changes.wait_for(|mood| *mood != Mood::Holds).await),
+        Behavior::Hangs => std::future::pending().await,
+        Behavior::Holds => drop(changes.wait_for(|behavior| *behavior != Behavior::Holds).await),
     }
-    in_flight.as_ref().into_iter().for_each(InFlight::take);
+    in_flight.as_ref().into_iter().for_each(InFlightGuard::accept);
     drop(in_flight);
     Ok(Response::new(Full::default()))
 }
 
-fn refusal(status: u16, retry_after: Option<u64>) -> Response<Full<Bytes>> {
+fn rejection(status: u16, retry_after: Option<u64>) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::default());
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     if let Some(seconds) = retry_after {

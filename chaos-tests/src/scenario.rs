@@ -2,8 +2,8 @@
 
 use anyhow::Context;
 
-use crate::folder::{Folder, Share};
 use crate::sizes;
+use crate::test_dir::{LockMode, TestDir};
 
 /// Runs a test in its own folder, with the machine to itself.
 ///
@@ -11,31 +11,31 @@ use crate::sizes;
 /// The test fails, or takes too long.
 pub fn run<F>(name: &str, test: F) -> anyhow::Result<()>
 where
-    F: AsyncFnOnce(&Folder) -> anyhow::Result<()>,
+    F: AsyncFnOnce(&TestDir) -> anyhow::Result<()>,
 {
-    run_in(Folder::new(name, Share::All)?, name, test)
+    run_in(TestDir::new(name, LockMode::All)?, name, test)
 }
 
 /// The same, but in a short run alongside other tests that mostly wait. `.ci/nextest.toml` lists them, too.
 ///
 /// # Errors
 /// The test fails, or takes too long.
-pub fn run_beside<F>(name: &str, test: F) -> anyhow::Result<()>
+pub fn run_concurrently<F>(name: &str, test: F) -> anyhow::Result<()>
 where
-    F: AsyncFnOnce(&Folder) -> anyhow::Result<()>,
+    F: AsyncFnOnce(&TestDir) -> anyhow::Result<()>,
 {
-    let share = if sizes::of_this_run().heavy { Share::All } else { Share::Some };
-    run_in(Folder::new(name, share)?, name, test)
+    let share = if sizes::current().heavy { LockMode::All } else { LockMode::Some };
+    run_in(TestDir::new(name, share)?, name, test)
 }
 
-fn run_in<F>(folder: Folder, name: &str, test: F) -> anyhow::Result<()>
+fn run_in<F>(dir: TestDir, name: &str, test: F) -> anyhow::Result<()>
 where
-    F: AsyncFnOnce(&Folder) -> anyhow::Result<()>,
+    F: AsyncFnOnce(&TestDir) -> anyhow::Result<()>,
 {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let limit = sizes::of_this_run().limit;
-    let limited = async { tokio::time::timeout(limit, test(&folder)).await };
+    let limit = sizes::current().limit;
+    let limited = async { tokio::time::timeout(limit, test(&dir)).await };
     runtime.block_on(limited).with_context(|| format!("{name} took more than {limit:?}"))??;
-    folder.pass();
+    dir.pass();
     Ok(())
 }

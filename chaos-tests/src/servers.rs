@@ -1,13 +1,13 @@
 //! The servers that store a cluster's messages.
 
 use anyhow::Context;
-use hub_test_servers::{Kind, Place, Server};
+use hub_test_servers::{Kind, Namespace, Server};
 
 use crate::sizes;
 
 /// Which servers to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mix {
+pub enum ServerSet {
     /// PostgreSQL as the store and the queue.
     Postgres,
     /// PostgreSQL as the store, RabbitMQ as the queue, Redis as the cache.
@@ -28,15 +28,15 @@ impl Servers {
     ///
     /// # Errors
     /// There is no Docker engine or no image, or a server does not start.
-    pub async fn launch(mix: Mix) -> anyhow::Result<Self> {
+    pub async fn launch(server_set: ServerSet) -> anyhow::Result<Self> {
         let launch = async |kind, wanted| match wanted {
             true => Server::launch(kind).await.map(Some),
             false => Ok(None),
         };
         let (postgres, rabbitmq, redis) = tokio::try_join!(
             Server::launch(Kind::Postgres),
-            launch(Kind::RabbitMq, mix == Mix::Everything),
-            launch(Kind::Redis, mix == Mix::Everything)
+            launch(Kind::RabbitMq, server_set == ServerSet::Everything),
+            launch(Kind::Redis, server_set == ServerSet::Everything)
         )?;
         Ok(Self { postgres, rabbitmq, redis })
     }
@@ -82,7 +82,7 @@ impl Servers {
     ///
     /// # Errors
     /// It does not answer.
-    pub async fn redis_run(&self) -> anyhow::Result<String> {
+    pub async fn redis_run_id(&self) -> anyhow::Result<String> {
         let info = self.redis()?.redis(&["INFO", "server"]).await?;
         let run = info.lines().find_map(|line| line.trim().strip_prefix("run_id:"));
         Ok(run.context("INFO names no run")?.to_owned())
@@ -95,7 +95,7 @@ pub enum Backends {
     /// In their own containers.
     Own(Box<Servers>),
     /// Places on the servers that all tests share: the store, and the environment variables with which a node uses all of them.
-    Shared(Place, Vec<(&'static str, String)>),
+    Shared(Namespace, Vec<(&'static str, String)>),
 }
 
 impl Backends {
@@ -103,15 +103,15 @@ impl Backends {
     ///
     /// # Errors
     /// As [`Servers::launch`].
-    pub async fn find(mix: Mix) -> anyhow::Result<Self> {
-        if sizes::of_this_run().own_servers {
-            return Ok(Self::Own(Box::new(Box::pin(Servers::launch(mix)).await?)));
+    pub async fn find(server_set: ServerSet) -> anyhow::Result<Self> {
+        if sizes::current().own_servers {
+            return Ok(Self::Own(Box::new(Box::pin(Servers::launch(server_set)).await?)));
         }
-        let postgres = Place::on_shared(Kind::Postgres).await?;
+        let postgres = Namespace::on_shared(Kind::Postgres).await?;
         let mut names = vec![("DATABASE_URL", postgres.url().to_owned())];
-        if mix == Mix::Everything {
-            let rabbitmq = Place::on_shared(Kind::RabbitMq).await?;
-            let redis = Place::on_shared(Kind::Redis).await?;
+        if server_set == ServerSet::Everything {
+            let rabbitmq = Namespace::on_shared(Kind::RabbitMq).await?;
+            let redis = Namespace::on_shared(Kind::Redis).await?;
             names.push(("RABBITMQ_URL", rabbitmq.url().to_owned()));
             names.push(("REDIS_URL", redis.url().to_owned()));
         }

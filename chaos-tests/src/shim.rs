@@ -40,7 +40,7 @@ impl Fault {
 }
 
 /// The file that names the unreachable port.
-const CUT_WAY: &str = "cut-way";
+const BLOCKED_PORT_FILE: &str = "cut-way";
 
 /// The environment variable for how many milliseconds the wall clock of a process is ahead.
 pub const CLOCK_AHEAD: &str = "WALL_CLOCK_AHEAD_MS";
@@ -50,7 +50,7 @@ const SOURCES: [&str; 3] =
     [include_str!("../shim/powercut.c"), include_str!("../shim/clock.c"), include_str!("../shim/way.c")];
 
 /// The compiler's options.
-const OPTIONS: [&str; 6] = ["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Werror"];
+const CC_FLAGS: [&str; 6] = ["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Werror"];
 
 /// The shim, for the test with this folder. The first test compiles it, and leaves it beside its folder for all others.
 ///
@@ -58,7 +58,7 @@ const OPTIONS: [&str; 6] = ["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Wer
 /// No C compiler, or it refuses the source.
 pub fn compile(folder: &Path) -> anyhow::Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
-    (SOURCES, OPTIONS).hash(&mut hasher);
+    (SOURCES, CC_FLAGS).hash(&mut hasher);
     let shared = folder.with_file_name(format!("powercut-{:016x}.so", hasher.finish()));
     if shared.is_file() {
         return Ok(shared);
@@ -68,7 +68,7 @@ pub fn compile(folder: &Path) -> anyhow::Result<PathBuf> {
     let way = concat!(env!("CARGO_MANIFEST_DIR"), "/shim/way.c");
     let library = folder.join("powercut.so");
     let output = Command::new("cc")
-        .args(OPTIONS)
+        .args(CC_FLAGS)
         .arg("-o")
         .arg(&library)
         .args([disk, clock, way, "-ldl"])
@@ -144,9 +144,9 @@ impl Disk {
     ///
     /// # Errors
     /// The switch cannot be written.
-    pub fn cut_way(&self, port: u16) -> anyhow::Result<()> {
+    pub fn block_port(&self, port: u16) -> anyhow::Result<()> {
         let new = self.home.join("cut-way");
-        let place = self.faults().join(CUT_WAY);
+        let place = self.faults().join(BLOCKED_PORT_FILE);
         fs::write(&new, port.to_string())?;
         Ok(fs::rename(new, place)?)
     }
@@ -155,15 +155,15 @@ impl Disk {
     ///
     /// # Errors
     /// No port was unreachable.
-    pub fn mend_way(&self) -> anyhow::Result<()> {
-        Ok(fs::remove_file(self.faults().join(CUT_WAY))?)
+    pub fn unblock_port(&self) -> anyhow::Result<()> {
+        Ok(fs::remove_file(self.faults().join(BLOCKED_PORT_FILE))?)
     }
 
     /// Ends a fault.
     ///
     /// # Errors
     /// It was not started.
-    pub fn end(&self, fault: Fault) -> anyhow::Result<()> {
+    pub fn clear_fault(&self, fault: Fault) -> anyhow::Result<()> {
         fs::remove_file(self.faults().join(fault.file()))?;
         Ok(())
     }

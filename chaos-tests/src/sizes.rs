@@ -28,7 +28,7 @@ pub struct Sizes {
     /// How often in a row one node loses its folder.
     pub in_a_row: usize,
     /// How long a server is frozen.
-    pub standstill: Duration,
+    pub freeze_duration: Duration,
     /// Senders that are active while faults occur.
     pub senders: usize,
     /// How long each sender pauses before a message.
@@ -38,7 +38,7 @@ pub struct Sizes {
     /// The same, while a heavy load proves nothing: the test waits for something else.
     pub idle_pace: Duration,
     /// How long a sender pauses before it repeats a request.
-    pub again: Duration,
+    pub retry_backoff: Duration,
     /// How long a stopping node still takes requests (`node.drain_delay`).
     pub drain_delay: &'static str,
     /// The Raft profile, as a setting, for tests that are not about elections. Rare heartbeats leave the processors to others.
@@ -89,12 +89,12 @@ const SHORT: Sizes = Sizes {
     power_cuts: 10,
     rounds: 1,
     in_a_row: 2,
-    standstill: Duration::from_secs(10),
+    freeze_duration: Duration::from_secs(10),
     senders: 12,
     pace: Duration::from_millis(200),
     calm_pace: Duration::from_millis(400),
     idle_pace: Duration::from_secs(3),
-    again: Duration::from_millis(200),
+    retry_backoff: Duration::from_millis(200),
     drain_delay: "0s",
     calm_profile: "raft.profile=wan",
     between: 40,
@@ -127,12 +127,12 @@ const LONG: Sizes = Sizes {
     power_cuts: 200,
     rounds: 8,
     in_a_row: 5,
-    standstill: Duration::from_secs(30),
+    freeze_duration: Duration::from_secs(30),
     senders: 64,
     pace: Duration::from_millis(100),
     calm_pace: Duration::from_millis(100),
     idle_pace: Duration::ZERO,
-    again: Duration::from_millis(50),
+    retry_backoff: Duration::from_millis(50),
     drain_delay: "1s",
     calm_profile: "raft.profile=default",
     between: 5_000,
@@ -154,6 +154,6 @@ const LONG: Sizes = Sizes {
 };
 
 /// The sizes for this run.
-pub fn of_this_run() -> &'static Sizes {
+pub fn current() -> &'static Sizes {
     if std::env::var("HUB_LONG").is_ok_and(|long| long == "1") { &LONG } else { &SHORT }
 }

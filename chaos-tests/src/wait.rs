@@ -6,10 +6,10 @@ use anyhow::Context;
 
 /// The least and the longest pause between two checks. In between, a pause is as long as the check before it took, and longer
 /// after a slow check: that one started a process in a container, and must not take the processors from what it waits for.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+const POLL_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// A check that takes this long is slow. The pause after it is three times as long as the check.
-const SLOW: Duration = Duration::from_millis(100);
+const SLOW_CHECK: Duration = Duration::from_millis(100);
 
 /// Repeats a check until it returns a value. An error counts as "not yet"; the last one is reported.
 ///
@@ -18,21 +18,21 @@ const SLOW: Duration = Duration::from_millis(100);
 pub async fn until<T>(
     what: &str,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
+    mut check: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
 ) -> anyhow::Result<T> {
     let mut last = None;
     let looking = async {
         loop {
             #[expect(clippy::disallowed_methods, reason = "the pause follows real time")]
             let began = Instant::now();
-            match look().await {
+            match check().await {
                 Ok(Some(seen)) => return seen,
                 Ok(None) => last = None,
                 Err(error) => last = Some(error),
             }
             let took = began.elapsed();
-            let pause = if took < SLOW { took } else { took * 3 };
-            tokio::time::sleep(pause.clamp(PAUSE.0, PAUSE.1)).await;
+            let pause = if took < SLOW_CHECK { took } else { took * 3 };
+            tokio::time::sleep(pause.clamp(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1)).await;
         }
     };
     match tokio::time::timeout(limit, looking).await {

@@ -7,25 +7,25 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
-use hub_chaos_tests::folder::{Folder, Share};
 use hub_chaos_tests::power::{self, Unsynced};
 use hub_chaos_tests::program;
 use hub_chaos_tests::shim::{self, Disk, Fault};
+use hub_chaos_tests::test_dir::{LockMode, TestDir};
 
 const EIO: &str = "5";
 const ENOSPC: &str = "28";
 
-struct Bench {
-    folder: Folder,
+struct Fixture {
+    folder: TestDir,
     disk: Disk,
 }
 
-impl Bench {
+impl Fixture {
     fn new(name: &str) -> anyhow::Result<Self> {
-        let folder = Folder::new(name, Share::Some)?;
-        let library = shim::compile(folder.path())?;
-        let disk = Disk::new(&library, folder.path())?;
-        Ok(Self { folder, disk })
+        let dir = TestDir::new(name, LockMode::Some)?;
+        let library = shim::compile(dir.path())?;
+        let disk = Disk::new(&library, dir.path())?;
+        Ok(Self { folder: dir, disk })
     }
 
     /// Runs the steps in one process, in the disk's root, and then kills it. Returns the answers.
@@ -38,19 +38,19 @@ impl Bench {
             .spawn()?;
         let mut input = process.stdin.take().context("piped")?;
         let mut output = BufReader::new(process.stdout.take().context("piped")?).lines();
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for step in steps {
             writeln!(input, "{step}")?;
-            answers.push(output.next().context("the process died")??);
+            responses.push(output.next().context("the process died")??);
         }
         process.kill()?;
         process.wait()?;
-        Ok(answers)
+        Ok(responses)
     }
 
-    fn run_well(&self, steps: &[&str]) -> anyhow::Result<()> {
-        let answers = self.run(steps)?;
-        let failed: Vec<_> = steps.iter().zip(&answers).filter(|(_, answer)| *answer != "ok").collect();
+    fn run_ok(&self, steps: &[&str]) -> anyhow::Result<()> {
+        let responses = self.run(steps)?;
+        let failed: Vec<_> = steps.iter().zip(&responses).filter(|(_, response)| *response != "ok").collect();
         anyhow::ensure!(failed.is_empty(), "{failed:?}");
         Ok(())
     }
@@ -58,9 +58,9 @@ impl Bench {
     fn files(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let mut found = BTreeMap::new();
         let mut open = vec![PathBuf::new()];
-        while let Some(folder) = open.pop() {
-            for entry in fs::read_dir(self.disk.root().join(&folder))? {
-                let name = folder.join(entry?.file_name());
+        while let Some(dir) = open.pop() {
+            for entry in fs::read_dir(self.disk.root().join(&dir))? {
+                let name = dir.join(entry?.file_name());
                 let path = self.disk.root().join(&name);
                 if path.is_dir() {
                     found.insert(format!("{}/", name.display()), String::new());
@@ -91,8 +91,8 @@ fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 
 #[test]
 fn synced_bytes_survive_and_others_vanish() -> anyhow::Result<()> {
-    let bench = Bench::new("shim-bytes")?;
-    bench.run_well(&[
+    let fixture = Fixture::new("shim-bytes")?;
+    fixture.run_ok(&[
         "write a one",
         "sync a",
         "append a -two",
@@ -129,7 +129,7 @@ fn synced_bytes_survive_and_others_vanish() -> anyhow::Result<()> {
     ])?;
     let zeros = "\0".repeat(8);
     assert_eq!(
-        bench.left_after_cut()?,
+        fixture.left_after_cut()?,
         map(&[
             ("a", "one-two"),
             ("b", "syXXed"),
@@ -142,13 +142,13 @@ fn synced_bytes_survive_and_others_vanish() -> anyhow::Result<()> {
             ("i", &zeros),
         ])
     );
-    bench.pass()
+    fixture.pass()
 }
 
 #[test]
 fn names_wait_for_their_folder() -> anyhow::Result<()> {
-    let bench = Bench::new("shim-names")?;
-    bench.run_well(&[
+    let fixture = Fixture::new("shim-names")?;
+    fixture.run_ok(&[
         "write pointer old",
         "sync pointer",
         "write gone here",
@@ -160,9 +160,9 @@ fn names_wait_for_their_folder() -> anyhow::Result<()> {
         "sync pointer.new",
         "rename pointer.new pointer",
     ])?;
-    assert_eq!(bench.left_after_cut()?, map(&[("pointer", "old"), ("gone", "here"), ("inner/", "")]));
+    assert_eq!(fixture.left_after_cut()?, map(&[("pointer", "old"), ("gone", "here"), ("inner/", "")]));
 
-    bench.run_well(&[
+    fixture.run_ok(&[
         "write pointer.new new",
         "sync pointer.new",
         "rename pointer.new pointer",
@@ -180,23 +180,23 @@ fn names_wait_for_their_folder() -> anyhow::Result<()> {
         "sync lost",
     ])?;
     assert_eq!(
-        bench.left_after_cut()?,
+        fixture.left_after_cut()?,
         map(&[("pointer", "new"), ("inner/", ""), ("inner/x", "text"), ("inner/y", "text")])
     );
 
     // A renamed folder takes its files along; a removed name comes back when its folder was not synced.
-    bench.run_well(&["rename inner moved", "sync .", "remove moved/x", "link moved/y moved/w"])?;
+    fixture.run_ok(&["rename inner moved", "sync .", "remove moved/x", "link moved/y moved/w"])?;
     assert_eq!(
-        bench.left_after_cut()?,
+        fixture.left_after_cut()?,
         map(&[("pointer", "new"), ("moved/", ""), ("moved/x", "text"), ("moved/y", "text")])
     );
-    bench.pass()
+    fixture.pass()
 }
 
 #[test]
 fn a_killed_process_loses_nothing_and_its_unsynced_bytes_stay_unsynced() -> anyhow::Result<()> {
-    let bench = Bench::new("shim-restart")?;
-    bench.run_well(&[
+    let fixture = Fixture::new("shim-restart")?;
+    fixture.run_ok(&[
         "write a synced",
         "sync a",
         "write b synced",
@@ -205,21 +205,21 @@ fn a_killed_process_loses_nothing_and_its_unsynced_bytes_stay_unsynced() -> anyh
         "append a -1",
         "append b -1",
     ])?;
-    assert_eq!(bench.files()?, map(&[("a", "synced-1"), ("b", "synced-1")]));
-    bench.run_well(&["append a -2", "sync a", "append b -2"])?;
-    assert_eq!(bench.left_after_cut()?, map(&[("a", "synced-1-2"), ("b", "synced")]));
-    bench.pass()
+    assert_eq!(fixture.files()?, map(&[("a", "synced-1"), ("b", "synced-1")]));
+    fixture.run_ok(&["append a -2", "sync a", "append b -2"])?;
+    assert_eq!(fixture.left_after_cut()?, map(&[("a", "synced-1-2"), ("b", "synced")]));
+    fixture.pass()
 }
 
 #[test]
 fn inode_numbers_may_be_used_again() -> anyhow::Result<()> {
-    let bench = Bench::new("shim-inodes")?;
-    bench.run_well(&["write a first", "sync a", "sync .", "remove a", "sync ."])?;
+    let fixture = Fixture::new("shim-inodes")?;
+    fixture.run_ok(&["write a first", "sync a", "sync .", "remove a", "sync ."])?;
     for round in 0..20 {
         let write = format!("write b{round} x");
         let sync = format!("sync b{round}");
         let remove = format!("remove b{round}");
-        bench.run_well(&[
+        fixture.run_ok(&[
             &write,
             &sync,
             "sync .",
@@ -230,9 +230,9 @@ fn inode_numbers_may_be_used_again() -> anyhow::Result<()> {
             "remove c",
         ])?;
     }
-    bench.run_well(&["write c never-synced", "sync ."])?;
-    assert_eq!(bench.left_after_cut()?, map(&[("c", "")]));
-    bench.pass()
+    fixture.run_ok(&["write c never-synced", "sync ."])?;
+    assert_eq!(fixture.left_after_cut()?, map(&[("c", "")]));
+    fixture.pass()
 }
 
 #[test]
@@ -241,16 +241,16 @@ fn some_unsynced_sectors_may_survive() -> anyhow::Result<()> {
     let new = "n".repeat(8192);
     let mut seen = Vec::new();
     for seed in 1..=4 {
-        let bench = Bench::new("shim-torn")?;
+        let fixture = Fixture::new("shim-torn")?;
         let patch = format!("patch a 0 {new}");
         let write = format!("write a {old}");
-        bench.run_well(&[&write, "sync a", "sync .", &patch])?;
-        let loss = power::cut(&bench.disk, Unsynced::Torn { seed })?;
-        let left = bench.files()?.remove("a").context("a is synced by name")?;
+        fixture.run_ok(&[&write, "sync a", "sync .", &patch])?;
+        let loss = power::cut(&fixture.disk, Unsynced::Torn { seed })?;
+        let left = fixture.files()?.remove("a").context("a is synced by name")?;
         assert_eq!(left.len(), 8192);
         assert_eq!(loss.sectors, left.matches('o').count() / 512);
         seen.push(left);
-        bench.pass()?;
+        fixture.pass()?;
     }
     assert!(seen.iter().any(|left| left.contains('o') && left.contains('n')), "no seed tore the file");
     Ok(())
@@ -258,40 +258,40 @@ fn some_unsynced_sectors_may_survive() -> anyhow::Result<()> {
 
 #[test]
 fn faults_arrive_and_end() -> anyhow::Result<()> {
-    let bench = Bench::new("shim-faults")?;
-    bench.run_well(&["write a synced", "sync a", "sync ."])?;
-    bench.disk.start(Fault::EioOnSync)?;
-    assert_eq!(bench.run(&["append a -1", "sync a", "sync-data a", "sync ."])?, ["ok", EIO, EIO, EIO]);
-    bench.disk.end(Fault::EioOnSync)?;
-    bench.disk.start(Fault::NoSpace)?;
+    let fixture = Fixture::new("shim-faults")?;
+    fixture.run_ok(&["write a synced", "sync a", "sync ."])?;
+    fixture.disk.start(Fault::EioOnSync)?;
+    assert_eq!(fixture.run(&["append a -1", "sync a", "sync-data a", "sync ."])?, ["ok", EIO, EIO, EIO]);
+    fixture.disk.clear_fault(Fault::EioOnSync)?;
+    fixture.disk.start(Fault::NoSpace)?;
     assert_eq!(
-        bench.run(&["append a -2", "patch a 0 x", "gather a x y", "sync a"])?,
+        fixture.run(&["append a -2", "patch a 0 x", "gather a x y", "sync a"])?,
         [ENOSPC, ENOSPC, ENOSPC, "ok"]
     );
-    bench.disk.end(Fault::NoSpace)?;
-    bench.disk.start(Fault::EioOnDatabase)?;
+    fixture.disk.clear_fault(Fault::NoSpace)?;
+    fixture.disk.start(Fault::EioOnDatabase)?;
     assert_eq!(
-        bench.run(&["write a.db old", "patch a.db 0 x", "write a.db-wal old", "patch a.db-wal 0 x"])?,
+        fixture.run(&["write a.db old", "patch a.db 0 x", "write a.db-wal old", "patch a.db-wal 0 x"])?,
         ["ok", EIO, "ok", "ok"]
     );
-    bench.run_well(&["remove a.db", "remove a.db-wal"])?;
-    bench.disk.end(Fault::EioOnDatabase)?;
-    bench.disk.start(Fault::IgnoreSync)?;
-    bench.run_well(&["append a -3", "sync a", "write b new", "sync b", "sync ."])?;
-    assert_eq!(bench.files()?, map(&[("a", "synced-1-3"), ("b", "new")]));
-    assert_eq!(bench.left_after_cut()?, map(&[("a", "synced-1")]));
-    bench.pass()
+    fixture.run_ok(&["remove a.db", "remove a.db-wal"])?;
+    fixture.disk.clear_fault(Fault::EioOnDatabase)?;
+    fixture.disk.start(Fault::IgnoreSync)?;
+    fixture.run_ok(&["append a -3", "sync a", "write b new", "sync b", "sync ."])?;
+    assert_eq!(fixture.files()?, map(&[("a", "synced-1-3"), ("b", "new")]));
+    assert_eq!(fixture.left_after_cut()?, map(&[("a", "synced-1")]));
+    fixture.pass()
 }
 
 #[test]
 fn files_outside_the_root_are_left_alone() -> anyhow::Result<()> {
-    let bench = Bench::new("shim-outside")?;
-    bench.disk.start(Fault::NoSpace)?;
-    bench.disk.start(Fault::EioOnSync)?;
-    let outside = bench.disk.root().with_file_name("outside");
+    let fixture = Fixture::new("shim-outside")?;
+    fixture.disk.start(Fault::NoSpace)?;
+    fixture.disk.start(Fault::EioOnSync)?;
+    let outside = fixture.disk.root().with_file_name("outside");
     let write = format!("write {} x", outside.display());
     let sync = format!("sync {}", outside.display());
-    bench.run_well(&[&write, &sync])?;
+    fixture.run_ok(&[&write, &sync])?;
     assert!(Path::new(&outside).exists());
-    bench.pass()
+    fixture.pass()
 }

@@ -1,6 +1,6 @@
 //! A participant of distributed transactions in about a page: a bank, whose accounts a transaction changes.
 //!
-//! The table `branch` and the three functions `prepare`, `settle` and `ask_back` are all that the contract requires of a
+//! The table `branch` and the three functions `prepare`, `settle` and `resolve_in_doubt` are all that the contract requires of a
 //! participant; the accounts stand for your own work. `message-hub participant check URL` tests everything.
 //!
 //! ```text
@@ -48,7 +48,7 @@ const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS account (name TEXT PRIMARY KEY, balance BIGINT NOT NULL);";
 
 /// Rows of branches that ended are kept for eight days, longer than any call can be late.
-const KEPT_S: i64 = 8 * 86_400;
+const RETENTION_S: i64 = 8 * 86_400;
 
 #[derive(Parser)]
 struct Args {
@@ -88,7 +88,7 @@ struct Branch {
 }
 
 #[derive(Deserialize)]
-struct Order {
+struct PrepareRequest {
     metadata: BTreeMap<String, Value>,
     own_metadata: Option<Value>,
 }
@@ -99,13 +99,13 @@ struct Work {
     amount: i64,
 }
 
-type Answer = (StatusCode, Json<Value>);
+type Reply = (StatusCode, Json<Value>);
 
-fn said(state: &str) -> Answer {
+fn state_reply(state: &str) -> Reply {
     (StatusCode::OK, Json(json!({ "state": state })))
 }
 
-fn refused(reason: &str) -> Answer {
+fn rejection(reason: &str) -> Reply {
     (StatusCode::CONFLICT, Json(json!({ "reason": reason })))
 }
 
@@ -121,7 +121,7 @@ fn now() -> i64 {
 }
 
 /// The state of a branch, and whether a caller of a later epoch has asked before. If so, this caller is outdated.
-async fn look(db: &mut AnyConnection, branch: &Branch) -> sqlx::Result<Option<(String, bool)>> {
+async fn read_branch(db: &mut AnyConnection, branch: &Branch) -> sqlx::Result<Option<(String, bool)>> {
     let sql = "UPDATE branch SET epoch = CASE WHEN epoch > $3 THEN epoch ELSE $3 END \
                WHERE tx_id = $1 AND branch_id = $2 RETURNING state, epoch";
     let query = sqlx::query_as(sql).bind(&branch.transaction).bind(&branch.id).bind(branch.epoch);
@@ -148,15 +148,15 @@ async fn insert(db: &mut AnyConnection, branch: &Branch, state: &str, work: &Wor
 async fn prepare(
     State(bank): State<Bank>,
     branch: Branch,
-    Json(order): Json<Order>,
-) -> Result<Answer, Broken> {
+    Json(request): Json<PrepareRequest>,
+) -> Result<Reply, DatabaseError> {
     let mut db = bank.database.begin().await?;
-    let answer = match look(&mut db, &branch).await? {
-        Some((_, true)) => refused("stale_epoch"),
+    let answer = match read_branch(&mut db, &branch).await? {
+        Some((_, true)) => rejection("stale_epoch"),
         // The abort arrived before this call. If the work were reserved now, it would never be released.
-        Some((state, _)) if state == "aborted" => refused("it was rolled back"),
-        Some(_) => said("prepared"),
-        None => vote(&mut db, &branch, &order).await?,
+        Some((state, _)) if state == "aborted" => rejection("it was rolled back"),
+        Some(_) => state_reply("prepared"),
+        None => vote(&mut db, &branch, &request).await?,
     };
     db.commit().await?;
     Ok(answer)
@@ -164,26 +164,26 @@ async fn prepare(
 
 /// Reserves the branch's part: money that leaves an account is gone from now on. A no also leaves a row, so that a repeat gets
 /// the same answer.
-async fn vote(db: &mut AnyConnection, branch: &Branch, order: &Order) -> sqlx::Result<Answer> {
-    let named = order.own_metadata.as_ref().or_else(|| order.metadata.get(&branch.id)).cloned();
+async fn vote(db: &mut AnyConnection, branch: &Branch, request: &PrepareRequest) -> sqlx::Result<Reply> {
+    let named = request.own_metadata.as_ref().or_else(|| request.metadata.get(&branch.id)).cloned();
     let Ok(work) = named.map_or_else(|| Ok(Work::default()), serde_json::from_value::<Work>) else {
         insert(db, branch, "aborted", &Work::default()).await?;
-        return Ok(refused("the metadata names no work"));
+        return Ok(rejection("the metadata names no work"));
     };
     let taken = work.amount.min(0);
     let sql = "UPDATE account SET balance = balance + $1 WHERE name = $2 AND balance + $1 >= 0";
     let reserved = sqlx::query(sql).bind(taken).bind(&work.account).execute(&mut *db).await?.rows_affected();
     let can = work.account.is_none() || reserved == 1;
     insert(db, branch, if can { "prepared" } else { "aborted" }, &work).await?;
-    Ok(if can { said("prepared") } else { refused("no such account, or not enough money") })
+    Ok(if can { state_reply("prepared") } else { rejection("no such account, or not enough money") })
 }
 
 /// Phase 2, by the hub's call or by its answer to a question.
-async fn settle(bank: &Bank, branch: &Branch, outcome: &str) -> Result<Response, Broken> {
+async fn settle(bank: &Bank, branch: &Branch, outcome: &str) -> Result<Response, DatabaseError> {
     let mut db = bank.database.begin().await?;
-    let answer = match look(&mut db, branch).await? {
-        Some((_, true)) => refused("stale_epoch").into_response(),
-        Some((state, _)) if state == outcome => said(outcome).into_response(),
+    let answer = match read_branch(&mut db, branch).await? {
+        Some((_, true)) => rejection("stale_epoch").into_response(),
+        Some((state, _)) if state == outcome => state_reply(outcome).into_response(),
         Some((state, _)) if state == "prepared" => {
             let sql = "UPDATE branch SET state = $3, deadline = CASE WHEN deadline > $4 THEN deadline ELSE $4 END \
                        WHERE tx_id = $1 AND branch_id = $2 RETURNING account, amount";
@@ -194,13 +194,13 @@ async fn settle(bank: &Bank, branch: &Branch, outcome: &str) -> Result<Response,
             let arrives = if outcome == "committed" { amount.max(0) } else { amount.min(0).saturating_neg() };
             let sql = "UPDATE account SET balance = balance + $1 WHERE name = $2";
             sqlx::query(sql).bind(arrives).bind(account).execute(&mut *db).await?;
-            said(outcome).into_response()
+            state_reply(outcome).into_response()
         }
-        Some((state, _)) => refused(&format!("it was {state} before")).into_response(),
+        Some((state, _)) => rejection(&format!("it was {state} before")).into_response(),
         // The row stays, so that a prepare that comes late finds it.
         None if outcome == "aborted" => {
             insert(&mut db, branch, outcome, &Work::default()).await?;
-            said(outcome).into_response()
+            state_reply(outcome).into_response()
         }
         None => UNKNOWN.into_response(),
     };
@@ -208,15 +208,15 @@ async fn settle(bank: &Bank, branch: &Branch, outcome: &str) -> Result<Response,
     Ok(answer)
 }
 
-async fn status(State(bank): State<Bank>, branch: Branch) -> Result<Response, Broken> {
+async fn status(State(bank): State<Bank>, branch: Branch) -> Result<Response, DatabaseError> {
     let sql = "SELECT state FROM branch WHERE tx_id = $1 AND branch_id = $2";
     let query = sqlx::query_scalar(sql).bind(branch.transaction).bind(branch.id);
     let state: Option<String> = query.fetch_optional(&bank.database).await?;
-    Ok(state.map_or_else(|| UNKNOWN.into_response(), |state| said(&state).into_response()))
+    Ok(state.map_or_else(|| UNKNOWN.into_response(), |state| state_reply(&state).into_response()))
 }
 
 /// A participant that voted yes never decides alone. After the deadline it asks for the decision, for as long as it takes.
-async fn ask_back(bank: &Bank) -> anyhow::Result<()> {
+async fn resolve_in_doubt(bank: &Bank) -> anyhow::Result<()> {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let sql = "SELECT tx_id, branch_id, epoch FROM branch WHERE state = 'prepared' AND deadline < $1";
@@ -239,12 +239,12 @@ async fn ask_back(bank: &Bank) -> anyhow::Result<()> {
             }
         }
         let sql = "DELETE FROM branch WHERE state <> 'prepared' AND deadline < $1";
-        sqlx::query(sql).bind(now() - KEPT_S).execute(&bank.database).await?;
+        sqlx::query(sql).bind(now() - RETENTION_S).execute(&bank.database).await?;
     }
 }
 
 /// All accounts and branches, for people and tests.
-async fn books(State(bank): State<Bank>) -> Result<Json<Value>, Broken> {
+async fn list_accounts(State(bank): State<Bank>) -> Result<Json<Value>, DatabaseError> {
     let mut db = bank.database.begin().await?;
     let accounts: Vec<(String, i64)> =
         sqlx::query_as("SELECT name, balance FROM account").fetch_all(&mut *db).await?;
@@ -255,7 +255,7 @@ async fn books(State(bank): State<Bank>) -> Result<Json<Value>, Broken> {
 }
 
 /// Fails on purpose, as a network does: the caller cannot tell whether the work was done.
-async fn fail(State(bank): State<Bank>, request: Request, next: Next) -> Response {
+async fn inject_faults(State(bank): State<Bank>, request: Request, next: Next) -> Response {
     let mut chance = [0; 2];
     let thrown = aws_lc_rs::rand::fill(&mut chance).is_ok();
     let [fails, before] = chance;
@@ -305,15 +305,15 @@ async fn main() -> anyhow::Result<()> {
         .route("/transactions/commit", post(commit))
         .route("/transactions/abort", post(abort))
         .route("/transactions/status", get(status))
-        .route_layer(from_fn_with_state(bank.clone(), fail))
-        .route("/books", get(books))
+        .route_layer(from_fn_with_state(bank.clone(), inject_faults))
+        .route("/books", get(list_accounts))
         .route("/health", get(|| async { "ok" }))
         .with_state(bank.clone());
     let listener = tokio::net::TcpListener::bind(args.listen).await?;
     writeln!(std::io::stdout(), "http://{}", listener.local_addr()?)?;
     tokio::select! {
         served = axum::serve(listener, routes).into_future() => Ok(served?),
-        broken = ask_back(&bank) => broken,
+        broken = resolve_in_doubt(&bank) => broken,
     }
 }
 
@@ -335,15 +335,15 @@ impl<S: Sync> FromRequestParts<S> for Branch {
 }
 
 /// The database failed: nothing was done, and the hub asks again.
-struct Broken(sqlx::Error);
+struct DatabaseError(sqlx::Error);
 
-impl From<sqlx::Error> for Broken {
+impl From<sqlx::Error> for DatabaseError {
     fn from(error: sqlx::Error) -> Self {
         Self(error)
     }
 }
 
-impl IntoResponse for Broken {
+impl IntoResponse for DatabaseError {
     fn into_response(self) -> Response {
         (StatusCode::INTERNAL_SERVER_ERROR, self.0.to_string()).into_response()
     }

@@ -11,12 +11,12 @@ use message_hub_client::{Client, Error, Options};
 use secrecy::{ExposeSecret as _, SecretString};
 use url::Url;
 
-use super::contexts::{Context, Contexts};
-use super::given::{self, Addresses};
-use super::{Failure, Output, live, output, schedule};
+use super::arg_parsers::{self, Addresses};
+use super::context_file::{Context, Contexts};
+use super::{Failure, Output, completers, output, time_args};
 
 /// The node that is called if you name none.
-const HERE: &str = "http://127.0.0.1:8200";
+const DEFAULT_URL: &str = "http://127.0.0.1:8200";
 
 /// How data is printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -48,15 +48,15 @@ pub(crate) struct OutputArgs {
 
 /// The options of [`ClientArgs`] that were typed. The values of the others may come from the environment.
 #[derive(Clone, Debug)]
-struct Typed(Vec<&'static str>);
+struct ExplicitOptions(Vec<&'static str>);
 
-impl Typed {
-    fn has(&self, option: &str) -> bool {
+impl ExplicitOptions {
+    fn contains(&self, option: &str) -> bool {
         self.0.contains(&option)
     }
 }
 
-impl FromArgMatches for Typed {
+impl FromArgMatches for ExplicitOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let is_typed = |option: &&str| matches.value_source(option) == Some(ValueSource::CommandLine);
         Ok(Self(["urls", "token", "ca_file", "context"].into_iter().filter(is_typed).collect()))
@@ -68,7 +68,7 @@ impl FromArgMatches for Typed {
     }
 }
 
-impl Args for Typed {
+impl Args for ExplicitOptions {
     fn augment_args(command: Command) -> Command {
         command
     }
@@ -84,7 +84,7 @@ impl Args for Typed {
 pub(crate) struct ClientArgs {
     // The first field, since each later one takes its value out of what was parsed.
     #[command(flatten)]
-    typed: Typed,
+    typed: ExplicitOptions,
     /// A node's address; repeat it to fail over to the next one [default: http://127.0.0.1:8200].
     #[arg(
         long = "url",
@@ -107,11 +107,11 @@ pub(crate) struct ClientArgs {
         hide_env_values = true,
         global = true,
         value_name = "NAME",
-        add = ArgValueCompleter::new(live::contexts)
+        add = ArgValueCompleter::new(completers::contexts)
     )]
     context: Option<String>,
     /// Time limit for the whole call, including further nodes; more if the hub has to wait.
-    #[arg(long, default_value = "30s", value_parser = schedule::span, global = true, value_name = "DURATION")]
+    #[arg(long, default_value = "30s", value_parser = time_args::parse_duration, global = true, value_name = "DURATION")]
     timeout: Duration,
     #[command(flatten)]
     output: OutputArgs,
@@ -122,21 +122,22 @@ impl ClientArgs {
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let context = self.context()?;
         let mut urls = self.urls();
-        if let (Some(name), false) = (self.named(), urls.is_empty()) {
+        if let (Some(name), false) = (self.context_name(), urls.is_empty()) {
             output::note(&format!("warning: --url or MESSAGE_HUB_URL overrides the context {name}"));
         }
         if urls.is_empty() {
-            let written = context.as_ref().map_or_else(|| HERE.to_owned(), |context| context.urls.join(","));
+            let written =
+                context.as_ref().map_or_else(|| DEFAULT_URL.to_owned(), |context| context.urls.join(","));
             urls = Addresses::all(&[Addresses::parse(&written).map_err(Failure::Usage)?]);
         }
         let ca_file =
-            self.ca_file.clone().filter(|path| self.counts("ca_file") && !path.as_os_str().is_empty());
+            self.ca_file.clone().filter(|path| self.applies("ca_file") && !path.as_os_str().is_empty());
         let ca_file = ca_file.or_else(|| context.as_ref().and_then(|context| context.ca_file.clone()));
         let options = Options {
             urls,
-            token: self.token_of(context.as_ref())?,
+            token: self.resolve_token(context.as_ref())?,
             timeout: self.timeout,
-            authorities: authorities(ca_file.as_deref())?,
+            authorities: read_ca_file(ca_file.as_deref())?,
         };
         let client = options.build().map_err(|error| match (&ca_file, error) {
             (Some(path), Error::Tls(error)) => {
@@ -149,18 +150,18 @@ impl ClientArgs {
 
     /// The addresses that were given.
     fn urls(&self) -> Vec<Url> {
-        if self.counts("urls") { Addresses::all(&self.urls) } else { Vec::new() }
+        if self.applies("urls") { Addresses::all(&self.urls) } else { Vec::new() }
     }
 
     /// Whether to use the value of an option. If the command line names a context, the variables MESSAGE_HUB_URL,
     /// MESSAGE_HUB_TOKEN and MESSAGE_HUB_CA_FILE are ignored: they may belong to another cluster.
-    fn counts(&self, option: &str) -> bool {
-        let is_elsewhere = self.typed.has("urls") && !Addresses::all(&self.urls).is_empty();
-        let names_context = self.typed.has("context") && self.named().is_some() && !is_elsewhere;
-        self.typed.has(option) || !names_context
+    fn applies(&self, option: &str) -> bool {
+        let is_elsewhere = self.typed.contains("urls") && !Addresses::all(&self.urls).is_empty();
+        let names_context = self.typed.contains("context") && self.context_name().is_some() && !is_elsewhere;
+        self.typed.contains(option) || !names_context
     }
 
-    fn named(&self) -> Option<&str> {
+    fn context_name(&self) -> Option<&str> {
         self.context.as_deref().filter(|name| !name.is_empty())
     }
 
@@ -170,13 +171,13 @@ impl ClientArgs {
             return Ok(None);
         }
         let contexts = Contexts::load()?;
-        let name = self.named().or(contexts.current.as_deref());
+        let name = self.context_name().or(contexts.current.as_deref());
         name.map(|name| contexts.get(name).cloned()).transpose()
     }
 
-    fn token_of(&self, context: Option<&Context>) -> Result<Option<SecretString>, Failure> {
+    fn resolve_token(&self, context: Option<&Context>) -> Result<Option<SecretString>, Failure> {
         let given =
-            self.token.as_ref().filter(|token| self.counts("token") && !token.expose_secret().is_empty());
+            self.token.as_ref().filter(|token| self.applies("token") && !token.expose_secret().is_empty());
         match (given, context) {
             (Some(token), _) => Ok(Some(token.clone())),
             (None, Some(context)) => context.token(),
@@ -191,11 +192,11 @@ impl ClientArgs {
 
     /// The token, if there is one.
     pub(crate) fn token(&self) -> Result<Option<SecretString>, Failure> {
-        self.token_of(self.context()?.as_ref())
+        self.resolve_token(self.context()?.as_ref())
     }
 }
 
 /// The content of a file with certificate authorities.
-pub(crate) fn authorities(file: Option<&Path>) -> Result<Option<Vec<u8>>, Failure> {
-    given::file(file)?.map(|path| given::read(&path)).transpose()
+pub(crate) fn read_ca_file(file: Option<&Path>) -> Result<Option<Vec<u8>>, Failure> {
+    arg_parsers::optional_path(file)?.map(|path| arg_parsers::read_file(&path)).transpose()
 }

@@ -9,14 +9,14 @@ use clap::Subcommand;
 use hub_core::error::Code;
 use hub_core::message::Status;
 use hub_node::backup::{Decoder, Header, Restored, Summary, restore, verify};
-use hub_node::coded::CodedError;
+use hub_node::error::CodedError;
 use message_hub_client::{Call, Download};
 use serde_json::json;
 
 use super::Failure;
+use super::arg_parsers;
 use super::args::ClientArgs;
-use super::dev::Stop;
-use super::given;
+use super::dev::ShutdownSignal;
 use super::output::{self, Column, Output};
 
 /// Take, check and restore backups.
@@ -63,7 +63,7 @@ enum Command {
     },
 }
 
-const BACKUP: &str = "/api/v1/cluster/backup";
+const BACKUP_PATH: &str = "/api/v1/cluster/backup";
 
 const SUMMARY: &[Column] = &[
     ("taken", "/taken_at"),
@@ -88,39 +88,40 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 let detail = "a backup is not for a terminal: name a file, or send the output to a program";
                 return Err(Failure::Usage(detail.to_owned()));
             }
-            let download = args.client.client()?.download(Call::get(BACKUP)).await?;
-            pass(download, &mut io::stdout().lock()).await.map(drop)
+            let download = args.client.client()?.download(Call::get(BACKUP_PATH)).await?;
+            copy_verified(download, &mut io::stdout().lock()).await.map(drop)
         }
         Command::Save { file, force } => {
-            let file = given::path(&file)?;
-            let mut stop = Stop::new()?;
+            let file = arg_parsers::expand_path(&file)?;
+            let mut stop = ShutdownSignal::new()?;
             // If the work is dropped, the unfinished file is removed.
             tokio::select! {
                 biased;
                 saved = save(&args.client, &file, force) => saved,
-                () = stop.asked() => Err(Failure::failed(anyhow::anyhow!("stopped: nothing was saved"))),
+                () = stop.recv() => Err(Failure::failed(anyhow::anyhow!("stopped: nothing was saved"))),
             }
         }
         Command::Verify { file, scratch } => {
-            let file = given::path(&file)?;
-            let scratch = given::file(scratch.as_deref())?.unwrap_or_else(|| folder_of(&file).to_owned());
+            let file = arg_parsers::expand_path(&file)?;
+            let scratch = arg_parsers::optional_path(scratch.as_deref())?
+                .unwrap_or_else(|| parent_dir(&file).to_owned());
             let summary = verify(&open(&file, &scratch)?, &scratch).await?;
             show(output, &summary)
         }
         Command::Restore { file, data } => {
-            let file = given::path(&file)?;
-            let data = given::path(&data)?;
+            let file = arg_parsers::expand_path(&file)?;
+            let data = arg_parsers::expand_path(&data)?;
             let restored = restore(&open(&file, &data)?, &data).await?;
-            tell(&restored, &data);
+            print_restored(&restored, &data);
             Ok(())
         }
     }
 }
 
 async fn save(client: &ClientArgs, file: &Path, force: bool) -> Result<(), Failure> {
-    let new = NewFile::begin(file, force)?;
-    let download = client.client()?.download(Call::get(BACKUP)).await?;
-    let (header, bytes) = new.fill(download).await?;
+    let new = AtomicFile::create(file, force)?;
+    let download = client.client()?.download(Call::get(BACKUP_PATH)).await?;
+    let (header, bytes) = new.write_and_commit(download).await?;
     output::note(&format!("saved {bytes} bytes, as of {}, to {}", header.at, file.display()));
     Ok(())
 }
@@ -128,8 +129,8 @@ async fn save(client: &ClientArgs, file: &Path, force: bool) -> Result<(), Failu
 /// Opens a backup. One from standard input is first copied into `scratch`, since it is read twice.
 fn open(file: &Path, scratch: &Path) -> Result<File, Failure> {
     if file != Path::new("-") {
-        is_no_folder(file)?;
-        return File::open(file).map_err(|error| Failure::Usage(unread(file, &error)));
+        reject_directory(file)?;
+        return File::open(file).map_err(|error| Failure::Usage(describe_open_error(file, &error)));
     }
     let spool = || {
         fs::create_dir_all(scratch)?;
@@ -140,11 +141,11 @@ fn open(file: &Path, scratch: &Path) -> Result<File, Failure> {
         io::copy(&mut io::stdin().lock(), &mut copy)?;
         Ok(copy)
     };
-    spool().map_err(|error| unusable(format!("cannot copy the backup into {}", scratch.display()), error))
+    spool().map_err(|error| io_failure(format!("cannot copy the backup into {}", scratch.display()), error))
 }
 
 /// Why a file cannot be opened. The cause is its name or its permissions, so this is wrong use, and no error of a node's disk.
-fn unread(file: &Path, error: &io::Error) -> String {
+fn describe_open_error(file: &Path, error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::NotFound {
         format!("there is no file {}", file.display())
     } else {
@@ -152,88 +153,88 @@ fn unread(file: &Path, error: &io::Error) -> String {
     }
 }
 
-fn is_no_folder(name: &Path) -> Result<(), Failure> {
+fn reject_directory(name: &Path) -> Result<(), Failure> {
     if !name.is_dir() {
         return Ok(());
     }
     Err(Failure::Usage(format!("{} is a folder: name a file in it", name.display())))
 }
 
-fn unusable(detail: String, error: io::Error) -> Failure {
-    CodedError::new(Code::of_io(&error), detail).because(error).into()
+fn io_failure(detail: String, error: io::Error) -> Failure {
+    CodedError::new(Code::of_io(&error), detail).with_source(error).into()
 }
 
-fn folder_of(file: &Path) -> &Path {
+fn parent_dir(file: &Path) -> &Path {
     file.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
 /// A file that gets its name once it is complete.
-struct NewFile {
-    name: PathBuf,
-    part: PathBuf,
+struct AtomicFile {
+    path: PathBuf,
+    temp_path: PathBuf,
     file: File,
     force: bool,
 }
 
-impl NewFile {
-    fn begin(name: &Path, force: bool) -> Result<Self, Failure> {
-        is_no_folder(name)?;
+impl AtomicFile {
+    fn create(name: &Path, force: bool) -> Result<Self, Failure> {
+        reject_directory(name)?;
         if !force {
-            Self::is_free(name)?;
+            Self::ensure_absent(name)?;
         }
-        let mut part = name.as_os_str().to_owned();
-        part.push(format!(".{}.part", std::process::id()));
-        let part = PathBuf::from(part);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part);
-        let file = file.map_err(|error| Failure::Usage(format!("{}: {error}", part.display())))?;
-        Ok(Self { name: name.to_owned(), part, file, force })
+        let mut temp_path = name.as_os_str().to_owned();
+        temp_path.push(format!(".{}.part", std::process::id()));
+        let temp_path = PathBuf::from(temp_path);
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path);
+        let file = file.map_err(|error| Failure::Usage(format!("{}: {error}", temp_path.display())))?;
+        Ok(Self { path: name.to_owned(), temp_path, file, force })
     }
 
-    fn is_free(name: &Path) -> Result<(), Failure> {
+    fn ensure_absent(name: &Path) -> Result<(), Failure> {
         if fs::symlink_metadata(name).is_err() {
             return Ok(());
         }
         Err(Failure::Usage(format!("{} already exists: name another file, or add --force", name.display())))
     }
 
-    async fn fill(mut self, download: Download) -> Result<(Header, u64), Failure> {
-        let told = pass(download, &mut self.file).await?;
+    async fn write_and_commit(mut self, download: Download) -> Result<(Header, u64), Failure> {
+        let copied = copy_verified(download, &mut self.file).await?;
         self.file.sync_all().map_err(Failure::failed)?;
         if self.force {
-            fs::rename(&self.part, &self.name).map_err(Failure::failed)?;
+            fs::rename(&self.temp_path, &self.path).map_err(Failure::failed)?;
         } else {
             // Unlike a rename, this never replaces a file that was created in the meantime.
-            fs::hard_link(&self.part, &self.name).or_else(|error| match error.kind() {
-                io::ErrorKind::AlreadyExists => Self::is_free(&self.name),
+            fs::hard_link(&self.temp_path, &self.path).or_else(|error| match error.kind() {
+                io::ErrorKind::AlreadyExists => Self::ensure_absent(&self.path),
                 // Some file systems have no hard links.
-                _ => fs::rename(&self.part, &self.name).map_err(Failure::failed),
+                _ => fs::rename(&self.temp_path, &self.path).map_err(Failure::failed),
             })?;
         }
-        let folder = folder_of(&self.name);
+        let folder = parent_dir(&self.path);
         File::open(folder).and_then(|folder| folder.sync_all()).map_err(Failure::failed)?;
-        Ok(told)
+        Ok(copied)
     }
 }
 
-impl Drop for NewFile {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_file(&self.part)
+        if let Err(error) = fs::remove_file(&self.temp_path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            output::note(&format!("remove {}: {error}", self.part.display()));
+            output::note(&format!("remove {}: {error}", self.temp_path.display()));
         }
     }
 }
 
 /// Writes the download, and checks its header and length on the way.
-async fn pass(mut download: Download, out: &mut impl io::Write) -> Result<(Header, u64), Failure> {
+async fn copy_verified(mut download: Download, out: &mut impl io::Write) -> Result<(Header, u64), Failure> {
     let mut decoder = Decoder::default();
     let mut bytes = 0;
-    while let Some(piece) = download.next().await? {
-        out.write_all(&piece).map_err(Failure::failed)?;
-        bytes += piece.len() as u64;
-        decoder.feed(&piece);
-        while decoder.take().map_err(Failure::failed)?.is_some() {}
+    while let Some(chunk) = download.next().await? {
+        out.write_all(&chunk).map_err(Failure::failed)?;
+        bytes += chunk.len() as u64;
+        decoder.feed(&chunk);
+        while decoder.next_item().map_err(Failure::failed)?.is_some() {}
     }
     out.flush().map_err(Failure::failed)?;
     Ok((decoder.finish().map_err(Failure::failed)?, bytes))
@@ -271,7 +272,7 @@ fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
     }
 }
 
-fn tell(restored: &Restored, data: &Path) {
+fn print_restored(restored: &Restored, data: &Path) {
     let Restored { header, cluster, node, open_transactions } = restored;
     output::note(&format!(
         "restored the state of {} as node {node} of the new cluster {cluster}\n\

@@ -4,18 +4,18 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hub_devtools::bench::{self, Stage, StageOptions};
-use hub_devtools::counted;
+use hub_devtools::bench::{self, Harness, HarnessOptions};
+use hub_devtools::pluralize;
 use hub_storage::postgres::SetupError;
 use indicatif::ProgressBar;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::Value;
 
+use super::arg_parsers::{self, Addresses};
 use super::args::OutputArgs;
 use super::bench_compare::{self, CompareArgs};
 use super::bench_job::{Command, Job, job};
-use super::dev_settings::{database_url, for_nodes, ignored, tell_ignored};
-use super::given::{self, Addresses};
+use super::dev_settings::{database_url, for_nodes, ignored, warn_ignored};
 use super::{Exit, Failure, Output, dev, output};
 
 /// Measure speed and safety with real processes.
@@ -28,7 +28,7 @@ pub(super) struct Args {
     #[command(subcommand)]
     task: Task,
     #[command(flatten)]
-    place: Place,
+    place: ClusterArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -45,7 +45,7 @@ enum Task {
 /// Where it is measured.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Nodes")]
-struct Place {
+struct ClusterArgs {
     /// Nodes to start [default: 3].
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9), global = true, value_name = "N")]
     nodes: Option<u8>,
@@ -79,9 +79,9 @@ struct Place {
     receiver: IpAddr,
 }
 
-impl Place {
+impl ClusterArgs {
     /// `compare` starts clusters of its own, some of one node and some of three, all with the default settings.
-    fn fits_compare(&self) -> Result<(), Failure> {
+    fn check_for_compare(&self) -> Result<(), Failure> {
         let given = [
             ("--nodes", self.nodes.is_some()),
             ("--url", !self.urls.is_empty()),
@@ -102,33 +102,33 @@ impl Place {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = Output::new(args.output.output);
-    let mut place = args.place;
-    let mut stop = dev::Stop::new()?;
-    place.data = given::file(place.data.as_deref())?;
-    let database = place.database_url.map(|url| database_url(url.expose_secret())).transpose()?;
-    place.database_url = database.map(SecretString::from);
+    let mut cluster = args.place;
+    let mut stop = dev::ShutdownSignal::new()?;
+    cluster.data = arg_parsers::optional_path(cluster.data.as_deref())?;
+    let database = cluster.database_url.map(|url| database_url(url.expose_secret())).transpose()?;
+    cluster.database_url = database.map(SecretString::from);
     match &args.task {
-        Task::One(command) => one(command, place, output, &mut stop).await,
+        Task::One(command) => run_one(command, cluster, output, &mut stop).await,
         Task::Compare(compare) => {
-            place.fits_compare()?;
-            let servers = (place.database_url, place.rabbitmq_url);
-            let comparison = compare.comparison(place.data, place.receiver, servers)?;
+            cluster.check_for_compare()?;
+            let servers = (cluster.database_url, cluster.rabbitmq_url);
+            let comparison = compare.comparison(cluster.data, cluster.receiver, servers)?;
             let shown = unless_stopped(&mut stop, bench_compare::run(&comparison, output)).await;
             let cleared = unless_stopped(&mut stop, comparison.clear()).await;
             if let (Some(Err(error)), None | Some(Err(_))) = (&cleared, &shown) {
                 output::note(&format!("warning: the database of the comparison may be left: {error}"));
             }
             shown.ok_or_else(stopped)??;
-            cleared.ok_or_else(stopped)?.map_err(failed)
+            cleared.ok_or_else(stopped)?.map_err(to_failure)
         }
     }
 }
 
 /// The result of `work`; `None` if it is stopped before it ends. Nodes that it has started then end, and their data goes.
-async fn unless_stopped<T>(stop: &mut dev::Stop, work: impl Future<Output = T>) -> Option<T> {
+async fn unless_stopped<T>(stop: &mut dev::ShutdownSignal, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         done = work => Some(done),
-        () = stop.asked() => None,
+        () = stop.recv() => None,
     }
 }
 
@@ -137,26 +137,31 @@ fn stopped() -> Failure {
 }
 
 /// Makes one measurement.
-async fn one(command: &Command, place: Place, output: Output, stop: &mut dev::Stop) -> Result<(), Failure> {
-    let (job, targets, deliver) = job(command, place.receiver)?;
+async fn run_one(
+    command: &Command,
+    cluster: ClusterArgs,
+    output: Output,
+    stop: &mut dev::ShutdownSignal,
+) -> Result<(), Failure> {
+    let (job, targets, deliver) = job(command, cluster.receiver)?;
     let program = std::env::current_exe().map_err(Failure::failed)?;
-    tell_ignored("bench", &ignored(&place.set));
+    warn_ignored("bench", &ignored(&cluster.set));
     let servers = [
-        ("DATABASE_URL", place.database_url),
-        ("RABBITMQ_URL", place.rabbitmq_url),
-        ("REDIS_URL", place.redis_url),
+        ("DATABASE_URL", cluster.database_url),
+        ("RABBITMQ_URL", cluster.rabbitmq_url),
+        ("REDIS_URL", cluster.redis_url),
     ];
     let servers = servers.into_iter().filter_map(|(name, url)| Some((name, url?))).collect();
-    let options = StageOptions {
-        urls: Addresses::all(&place.urls),
-        token: place.token,
+    let options = HarnessOptions {
+        urls: Addresses::all(&cluster.urls),
+        token: cluster.token,
         program,
-        nodes: place.nodes.unwrap_or(3).into(),
-        data: place.data,
-        profile: place.raft_profile,
-        settings: for_nodes(&place.set)?,
+        nodes: cluster.nodes.unwrap_or(3).into(),
+        data: cluster.data,
+        profile: cluster.raft_profile,
+        settings: for_nodes(&cluster.set)?,
         servers,
-        receiver: place.receiver,
+        receiver: cluster.receiver,
         targets,
         deliver,
     };
@@ -164,21 +169,21 @@ async fn one(command: &Command, place: Place, output: Output, stop: &mut dev::St
 }
 
 async fn measure(
-    options: &StageOptions,
+    options: &HarnessOptions,
     job: &Job,
     output: Output,
-    stop: &mut dev::Stop,
+    stop: &mut dev::ShutdownSignal,
 ) -> Result<(), Failure> {
-    let voice = Voice::new();
+    let progress = Progress::new();
     if options.urls.is_empty() {
-        voice.say(&format!("starting {}", counted(options.nodes, "node")));
+        progress.report(&format!("starting {}", pluralize(options.nodes, "node")));
     }
-    let built = unless_stopped(stop, Stage::build(options)).await.ok_or_else(stopped)?;
-    let mut stage = built.map_err(failed)?;
-    let found = unless_stopped(stop, find(&mut stage, job, &voice)).await;
-    clear(&stage, options, &voice, found.is_none(), stop).await;
-    let Found { lines, document, lost } = found.unwrap_or_else(|| Err(stopped()))?;
-    unless_stopped(stop, stage.close()).await.ok_or_else(stopped)?.map_err(failed)?;
+    let built = unless_stopped(stop, Harness::build(options)).await.ok_or_else(stopped)?;
+    let mut harness = built.map_err(to_failure)?;
+    let report = unless_stopped(stop, run_job(&mut harness, job, &progress)).await;
+    clean_up(&harness, options, &progress, report.is_none(), stop).await;
+    let JobReport { lines, document, lost } = report.unwrap_or_else(|| Err(stopped()))?;
+    unless_stopped(stop, harness.close()).await.ok_or_else(stopped)?.map_err(to_failure)?;
     let rows: Vec<Vec<String>> = lines.into_iter().map(|(name, value)| vec![name, value]).collect();
     output.rows(&[], &rows, &document)?;
     if lost > 0 {
@@ -187,27 +192,29 @@ async fn measure(
             _ => "accepted messages were lost",
         };
         output::note(&format!("{lost} {what}"));
-        return Err(Failure::Told(Exit::Failed));
+        return Err(Failure::Reported(Exit::Failed));
     }
     Ok(())
 }
 
 /// Removes the services of the measurement from a cluster that is not our own, and names those that stay. Another stop ends
 /// this at once.
-async fn clear(
-    stage: &Stage,
-    options: &StageOptions,
-    voice: &Voice,
+async fn clean_up(
+    harness: &Harness,
+    options: &HarnessOptions,
+    progress: &Progress,
     was_stopped: bool,
-    stop: &mut dev::Stop,
+    stop: &mut dev::ShutdownSignal,
 ) {
-    let clearing = async { if was_stopped { stage.clear_soon().await } else { stage.clear().await } };
-    if was_stopped && !stage.left().is_empty() {
-        voice.say("stopping, and removing the measurement's services; press Ctrl+C again to end at once");
+    let clearing =
+        async { if was_stopped { harness.clean_up_after_stop().await } else { harness.clean_up().await } };
+    if was_stopped && !harness.leftover_services().is_empty() {
+        progress
+            .report("stopping, and removing the measurement's services; press Ctrl+C again to end at once");
     }
     unless_stopped(stop, clearing).await;
-    voice.end();
-    let left = stage.left();
+    progress.finish();
+    let left = harness.leftover_services();
     if let (Some(url), Some(name)) = (options.urls.first(), left.first()) {
         output::note(&format!(
             "warning: these services stay registered, since their messages or transactions may not have ended: {}\n\
@@ -219,7 +226,7 @@ async fn clear(
 }
 
 /// The result of a job.
-struct Found {
+struct JobReport {
     /// A name and a value each.
     lines: Vec<(String, String)>,
     /// The same for programs.
@@ -229,35 +236,40 @@ struct Found {
 }
 
 /// Registers the targets, and does the job.
-async fn find(stage: &mut Stage, job: &Job, voice: &Voice) -> Result<Found, Failure> {
-    stage.open().await.map_err(failed)?;
+async fn run_job(harness: &mut Harness, job: &Job, progress: &Progress) -> Result<JobReport, Failure> {
+    harness.open().await.map_err(to_failure)?;
     let (lines, document, lost) = match job {
         Job::Steady(job) => {
-            let report = bench::run(stage, job, &|text| voice.say(text)).await.map_err(failed)?;
+            let report = bench::run(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;
             (report.lines(), serde_json::to_value(&report), report.lost)
         }
         Job::Backlog(job) => {
-            let report = bench::run_backlog(stage, job, &|text| voice.say(text)).await.map_err(failed)?;
+            let report =
+                bench::run_backlog(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;
             (report.lines(), serde_json::to_value(&report), report.lost)
         }
         Job::Isolation(job) => {
-            let report = bench::run_isolation(stage, job, &|text| voice.say(text)).await.map_err(failed)?;
+            let report = bench::run_isolation(harness, job, &|text| progress.report(text))
+                .await
+                .map_err(to_failure)?;
             (report.lines(), serde_json::to_value(&report), report.lost)
         }
         Job::Transactions(job) => {
-            let report =
-                bench::run_transactions(stage, job, &|text| voice.say(text)).await.map_err(failed)?;
+            let report = bench::run_transactions(harness, job, &|text| progress.report(text))
+                .await
+                .map_err(to_failure)?;
             (report.lines(), serde_json::to_value(&report), report.lost + report.half_done)
         }
         Job::Failover(job) => {
-            let report = bench::run_failover(stage, job, &|text| voice.say(text)).await.map_err(failed)?;
+            let report =
+                bench::run_failover(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;
             (report.lines(), serde_json::to_value(&report), report.lost)
         }
     };
-    Ok(Found { lines, document: document.map_err(Failure::failed)?, lost })
+    Ok(JobReport { lines, document: document.map_err(Failure::failed)?, lost })
 }
 
-pub(super) fn failed(error: bench::Error) -> Failure {
+pub(super) fn to_failure(error: bench::Error) -> Failure {
     match error {
         bench::Error::Usage(_)
         | bench::Error::InMemory { .. }
@@ -268,13 +280,13 @@ pub(super) fn failed(error: bench::Error) -> Failure {
 }
 
 /// Reports progress: a spinner for people, lines for a log.
-pub(super) struct Voice {
+pub(super) struct Progress {
     bar: ProgressBar,
 }
 
-impl Voice {
+impl Progress {
     pub(super) fn new() -> Self {
-        if !output::is_watched() {
+        if !output::is_stderr_terminal() {
             return Self { bar: ProgressBar::hidden() };
         }
         let bar = ProgressBar::new_spinner();
@@ -282,7 +294,7 @@ impl Voice {
         Self { bar }
     }
 
-    pub(super) fn say(&self, text: &str) {
+    pub(super) fn report(&self, text: &str) {
         if self.bar.is_hidden() {
             output::note(text);
         } else {
@@ -290,7 +302,7 @@ impl Voice {
         }
     }
 
-    pub(super) fn end(&self) {
+    pub(super) fn finish(&self) {
         self.bar.finish_and_clear();
     }
 }
@@ -302,15 +314,15 @@ mod tests {
 
     #[test]
     fn compare_ignores_no_option_in_silence() {
-        let place = |more: &[&str]| {
+        let cluster = |more: &[&str]| {
             let line = [&["compare", "--data", "/data"][..], more].concat();
             arguments::<Args>(&line).unwrap().place
         };
-        assert!(place(&[]).fits_compare().is_ok());
+        assert!(cluster(&[]).check_for_compare().is_ok());
         for (name, value) in
             [("--set", "raft.profile=fast"), ("--nodes", "3"), ("--rabbitmq-url", "amqp://broker")]
         {
-            let error = place(&[name, value]).fits_compare().unwrap_err();
+            let error = cluster(&[name, value]).check_for_compare().unwrap_err();
             assert!(error.to_string().contains(name) && error.exit() == Exit::Usage, "{error}");
         }
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use hub_devtools::bench::{CompareOptions, Comparison};
 use secrecy::SecretString;
 
-use super::bench::{Voice, failed};
-use super::{Exit, Failure, Output, given, output, schedule};
+use super::bench::{Progress, to_failure};
+use super::{Exit, Failure, Output, arg_parsers, output, time_args};
 
 /// What is compared.
 #[derive(Debug, clap::Args)]
@@ -23,7 +23,7 @@ pub(super) struct CompareArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..), value_name = "N")]
     rounds: u8,
     /// How long each measurement takes.
-    #[arg(long, default_value = "5s", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "5s", value_parser = time_args::parse_duration, value_name = "DURATION")]
     duration: Duration,
     /// Waiting messages in the measurement of a backlog.
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000), value_name = "N")]
@@ -42,11 +42,14 @@ impl CompareArgs {
         (database, rabbitmq): (Option<SecretString>, Option<SecretString>),
     ) -> Result<Comparison, Failure> {
         let own = std::env::current_exe().map_err(Failure::failed)?;
-        let others =
-            self.against.iter().map(|program| given::path(program)).collect::<Result<Vec<_>, _>>()?;
+        let others = self
+            .against
+            .iter()
+            .map(|program| arg_parsers::expand_path(program))
+            .collect::<Result<Vec<_>, _>>()?;
         let options = CompareOptions {
             programs: std::iter::once(own).chain(others).collect(),
-            etcd: given::file(self.etcd.as_deref())?,
+            etcd: arg_parsers::optional_path(self.etcd.as_deref())?,
             database,
             rabbitmq,
             only: self.only.clone(),
@@ -56,20 +59,20 @@ impl CompareArgs {
             data,
             receiver,
         };
-        Comparison::new(options).map_err(failed)
+        Comparison::new(options).map_err(to_failure)
     }
 }
 
 pub(super) async fn run(comparison: &Comparison, output: Output) -> Result<(), Failure> {
-    let voice = Voice::new();
-    let report = comparison.run(&|text| voice.say(text)).await.map_err(failed)?;
-    voice.end();
-    let heads = report.heads();
+    let voice = Progress::new();
+    let report = comparison.run(&|text| voice.report(text)).await.map_err(to_failure)?;
+    voice.finish();
+    let heads = report.headers();
     let heads: Vec<&str> = heads.iter().map(String::as_str).collect();
     output.rows(&heads, &report.rows(), &serde_json::to_value(&report).map_err(Failure::failed)?)?;
     if report.lost > 0 {
         output::note(&format!("{} accepted messages or transactions were lost", report.lost));
-        return Err(Failure::Told(Exit::Failed));
+        return Err(Failure::Reported(Exit::Failed));
     }
     Ok(())
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use hub_devtools::bench::{
-    BacklogOptions, FailoverOptions, IsolationOptions, Subject, SubjectOptions, TransactionsOptions,
+    BacklogOptions, FailoverOptions, IsolationOptions, Operation, SteadyOptions, TransactionsOptions,
 };
 
-use super::{Failure, cluster, dev, schedule};
+use super::{Failure, cluster, dev, time_args};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -56,7 +56,7 @@ pub(super) enum Command {
         #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
         step: u64,
         /// Length of each probe.
-        #[arg(long, default_value = "5s", value_parser = schedule::span, value_name = "DURATION")]
+        #[arg(long, default_value = "5s", value_parser = time_args::parse_duration, value_name = "DURATION")]
         probe: Duration,
         /// Parallel clients.
         #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
@@ -68,7 +68,7 @@ pub(super) enum Command {
         #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N")]
         targets: u16,
         /// Stop waiting when nothing has arrived for this long.
-        #[arg(long, default_value = "30s", value_parser = schedule::span, value_name = "DURATION")]
+        #[arg(long, default_value = "30s", value_parser = time_args::parse_duration, value_name = "DURATION")]
         quiet: Duration,
     },
     /// The same load with all targets healthy, and with one that hangs; measures the effect on the others.
@@ -85,7 +85,7 @@ pub(super) enum Command {
         #[arg(long)]
         freeze: bool,
         /// Time between the return of a killed node and the next kill.
-        #[arg(long, default_value = "500ms", value_parser = schedule::span, value_name = "DURATION")]
+        #[arg(long, default_value = "500ms", value_parser = time_args::parse_duration, value_name = "DURATION")]
         pause: Duration,
     },
 }
@@ -106,13 +106,13 @@ pub(super) struct IsolationArgs {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..), value_name = "N")]
     rounds: u8,
     /// Length of each round.
-    #[arg(long, default_value = "10s", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "10s", value_parser = time_args::parse_duration, value_name = "DURATION")]
     round: Duration,
     /// Approximate content size, in bytes.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=3_000_000), value_name = "N")]
     content_bytes: u32,
     /// Stop waiting when nothing has arrived for this long; longer than a breaker stays open.
-    #[arg(long, default_value = "150s", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "150s", value_parser = time_args::parse_duration, value_name = "DURATION")]
     quiet: Duration,
 }
 
@@ -125,7 +125,7 @@ pub(super) struct TransactionsArgs {
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=64), value_name = "N")]
     branches: u16,
     /// Stop waiting when no participant has been called for this long.
-    #[arg(long, default_value = "30s", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "30s", value_parser = time_args::parse_duration, value_name = "DURATION")]
     quiet: Duration,
     /// Loses one commit on purpose, to test the check.
     #[arg(long, hide = true)]
@@ -140,10 +140,10 @@ pub(super) struct LoadArgs {
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
     clients: u16,
     /// Length of the measurement.
-    #[arg(long, default_value = "10s", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "10s", value_parser = time_args::parse_duration, value_name = "DURATION")]
     duration: Duration,
     /// Warm-up, not counted.
-    #[arg(long, default_value = "2s", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "2s", value_parser = time_args::parse_duration, value_name = "DURATION")]
     warm_up: Duration,
     /// Requests a second, all clients together [default: as fast as answers come].
     #[arg(long, value_parser = dev::rate, value_name = "PER_SECOND")]
@@ -164,7 +164,7 @@ pub(super) struct ContentArgs {
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N")]
     targets: u16,
     /// Stop waiting when nothing has arrived for this long.
-    #[arg(long, default_value = "30s", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "30s", value_parser = time_args::parse_duration, value_name = "DURATION")]
     quiet: Duration,
     /// Loses one arrival on purpose, to test the check.
     #[arg(long, hide = true)]
@@ -180,7 +180,7 @@ enum Switch {
 
 /// What to do once the nodes are up.
 pub(super) enum Job {
-    Steady(SubjectOptions),
+    Steady(SteadyOptions),
     Backlog(BacklogOptions),
     Failover(FailoverOptions),
     Isolation(IsolationOptions),
@@ -191,18 +191,18 @@ pub(super) enum Job {
 pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bool), Failure> {
     let (subject, load, content) = match command {
         Command::Messages { load, content, read_back } => {
-            (if *read_back { Subject::ReadBack } else { Subject::Messages }, load, Some(content))
+            (if *read_back { Operation::ReadBack } else { Operation::Messages }, load, Some(content))
         }
-        Command::Batch { load, content, size } => (Subject::Batch((*size).into()), load, Some(content)),
-        Command::Control { load } => (Subject::Control, load, None),
-        Command::Reads { load, stale } => (Subject::Reads { stale: *stale }, load, None),
+        Command::Batch { load, content, size } => (Operation::Batch((*size).into()), load, Some(content)),
+        Command::Control { load } => (Operation::Control, load, None),
+        Command::Reads { load, stale } => (Operation::Reads { stale: *stale }, load, None),
         Command::Transactions(args) => {
             let job = TransactionsOptions {
                 clients: args.load.clients.into(),
                 duration: args.load.duration,
                 warm_up: args.load.warm_up,
                 rate: args.load.rate,
-                quiet: args.quiet,
+                idle_timeout: args.quiet,
                 lose_one: args.self_check_drop,
             };
             return Ok((Job::Transactions(job), args.branches.into(), true));
@@ -214,7 +214,7 @@ pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bo
                 probe: *probe,
                 clients: (*clients).into(),
                 content_bytes: *content_bytes as usize,
-                quiet: *quiet,
+                idle_timeout: *quiet,
             };
             return Ok((Job::Backlog(job), (*targets).into(), false));
         }
@@ -226,7 +226,7 @@ pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bo
                 round: args.round,
                 content_bytes: args.content_bytes as usize,
                 receiver,
-                quiet: args.quiet,
+                idle_timeout: args.quiet,
             };
             return Ok((Job::Isolation(job), usize::from(args.targets) - 1, true));
         }
@@ -235,44 +235,45 @@ pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bo
                 kills: (*kills).into(),
                 control: *group == cluster::Group::Control,
                 freeze: *freeze,
-                pause: *pause,
-                quiet: Duration::from_secs(60),
+                kill_interval: *pause,
+                idle_timeout: Duration::from_secs(60),
             };
             return Ok((Job::Failover(job), 1, true));
         }
     };
-    steady(subject, load, content)
+    steady_job(subject, load, content)
 }
 
 /// A load that stays the same.
-fn steady(
-    subject: Subject,
+fn steady_job(
+    operation: Operation,
     load: &LoadArgs,
     content: Option<&ContentArgs>,
 ) -> Result<(Job, usize, bool), Failure> {
     let no_content = || (256, true, Duration::ZERO, false, 1);
-    let (content_bytes, deliver, quiet, lose_one, targets) = content.map_or_else(no_content, |content| {
-        let deliver = content.deliver == Switch::On;
-        (
-            content.content_bytes as usize,
-            deliver,
-            content.quiet,
-            content.self_check_drop,
-            content.targets.into(),
-        )
-    });
+    let (content_bytes, deliver, idle_timeout, lose_one, targets) =
+        content.map_or_else(no_content, |content| {
+            let deliver = content.deliver == Switch::On;
+            (
+                content.content_bytes as usize,
+                deliver,
+                content.quiet,
+                content.self_check_drop,
+                content.targets.into(),
+            )
+        });
     if lose_one && !deliver {
         return Err(Failure::Usage("--self-check-drop needs deliveries".to_owned()));
     }
-    let job = SubjectOptions {
-        subject,
+    let job = SteadyOptions {
+        operation,
         clients: load.clients.into(),
         duration: load.duration,
         warm_up: load.warm_up,
         rate: load.rate,
         content_bytes,
         deliver,
-        quiet,
+        idle_timeout,
         lose_one,
     };
     Ok((Job::Steady(job), targets, deliver))
@@ -302,7 +303,7 @@ mod tests {
         let (Job::Steady(steady), ..) = parse(&["batch", "--size", "50"]).unwrap() else {
             panic!("another job")
         };
-        assert_eq!(steady.subject, Subject::Batch(50));
+        assert_eq!(steady.operation, Operation::Batch(50));
         let found = parse(&["failover", "--group", "messages", "--kills", "3"]);
         let (Job::Failover(failover), 1, true) = found.unwrap() else { panic!("another job") };
         assert!(!failover.control && failover.kills == 3);

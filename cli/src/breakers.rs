@@ -7,12 +7,12 @@ use message_hub_client::{Answer, Call, push_query, segment};
 use serde::Serialize;
 use serde_json::Value;
 
+use super::arg_parsers::json_text;
 use super::args::ClientArgs;
-use super::given::json_text;
-use super::messages::Page;
+use super::messages::PageArgs;
 use super::output::Column;
-use super::watching::Watching;
-use super::{Failure, Output, note, schedule};
+use super::watch::ListWatch;
+use super::{Failure, Output, note, time_args};
 
 /// Show and control circuit breakers.
 #[derive(Debug, clap::Args)]
@@ -31,7 +31,7 @@ enum Command {
         #[arg(long)]
         state: Option<String>,
         #[command(flatten)]
-        page: Page,
+        page: PageArgs,
     },
     /// Show circuit breakers that have changed, and every further change, until interrupted.
     Watch {
@@ -48,21 +48,21 @@ enum Command {
         events: bool,
     },
     /// Close the breaker and clear its counters.
-    Reset(Change),
+    Reset(ChangeArgs),
     /// Hold the breaker open: nothing is delivered, and messages wait.
-    ForceOpen(Hold),
+    ForceOpen(OverrideArgs),
     /// Hold the breaker closed: everything is delivered, whatever fails.
-    ForceClose(Hold),
+    ForceClose(OverrideArgs),
     /// Deliver everything, and only record when the breaker would have opened.
-    Observe(Hold),
+    Observe(OverrideArgs),
     /// Let the breaker decide again.
-    Auto(Change),
+    Auto(ChangeArgs),
     /// Set when the breaker opens, and for how long. Replaces all its settings.
-    Config(Box<Settings>),
+    Config(Box<SettingsArgs>),
 }
 
 #[derive(Debug, clap::Args)]
-struct Change {
+struct ChangeArgs {
     /// The service.
     service: ServiceName,
     /// Why, for the record.
@@ -74,17 +74,17 @@ struct Change {
 }
 
 #[derive(Debug, clap::Args)]
-struct Hold {
+struct OverrideArgs {
     /// The service.
     service: ServiceName,
     /// Why, for the record.
     #[arg(long)]
     reason: String,
     /// When it ends [default: in an hour].
-    #[arg(long, value_parser = schedule::moment, value_name = "TIME", conflicts_with = "lasting")]
+    #[arg(long, value_parser = time_args::parse_timestamp, value_name = "TIME", conflicts_with = "lasting")]
     until: Option<Timestamp>,
     /// How long it lasts, whole seconds, at most 30 days [default: 1h].
-    #[arg(long = "for", value_parser = schedule::seconds, value_name = "DURATION")]
+    #[arg(long = "for", value_parser = time_args::parse_seconds, value_name = "DURATION")]
     lasting: Option<u64>,
     /// Only if this is still its epoch.
     #[arg(long, value_name = "EPOCH")]
@@ -97,7 +97,7 @@ struct Hold {
     after_help = "Examples:\n  message-hub breakers config demo --failure-threshold 3 --slow-ms 2000\n  message-hub breakers \
 config demo --defaults"
 )]
-struct Settings {
+struct SettingsArgs {
     /// The service.
     #[serde(skip)]
     service: ServiceName,
@@ -112,7 +112,7 @@ struct Settings {
         "slow_ms", "slow_rate", "success_threshold", "max_open_s"])]
     defaults: bool,
     /// How long the breaker stays open the first time, in whole seconds [default: 60s].
-    #[arg(long = "reset-timeout", value_parser = schedule::seconds, value_name = "DURATION")]
+    #[arg(long = "reset-timeout", value_parser = time_args::parse_seconds, value_name = "DURATION")]
     #[serde(skip_serializing_if = "Option::is_none")]
     reset_timeout_s: Option<u64>,
     /// Failures in a row after which a node reports the target as unhealthy [default: 5].
@@ -120,7 +120,7 @@ struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
     failure_threshold: Option<u32>,
     /// Period over which rates are measured, in whole seconds [default: 30s].
-    #[arg(long = "window", value_parser = schedule::seconds, value_name = "DURATION")]
+    #[arg(long = "window", value_parser = time_args::parse_seconds, value_name = "DURATION")]
     #[serde(skip_serializing_if = "Option::is_none")]
     window_s: Option<u64>,
     /// Fewest calls in that period for a rate to count [default: 20].
@@ -144,7 +144,7 @@ struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
     success_threshold: Option<u32>,
     /// Longest time that the breaker stays open, in whole seconds [default: 15m].
-    #[arg(long = "max-open", value_parser = schedule::seconds, value_name = "DURATION")]
+    #[arg(long = "max-open", value_parser = time_args::parse_seconds, value_name = "DURATION")]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_open_s: Option<u64>,
     /// Why, for the record.
@@ -249,28 +249,28 @@ const EVENTS: &[Column] = &[
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
     let output = args.client.output();
-    let call = call(&args.command)?;
+    let call = build_call(&args.command)?;
     if let Command::Watch { .. } = &args.command {
-        return Watching { path: call.path, columns: LIST }.run(&client, output).await;
+        return ListWatch { path: call.path, columns: LIST }.run(&client, output).await;
     }
     let answer = client.send(call).await?;
     match &args.command {
         Command::List { .. } => output.page(&answer.body, LIST),
         Command::Show { events: true, .. } => output.page(&answer.body, EVENTS),
-        command => match told(command, &answer.json()?).filter(|_| output.is_table()) {
+        command => match describe_change(command, &answer.json()?).filter(|_| output.is_table()) {
             Some(line) => {
                 note(&line);
-                if output.is_on_screen() { Ok(()) } else { item(output, &answer) }
+                if output.is_on_screen() { Ok(()) } else { show_breaker(output, &answer) }
             }
-            None => item(output, &answer),
+            None => show_breaker(output, &answer),
         },
     }
 }
 
 /// What an operator's change did, and what comes next, in one line; `None` if the command changes nothing.
-fn told(command: &Command, breaker: &Value) -> Option<String> {
+fn describe_change(command: &Command, breaker: &Value) -> Option<String> {
     let text = |field: &str| breaker.get(field).and_then(Value::as_str).unwrap_or_default();
-    let held = |Hold { service, .. }: &Hold, how: &str| {
+    let held = |OverrideArgs { service, .. }: &OverrideArgs, how: &str| {
         let until = text("mode_until");
         format!(
             "the breaker of {service} {how} until {until}. To end this: message-hub breakers auto {service}"
@@ -278,14 +278,14 @@ fn told(command: &Command, breaker: &Value) -> Option<String> {
     };
     Some(match command {
         Command::List { .. } | Command::Watch { .. } | Command::Show { .. } => return None,
-        Command::Reset(Change { service, .. }) => format!(
+        Command::Reset(ChangeArgs { service, .. }) => format!(
             "the breaker of {service} is closed and lets all messages through. If they fail again, see why: message-hub services \
              test {service}"
         ),
-        Command::Auto(Change { service, .. }) if text("state") == "closed" => {
+        Command::Auto(ChangeArgs { service, .. }) if text("state") == "closed" => {
             format!("the breaker of {service} decides again. It is closed, and opens if deliveries fail")
         }
-        Command::Auto(Change { service, .. }) => format!(
+        Command::Auto(ChangeArgs { service, .. }) => format!(
             "the breaker of {service} decides again. It is open, and closes once test deliveries succeed. To close it now: \
              message-hub breakers reset {service}"
         ),
@@ -303,43 +303,45 @@ fn told(command: &Command, breaker: &Value) -> Option<String> {
     })
 }
 
-fn item(output: Output, answer: &Answer) -> Result<(), Failure> {
+fn show_breaker(output: Output, answer: &Answer) -> Result<(), Failure> {
     output.item(&answer.body, ITEM)?;
     if output.is_table() {
-        output.part(&answer.body, "/windows", WINDOWS)?;
-        output.part(&answer.body, "/votes", VOTES)?;
+        output.nested_list(&answer.body, "/windows", WINDOWS)?;
+        output.nested_list(&answer.body, "/votes", VOTES)?;
     }
     Ok(())
 }
 
 /// The body of an operator's change.
 #[derive(Serialize)]
-struct Said<'a> {
+struct ChangeBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     until: Option<Timestamp>,
 }
 
-fn call(command: &Command) -> Result<Call, Failure> {
+fn build_call(command: &Command) -> Result<Call, Failure> {
     Ok(match command {
         Command::List { state, page } => {
-            let mut path = in_state(BASE, state.as_deref());
+            let mut path = with_state_filter(BASE, state.as_deref());
             page.push(&mut path);
             Call::get(path)
         }
-        Command::Watch { state } => Call::get(in_state(&format!("{BASE}/watch"), state.as_deref())),
-        Command::Show { service, events } => Call::get(of(service, if *events { "/events" } else { "" })),
-        Command::Reset(change) => changed(change, "/reset")?,
-        Command::Auto(change) => changed(change, "/auto")?,
-        Command::ForceOpen(hold) => held(hold, "/force-open")?,
-        Command::ForceClose(hold) => held(hold, "/force-close")?,
-        Command::Observe(hold) => held(hold, "/observe")?,
-        Command::Config(settings) => configured(settings)?,
+        Command::Watch { state } => Call::get(with_state_filter(&format!("{BASE}/watch"), state.as_deref())),
+        Command::Show { service, events } => {
+            Call::get(breaker_path(service, if *events { "/events" } else { "" }))
+        }
+        Command::Reset(change) => change_call(change, "/reset")?,
+        Command::Auto(change) => change_call(change, "/auto")?,
+        Command::ForceOpen(hold) => override_call(hold, "/force-open")?,
+        Command::ForceClose(hold) => override_call(hold, "/force-close")?,
+        Command::Observe(hold) => override_call(hold, "/observe")?,
+        Command::Config(settings) => configure_call(settings)?,
     })
 }
 
-fn in_state(path: &str, state: Option<&str>) -> String {
+fn with_state_filter(path: &str, state: Option<&str>) -> String {
     let mut path = path.to_owned();
     if let Some(state) = state {
         push_query(&mut path, "state", state);
@@ -347,24 +349,24 @@ fn in_state(path: &str, state: Option<&str>) -> String {
     path
 }
 
-fn of(service: &ServiceName, rest: &str) -> String {
+fn breaker_path(service: &ServiceName, rest: &str) -> String {
     format!("{BASE}/{}{rest}", segment(service.as_str()))
 }
 
-fn changed(change: &Change, rest: &str) -> Result<Call, Failure> {
-    let said = Said { reason: change.reason.as_deref(), until: None };
-    let body = serde_json::to_string(&said).map_err(Failure::failed)?;
-    Ok(Call::post(of(&change.service, rest)).json(body).if_match(change.if_match))
+fn change_call(change: &ChangeArgs, rest: &str) -> Result<Call, Failure> {
+    let change_body = ChangeBody { reason: change.reason.as_deref(), until: None };
+    let body = serde_json::to_string(&change_body).map_err(Failure::failed)?;
+    Ok(Call::post(breaker_path(&change.service, rest)).json(body).if_match(change.if_match))
 }
 
-fn held(hold: &Hold, rest: &str) -> Result<Call, Failure> {
-    let after = hold.lasting.map(|seconds| schedule::now().plus(std::time::Duration::from_secs(seconds)));
-    let said = Said { reason: Some(&hold.reason), until: hold.until.or(after) };
-    let body = serde_json::to_string(&said).map_err(Failure::failed)?;
-    Ok(Call::post(of(&hold.service, rest)).json(body).if_match(hold.if_match))
+fn override_call(hold: &OverrideArgs, rest: &str) -> Result<Call, Failure> {
+    let after = hold.lasting.map(|seconds| time_args::now().plus(std::time::Duration::from_secs(seconds)));
+    let change_body = ChangeBody { reason: Some(&hold.reason), until: hold.until.or(after) };
+    let body = serde_json::to_string(&change_body).map_err(Failure::failed)?;
+    Ok(Call::post(breaker_path(&hold.service, rest)).json(body).if_match(hold.if_match))
 }
 
-fn configured(settings: &Settings) -> Result<Call, Failure> {
+fn configure_call(settings: &SettingsArgs) -> Result<Call, Failure> {
     let body = match &settings.json {
         Some(json) => json_text("--json", json)?.get().to_owned(),
         None => {
@@ -376,7 +378,7 @@ fn configured(settings: &Settings) -> Result<Call, Failure> {
             named.to_string()
         }
     };
-    Ok(Call::put(of(&settings.service, "/config")).json(body).if_match(settings.if_match))
+    Ok(Call::put(breaker_path(&settings.service, "/config")).json(body).if_match(settings.if_match))
 }
 
 #[cfg(test)]
@@ -386,7 +388,7 @@ mod tests {
 
     fn parsed(line: &[&str]) -> Call {
         let args: Args = arguments(line).unwrap();
-        call(&args.command).unwrap()
+        build_call(&args.command).unwrap()
     }
 
     fn body(call: &Call) -> serde_json::Value {
@@ -430,7 +432,7 @@ mod tests {
         let told = |line: &[&str], state: &str| {
             let args: Args = arguments(line).unwrap();
             let breaker = serde_json::json!({"state": state, "mode_until": "2026-11-23T12:00:00.000Z"});
-            super::told(&args.command, &breaker)
+            super::describe_change(&args.command, &breaker)
         };
         let cases = [
             (vec!["reset", "a"], "closed", "services test a"),
@@ -500,7 +502,9 @@ mod tests {
             serde_json::json!({"slow_ms": 5})
         );
         let nothing: Args = arguments(&["config", "a", "--reason", "x"]).unwrap();
-        assert!(super::call(&nothing.command).unwrap_err().to_string().contains("at least one setting"));
+        assert!(
+            super::build_call(&nothing.command).unwrap_err().to_string().contains("at least one setting")
+        );
         assert!(arguments::<Args>(&["config", "a", "--defaults", "--min-calls", "5"]).is_err());
     }
 }

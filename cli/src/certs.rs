@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use hub_devtools::certificates::{AUTHORITY_DAYS, Authority, CertificateError, NODE_DAYS, Pair};
+use hub_devtools::certificates::{AUTHORITY_DAYS, Authority, CertificateError, CertificateFiles, NODE_DAYS};
 use serde_json::json;
 
 use super::args::OutputArgs;
-use super::{Failure, Output, given, note};
+use super::{Failure, Output, arg_parsers, note};
 
 /// Create an authority and certificates for the nodes of a cluster.
 #[derive(Debug, clap::Args)]
@@ -39,7 +39,7 @@ impl From<CertificateError> for Failure {
 }
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
-    let authority = Authority::open(&given::path(&args.out)?)?;
+    let authority = Authority::open(&arg_parsers::expand_path(&args.out)?)?;
     let mut made = Vec::new();
     if authority.is_new() {
         made.push(("authority".to_owned(), authority.files()));
@@ -49,8 +49,9 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
         made.push((names.join(", "), authority.issue(&names)?));
     }
     let path = |path: &PathBuf| path.display().to_string();
-    let row =
-        |(of, Pair { certificate, key }): &(String, Pair)| vec![of.clone(), path(certificate), path(key)];
+    let row = |(of, CertificateFiles { certificate, key }): &(String, CertificateFiles)| {
+        vec![of.clone(), path(certificate), path(key)]
+    };
     let rows: Vec<Vec<String>> = made.iter().map(row).collect();
     let document = made
         .iter()

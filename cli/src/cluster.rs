@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::args::ClientArgs;
 use super::output::{self, Column, Output};
-use super::{Exit, Failure, cluster_status, cluster_upgrade, live, recover};
+use super::{Exit, Failure, cluster_status, cluster_upgrade, completers, recover};
 
 /// Show and operate the cluster.
 #[derive(Debug, clap::Args)]
@@ -36,13 +36,13 @@ enum Command {
         #[arg(long, value_enum)]
         group: Group,
         /// The new leader [default: the most up-to-date node].
-        #[arg(long, value_name = "ID", value_parser = node_id, add = ArgValueCompleter::new(live::nodes))]
+        #[arg(long, value_name = "ID", value_parser = parse_node_id, add = ArgValueCompleter::new(completers::nodes))]
         to: Option<u64>,
     },
     /// Remove a node for good. It cannot join again with its data. A live node hands over its leaderships first.
     Remove {
         /// The node.
-        #[arg(value_name = "ID", value_parser = node_id, add = ArgValueCompleter::new(live::nodes))]
+        #[arg(value_name = "ID", value_parser = parse_node_id, add = ArgValueCompleter::new(completers::nodes))]
         node: u64,
     },
     /// Make a stopped node a cluster of one, after a majority is lost or data is damaged.
@@ -58,7 +58,7 @@ enum Command {
     /// Check whether a node can stop without the loss of the majority. Exit code 3 if not.
     Quorum {
         /// The node [default: the first that answers].
-        #[arg(long, value_name = "ID", value_parser = node_id, add = ArgValueCompleter::new(live::nodes))]
+        #[arg(long, value_name = "ID", value_parser = parse_node_id, add = ArgValueCompleter::new(completers::nodes))]
         without: Option<u64>,
     },
 }
@@ -67,10 +67,10 @@ enum Command {
 #[derive(Debug, clap::Args)]
 struct OneNode {
     /// The node [default: the one you ask].
-    #[arg(value_name = "ID", value_parser = node_id, conflicts_with = "node", add = ArgValueCompleter::new(live::nodes))]
+    #[arg(value_name = "ID", value_parser = parse_node_id, conflicts_with = "node", add = ArgValueCompleter::new(completers::nodes))]
     id: Option<u64>,
     /// The same.
-    #[arg(long, value_name = "ID", value_parser = node_id, hide = true)]
+    #[arg(long, value_name = "ID", value_parser = parse_node_id, hide = true)]
     node: Option<u64>,
 }
 
@@ -80,7 +80,7 @@ impl OneNode {
     }
 }
 
-fn node_id(text: &str) -> Result<u64, &'static str> {
+fn parse_node_id(text: &str) -> Result<u64, &'static str> {
     text.parse().map_err(|_| "a node has a number, which `message-hub cluster status` shows")
 }
 
@@ -130,11 +130,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             output.page(&page.into(), MEMBERS)
         }
         Command::Drain(node) => {
-            let node = traffic(&client, "drain", node.id(), "takes no new work").await?;
+            let node = set_traffic(&client, "drain", node.id(), "takes no new work").await?;
             output::note(&format!("to let it work again: message-hub cluster undrain {node}"));
             Ok(())
         }
-        Command::Undrain(node) => traffic(&client, "undrain", node.id(), "takes work again").await.map(drop),
+        Command::Undrain(node) => {
+            set_traffic(&client, "undrain", node.id(), "takes work again").await.map(drop)
+        }
         Command::Recover(args) => recover::run(args).await,
         Command::Upgrade { finish } => cluster_upgrade::run(&client, output, finish).await,
         Command::Resume => resume(&client).await,
@@ -165,8 +167,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Takes a node out of traffic, or back. Returns its id.
-async fn traffic(client: &Client, call: &str, node: Option<u64>, done: &str) -> Result<u64, Failure> {
-    let node = named_or_asked(client, node).await?;
+async fn set_traffic(client: &Client, call: &str, node: Option<u64>, done: &str) -> Result<u64, Failure> {
+    let node = resolve_node(client, node).await?;
     let body = json!({ "node_id": node }).to_string();
     client.send(Call::post(format!("/api/v1/cluster/{call}")).json(body).long()).await?;
     output::note(&format!("node {node} {done}"));
@@ -174,13 +176,13 @@ async fn traffic(client: &Client, call: &str, node: Option<u64>, done: &str) -> 
 }
 
 /// The named node, or the one at the first address. If that node does not answer, the command must not apply to another one.
-async fn named_or_asked(client: &Client, node: Option<u64>) -> Result<u64, Failure> {
+async fn resolve_node(client: &Client, node: Option<u64>) -> Result<u64, Failure> {
     if let Some(node) = node {
         return Ok(node);
     }
     let first = client.urls().first().map(|url| client.only(url.clone()));
     let answer = first.as_ref().unwrap_or(client).send(Call::get("/api/v1/cluster")).await;
-    let answer = answer.map_err(Failure::Unnamed)?;
+    let answer = answer.map_err(Failure::DefaultNode)?;
     Ok(answer.json::<ClusterView>()?.node_id)
 }
 
@@ -207,7 +209,7 @@ async fn resume(client: &Client) -> Result<(), Failure> {
 
 async fn quorum(client: &Client, output: Output, without: Option<u64>) -> Result<(), Failure> {
     #[derive(Deserialize)]
-    struct Verdict {
+    struct QuorumReport {
         safe: bool,
     }
     // It changes nothing, and its answer names the node, so any node may answer.
@@ -224,9 +226,9 @@ async fn quorum(client: &Client, output: Output, without: Option<u64>) -> Result
         }
         answer => answer?,
     };
-    let Verdict { safe } = answer.json()?;
+    let QuorumReport { safe } = answer.json()?;
     output.item(&answer.body, &[("safe", "/safe"), ("reason", "/reason")])?;
-    if safe { Ok(()) } else { Err(Failure::Told(Exit::Refused)) }
+    if safe { Ok(()) } else { Err(Failure::Reported(Exit::Refused)) }
 }
 
 #[cfg(test)]
@@ -250,10 +252,10 @@ mod tests {
         tokio::select! {
             () = hangs_up => panic!("nobody can call"),
             called = other.accept() => panic!("{called:?}"),
-            drained = traffic(&client, "drain", None, "") => {
+            drained = set_traffic(&client, "drain", None, "") => {
                 let failure = drained.unwrap_err();
                 assert_eq!(failure.exit(), Exit::Unreachable);
-                assert!(matches!(failure, Failure::Unnamed(_)), "{failure:?}");
+                assert!(matches!(failure, Failure::DefaultNode(_)), "{failure:?}");
             }
         }
     }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use super::{Failure, Output};
 
 /// How long a node may take to answer.
-const ONE_NODE: Duration = Duration::from_secs(2);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize)]
 struct Row {
@@ -37,7 +37,7 @@ impl Row {
 
 pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> {
     let first: ClusterView = client.send(Call::get("/api/v1/cluster")).await?.json()?;
-    let views = ask_all(client, &first).await;
+    let views = fetch_views(client, &first).await;
     let rows: Vec<Row> = first.nodes.iter().map(|node| row(node, &first, &views)).collect();
     let groups: Vec<&String> = first.groups.keys().collect();
     let titles = ["NODE", "ROLE", "LIVE", "LEADS"]
@@ -46,10 +46,10 @@ pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> 
         .chain(groups.iter().map(|group| format!("{} LAG", group.to_uppercase())))
         .chain(["TLS", "VERSION", "REST"].map(str::to_owned))
         .collect::<Vec<_>>();
-    let lines: Vec<Vec<String>> = rows.iter().map(|row| line(row, &groups)).collect();
+    let lines: Vec<Vec<String>> = rows.iter().map(|row| table_row(row, &groups)).collect();
     let document = serde_json::json!({
         "asked": first.node_id,
-        "groups": freshest(&first, &views),
+        "groups": latest_group_views(&first, &views),
         "nodes": serde_json::to_value(&rows).map_err(Failure::failed)?,
         "upgrade": first.upgrade,
         "standstill": first.standstill,
@@ -80,7 +80,7 @@ pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> 
             found.backup_at
         ));
     }
-    for (group, view) in freshest(&first, &views) {
+    for (group, view) in latest_group_views(&first, &views) {
         if view.leader.is_none() {
             super::output::note(&format!("group {group} has no leader at the moment"));
         }
@@ -88,11 +88,11 @@ pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> 
     Ok(())
 }
 
-async fn ask_all(client: &Client, first: &ClusterView) -> BTreeMap<u64, ClusterView> {
+async fn fetch_views(client: &Client, first: &ClusterView) -> BTreeMap<u64, ClusterView> {
     let mut asked = JoinSet::new();
     for node in &first.nodes {
         let Ok(url) = node.rest_url.parse() else { continue };
-        let client = client.only(url).within(ONE_NODE);
+        let client = client.only(url).within(NODE_TIMEOUT);
         let id = node.id;
         asked.spawn(async move {
             let view = client.send(Call::get("/api/v1/cluster")).await.ok()?.json::<ClusterView>().ok()?;
@@ -104,7 +104,10 @@ async fn ask_all(client: &Client, first: &ClusterView) -> BTreeMap<u64, ClusterV
 }
 
 /// Each group as the node with the highest term sees it; the leader itself, if it answered.
-fn freshest(first: &ClusterView, views: &BTreeMap<u64, ClusterView>) -> BTreeMap<String, GroupView> {
+fn latest_group_views(
+    first: &ClusterView,
+    views: &BTreeMap<u64, ClusterView>,
+) -> BTreeMap<String, GroupView> {
     let mut found: BTreeMap<String, (bool, GroupView)> = BTreeMap::new();
     for view in std::iter::once(first).chain(views.values()) {
         for (name, group) in &view.groups {
@@ -121,7 +124,7 @@ fn freshest(first: &ClusterView, views: &BTreeMap<u64, ClusterView>) -> BTreeMap
 }
 
 fn row(node: &NodeView, first: &ClusterView, views: &BTreeMap<u64, ClusterView>) -> Row {
-    let groups = freshest(first, views);
+    let groups = latest_group_views(first, views);
     let own = views.get(&node.id);
     let lag = |(name, group): (&String, &GroupView)| {
         let said = own.and_then(|own| own.groups.get(name)?.applied_index);
@@ -148,7 +151,7 @@ fn row(node: &NodeView, first: &ClusterView, views: &BTreeMap<u64, ClusterView>)
     }
 }
 
-fn line(row: &Row, groups: &[&String]) -> Vec<String> {
+fn table_row(row: &Row, groups: &[&String]) -> Vec<String> {
     let live = match (row.live, row.reached, row.draining) {
         (_, true, true) => "draining",
         (Some(true), true, _) => "yes",
@@ -194,14 +197,14 @@ mod tests {
         let views = BTreeMap::from([(1, view(1, 1, 3, 100, 100)), (2, view(2, 1, 3, 90, 80))]);
         let behind = row(&first.nodes[1], &first, &views);
         assert_eq!(behind.lag["control"], 20);
-        assert_eq!(line(&row(&first.nodes[0], &first, &views), &[&"control".to_owned()])[3], "control");
+        assert_eq!(table_row(&row(&first.nodes[0], &first, &views), &[&"control".to_owned()])[3], "control");
     }
 
     #[test]
     fn a_deposed_leader_is_not_believed() {
         let first = view(1, 1, 3, 100, 100);
         let views = BTreeMap::from([(1, first.clone()), (2, view(2, 2, 4, 101, 101))]);
-        assert_eq!(freshest(&first, &views)["control"].leader, Some(2));
+        assert_eq!(latest_group_views(&first, &views)["control"].leader, Some(2));
     }
 
     #[test]
@@ -210,14 +213,14 @@ mod tests {
         let views = BTreeMap::from([(1, first.clone())]);
         let relayed = row(&first.nodes[1], &first, &views);
         assert!(relayed.is_relayed());
-        assert_eq!(line(&relayed, &[&"control".to_owned()])[2..5], ["yes", "", "30"]);
+        assert_eq!(table_row(&relayed, &[&"control".to_owned()])[2..5], ["yes", "", "30"]);
     }
 
     #[test]
     fn a_silent_node_has_no_lag() {
         let first = view(1, 1, 3, 100, 100);
         let views = BTreeMap::from([(1, first.clone())]);
-        let silent = line(&row(&first.nodes[2], &first, &views), &[&"control".to_owned()]);
+        let silent = table_row(&row(&first.nodes[2], &first, &views), &[&"control".to_owned()]);
         assert_eq!(silent[2], "no");
         assert_eq!(silent[4], "?");
     }

@@ -11,8 +11,8 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
         let answer = client.send(Call::post("/api/v1/cluster/upgrade/finish")).await?;
         let upgrade: UpgradeView = answer.json()?;
         note(&format!("finished: from now on every node runs {} or newer", upgrade.oldest_version));
-        if Formats::read_by(&upgrade.oldest_version) < Formats::NEWEST {
-            let newest = Formats::NEWEST.since();
+        if Formats::supported_by(&upgrade.oldest_version) < Formats::NEWEST {
+            let newest = Formats::NEWEST.min_version();
             note(&format!(
                 "the node that answered runs an older version: it cannot finish an upgrade to {newest}"
             ));
@@ -41,7 +41,7 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
     output.rows(&titles, &rows, &serde_json::json!({ "nodes": nodes, "upgrade": cluster.upgrade }))?;
     let Some(upgrade) = cluster.upgrade else {
         note("the node that answered runs 0.1: ask one of the new version how far the upgrade is");
-        return Err(Failure::Told(Exit::Failed));
+        return Err(Failure::Reported(Exit::Failed));
     };
     if is_outdated(&upgrade, cluster.nodes.iter().map(|node| node.version.as_str())) {
         note(
@@ -55,8 +55,8 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
 
 /// Whether the node that answered does not know the formats of one of these versions, and so nothing about the upgrade to it.
 fn is_outdated<'a>(upgrade: &UpgradeView, mut versions: impl Iterator<Item = &'a str>) -> bool {
-    let known = Formats::read_by(&upgrade.next_oldest_version);
-    versions.any(|version| Formats::read_by(version) > known)
+    let known = Formats::supported_by(&upgrade.next_oldest_version);
+    versions.any(|version| Formats::supported_by(version) > known)
 }
 
 /// The operator's next step.

@@ -10,7 +10,7 @@ use super::{Cli, Failure, output};
 
 const PROGRAM: &str = "message-hub";
 /// Set by the shell when it asks for completions.
-const ASKED: &str = "MESSAGE_HUB_COMPLETE";
+const COMPLETE_VAR: &str = "MESSAGE_HUB_COMPLETE";
 /// Zsh runs a script in `fpath` as a function, whose first call must complete, too.
 const ZSH_FUNCTION: &[u8] =
     b"if [ \"$funcstack[1]\" = _message-hub ]; then _clap_dynamic_completer_message_hub \"$@\"; fi\n";
@@ -37,7 +37,7 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
             return output::print(&script);
         }
     };
-    live.write_registration(ASKED, PROGRAM, PROGRAM, PROGRAM, &mut script).map_err(Failure::failed)?;
+    live.write_registration(COMPLETE_VAR, PROGRAM, PROGRAM, PROGRAM, &mut script).map_err(Failure::failed)?;
     if args.shell == Shell::Zsh {
         script.extend(ZSH_FUNCTION);
     }
@@ -45,11 +45,11 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Answers a shell that asks for completions and exits. Otherwise does nothing.
-pub(super) fn answer() {
-    let is_asked = std::env::var_os(ASKED).is_some_and(|shell| !shell.is_empty() && shell != "0");
+pub(super) fn complete_if_requested() {
+    let is_asked = std::env::var_os(COMPLETE_VAR).is_some_and(|shell| !shell.is_empty() && shell != "0");
     if is_asked && let Ok(nowhere) = File::options().write(true).open("/dev/null") {
         // The shell would show warnings and errors in the middle of the line that is being typed.
         let _or_they_are_shown = rustix::stdio::dup2_stderr(nowhere);
     }
-    CompleteEnv::with_factory(Cli::command).var(ASKED).complete();
+    CompleteEnv::with_factory(Cli::command).var(COMPLETE_VAR).complete();
 }

@@ -1,8 +1,8 @@
 //! `config`: explains the settings, checks them, and shows their current values.
 
 use clap::Subcommand;
-use hub_node::coded::CodedError;
 use hub_node::config::{self, ServeFlags};
+use hub_node::error::CodedError;
 
 use super::{Failure, output};
 
@@ -39,7 +39,7 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
 /// Reads the settings from all their sources. Reports every mistake, and warns of every value that may be one.
 pub(super) fn load(flags: &ServeFlags) -> Result<config::Loaded, Failure> {
     let loaded = load_from(&flags.inputs())?;
-    for doubt in &loaded.doubts {
+    for doubt in &loaded.warnings {
         output::note(&format!("warning: {doubt}"));
     }
     Ok(loaded)

@@ -7,10 +7,10 @@ use clap_complete::ArgValueCompleter;
 use hub_node::config::file_name;
 use serde_json::{Value, json};
 
+use super::arg_parsers::{self, Addresses};
 use super::args::OutputArgs;
-use super::contexts::{Context, Contexts, TokenFrom};
-use super::given::{self, Addresses};
-use super::{Failure, Output, live, output};
+use super::context_file::{Context, Contexts, TokenSource};
+use super::{Failure, Output, completers, output};
 
 /// Name the clusters that you work with, and choose one.
 #[derive(Debug, clap::Args)]
@@ -42,7 +42,7 @@ enum Command {
 #[derive(Debug, clap::Args)]
 struct Name {
     /// The context.
-    #[arg(add = ArgValueCompleter::new(live::contexts))]
+    #[arg(add = ArgValueCompleter::new(completers::contexts))]
     name: String,
 }
 
@@ -122,27 +122,27 @@ fn is_set(variable: &str) -> bool {
 impl Add {
     fn context(&self) -> Result<Context, Failure> {
         let token = if let Some(path) = &self.token_file {
-            Some(TokenFrom::File(whole(path)?))
+            Some(TokenSource::File(absolute_path(path)?))
         } else if self.store_token {
-            let text = given::text_or_file("-")?;
+            let text = arg_parsers::text_or_file("-")?;
             if text.trim().is_empty() {
                 return Err(Failure::Usage("--store-token: there is no token on standard input".to_owned()));
             }
-            Some(TokenFrom::Stored(text.trim().to_owned()))
+            Some(TokenSource::Stored(text.trim().to_owned()))
         } else {
-            self.token_env.clone().map(TokenFrom::Env)
+            self.token_env.clone().map(TokenSource::Env)
         };
         let urls: Vec<String> = Addresses::all(&self.urls).iter().map(ToString::to_string).collect();
         if urls.is_empty() {
             return Err(Failure::Usage("--url is empty".to_owned()));
         }
-        Ok(Context { urls, token, ca_file: self.ca_file.as_deref().map(whole).transpose()? })
+        Ok(Context { urls, token, ca_file: self.ca_file.as_deref().map(absolute_path).transpose()? })
     }
 }
 
 /// The absolute path, since later commands may run in other folders.
-fn whole(path: &Path) -> Result<PathBuf, Failure> {
-    std::path::absolute(given::path(path)?).map_err(Failure::failed)
+fn absolute_path(path: &Path) -> Result<PathBuf, Failure> {
+    std::path::absolute(arg_parsers::expand_path(path)?).map_err(Failure::failed)
 }
 
 /// Lists the contexts. Shows where each token comes from, but not the token.
@@ -152,9 +152,9 @@ fn list(output: Output, contexts: &Contexts) -> Result<(), Failure> {
     for (name, context) in &contexts.contexts {
         let token = match &context.token {
             None => "none".to_owned(),
-            Some(TokenFrom::File(path)) => path.display().to_string(),
-            Some(TokenFrom::Env(variable)) => format!("${variable}"),
-            Some(TokenFrom::Stored(_)) => "stored".to_owned(),
+            Some(TokenSource::File(path)) => path.display().to_string(),
+            Some(TokenSource::Env(variable)) => format!("${variable}"),
+            Some(TokenSource::Stored(_)) => "stored".to_owned(),
         };
         let current = contexts.current.as_ref() == Some(name);
         let mark = if current { "*" } else { "" };

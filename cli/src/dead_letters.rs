@@ -8,10 +8,10 @@ use message_hub_client::{Call, Client, push_query};
 use serde_json::Value;
 
 use super::args::ClientArgs;
-use super::bulk::{self, About, Asked, Choice, JobOptions, Jobs};
-use super::messages::{self, Page};
+use super::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest, Jobs};
+use super::messages::{self, PageArgs};
 use super::output::{self, Column};
-use super::{Exit, Failure, Output, live, unregistered};
+use super::{Exit, Failure, Output, completers, unregistered};
 
 /// Show, replay or discard messages that could not be delivered.
 #[derive(Debug, clap::Args)]
@@ -27,45 +27,45 @@ enum Command {
     /// List dead letters, newest first.
     List {
         /// Only those for this service.
-        #[arg(long, visible_alias = "target", value_name = "SERVICE", add = ArgValueCompleter::new(live::services))]
+        #[arg(long, visible_alias = "target", value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
         service: Option<ServiceName>,
         #[command(flatten)]
-        page: Page,
+        page: PageArgs,
     },
     /// Show a dead letter and its attempts.
     Show {
         /// The message.
-        #[arg(add = ArgValueCompleter::new(live::dead_letters))]
+        #[arg(add = ArgValueCompleter::new(completers::dead_letters))]
         id: MessageId,
     },
     /// Send dead letters again, with the same ids.
     #[command(override_usage = "message-hub dead-letters replay [OPTIONS] <IDS>...
        message-hub dead-letters replay [OPTIONS] --service <SERVICE>
        message-hub dead-letters replay [OPTIONS] --all")]
-    Replay(Box<Which>),
+    Replay(Box<Selection>),
     /// Give dead letters up for good.
     #[command(override_usage = "message-hub dead-letters discard [OPTIONS] <IDS>...
        message-hub dead-letters discard [OPTIONS] --service <SERVICE>
        message-hub dead-letters discard [OPTIONS] --all")]
-    Discard(Box<Which>),
+    Discard(Box<Selection>),
     /// Show the jobs that replay or discard many dead letters.
     Jobs(Jobs),
 }
 
 /// Some dead letters by their ids, or all that match.
 #[derive(Debug, clap::Args)]
-struct Which {
+struct Selection {
     /// The messages.
     #[arg(
         required_unless_present_any = ["filter", "dead_reason", "all"],
-        add = ArgValueCompleter::new(live::dead_letters)
+        add = ArgValueCompleter::new(completers::dead_letters)
     )]
     ids: Vec<MessageId>,
     /// Why, for the record.
     #[arg(long)]
     reason: Option<String>,
     #[command(flatten)]
-    choice: Choice,
+    choice: JobFilter,
     /// Only those that were given up for this reason: gone, rejected, exhausted, too_old, no_target.
     #[arg(long, value_name = "REASON", conflicts_with = "ids")]
     dead_reason: Option<String>,
@@ -76,7 +76,7 @@ struct Which {
     options: JobOptions,
 }
 
-impl Which {
+impl Selection {
     /// Makes the call for each named message, or starts a job for all that match.
     async fn run(
         &self,
@@ -86,13 +86,19 @@ impl Which {
         call: impl Fn(MessageId) -> Call,
     ) -> Result<(), Failure> {
         if !self.ids.is_empty() {
-            return each(client, output, &self.ids, |id| call(id).reason(self.reason.clone())).await;
+            return call_each(client, output, &self.ids, |id| call(id).reason(self.reason.clone())).await;
         }
-        let more = ("reason", self.dead_reason.as_deref());
-        let choice = &self.choice;
+        let extra_filter = ("reason", self.dead_reason.as_deref());
+        let filter = &self.choice;
         let options = &self.options;
         let reason = self.reason.as_deref();
-        bulk::run(client, output, About::Letters, Asked { action, choice, more, options, reason }).await
+        bulk::run(
+            client,
+            output,
+            JobKind::DeadLetters,
+            JobRequest { action, filter, extra_filter, options, reason },
+        )
+        .await
     }
 }
 
@@ -125,26 +131,26 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             let answer = client.send(Call::get(format!("/api/v1/dead-letters/{id}"))).await?;
             messages::show(output, &answer.body)
         }
-        Command::Replay(which) => {
+        Command::Replay(selection) => {
             let replay = |id| Call::post(format!("/api/v1/dead-letters/{id}/replay"));
-            which.run(&client, output, "replay", replay).await
+            selection.run(&client, output, "replay", replay).await
         }
-        Command::Discard(which) => {
+        Command::Discard(selection) => {
             let discard = |id| Call::delete(format!("/api/v1/dead-letters/{id}"));
-            which.run(&client, output, "discard", discard).await
+            selection.run(&client, output, "discard", discard).await
         }
-        Command::Jobs(jobs) => jobs.run(&client, output, About::Letters).await,
+        Command::Jobs(jobs) => jobs.run(&client, output, JobKind::DeadLetters).await,
     }
 }
 
 /// Makes the call for each message. Continues after a refusal, and returns the worst exit code.
-async fn each(
+async fn call_each(
     client: &Client,
     output: Output,
     ids: &[MessageId],
     call: impl Fn(MessageId) -> Call,
 ) -> Result<(), Failure> {
-    let bar = if ids.len() > 1 && output::is_watched() {
+    let bar = if ids.len() > 1 && output::is_stderr_terminal() {
         let style = ProgressStyle::with_template("{bar:40} {pos}/{len} {msg}").map_err(Failure::failed)?;
         ProgressBar::new(u64::try_from(ids.len()).unwrap_or(u64::MAX)).with_style(style)
     } else {
@@ -173,7 +179,7 @@ async fn each(
     if !rows.is_empty() || !output.is_table() {
         output.rows(&["ID", "STATUS"], &rows, &Value::Array(documents))?;
     }
-    worst.map_or(Ok(()), |exit| Err(Failure::Told(exit)))
+    worst.map_or(Ok(()), |exit| Err(Failure::Reported(exit)))
 }
 
 /// The exit code that matters more to a script. An unknown outcome matters most, then an unreachable hub; a refusal matters
@@ -181,7 +187,7 @@ async fn each(
 fn worse(one: Exit, other: Exit) -> Exit {
     let rank = |exit: Exit| match exit {
         Exit::Ok => 0,
-        Exit::Refused | Exit::Partly => 1,
+        Exit::Refused | Exit::Partial => 1,
         Exit::Usage => 2,
         Exit::Failed => 3,
         Exit::Unreachable => 4,

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
-use hub_devtools::counted;
 use hub_devtools::demo::Demo;
 use hub_devtools::dev_cluster::{DevCluster, Options};
+use hub_devtools::pluralize;
 use hub_node::config::file_name;
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Call, Client, ClusterView, source};
@@ -15,16 +15,16 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::args::authorities;
-use super::dev_settings::{Variables, for_nodes, ignored, tell_ignored};
-use super::{Failure, dev_screen, given, output};
+use super::args::read_ca_file;
+use super::dev_settings::{Variables, for_nodes, ignored, warn_ignored};
+use super::{Failure, arg_parsers, dev_screen, output};
 
 /// A killed node comes back after this.
-const RESTART: Duration = Duration::from_secs(5);
+const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// How often the leaders are read.
-const LOOK: Duration = Duration::from_secs(1);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two lines of counters when the output is not a terminal.
-const LINE: Duration = Duration::from_secs(5);
+const COUNTERS_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Run a whole cluster on this machine, with a demo service and live traffic.
 #[derive(Debug, clap::Args)]
@@ -73,30 +73,30 @@ pub(super) fn rate(text: &str) -> Result<f64, String> {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let began = source::instant();
-    let mut stop = Stop::new()?;
+    let mut stop = ShutdownSignal::new()?;
     let variables = Variables::read(std::env::vars_os())?;
-    tell_ignored("dev", &[ignored(&args.set), variables.ignored].concat());
+    warn_ignored("dev", &[ignored(&args.set), variables.ignored].concat());
     let options = Options {
         program: std::env::current_exe().map_err(Failure::failed)?,
         nodes: args.nodes.into(),
         base_port: args.port,
-        data: given::file(args.data.as_deref())?,
+        data: arg_parsers::optional_path(args.data.as_deref())?,
         auth: !args.no_auth,
         profile: args.raft_profile.clone(),
         settings: for_nodes(&args.set)?,
         environment: variables.passed,
-        ready_within: Duration::from_secs(60),
-        authorities: authorities(args.ca_file.as_deref())?,
+        ready_timeout: Duration::from_secs(60),
+        authorities: read_ca_file(args.ca_file.as_deref())?,
     };
-    output::note(&format!("starting {}…", counted(options.nodes, "node")));
+    output::note(&format!("starting {}…", pluralize(options.nodes, "node")));
     // When this is dropped, the nodes end and the folder is removed.
     let cluster = tokio::select! {
         started = DevCluster::start(&options) => started.map_err(Failure::failed)?,
-        () = stop.asked() => return Ok(()),
+        () = stop.recv() => return Ok(()),
     };
     let client = cluster.client().map_err(Failure::failed)?;
     let view = client.send(Call::get("/api/v1/cluster")).await?.json::<ClusterView>()?;
-    dev_screen::welcome(&cluster, &view, !args.no_demo, began.elapsed())?;
+    dev_screen::print_welcome(&cluster, &view, !args.no_demo, began.elapsed())?;
     let demo = if args.no_demo {
         Demo::park(&cluster).await.map_err(Failure::failed)?;
         None
@@ -105,17 +105,17 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     let mut session = Session::new(cluster, demo, !args.no_restart, &client, view)?;
     session.watch(&mut stop).await?;
-    session.end(&mut stop).await
+    session.shutdown(&mut stop).await
 }
 
 /// Ctrl-C, SIGTERM, or the end of the terminal.
-pub(super) struct Stop {
+pub(super) struct ShutdownSignal {
     signals: [Signal; 2],
     /// Absent after `nohup`: the command is meant to outlive its terminal.
     hangup: Option<Signal>,
 }
 
-impl Stop {
+impl ShutdownSignal {
     pub(super) fn new() -> Result<Self, Failure> {
         let on = |kind| signal(kind).map_err(Failure::failed);
         // Read before a handler is installed, which would change it.
@@ -124,7 +124,7 @@ impl Stop {
         Ok(Self { signals: [on(SignalKind::interrupt())?, on(SignalKind::terminate())?], hangup })
     }
 
-    pub(super) async fn asked(&mut self) {
+    pub(super) async fn recv(&mut self) {
         let [interrupt, terminate] = &mut self.signals;
         let hangup = OptionFuture::from(self.hangup.as_mut().map(Signal::recv));
         tokio::select! {
@@ -147,12 +147,12 @@ struct Session {
     cluster: DevCluster,
     demo: Option<Demo>,
     /// Nodes to restart, and when.
-    returning: Vec<(Instant, usize)>,
+    pending_restarts: Vec<(Instant, usize)>,
     restart: bool,
     bar: ProgressBar,
     leaders: watch::Receiver<Leaders>,
     shown: Leaders,
-    _looker: JoinSet<()>,
+    _leader_poller: JoinSet<()>,
 }
 
 /// The leader of each group.
@@ -170,76 +170,89 @@ impl Session {
         client: &Client,
         view: ClusterView,
     ) -> Result<Self, Failure> {
-        let bar = if output::is_watched() {
+        let bar = if output::is_stderr_terminal() {
             let style = ProgressStyle::with_template("{spinner} {msg}").map_err(Failure::failed)?;
             ProgressBar::new_spinner().with_style(style)
         } else {
             ProgressBar::hidden()
         };
         let shown = leaders(&view);
-        let (tell, leaders) = watch::channel(shown.clone());
-        let mut looker = JoinSet::new();
-        looker.spawn(look(client.within(LOOK * 2), tell));
-        Ok(Self { cluster, demo, returning: Vec::new(), restart, bar, leaders, shown, _looker: looker })
+        let (sender, leaders) = watch::channel(shown.clone());
+        let mut poller = JoinSet::new();
+        poller.spawn(poll_leaders(client.within(LEADER_POLL_INTERVAL * 2), sender));
+        Ok(Self {
+            cluster,
+            demo,
+            pending_restarts: Vec::new(),
+            restart,
+            bar,
+            leaders,
+            shown,
+            _leader_poller: poller,
+        })
     }
 
     /// Reports events until the user stops it.
-    async fn watch(&mut self, stop: &mut Stop) -> Result<(), Failure> {
-        let watched = !self.bar.is_hidden();
-        let mut tick = tokio::time::interval(if watched { Duration::from_millis(200) } else { LINE });
+    async fn watch(&mut self, stop: &mut ShutdownSignal) -> Result<(), Failure> {
+        let interactive = !self.bar.is_hidden();
+        let mut tick = tokio::time::interval(if interactive {
+            Duration::from_millis(200)
+        } else {
+            COUNTERS_LOG_INTERVAL
+        });
         loop {
-            let next = self.returning.first().map(|(due, _)| tokio::time::sleep_until((*due).into()));
+            let next = self.pending_restarts.first().map(|(due, _)| tokio::time::sleep_until((*due).into()));
             tokio::select! {
-                () = stop.asked() => return Ok(()),
-                (index, status) = self.cluster.died() => self.died(index, status),
-                Some(()) = OptionFuture::from(next) => self.bring_back()?,
-                Ok(()) = self.leaders.changed() => self.say_leaders(),
-                _ = tick.tick() => self.count(watched),
+                () = stop.recv() => return Ok(()),
+                (index, status) = self.cluster.wait_for_exit() => self.on_node_exit(index, status),
+                Some(()) = OptionFuture::from(next) => self.restart_next()?,
+                Ok(()) = self.leaders.changed() => self.report_leaders(),
+                _ = tick.tick() => self.report_counters(interactive),
             }
         }
     }
 
-    fn say(&self, text: &str) {
+    fn note(&self, text: &str) {
         self.bar.suspend(|| output::note(text));
     }
 
-    fn died(&mut self, index: usize, status: std::process::ExitStatus) {
+    fn on_node_exit(&mut self, index: usize, status: std::process::ExitStatus) {
         let name = dev_screen::node_name(&self.cluster, index);
         let then = if self.restart { "it comes back in 5 s" } else { "it stays down (--no-restart)" };
-        self.say(&format!("{name} ended ({status}); {then}"));
+        self.note(&format!("{name} ended ({status}); {then}"));
         if self.restart {
-            self.returning.push((source::instant() + RESTART, index));
+            self.pending_restarts.push((source::instant() + RESTART_DELAY, index));
         }
     }
 
-    fn bring_back(&mut self) -> Result<(), Failure> {
-        if self.returning.is_empty() {
+    fn restart_next(&mut self) -> Result<(), Failure> {
+        if self.pending_restarts.is_empty() {
             return Ok(());
         }
-        let (_, index) = self.returning.remove(0);
+        let (_, index) = self.pending_restarts.remove(0);
         self.cluster.restart(index).map_err(Failure::failed)?;
         let pid = self.cluster.nodes().get(index).and_then(hub_devtools::dev_cluster::Node::pid);
         let name = dev_screen::node_name(&self.cluster, index);
-        self.say(&format!("{name} is back: kill -9 {}", pid.unwrap_or(0)));
+        self.note(&format!("{name} is back: kill -9 {}", pid.unwrap_or(0)));
         Ok(())
     }
 
-    fn say_leaders(&mut self) {
+    fn report_leaders(&mut self) {
         let now = self.leaders.borrow_and_update().clone();
         for (group, after) in &now {
             let before = self.shown.get(group).copied().flatten();
             let name = |id: Option<u64>| id.map_or_else(|| "nobody".to_owned(), |id| format!("node {id}"));
             if before != *after {
-                self.say(&format!("leader of {group}: {} → {}", name(before), name(*after)));
+                self.note(&format!("leader of {group}: {} → {}", name(before), name(*after)));
             }
         }
         self.shown = now;
     }
 
-    fn count(&self, watched: bool) {
+    fn report_counters(&self, interactive: bool) {
         let Some(demo) = &self.demo else { return };
         let line = dev_screen::counters(&demo.counts());
-        if watched {
+        if interactive {
             self.bar.set_message(line);
             self.bar.tick();
         } else {
@@ -248,7 +261,7 @@ impl Session {
     }
 
     /// Stops the nodes in an orderly way, or at once if it is asked a second time.
-    async fn end(self, stop: &mut Stop) -> Result<(), Failure> {
+    async fn shutdown(self, stop: &mut ShutdownSignal) -> Result<(), Failure> {
         let last = self.demo.as_ref().map(Demo::counts);
         self.bar.finish_and_clear();
         if let Some(counts) = last {
@@ -258,20 +271,20 @@ impl Session {
         output::note("stopping…");
         tokio::select! {
             stopped = self.cluster.stop() => stopped.map_err(Failure::failed),
-            () = stop.asked() => Ok(()),
+            () = stop.recv() => Ok(()),
         }
     }
 }
 
 /// Reads the leaders every second.
-async fn look(client: Client, tell: watch::Sender<Leaders>) {
+async fn poll_leaders(client: Client, sender: watch::Sender<Leaders>) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         if let Ok(answer) = client.send(Call::get("/api/v1/cluster")).await
             && let Ok(view) = answer.json::<ClusterView>()
         {
             let now = leaders(&view);
-            tell.send_if_modified(|known| {
+            sender.send_if_modified(|known| {
                 let changed = *known != now;
                 *known = now;
                 changed

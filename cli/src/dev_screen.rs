@@ -3,18 +3,18 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use hub_devtools::counted;
 use hub_devtools::demo::Counts;
 use hub_devtools::dev_cluster::DevCluster;
+use hub_devtools::pluralize;
 use message_hub_client::ClusterView;
 use secrecy::ExposeSecret as _;
 
 use super::{Exit, Failure, Output, output};
+use crate::arg_parsers::shell_quote;
 use crate::args::Format;
-use crate::given::quoted;
 
 /// Where everything is, and what to try.
-pub(super) fn welcome(
+pub(super) fn print_welcome(
     cluster: &DevCluster,
     view: &ClusterView,
     demo: bool,
@@ -25,7 +25,7 @@ pub(super) fn welcome(
     let fate = if cluster.is_temporary() { "removed on exit" } else { "kept" };
     let head = format!(
         "{} {are} up after {:.1} s. Data and logs: {} ({fate})\n",
-        counted(count, "node"),
+        pluralize(count, "node"),
         took.as_secs_f64(),
         cluster.path().display()
     );
@@ -36,7 +36,7 @@ pub(super) fn welcome(
         &rows,
         &serde_json::Value::Null,
     )?;
-    output::print(things_to_try(cluster, demo)?.as_bytes())
+    output::print(example_commands(cluster, demo)?.as_bytes())
 }
 
 fn row(cluster: &DevCluster, view: &ClusterView, position: usize) -> Option<Vec<String>> {
@@ -53,11 +53,11 @@ fn row(cluster: &DevCluster, view: &ClusterView, position: usize) -> Option<Vec<
     ])
 }
 
-fn things_to_try(cluster: &DevCluster, demo: bool) -> Result<String, Failure> {
+fn example_commands(cluster: &DevCluster, demo: bool) -> Result<String, Failure> {
     let urls: Vec<String> =
         cluster.urls().iter().map(|url| url.as_str().trim_end_matches('/').to_owned()).collect();
     let (Some(first), Some(last)) = (urls.first(), urls.last()) else {
-        return Err(Failure::Told(Exit::Failed));
+        return Err(Failure::Reported(Exit::Failed));
     };
     let (send, kill) = if urls.len() == 1 {
         ("\nSend a message:", "\nKill the node; no accepted message is lost:")
@@ -92,7 +92,7 @@ fn things_to_try(cluster: &DevCluster, demo: bool) -> Result<String, Failure> {
     }
     // With its path, since the folder of a fresh build is not in the shell's PATH.
     let program = cluster.nodes().first().map(|node| node.program().display().to_string());
-    put(&format!("  {} cluster status", quoted(&program.unwrap_or_default())));
+    put(&format!("  {} cluster status", shell_quote(&program.unwrap_or_default())));
     put(kill);
     // The first node comes last, since the page in the browser comes from it.
     for (position, node) in cluster.nodes().iter().enumerate().rev() {
@@ -134,8 +134,8 @@ mod tests {
 
     #[test]
     fn a_path_is_one_word() {
-        assert_eq!(quoted("/a/target/message-hub"), "/a/target/message-hub");
-        assert_eq!(quoted("/a b/it's"), r"'/a b/it'\''s'");
+        assert_eq!(shell_quote("/a/target/message-hub"), "/a/target/message-hub");
+        assert_eq!(shell_quote("/a b/it's"), r"'/a b/it'\''s'");
     }
 
     #[test]

@@ -4,18 +4,18 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use hub_core::written;
+use hub_core::parse;
 use hub_node::config::KEYS;
 use secrecy::SecretString;
 use url::form_urlencoded::{byte_serialize, parse};
 
-use super::{Failure, given, output};
+use super::{Failure, arg_parsers, output};
 
 /// Prefix of the variables that are named after a setting.
 const PREFIX: &str = "MESSAGE_HUB_";
 
 /// Settings that `dev` chooses itself: they differ from node to node, or its own tokens, demo and logs depend on them.
-const OWN: [&str; 14] = [
+const MANAGED_SETTINGS: [&str; 14] = [
     "node.data",
     "rest.listen",
     "rest.advertise",
@@ -33,13 +33,13 @@ const OWN: [&str; 14] = [
 ];
 
 /// Settings that `--set` cannot change: `dev` and `bench` give each node its own, and sign their tokens with their own key. The
-/// rest of [`OWN`] can be changed on purpose, but must not follow from variables that were meant for other nodes.
-const FIXED: [&str; 6] =
+/// rest of [`MANAGED_SETTINGS`] can be changed on purpose, but must not follow from variables that were meant for other nodes.
+const FIXED_SETTINGS: [&str; 6] =
     ["node.data", "rest.listen", "raft.listen", "auth.secret_key", "auth.secret_key_file", "log.format"];
 
 /// The setting with the URL of a database, and the parameters of that URL that name files.
-const DATABASE: &str = "postgres.url";
-const DATABASE_FILES: [&str; 7] =
+const DATABASE_SETTING: &str = "postgres.url";
+const DATABASE_FILE_PARAMS: [&str; 7] =
     ["sslrootcert", "ssl-root-cert", "ssl-ca", "sslcert", "ssl-cert", "sslkey", "ssl-key"];
 
 /// The variables that hold settings.
@@ -57,18 +57,18 @@ impl Variables {
         let mut found = Self::default();
         for (name, value) in all {
             let Ok(name) = name.into_string() else { continue };
-            let Some((setting, is_file)) = meaning(&name) else { continue };
-            let text = written::utf8(value.as_bytes())
-                .map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
-            if written::value(text).is_empty() {
+            let Some((setting, is_file)) = setting_of_variable(&name) else { continue };
+            let text =
+                parse::utf8(value.as_bytes()).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
+            if parse::value(text).is_empty() {
                 continue;
             }
-            if OWN.contains(&setting.as_str()) {
+            if MANAGED_SETTINGS.contains(&setting.as_str()) {
                 found.ignored.push(name);
             } else {
                 let text = match setting.as_str() {
                     _ if is_file => absolute(text)?,
-                    DATABASE => database_url(text)?,
+                    DATABASE_SETTING => database_url(text)?,
                     _ => text.to_owned(),
                 };
                 found.passed.push((name, text.into()));
@@ -81,7 +81,7 @@ impl Variables {
 
 /// The setting that a variable holds, and whether its value names a file. The setting is empty if it does not exist: the nodes
 /// then refuse the variable, and suggest the right name.
-fn meaning(name: &str) -> Option<(String, bool)> {
+fn setting_of_variable(name: &str) -> Option<(String, bool)> {
     // Nodes also accept single underscores.
     let flat = name.replace("__", "_");
     let known = KEYS.iter().find_map(|key| {
@@ -106,10 +106,10 @@ pub(super) fn for_nodes(set: &[String]) -> Result<Vec<String>, Failure> {
 
 fn for_node(setting: &str) -> Result<String, Failure> {
     match setting.split_once('=') {
-        Some((path, value)) if names_file(path.trim()) && !written::value(value).is_empty() => {
+        Some((path, value)) if is_path_setting(path.trim()) && !parse::value(value).is_empty() => {
             Ok(format!("{path}={}", absolute(value.trim())?))
         }
-        Some((path, url)) if path.trim() == DATABASE => Ok(format!("{path}={}", database_url(url)?)),
+        Some((path, url)) if path.trim() == DATABASE_SETTING => Ok(format!("{path}={}", database_url(url)?)),
         _ => Ok(setting.to_owned()),
     }
 }
@@ -121,14 +121,14 @@ pub(super) fn ignored(set: &[String]) -> Vec<String> {
 }
 
 /// Says which settings `command` does not take over.
-pub(super) fn tell_ignored(command: &str, settings: &[String]) {
+pub(super) fn warn_ignored(command: &str, settings: &[String]) {
     if !settings.is_empty() {
         output::note(&format!("ignored, since `{command}` sets these itself: {}", settings.join(", ")));
     }
 }
 
 fn is_fixed(setting: &str) -> bool {
-    FIXED.contains(&path_of(setting))
+    FIXED_SETTINGS.contains(&path_of(setting))
 }
 
 /// The part of `section.key=value` before the value.
@@ -137,7 +137,7 @@ fn path_of(setting: &str) -> &str {
 }
 
 /// Whether the value of the setting at this path names a file or a folder.
-fn names_file(path: &str) -> bool {
+fn is_path_setting(path: &str) -> bool {
     KEYS.iter().any(|key| match path.strip_prefix(&key.path()) {
         Some("") => key.is_path,
         Some("_file") => key.secret,
@@ -147,12 +147,12 @@ fn names_file(path: &str) -> bool {
 
 /// The URL of a database for nodes in folders of their own: relative paths in its parameters become absolute.
 pub(super) fn database_url(text: &str) -> Result<String, Failure> {
-    let Some((server, parameters)) = written::value(text).split_once('?') else { return Ok(text.to_owned()) };
+    let Some((server, parameters)) = parse::value(text).split_once('?') else { return Ok(text.to_owned()) };
     let parameters = parameters.split('&').map(|parameter| {
         // A value can also be the certificate itself.
         let is_relative = |value: &str| !value.is_empty() && !value.trim().starts_with(['/', '-']);
         match parse(parameter.as_bytes()).next() {
-            Some((name, value)) if DATABASE_FILES.contains(&&*name) && is_relative(&value) => {
+            Some((name, value)) if DATABASE_FILE_PARAMS.contains(&&*name) && is_relative(&value) => {
                 let path: String = byte_serialize(absolute(&value)?.as_bytes()).collect();
                 Ok(format!("{name}={path}"))
             }
@@ -164,7 +164,7 @@ pub(super) fn database_url(text: &str) -> Result<String, Failure> {
 
 /// The path from the root: the nodes run in folders of their own.
 fn absolute(text: &str) -> Result<String, Failure> {
-    let path = std::path::absolute(given::path(Path::new(text))?).map_err(Failure::failed)?;
+    let path = std::path::absolute(arg_parsers::expand_path(Path::new(text))?).map_err(Failure::failed)?;
     Ok(path.to_string_lossy().into_owned())
 }
 

@@ -1,7 +1,7 @@
 //! `doctor`: checks everything that a node needs. Prints one line for each part, with the cure if something is wrong.
 
 use hub_node::config::{self, ServeFlags};
-use hub_node::doctor::{Finding, examine};
+use hub_node::doctor::{Finding, diagnose};
 use serde_json::json;
 
 use super::args::OutputArgs;
@@ -20,8 +20,8 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let findings: Vec<Finding> = match config::load(&args.flags.inputs()) {
         Ok(loaded) => {
-            let doubts = loaded.doubts.iter().map(Finding::doubtful);
-            doubts.chain(examine(&loaded.config).await).collect()
+            let doubts = loaded.warnings.iter().map(Finding::from_warning);
+            doubts.chain(diagnose(&loaded.config).await).collect()
         }
         Err(errors) => {
             errors.0.iter().map(|problem| Finding::failing("configuration", problem.code, problem)).collect()
@@ -34,5 +34,5 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let rows: Vec<Vec<String>> = findings.iter().map(row).collect();
     let document = serde_json::to_value(&findings).unwrap_or_else(|_| json!([]));
     Output::new(args.output.output).rows(&["PART", "STATUS", "FOUND", "CURE"], &rows, &document)?;
-    if findings.iter().any(Finding::is_failing) { Err(Failure::Told(Exit::Failed)) } else { Ok(()) }
+    if findings.iter().any(Finding::is_failing) { Err(Failure::Reported(Exit::Failed)) } else { Ok(()) }
 }

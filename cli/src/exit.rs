@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use hub_devtools::token::TokenError;
-use hub_node::coded::CodedError;
+use hub_node::error::CodedError;
 use message_hub_client as client;
 
 /// The exit code of the process.
@@ -22,7 +22,7 @@ pub enum Exit {
     /// No node answered.
     Unreachable = 5,
     /// Only a part of it was done.
-    Partly = 6,
+    Partial = 6,
 }
 
 impl From<Exit> for ExitCode {
@@ -39,11 +39,11 @@ pub(crate) enum Failure {
     Client(#[from] client::Error),
     /// The same, for a command with --idempotency-key, which can be repeated safely with the same key.
     #[error(transparent)]
-    Keyed(client::Error),
+    Idempotent(client::Error),
     /// The same, for a command that names no node, and so is about the one at the first address. No other node can answer for
     /// it.
     #[error(transparent)]
-    Unnamed(client::Error),
+    DefaultNode(client::Error),
     /// The arguments do not fit together.
     #[error("{0}")]
     Usage(String),
@@ -55,7 +55,7 @@ pub(crate) enum Failure {
     Node(#[from] CodedError),
     /// Everything has been printed; only the exit code remains.
     #[error("failed")]
-    Told(Exit),
+    Reported(Exit),
 }
 
 impl From<TokenError> for Failure {
@@ -77,16 +77,18 @@ impl Failure {
     #[must_use]
     pub(crate) fn exit(&self) -> Exit {
         match self {
-            Self::Client(error) | Self::Keyed(error) | Self::Unnamed(error) => of_client(error),
+            Self::Client(error) | Self::Idempotent(error) | Self::DefaultNode(error) => {
+                client_exit_code(error)
+            }
             Self::Usage(_) => Exit::Usage,
             Self::Failed(_) => Exit::Failed,
-            Self::Node(error) => of_node(error),
-            Self::Told(exit) => *exit,
+            Self::Node(error) => node_exit_code(error),
+            Self::Reported(exit) => *exit,
         }
     }
 }
 
-fn of_node(error: &CodedError) -> Exit {
+fn node_exit_code(error: &CodedError) -> Exit {
     match error.exit_code() {
         2 => Exit::Usage,
         3 => Exit::Refused,
@@ -94,7 +96,7 @@ fn of_node(error: &CodedError) -> Exit {
     }
 }
 
-fn of_client(error: &client::Error) -> Exit {
+fn client_exit_code(error: &client::Error) -> Exit {
     match error {
         client::Error::Address { .. }
         | client::Error::Token(_)
@@ -129,6 +131,6 @@ mod tests {
         assert_eq!(Failure::Client(unreachable).exit(), Exit::Unreachable);
         assert_eq!(Failure::Usage(String::new()).exit(), Exit::Usage);
         assert_eq!(Failure::failed(anyhow::anyhow!("x")).exit(), Exit::Failed);
-        assert_eq!(Failure::Told(Exit::Refused).exit(), Exit::Refused);
+        assert_eq!(Failure::Reported(Exit::Refused).exit(), Exit::Refused);
     }
 }

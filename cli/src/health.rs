@@ -26,37 +26,37 @@ pub(super) struct Args {
 const DEGRADED: &str = "degraded";
 
 /// How long to wait for the reason. The status is known already, and a probe has little time.
-const LIMIT: Duration = Duration::from_secs(1);
+const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a node says about itself.
-struct Said {
+struct NodeStatus {
     /// For programs.
     status: String,
     /// For people: also says why the node is degraded.
-    shown: String,
+    text: String,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let path = if args.live { "/livez" } else { "/readyz" };
     let client = args.client.client()?;
     if client.urls().len() > 1 {
-        return each(&args, &client, path).await;
+        return check_all(&args, &client, path).await;
     }
     let output = args.client.output();
-    let Said { status, shown } = ask(&client, output, path).await?;
-    output.rows(&[], &[vec![shown]], &json!({ "status": status }))
+    let NodeStatus { status, text } = fetch_status(&client, output, path).await?;
+    output.rows(&[], &[vec![text]], &json!({ "status": status }))
 }
 
-async fn ask(client: &Client, output: Output, path: &str) -> Result<Said, Failure> {
+async fn fetch_status(client: &Client, output: Output, path: &str) -> Result<NodeStatus, Failure> {
     let answer = client.send(Call::get(path)).await?;
     let status = String::from_utf8_lossy(&answer.body).trim().to_owned();
-    let why = if status == DEGRADED && output.is_table() { reason(client).await } else { None };
-    let shown = why.map_or_else(|| status.clone(), |why| format!("{status}: {why}"));
-    Ok(Said { status, shown })
+    let why = if status == DEGRADED && output.is_table() { degraded_reason(client).await } else { None };
+    let text = why.map_or_else(|| status.clone(), |why| format!("{status}: {why}"));
+    Ok(NodeStatus { status, text })
 }
 
 /// Why a node is degraded; `None` if it no longer is, or does not answer again.
-async fn reason(client: &Client) -> Option<String> {
+async fn degraded_reason(client: &Client) -> Option<String> {
     #[derive(Deserialize)]
     struct Health {
         checks: BTreeMap<String, Check>,
@@ -66,7 +66,7 @@ async fn reason(client: &Client) -> Option<String> {
         status: String,
         detail: String,
     }
-    let answer = client.within(LIMIT).send(Call::get("/health")).await;
+    let answer = client.within(REASON_TIMEOUT).send(Call::get("/health")).await;
     let Health { checks } = answer.ok()?.json().ok()?;
     let degraded = checks.into_iter().filter(|(_, check)| check.status == DEGRADED);
     let reasons: Vec<String> = degraded.map(|(name, check)| format!("{name}: {}", check.detail)).collect();
@@ -74,34 +74,34 @@ async fn reason(client: &Client) -> Option<String> {
 }
 
 /// Why a node takes no traffic, on one line for a table. Each line of a problem is a part of its own.
-fn trouble(failure: &Failure) -> String {
+fn failure_line(failure: &Failure) -> String {
     one_line(&failure.to_string().replace("\n  ", "; "))
 }
 
 /// Asks all nodes. Ends with the exit code of the first that takes no traffic.
-async fn each(args: &Args, client: &Client, path: &str) -> Result<(), Failure> {
+async fn check_all(args: &Args, client: &Client, path: &str) -> Result<(), Failure> {
     let output = args.client.output();
     let asked = client.urls().iter().map(|url| async move {
-        let said = ask(&client.only(url.clone()), output, path).await;
-        (url.as_str().trim_end_matches('/').to_owned(), said)
+        let result = fetch_status(&client.only(url.clone()), output, path).await;
+        (url.as_str().trim_end_matches('/').to_owned(), result)
     });
     let mut rows = Vec::new();
     let mut nodes = Vec::new();
     let mut exit = Exit::Ok;
-    for (url, said) in join_all(asked).await {
-        if let (Exit::Ok, Err(failure)) = (exit, &said) {
+    for (url, result) in join_all(asked).await {
+        if let (Exit::Ok, Err(failure)) = (exit, &result) {
             exit = failure.exit();
         }
-        let is_ok = said.is_ok();
-        let Said { status, shown } = said.unwrap_or_else(|failure| {
-            let trouble = trouble(&failure);
-            Said { status: trouble.clone(), shown: trouble }
+        let is_ok = result.is_ok();
+        let NodeStatus { status, text } = result.unwrap_or_else(|failure| {
+            let trouble = failure_line(&failure);
+            NodeStatus { status: trouble.clone(), text: trouble }
         });
         nodes.push(json!({ "url": url, "ok": is_ok, "status": status }));
-        rows.push(vec![url, shown]);
+        rows.push(vec![url, text]);
     }
     output.rows(&["NODE", "STATUS"], &rows, &json!({ "nodes": nodes }))?;
-    if exit == Exit::Ok { Ok(()) } else { Err(Failure::Told(exit)) }
+    if exit == Exit::Ok { Ok(()) } else { Err(Failure::Reported(exit)) }
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
             "trace_id":"ab"}"#;
         let failure = Failure::from(Error::Refused(Box::new(Problem::parse(503, body))));
         assert_eq!(
-            trouble(&failure),
+            failure_line(&failure),
             "HUB-1401: Not ready: waits for node 2; try again after 1 s; trace id: ab"
         );
     }

@@ -1,6 +1,7 @@
 //! The `message-hub` binary: one file for each command, one that prints, and one that turns failures into exit codes.
 
 mod allocator;
+mod arg_parsers;
 mod args;
 mod attempts;
 mod backup;
@@ -13,10 +14,11 @@ mod certs;
 mod cluster;
 mod cluster_status;
 mod cluster_upgrade;
+mod completers;
 mod completions;
 mod config;
 mod context;
-mod contexts;
+mod context_file;
 mod dead_letters;
 mod dev;
 mod dev_screen;
@@ -24,9 +26,7 @@ mod dev_settings;
 mod doctor;
 mod exit;
 mod explain;
-mod given;
 mod health;
-mod live;
 mod messages;
 mod migrate;
 mod output;
@@ -34,15 +34,15 @@ mod overview;
 mod participant;
 mod queues;
 mod recover;
-mod schedule;
 mod serve;
 mod services;
 mod store;
 mod store_progress;
+mod time_args;
 mod token;
 mod transactions;
 mod unregistered;
-mod watching;
+mod watch;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -119,19 +119,19 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    completions::answer();
+    completions::complete_if_requested();
     let cli = match parse(&std::env::args_os().collect::<Vec<_>>()) {
         Ok(cli) => cli,
         Err(error) => {
             let wrong = error.use_stderr();
-            output::clap(&error);
+            output::print_clap_error(&error);
             return if wrong { Exit::Usage.into() } else { Exit::Ok.into() };
         }
     };
     match run(cli.command) {
         Ok(()) => Exit::Ok.into(),
         Err(failure) => {
-            output::failure(&failure);
+            output::print_failure(&failure);
             failure.exit().into()
         }
     }
@@ -141,7 +141,7 @@ fn main() -> ExitCode {
 /// as if you had to give it. So this line comes from a second reading, without the environment.
 fn parse(line: &[OsString]) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(line).map_err(|mut error| {
-        let typed = only_typed(Cli::command()).try_get_matches_from(line).err();
+        let typed = without_env(Cli::command()).try_get_matches_from(line).err();
         let same = typed.as_ref().filter(|typed| typed.kind() == error.kind());
         if let Some(usage) = same.and_then(|typed| typed.get(ContextKind::Usage)) {
             error.insert(ContextKind::Usage, usage.clone());
@@ -151,42 +151,42 @@ fn parse(line: &[OsString]) -> Result<Cli, clap::Error> {
 }
 
 /// The same command without the environment. It does not check values, since the checks would print their warnings again.
-fn only_typed(command: clap::Command) -> clap::Command {
+fn without_env(command: clap::Command) -> clap::Command {
     let plain = |arg: Arg| arg.env(None::<&str>).value_parser(None::<ValueParser>);
-    command.mut_args(plain).mut_subcommands(only_typed)
+    command.mut_args(plain).mut_subcommands(without_env)
 }
 
 fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(args) => serve::run(*args),
-        Command::Dev(args) => here(dev::run(args)),
-        Command::Overview(args) => here(overview::run(args)),
-        Command::Messages(args) => here(messages::run(args)),
-        Command::DeadLetters(args) => here(dead_letters::run(args)),
-        Command::Services(args) => here(services::run(args)),
-        Command::Breakers(args) => here(breakers::run(args)),
-        Command::Transactions(args) => here(transactions::run(args)),
-        Command::Participant(args) => here(participant::run(args)),
-        Command::Cluster(args) => here(cluster::run(args)),
-        Command::Backup(args) => here(backup::run(args)),
+        Command::Dev(args) => block_on(dev::run(args)),
+        Command::Overview(args) => block_on(overview::run(args)),
+        Command::Messages(args) => block_on(messages::run(args)),
+        Command::DeadLetters(args) => block_on(dead_letters::run(args)),
+        Command::Services(args) => block_on(services::run(args)),
+        Command::Breakers(args) => block_on(breakers::run(args)),
+        Command::Transactions(args) => block_on(transactions::run(args)),
+        Command::Participant(args) => block_on(participant::run(args)),
+        Command::Cluster(args) => block_on(cluster::run(args)),
+        Command::Backup(args) => block_on(backup::run(args)),
         Command::Config(args) => config::run(args),
-        Command::Health(args) => here(health::run(args)),
-        Command::Doctor(args) => here(doctor::run(args)),
-        Command::Migrate(args) => here(migrate::run(args)),
-        Command::Store(args) => here(store::run(args)),
-        Command::Queues(args) => here(queues::run(args)),
+        Command::Health(args) => block_on(health::run(args)),
+        Command::Doctor(args) => block_on(doctor::run(args)),
+        Command::Migrate(args) => block_on(migrate::run(args)),
+        Command::Store(args) => block_on(store::run(args)),
+        Command::Queues(args) => block_on(queues::run(args)),
         Command::Certs(args) => certs::run(&args),
         Command::Token(args) => token::run(args),
         Command::Explain(args) => explain::run(args),
         Command::Context(args) => context::run(args),
         Command::Completions(args) => completions::run(args),
-        Command::Bench(args) => here(bench::run(args)),
+        Command::Bench(args) => block_on(bench::run(args)),
     }
 }
 
 /// Runs everything on this thread. Child processes that must die with their parent die with the *thread* that started them. The
 /// load generator also leaves the other cores to the nodes.
-fn here<F: Future<Output = Result<(), Failure>>>(work: F) -> Result<(), Failure> {
+fn block_on<F: Future<Output = Result<(), Failure>>>(work: F) -> Result<(), Failure> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::failed)?;
     runtime.block_on(work)

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hub_node::coded::CodedError;
 use hub_node::config::{ServeFlags, file_name};
-use hub_node::database::{refused, url_of};
+use hub_node::database::{coded_error, url_of};
+use hub_node::error::CodedError;
 use hub_storage::postgres::prepare;
 use message_hub_client::source;
 use serde_json::json;
 
 use super::args::OutputArgs;
-use super::{Failure, Output, config, schedule};
+use super::{Failure, Output, config, time_args};
 use hub_core::error::code;
 
 /// Bring the database at DATABASE_URL up to date. Each node does that when it starts. Use this command if the node's user may not
@@ -22,7 +22,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE", env = "MESSAGE_HUB_CONFIG", hide_env_values = true, value_parser = file_name())]
     config: Option<PathBuf>,
     /// How long it may take.
-    #[arg(long, default_value = "10m", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "10m", value_parser = time_args::parse_duration, value_name = "DURATION")]
     timeout: Duration,
     #[command(flatten)]
     output: OutputArgs,
@@ -35,8 +35,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         let detail = "there is no database to migrate: set DATABASE_URL";
         return Err(CodedError::new(code::CONFIG, detail).into());
     };
-    let prepared = prepare(&url_of(url), source::instant() + args.timeout).await.map_err(refused)?;
-    let rows = vec![vec![prepared.server.clone(), prepared.applied.to_string()]];
-    let document = json!({"server": prepared.server, "applied": prepared.applied});
+    let prepared = prepare(&url_of(url), source::instant() + args.timeout).await.map_err(coded_error)?;
+    let rows = vec![vec![prepared.server.clone(), prepared.applied_migrations.to_string()]];
+    let document = json!({"server": prepared.server, "applied": prepared.applied_migrations});
     Output::new(args.output.output).rows(&["POSTGRESQL", "MIGRATIONS APPLIED"], &rows, &document)
 }

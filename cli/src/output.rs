@@ -49,7 +49,7 @@ impl Output {
     }
 
     /// Whether a program reads the output line by line.
-    pub(crate) fn is_lines(self) -> bool {
+    pub(crate) fn is_jsonl(self) -> bool {
         self.format == Format::Jsonl
     }
 
@@ -61,7 +61,7 @@ impl Output {
         let page: Page<'_> = serde_json::from_slice(body).map_err(|source| Error::Answer { source })?;
         if self.format == Format::Jsonl {
             for item in &page.items {
-                print(unbroken(item.get()).as_bytes())?;
+                print(json_line(item.get()).as_bytes())?;
             }
         } else {
             let read =
@@ -88,7 +88,7 @@ impl Output {
     }
 
     /// A list within one item, for people: nothing if it is empty.
-    pub(crate) fn part(self, body: &Bytes, list: &str, columns: &[Column]) -> Result<(), Failure> {
+    pub(crate) fn nested_list(self, body: &Bytes, list: &str, columns: &[Column]) -> Result<(), Failure> {
         let item: Value = serde_json::from_slice(body).map_err(|source| Error::Answer { source })?;
         let parts = item.pointer(list).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
         if parts.is_empty() {
@@ -114,7 +114,7 @@ impl Output {
     pub(crate) fn raw(self, body: &Bytes) -> Result<(), Failure> {
         if self.format == Format::Jsonl {
             let text = std::str::from_utf8(body).map_err(Failure::failed)?;
-            return print(unbroken(text).as_bytes());
+            return print(json_line(text).as_bytes());
         }
         print(body)
     }
@@ -126,7 +126,7 @@ pub(crate) fn one_line(text: &str) -> String {
 }
 
 /// Puts a JSON text on one line. Its line breaks are all between tokens: in strings, they are escaped.
-fn unbroken(text: &str) -> String {
+fn json_line(text: &str) -> String {
     text.trim().replace(['\n', '\r'], " ")
 }
 
@@ -164,17 +164,17 @@ fn cell(value: Option<&Value>) -> String {
 }
 
 /// Set once the reader of standard output has closed it.
-static UNREAD: AtomicBool = AtomicBool::new(false);
+static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Whether nobody reads the output any more. A command that only shows changes can then end.
-pub(crate) fn is_unread() -> bool {
-    UNREAD.load(Ordering::Relaxed)
+pub(crate) fn is_stdout_closed() -> bool {
+    STDOUT_CLOSED.load(Ordering::Relaxed)
 }
 
 /// Prints data: one document or text, with a line end. It is no failure if the reader stops early (`| head`): the command
 /// finishes its work, and its exit code says how that went.
 pub(crate) fn print(data: &[u8]) -> Result<(), Failure> {
-    if is_unread() {
+    if is_stdout_closed() {
         return Ok(());
     }
     let mut out = std::io::stdout().lock();
@@ -184,7 +184,7 @@ pub(crate) fn print(data: &[u8]) -> Result<(), Failure> {
     }
     match written.and_then(|()| out.flush()) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
-            UNREAD.store(true, Ordering::Relaxed);
+            STDOUT_CLOSED.store(true, Ordering::Relaxed);
             Ok(())
         }
         result => result.map_err(Failure::failed),
@@ -192,17 +192,17 @@ pub(crate) fn print(data: &[u8]) -> Result<(), Failure> {
 }
 
 /// Whether a person is watching, so that progress can be drawn.
-pub(crate) fn is_watched() -> bool {
+pub(crate) fn is_stderr_terminal() -> bool {
     std::io::stderr().is_terminal()
 }
 
 /// Whether a person can be asked.
-pub(crate) fn can_ask() -> bool {
+pub(crate) fn can_prompt() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
 /// Asks a question on the terminal. Only yes means yes.
-pub(crate) fn agrees(question: &str) -> Result<bool, Failure> {
+pub(crate) fn confirm(question: &str) -> Result<bool, Failure> {
     let mut terminal = std::io::stderr().lock();
     write!(terminal, "{question} [y/N] ").and_then(|()| terminal.flush()).map_err(Failure::failed)?;
     let mut line = String::new();
@@ -211,57 +211,57 @@ pub(crate) fn agrees(question: &str) -> Result<bool, Failure> {
 }
 
 /// The error of a call without its reference to `errors`: what this field of the answer holds is in the lines below.
-pub(crate) fn in_words(error: &str) -> String {
+pub(crate) fn strip_errors_hint(error: &str) -> String {
     error.replace("; see `errors`", "")
 }
 
 /// Prints why a command failed, and what helps.
-pub(crate) fn failure(failure: &Failure) {
-    explain(failure, None);
+pub(crate) fn print_failure(failure: &Failure) {
+    print_with_remedy(failure, None);
 }
 
 /// Prints why a command failed, with a cure that suits this case. What remains is the exit code.
 pub(crate) fn cured(failure: &Failure, cure: &str) -> Failure {
-    explain(failure, Some(cure));
-    Failure::Told(failure.exit())
+    print_with_remedy(failure, Some(cure));
+    Failure::Reported(failure.exit())
 }
 
-fn explain(failure: &Failure, known: Option<&str>) {
+fn print_with_remedy(failure: &Failure, known: Option<&str>) {
     match failure {
-        Failure::Told(_) => {}
-        Failure::Client(error) | Failure::Keyed(error) | Failure::Unnamed(error) => {
-            let told = in_words(&chain(error));
-            note(&format!("error: {told}"));
-            if let (Failure::Keyed(_), Error::Unknown { key, .. }) = (failure, error) {
+        Failure::Reported(_) => {}
+        Failure::Client(error) | Failure::Idempotent(error) | Failure::DefaultNode(error) => {
+            let message = strip_errors_hint(&chain(error));
+            note(&format!("error: {message}"));
+            if let (Failure::Idempotent(_), Error::Unknown { key, .. }) = (failure, error) {
                 note(&format!("cure: repeat the command with --idempotency-key {key}: it takes effect once"));
-            } else if let Some(cure) = known.or_else(|| cure(failure, error, &told)) {
+            } else if let Some(cure) = known.or_else(|| cure(failure, error, &message)) {
                 note(&format!("cure: {cure}"));
             }
             if let Some(code) = error.problem().map(|problem| &problem.code).filter(|code| !code.is_empty()) {
                 note(&format!("see: message-hub explain {code}"));
             }
         }
-        Failure::Node(error) => note(&error.block()),
+        Failure::Node(error) => note(&error.render()),
         Failure::Usage(text) => note(&format!("error: {text}")),
         Failure::Failed(error) => note(&format!("error: {error:#}")),
     }
 }
 
 /// What to change on the command line.
-fn cure(failure: &Failure, error: &Error, told: &str) -> Option<&'static str> {
+fn cure(failure: &Failure, error: &Error, message: &str) -> Option<&'static str> {
     // The first three texts are the TLS library's: for a private authority, for another one of the same name, and for an answer
     // without TLS.
-    if told.contains("UnknownIssuer") || told.contains("BadSignature") {
+    if message.contains("UnknownIssuer") || message.contains("BadSignature") {
         Some("name the authority of the node's certificate with --ca-file, or in MESSAGE_HUB_CA_FILE")
-    } else if told.contains("InvalidContentType") {
+    } else if message.contains("InvalidContentType") {
         Some("begin the URL with http://, since this port does not speak HTTPS")
     } else if error.problem().is_some_and(|problem| problem.code == code::NO_TOKEN.to_string()) {
         Some("use --token, or set MESSAGE_HUB_TOKEN, which --context ignores; `message-hub token` makes one")
     } else if error.problem().is_some_and(|problem| problem.code == code::NO_SERVICE.to_string()) {
         Some("correct the name; `message-hub services list` shows all")
-    } else if is_of_another(error) {
+    } else if is_foreign_response(error) {
         Some("check the URL: another program may listen there")
-    } else if let (Failure::Unnamed(_), Error::Unreachable { .. }) = (failure, error) {
+    } else if let (Failure::DefaultNode(_), Error::Unreachable { .. }) = (failure, error) {
         Some("give the node's id, which `message-hub cluster status` shows: then another node can answer")
     } else if matches!(error, Error::Unreachable { tried: 1, .. }) {
         Some("name other nodes, too: --url and MESSAGE_HUB_URL take several addresses, separated by commas")
@@ -271,14 +271,14 @@ fn cure(failure: &Failure, error: &Error, told: &str) -> Option<&'static str> {
 }
 
 /// Whether the URL seems to lead to another program. Refusals of another kind can also come from a proxy in front of the hub.
-fn is_of_another(error: &Error) -> bool {
+fn is_foreign_response(error: &Error) -> bool {
     let is_foreign =
         |problem: &Problem| problem.code.is_empty() && matches!(problem.status, 300..=399 | 404 | 405);
     matches!(error, Error::Answer { .. }) || error.problem().is_some_and(is_foreign)
 }
 
 /// Prints the output of the argument parser: help and version are data, errors are not.
-pub(crate) fn clap(error: &clap::Error) {
+pub(crate) fn print_clap_error(error: &clap::Error) {
     drop(error.print());
 }
 
@@ -321,18 +321,18 @@ mod tests {
     #[test]
     fn other_addresses_do_not_help_a_command_that_means_the_first() {
         assert!(cured(Failure::Client, "refused").contains("name other nodes"));
-        assert!(cured(Failure::Unnamed, "refused").contains("give the node's id"));
+        assert!(cured(Failure::DefaultNode, "refused").contains("give the node's id"));
     }
 
     #[test]
     fn the_command_line_refers_to_nothing_that_only_the_api_has() {
         let error = "HUB-1003: 2 fields are not valid; see `errors`\n  /a: is missing\n  /b: is missing";
-        let told = "HUB-1003: 2 fields are not valid\n  /a: is missing\n  /b: is missing";
-        assert_eq!(in_words(error), told);
+        let message = "HUB-1003: 2 fields are not valid\n  /a: is missing\n  /b: is missing";
+        assert_eq!(strip_errors_hint(error), message);
     }
 
     #[test]
     fn a_document_fits_a_line() {
-        assert_eq!(unbroken("{\n \"a\":1\r\n}\n"), "{  \"a\":1  }");
+        assert_eq!(json_line("{\n \"a\":1\r\n}\n"), "{  \"a\":1  }");
     }
 }

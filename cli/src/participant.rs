@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Subcommand;
+use hub_core::parse;
 use hub_core::registry::Service;
-use hub_core::written;
-use hub_devtools::participant_check::{Error, Finding, Hub, Options, Restart, examine};
+use hub_devtools::participant_check::{Coordinator, Error, Finding, Options, Restart, run_checks};
 use secrecy::{ExposeSecret as _, SecretString};
 
+use super::arg_parsers::json_text;
 use super::args::OutputArgs;
-use super::given::json_text;
-use super::{Exit, Failure, Output, note, schedule};
+use super::{Exit, Failure, Output, note, time_args};
 
 /// Test participants of transactions.
 #[derive(Debug, clap::Args)]
@@ -42,7 +42,7 @@ struct Check {
     #[arg(long, default_value = Service::TRANSACTIONS_PATH)]
     path: String,
     /// Sign the calls with this secret, as the hub does.
-    #[arg(long, env = "MESSAGE_HUB_SIGNING_SECRET", hide_env_values = true, value_name = "whsec_…", value_parser = signing_secret)]
+    #[arg(long, env = "MESSAGE_HUB_SIGNING_SECRET", hide_env_values = true, value_name = "whsec_…", value_parser = parse_signing_secret)]
     secret: Option<SecretString>,
     /// Metadata of the transactions, which tells the participant what to do [default: none].
     #[arg(long, value_name = "JSON|@FILE|-")]
@@ -51,7 +51,7 @@ struct Check {
     #[arg(long, value_name = "JSON|@FILE|-")]
     own_metadata: Option<String>,
     /// Time limit for a call.
-    #[arg(long, default_value = "5s", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "5s", value_parser = time_args::parse_duration, value_name = "DURATION")]
     timeout: Duration,
     /// Shell command that restarts the participant, to test that its vote survives.
     #[arg(long, value_name = "COMMAND")]
@@ -62,9 +62,9 @@ struct Check {
 }
 
 /// Reads a signing secret; an empty variable holds none. Refuses anything else, since the calls would go out unsigned.
-fn signing_secret(text: &str) -> Result<SecretString, String> {
+fn parse_signing_secret(text: &str) -> Result<SecretString, String> {
     use base64::Engine as _;
-    let secret = written::value(text);
+    let secret = parse::value(text);
     let key =
         base64::engine::general_purpose::STANDARD.decode(secret.strip_prefix("whsec_").unwrap_or(secret));
     if key.is_ok() {
@@ -80,24 +80,24 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         text.as_deref().map(|text| json_text(name, text).map(|json| json.get().into())).transpose()
     };
     let options = Options {
-        url: written::base_url(&check.url).map_err(Failure::Usage)?.to_string(),
+        url: parse::base_url(&check.url).map_err(Failure::Usage)?.to_string(),
         path: check.path.into(),
         secret: check.secret.filter(|secret| !secret.expose_secret().is_empty()),
         metadata: json("--metadata", &check.metadata)?,
         own_metadata: json("--own-metadata", &check.own_metadata)?,
         timeout: check.timeout,
     };
-    let by_hand = check.restart.then_some(Restart::ByHand);
+    let by_hand = check.restart.then_some(Restart::Manual);
     let restart = check.restart_command.map(Restart::Command).or(by_hand);
-    let hub = Hub::new(&options).map_err(failed)?;
-    let findings = examine(&hub, restart.as_ref()).await.map_err(failed)?;
+    let hub = Coordinator::new(&options).map_err(to_failure)?;
+    let findings = run_checks(&hub, restart.as_ref()).await.map_err(to_failure)?;
     let rows: Vec<Vec<String>> = findings.iter().map(row).collect();
     let document = serde_json::to_value(&findings).map_err(Failure::failed)?;
     Output::new(args.output.output).rows(&["DUTY", "RESULT", "FOUND", "RULE"], &rows, &document)?;
     if restart.is_none() {
         note("not tried: whether a vote outlasts a restart (--restart-command, --restart)");
     }
-    if findings.iter().all(|finding| finding.passed) { Ok(()) } else { Err(Failure::Told(Exit::Failed)) }
+    if findings.iter().all(|finding| finding.passed) { Ok(()) } else { Err(Failure::Reported(Exit::Failed)) }
 }
 
 fn row(finding: &Finding) -> Vec<String> {
@@ -106,7 +106,7 @@ fn row(finding: &Finding) -> Vec<String> {
     vec![finding.duty.name().to_owned(), result.to_owned(), found, rule.to_owned()]
 }
 
-fn failed(error: Error) -> Failure {
+fn to_failure(error: Error) -> Failure {
     match error {
         Error::Url(_) => Failure::Usage(error.to_string()),
         error => Failure::failed(error),

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_node::broker::{options, refused};
-use hub_node::coded::CodedError;
+use hub_node::broker::{coded_error, options};
 use hub_node::config::{ServeFlags, file_name};
-use hub_storage::rabbitmq::Kind;
-use hub_storage::rabbitmq::admin::{Admin, Queues};
+use hub_node::error::CodedError;
+use hub_storage::rabbitmq::QueueKind;
+use hub_storage::rabbitmq::admin::{Admin, ServiceQueues};
 use message_hub_client::{Call, Client, push_query};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -65,28 +65,28 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let printer = args.client.output();
     match args.command {
         Command::List { services } => {
-            let services = chosen(&client, services).await?;
-            let mut admin = Admin::connect(options).await.map_err(refused)?;
+            let services = selected_services(&client, services).await?;
+            let mut admin = Admin::connect(options).await.map_err(coded_error)?;
             let mut found = Vec::new();
             for service in &services {
-                found.push(admin.look(service).await.map_err(refused)?);
+                found.push(admin.inspect(service).await.map_err(coded_error)?);
             }
             admin.close().await;
             show(printer, &found)
         }
         Command::Setup { services } => {
-            let services = chosen(&client, services).await?;
-            let mut admin = Admin::connect(options).await.map_err(refused)?;
+            let services = selected_services(&client, services).await?;
+            let mut admin = Admin::connect(options).await.map_err(coded_error)?;
             let mut made = Vec::new();
             for service in &services {
-                made.push(admin.set_up(service).await.map_err(refused)?);
+                made.push(admin.declare(service).await.map_err(coded_error)?);
             }
             admin.close().await;
             show(printer, &made)
         }
         Command::Purge { service, dead_letters, yes } => {
-            let mut admin = Admin::connect(options).await.map_err(refused)?;
-            let kind = if dead_letters { Kind::Dead } else { Kind::Work };
+            let mut admin = Admin::connect(options).await.map_err(coded_error)?;
+            let kind = if dead_letters { QueueKind::DeadLetter } else { QueueKind::Work };
             let result = purge(&mut admin, printer, kind, &service, yes).await;
             admin.close().await;
             result
@@ -98,22 +98,22 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 async fn purge(
     admin: &mut Admin,
     printer: Output,
-    kind: Kind,
+    kind: QueueKind,
     service: &ServiceName,
     yes: bool,
 ) -> Result<(), Failure> {
-    let found = admin.look(service).await.map_err(refused)?;
+    let found = admin.inspect(service).await.map_err(coded_error)?;
     let (queue, depth) = match kind {
-        Kind::Work => (found.work_name, found.work),
-        Kind::Dead => (found.dead_name, found.dead),
+        QueueKind::Work => (found.work_name, found.work),
+        QueueKind::DeadLetter => (found.dead_name, found.dead),
     };
     let messages = match depth {
-        Some(_) if yes => admin.purge(kind, service).await.map_err(refused)?,
+        Some(_) if yes => admin.purge(kind, service).await.map_err(coded_error)?,
         other => other.map(|depth| depth.messages),
     };
     let Some(messages) = messages else {
         output::note(&format!("{queue}: there is no such queue"));
-        return Err(Failure::Told(Exit::Refused));
+        return Err(Failure::Reported(Exit::Refused));
     };
     let rows = [vec![queue.clone(), messages.to_string(), if yes { "yes" } else { "no" }.to_owned()]];
     let document = json!({ "queue": queue, "messages": messages, "purged": yes });
@@ -122,24 +122,24 @@ async fn purge(
         return Ok(());
     }
     output::note("nothing was changed: repeat it with --yes to do it");
-    Err(Failure::Told(Exit::Refused))
+    Err(Failure::Reported(Exit::Refused))
 }
 
 /// A page of the registered services.
 #[derive(Deserialize)]
-struct Page {
-    items: Vec<Registered>,
+struct ServicePage {
+    items: Vec<ServiceEntry>,
     #[serde(default)]
     next_cursor: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct Registered {
+struct ServiceEntry {
     name: ServiceName,
 }
 
 /// The services that were named, or all that are registered.
-async fn chosen(client: &Client, named: Vec<ServiceName>) -> Result<Vec<ServiceName>, Failure> {
+async fn selected_services(client: &Client, named: Vec<ServiceName>) -> Result<Vec<ServiceName>, Failure> {
     if !named.is_empty() {
         return Ok(named);
     }
@@ -150,7 +150,7 @@ async fn chosen(client: &Client, named: Vec<ServiceName>) -> Result<Vec<ServiceN
         if let Some(cursor) = &cursor {
             push_query(&mut path, "cursor", cursor);
         }
-        let page: Page = client.send(Call::get(path)).await?.json()?;
+        let page: ServicePage = client.send(Call::get(path)).await?.json()?;
         names.extend(page.items.into_iter().map(|service| service.name));
         cursor = page.next_cursor;
         if cursor.is_none() {
@@ -159,10 +159,10 @@ async fn chosen(client: &Client, named: Vec<ServiceName>) -> Result<Vec<ServiceN
     }
 }
 
-fn show(printer: Output, queues: &[Queues]) -> Result<(), Failure> {
+fn show(printer: Output, queues: &[ServiceQueues]) -> Result<(), Failure> {
     let titles = ["SERVICE", "QUEUE", "MESSAGES", "CONSUMERS", "DEAD-LETTER QUEUE", "MESSAGES"];
     let count = |count: Option<u32>| count.map_or_else(|| "no queue".to_owned(), |count| count.to_string());
-    let row = |one: &Queues| {
+    let row = |one: &ServiceQueues| {
         vec![
             one.service.to_string(),
             one.work_name.clone(),
@@ -172,7 +172,7 @@ fn show(printer: Output, queues: &[Queues]) -> Result<(), Failure> {
             count(one.dead.as_ref().map(|depth| depth.messages)),
         ]
     };
-    let document = |one: &Queues| {
+    let document = |one: &ServiceQueues| {
         json!({
             "service": one.service.as_str(),
             "queue": one.work_name,

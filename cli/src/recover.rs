@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use hub_core::error::code;
 use hub_core::port::Group;
-use hub_node::coded::CodedError;
 use hub_node::config::{ServeFlags, file_name};
-use hub_node::recover::{Action, Found, Report, recover};
-use hub_node_workers::clock::{Machine as _, SystemMachine};
+use hub_node::error::CodedError;
+use hub_node::recover::{Action, GroupOutcome, Report, recover};
+use hub_node_workers::clock::{SystemTimeSource, TimeSource as _};
 
 use super::{Exit, Failure, config, output};
 
@@ -38,11 +38,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         return Err(CodedError::new(code::CONFIG, detail).into());
     }
     let action = match (args.accept_loss, args.others_answer) {
-        (false, _) => Action::Look,
+        (false, _) => Action::Inspect,
         (true, false) => Action::Recover,
-        (true, true) => Action::RecoverBesideOthers,
+        (true, true) => Action::Force,
     };
-    let report = recover(&data, SystemMachine.wall(), action).await?;
+    let report = recover(&data, SystemTimeSource.wall(), action).await?;
     output::print(describe(&report, args.accept_loss).as_bytes())?;
     if args.accept_loss {
         output::note(
@@ -54,7 +54,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         return Ok(());
     }
     output::note("nothing was changed: repeat it with --accept-loss to do it");
-    Err(Failure::Told(Exit::Refused))
+    Err(Failure::Reported(Exit::Refused))
 }
 
 fn describe(report: &Report, done: bool) -> String {
@@ -79,13 +79,13 @@ fn describe(report: &Report, done: bool) -> String {
     text
 }
 
-fn line(group: Group, found: &Found) -> String {
+fn line(group: Group, found: &GroupOutcome) -> String {
     let (name, what) = match group {
         Group::Control => ("control", "services, settings and nodes"),
         Group::Messages => ("messages", "messages"),
     };
     match found {
-        Found::Kept(remains) => {
+        GroupOutcome::Recovered(remains) => {
             let voters: Vec<String> = remains.voters.keys().map(ToString::to_string).collect();
             let mut text = format!(
                 "{name}: kept up to entry {}; voters were {}. What the others have acknowledged after it is lost.",
@@ -97,7 +97,7 @@ fn line(group: Group, found: &Found) -> String {
             }
             text
         }
-        Found::Gone { damage, aside } => {
+        GroupOutcome::Lost { damage, aside } => {
             let mut text = format!("{name}: all {what} are lost: {damage}.");
             if let Some(aside) = aside {
                 let _ = write!(text, " The damaged data is in {}.", aside.display());

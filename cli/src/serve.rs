@@ -15,21 +15,21 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> Result<(), Failure> {
-    follow_parent()?;
+    exit_with_parent()?;
     let inputs = args.flags.inputs();
     let loaded = config::load_from(&inputs)?;
     let format = loaded.config.log.format;
     hub_node::serve::run(inputs, loaded, args.flags.rejoin).map_err(|error| {
         // If the log is JSON, its last line has to be JSON, too.
-        if format.is_json() && telemetry::tell(&error) {
-            return Failure::Told(Failure::Node(error).exit());
+        if format.is_json() && telemetry::log_fatal(&error) {
+            return Failure::Reported(Failure::Node(error).exit());
         }
         Failure::Node(error)
     })
 }
 
 /// Makes a node that `dev` or `bench` started end with that process, however the process ends.
-fn follow_parent() -> Result<(), Failure> {
+fn exit_with_parent() -> Result<(), Failure> {
     let Ok(parent) = std::env::var(PARENT_PID) else { return Ok(()) };
     let parent = parent.parse().ok().and_then(Pid::from_raw);
     let parent = parent.ok_or_else(|| Failure::Usage(format!("{PARENT_PID} is not a PID")))?;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use hub_core::error::code;
-use hub_node::coded::CodedError;
 use hub_node::config::{ServeFlags, file_name};
 use hub_node::database::url_of;
-use hub_node::store_copy::{Options, Plan, look, run as copy};
-use hub_node_workers::clock::{HubClock, Machine as _, SystemMachine};
-use hub_storage::copy::{Done, Origin, Totals};
-use hub_storage::postgres::Standing;
+use hub_node::error::CodedError;
+use hub_node::store_copy::{Options, Plan, inspect, run as copy};
+use hub_node_workers::clock::{HubClock, SystemTimeSource, TimeSource as _};
+use hub_storage::copy::{CopyProgress, Origin, Totals};
+use hub_storage::postgres::DestinationState;
 use message_hub_client::source;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::{Value, json};
@@ -86,15 +86,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let clock = Arc::new(HubClock::default());
     let printer = Output::new(args.output.output);
     if args.dry_run {
-        return show_plan(printer, &look(&options, &*clock).await?);
+        return show_plan(printer, &inspect(&options, &*clock).await?);
     }
     let begun = source::instant();
     let mut progress = Progress::new(printer.is_table())?;
-    let copied = copy(&options, clock, SystemMachine.wall(), |done, all| progress.show(done, all)).await;
-    progress.end();
+    let copied = copy(&options, clock, SystemTimeSource.wall(), |done, all| progress.update(done, all)).await;
+    progress.finish();
     let report = copied?;
-    show_done(printer, report.origin, report.done, report.before, begun.elapsed())?;
-    if report.before {
+    show_done(printer, report.origin, report.done, report.already_copied, begun.elapsed())?;
+    if report.already_copied {
         output::note("this was copied before");
     }
     for id in &report.damaged {
@@ -129,14 +129,14 @@ fn origin_document(origin: Origin) -> Value {
 fn show_plan(printer: Output, plan: &Plan) -> Result<(), Failure> {
     let Totals { messages, open, dead_letters, keys } = plan.totals.unwrap_or_default();
     let counts = [messages, open, dead_letters, keys].map(|count| count.to_string());
-    let begun = match plan.standing {
-        Standing::Part(done) => Some(done.messages),
+    let begun = match plan.target_state {
+        DestinationState::Partial(done) => Some(done.messages),
         _ => None,
     };
     let document = json!({
         "dry_run": true,
         "from": origin_document(plan.origin),
-        "finished": matches!(plan.standing, Standing::Finished(_)),
+        "finished": matches!(plan.target_state, DestinationState::Finished(_)),
         "messages": messages,
         "open": open,
         "dead_letters": dead_letters,
@@ -147,8 +147,8 @@ fn show_plan(printer: Output, plan: &Plan) -> Result<(), Failure> {
         [plan.origin.node.to_string(), plan.origin.entry.to_string()].into_iter().chain(counts).collect();
     let titles = ["NODE", "UP TO ENTRY", "MESSAGES", "OPEN", "DEAD LETTERS", "KEYS"];
     printer.rows(&titles, &[row], &document)?;
-    output::note(&match (plan.standing, begun) {
-        (Standing::Finished(_), _) => "this was copied before".to_owned(),
+    output::note(&match (plan.target_state, begun) {
+        (DestinationState::Finished(_), _) => "this was copied before".to_owned(),
         (_, Some(messages)) => format!("{messages} messages are there already; the copy would continue"),
         (standing, None) => format!("{standing}; the copy can begin"),
     });
@@ -158,7 +158,7 @@ fn show_plan(printer: Output, plan: &Plan) -> Result<(), Failure> {
 fn show_done(
     printer: Output,
     origin: Origin,
-    done: Done,
+    done: CopyProgress,
     before: bool,
     took: Duration,
 ) -> Result<(), Failure> {

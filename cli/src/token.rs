@@ -6,13 +6,13 @@ use std::time::Duration;
 use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::written;
+use hub_core::parse;
 use hub_devtools::token::Claims;
 use hub_node::config::file_name;
 use secrecy::{ExposeSecret, SecretString};
 
-use super::given::{self, Scopes};
-use super::{Failure, output, schedule};
+use super::arg_parsers::{self, Scopes};
+use super::{Failure, output, time_args};
 
 /// Create an access token.
 #[derive(Debug, clap::Args)]
@@ -29,7 +29,7 @@ pub(super) struct Args {
     #[arg(long, required = true, value_name = "SCOPE", value_parser = Scopes::parse)]
     scope: Vec<Scopes>,
     /// How long it is valid.
-    #[arg(long, default_value = "1h", value_parser = schedule::span, value_name = "DURATION")]
+    #[arg(long, default_value = "1h", value_parser = time_args::parse_duration, value_name = "DURATION")]
     ttl: Duration,
     /// File with the cluster's key.
     #[arg(long, env = "SECRET_KEY_FILE", hide_env_values = true, value_name = "FILE", value_parser = file_name())]
@@ -50,13 +50,13 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
     if args.ttl.as_secs() == 0 {
         return Err(Failure::Usage("--ttl must be at least a second".to_owned()));
     }
-    let set = args.secret_key.filter(|key| !written::value(key.expose_secret()).is_empty());
-    let key = match (given::file(args.secret_key_file.as_deref())?, set) {
+    let set = args.secret_key.filter(|key| !parse::value(key.expose_secret()).is_empty());
+    let key = match (arg_parsers::optional_path(args.secret_key_file.as_deref())?, set) {
         (Some(path), _) => {
-            let text = written::secret(&given::read(&path)?);
-            cleaned(&text.map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?)
+            let text = parse::secret(&arg_parsers::read_file(&path)?);
+            normalize_key(&text.map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?)
         }
-        (None, Some(text)) => cleaned(text.expose_secret()),
+        (None, Some(text)) => normalize_key(text.expose_secret()),
         (None, None) => {
             let missing = "set SECRET_KEY, or name a file with --secret-key-file";
             return Err(Failure::Usage(format!("{}: no key: {missing}", code::NO_KEY)));
@@ -71,8 +71,8 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
 
 /// The key without blanks, quotes and marks around it. Nodes accept tokens signed with it, even if their own settings have the
 /// key with them.
-fn cleaned(text: &str) -> SecretString {
-    let key = written::keys(text).first().copied().unwrap_or_else(|| written::value(text));
+fn normalize_key(text: &str) -> SecretString {
+    let key = parse::keys(text).first().copied().unwrap_or_else(|| parse::value(text));
     if key != text {
         output::note(
             "the key is used without the blanks, quotes and marks around it; nodes older than 0.2 need it as written",
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn a_key_is_what_was_meant() {
         for text in [KEY.to_owned(), format!("'{KEY}'"), format!("\u{feff}{KEY} \r")] {
-            assert_eq!(cleaned(&text).expose_secret(), KEY, "{text:?}");
+            assert_eq!(normalize_key(&text).expose_secret(), KEY, "{text:?}");
         }
     }
 }

@@ -10,12 +10,12 @@ use message_hub_client::{
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::arg_parsers::json_text;
 use super::args::ClientArgs;
-use super::given::json_text;
-use super::messages::Page;
+use super::messages::PageArgs;
 use super::output::Column;
-use super::watching::Watching;
-use super::{Failure, Output, note, schedule, unregistered};
+use super::watch::ListWatch;
+use super::{Failure, Output, note, time_args, unregistered};
 
 /// Begin, end and show distributed transactions.
 #[derive(Debug, clap::Args)]
@@ -33,7 +33,7 @@ enum Command {
         #[command(flatten)]
         filter: Filter,
         #[command(flatten)]
-        page: Page,
+        page: PageArgs,
     },
     /// Show transactions and every change, until interrupted.
     Watch {
@@ -85,7 +85,7 @@ struct Filter {
     #[arg(long, value_name = "SERVICE")]
     participant: Option<ServiceName>,
     /// Only those older than this, in whole seconds.
-    #[arg(long, value_parser = schedule::seconds, value_name = "DURATION")]
+    #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION")]
     older_than: Option<u64>,
     /// Only those that need you: a participant did not follow the decision. Settle its part by hand, then `resolve` it.
     #[arg(long)]
@@ -102,7 +102,7 @@ struct Begin {
     #[arg(long, value_parser = participant, value_name = "[ID=]SERVICE")]
     participant: Vec<NewParticipant>,
     /// A JSON object of up to 16 KiB that only this participant is told; may be given once for each.
-    #[arg(long, value_parser = told, value_name = "ID=JSON|ID=@FILE")]
+    #[arg(long, value_parser = parse_branch_value, value_name = "ID=JSON|ID=@FILE")]
     participant_metadata: Vec<(BranchId, String)>,
     /// A message that travels only if it commits, as the hub takes it; may be given several times.
     #[arg(long, value_name = "JSON|@FILE|-")]
@@ -111,7 +111,7 @@ struct Begin {
     #[arg(long, value_name = "JSON|@FILE|-")]
     metadata: Option<String>,
     /// Roll back if it is still active after this time, in whole seconds [default: the hub's setting].
-    #[arg(long, value_parser = schedule::seconds, value_name = "DURATION")]
+    #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION")]
     active_for: Option<u64>,
     /// Commit in the same call, if all participants can.
     #[arg(long)]
@@ -130,14 +130,14 @@ impl Begin {
 
 /// The part of an answer to `begin`, `commit` or `rollback` that names the participants that did not follow the decision.
 #[derive(Deserialize)]
-struct Decided {
+struct DecisionResponse {
     id: TransactionId,
     #[serde(default)]
-    not_followed: Vec<Split>,
+    not_followed: Vec<HeuristicBranch>,
 }
 
 #[derive(Deserialize)]
-struct Split {
+struct HeuristicBranch {
     branch: BranchId,
     service: ServiceName,
     note: String,
@@ -150,7 +150,7 @@ fn participant(text: &str) -> Result<NewParticipant, String> {
     Ok(NewParticipant { id, service, metadata: None })
 }
 
-fn told(text: &str) -> Result<(BranchId, String), String> {
+fn parse_branch_value(text: &str) -> Result<(BranchId, String), String> {
     let (id, json) = text.split_once('=').ok_or("needs ID=JSON")?;
     Ok((id.parse().map_err(|error| format!("{id} {error}"))?, json.to_owned()))
 }
@@ -193,7 +193,7 @@ const BRANCHES: &[Column] = &[
 const TIMELINE: &[Column] = &[("AT", "/at"), ("BECAME", "/status"), ("WHY", "/reason")];
 
 /// The columns for a transaction that was begun or ended, for a settled branch, and for a pause.
-const TOLD: &[Column] = &[
+const RESULT: &[Column] = &[
     ("id", "/id"),
     ("outcome", "/outcome"),
     ("status", "/status"),
@@ -207,17 +207,17 @@ const TOLD: &[Column] = &[
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
     let output = args.client.output();
-    let call = call(&args.command)?;
+    let call = build_call(&args.command)?;
     if let Command::Watch { .. } = &args.command {
-        return Watching { path: call.path, columns: LIST }.run(&client, output).await;
+        return ListWatch { path: call.path, columns: LIST }.run(&client, output).await;
     }
     let answer = client.send(call).await.map_err(|error| {
-        name(&args.command, &error);
-        if let Command::Begin(_) = args.command { Failure::Keyed(error) } else { error.into() }
+        note_transaction_id(&args.command, &error);
+        if let Command::Begin(_) = args.command { Failure::Idempotent(error) } else { error.into() }
     })?;
     match &args.command {
-        Command::List { filter, .. } => listed(&client, output, filter, &answer).await,
-        Command::Show { .. } => shown(output, &answer),
+        Command::List { filter, .. } => show_list(&client, output, filter, &answer).await,
+        Command::Show { .. } => show_transaction(output, &answer),
         _ => {
             if matches!(&args.command, Command::Begin(begin) if begin.does_nothing()) {
                 note(
@@ -228,15 +228,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             if answer.status == hyper::StatusCode::ACCEPTED {
                 note("decided for good; the hub is still telling participants, however long that takes");
             }
-            if let Ok(Decided { id, not_followed }) = answer.json() {
-                for Split { branch, service, note: reason } in not_followed {
+            if let Ok(DecisionResponse { id, not_followed }) = answer.json() {
+                for HeuristicBranch { branch, service, note: reason } in not_followed {
                     note(&format!(
                         "{service} did not follow the decision ({reason}): settle its part by hand, then run \
                          message-hub transactions resolve {id} {branch} --note TEXT"
                     ));
                 }
             }
-            output.item(&answer.body, TOLD)?;
+            output.item(&answer.body, RESULT)?;
             if let Some(step) = next_step(&args.command, &answer.json()?).filter(|_| output.is_table()) {
                 note(&step);
             }
@@ -258,14 +258,14 @@ fn next_step(command: &Command, answer: &Value) -> Option<String> {
 }
 
 /// Names a transaction that was begun although the call failed: it was rolled back, or its outcome is not known yet.
-fn name(command: &Command, error: &Error) {
+fn note_transaction_id(command: &Command, error: &Error) {
     let id = |problem: &Problem| problem.raw.as_ref()?.get("transaction_id")?.as_str().map(str::to_owned);
     if let (Command::Begin(_), Some(id)) = (command, error.problem().and_then(id)) {
         note(&format!("transaction {id}: message-hub transactions show {id}"));
     }
 }
 
-async fn listed(client: &Client, output: Output, filter: &Filter, answer: &Answer) -> Result<(), Failure> {
+async fn show_list(client: &Client, output: Output, filter: &Filter, answer: &Answer) -> Result<(), Failure> {
     output.page(&answer.body, LIST)?;
     unregistered::check_filter(client, answer, filter.participant.as_ref()).await;
     let list: Value = answer.json()?;
@@ -290,18 +290,18 @@ async fn is_restored(client: &Client) -> bool {
     answer.is_ok_and(|answer| answer.json().is_ok_and(|cluster: ClusterView| cluster.standstill.is_some()))
 }
 
-fn shown(output: Output, answer: &Answer) -> Result<(), Failure> {
+fn show_transaction(output: Output, answer: &Answer) -> Result<(), Failure> {
     output.item(&answer.body, ITEM)?;
     if output.is_table() {
-        let branches = bytes::Bytes::from(in_words(answer.json()?).to_string());
-        output.part(&branches, "/participants", BRANCHES)?;
-        output.part(&answer.body, "/timeline", TIMELINE)?;
+        let branches = bytes::Bytes::from(relabel_heuristic(answer.json()?).to_string());
+        output.nested_list(&branches, "/participants", BRANCHES)?;
+        output.nested_list(&answer.body, "/timeline", TIMELINE)?;
     }
     Ok(())
 }
 
 /// Replaces a technical term for people: the API calls a branch `heuristic` if it did the opposite of the decision.
-fn in_words(mut transaction: Value) -> Value {
+fn relabel_heuristic(mut transaction: Value) -> Value {
     let branches = transaction.pointer_mut("/participants").and_then(Value::as_array_mut);
     for state in branches.into_iter().flatten().filter_map(|branch| branch.get_mut("state")) {
         if *state == "heuristic" {
@@ -311,21 +311,21 @@ fn in_words(mut transaction: Value) -> Value {
     transaction
 }
 
-fn call(command: &Command) -> Result<Call, Failure> {
+fn build_call(command: &Command) -> Result<Call, Failure> {
     Ok(match command {
         Command::List { filter, page } => {
-            let mut path = filtered(filter);
+            let mut path = list_path(filter);
             page.push(&mut path);
             Call::get(path)
         }
         Command::Watch { filter } => {
-            let mut path = filtered(filter);
+            let mut path = list_path(filter);
             push_query(&mut path, "limit", "500");
             push_query(&mut path, "consistency", "stale");
             Call::get(path)
         }
         Command::Show { id } => Call::get(format!("{BASE}/{id}")),
-        Command::Begin(begin) => begun(begin)?,
+        Command::Begin(begin) => begin_call(begin)?,
         Command::Commit { id, if_match } => {
             Call::post(format!("{BASE}/{id}/commit")).if_match(*if_match).long()
         }
@@ -339,7 +339,7 @@ fn call(command: &Command) -> Result<Call, Failure> {
     })
 }
 
-fn filtered(filter: &Filter) -> String {
+fn list_path(filter: &Filter) -> String {
     let mut path = BASE.to_owned();
     let fields = [
         ("status", filter.status.clone()),
@@ -355,7 +355,7 @@ fn filtered(filter: &Filter) -> String {
     path
 }
 
-fn begun(begin: &Begin) -> Result<Call, Failure> {
+fn begin_call(begin: &Begin) -> Result<Call, Failure> {
     let mut participants = begin.participant.clone();
     for (id, text) in &begin.participant_metadata {
         let one = participants.iter_mut().find(|one| one.branch() == *id && one.metadata.is_none());
@@ -386,7 +386,7 @@ mod tests {
 
     fn parsed(line: &[&str]) -> Call {
         let args: Args = arguments(line).unwrap();
-        call(&args.command).unwrap()
+        build_call(&args.command).unwrap()
     }
 
     #[test]
@@ -423,7 +423,7 @@ mod tests {
     #[test]
     fn a_branch_that_did_the_opposite_is_shown_in_plain_words() {
         let with = |state| serde_json::json!({"participants": [{"state": "done"}, {"state": state}]});
-        assert_eq!(in_words(with("heuristic")), with("did not follow"));
+        assert_eq!(relabel_heuristic(with("heuristic")), with("did not follow"));
     }
 
     #[test]
@@ -467,6 +467,6 @@ mod tests {
         assert_eq!(parsed(&line).body.unwrap(), body);
         line.extend(["--participant-metadata", "p3={}"]);
         let args: Args = arguments(&line).unwrap();
-        assert!(call(&args.command).is_err(), "nobody has this id");
+        assert!(build_call(&args.command).is_err(), "nobody has this id");
     }
 }

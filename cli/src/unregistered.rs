@@ -15,7 +15,7 @@ use serde::de::IgnoredAny;
 use super::{Failure, output};
 
 /// How long to wait for an answer. The command itself has failed already, or has shown its result.
-const LIMIT: Duration = Duration::from_secs(3);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The registered services.
 #[derive(Deserialize)]
@@ -29,10 +29,10 @@ struct Service {
 }
 
 /// The failure of a message to `target`. If the target is not registered, prints what helps.
-pub(crate) async fn told(client: &Client, target: &str, error: Error) -> Failure {
+pub(crate) async fn send_failure(client: &Client, target: &str, error: Error) -> Failure {
     let is_unknown = error.problem().is_some_and(|problem| problem.code == code::UNKNOWN_TARGET.to_string());
-    let failure = Failure::Keyed(error);
-    if is_unknown { output::cured(&failure, &cure(target, names(client).await)) } else { failure }
+    let failure = Failure::Idempotent(error);
+    if is_unknown { output::cured(&failure, &remedy(target, service_names(client).await)) } else { failure }
 }
 
 /// Checks the service by which a list was filtered if the list is empty: the name may be misspelt.
@@ -50,34 +50,34 @@ pub(crate) async fn check_filter(client: &Client, list: &Answer, service: Option
 /// Says so if no service has this name.
 pub(crate) async fn check(client: &Client, service: &ServiceName) {
     let call = Call::get(format!("/api/v1/services/{}", segment(service.as_str())));
-    let Err(Error::Refused(problem)) = client.within(LIMIT).send(call).await else { return };
+    let Err(Error::Refused(problem)) = client.within(LOOKUP_TIMEOUT).send(call).await else { return };
     if problem.code == code::NO_SERVICE.to_string() {
-        output::note(&absent(service.as_str(), names(client).await));
+        output::note(&not_registered_notice(service.as_str(), service_names(client).await));
     }
 }
 
-fn absent(service: &str, names: Vec<String>) -> String {
-    let meant = nearest(service, names).map(|name| format!("; did you mean {name}?"));
+fn not_registered_notice(service: &str, names: Vec<String>) -> String {
+    let meant = closest_name(service, names).map(|name| format!("; did you mean {name}?"));
     format!("no service {service} is registered{}", meant.unwrap_or_default())
 }
 
 /// The names of the services; none if the hub does not show them to this token.
-async fn names(client: &Client) -> Vec<String> {
-    let listed = client.within(LIMIT).send(Call::get("/api/v1/services?limit=1000")).await;
+async fn service_names(client: &Client) -> Vec<String> {
+    let listed = client.within(LOOKUP_TIMEOUT).send(Call::get("/api/v1/services?limit=1000")).await;
     let listed = listed.and_then(|answer| answer.json::<Services>());
     listed.map(|listed| listed.items.into_iter().map(|service| service.name).collect()).unwrap_or_default()
 }
 
-fn cure(target: &str, names: Vec<String>) -> String {
+fn remedy(target: &str, names: Vec<String>) -> String {
     let register = format!("message-hub services register {target} URL");
-    match nearest(target, names) {
+    match closest_name(target, names) {
         Some(name) => format!("did you mean {name}? If not, register {target}: {register}"),
         None => format!("register it: {register}"),
     }
 }
 
 /// The most similar name, if one is close. The parser of the command line finds it, as it does for a misspelt option.
-fn nearest(typed: &str, names: Vec<String>) -> Option<String> {
+fn closest_name(typed: &str, names: Vec<String>) -> Option<String> {
     let names = PossibleValuesParser::new(names);
     let error = names.parse_ref(&Command::new("names"), None, OsStr::new(typed)).err()?;
     match error.get(ContextKind::SuggestedValue) {
@@ -92,14 +92,14 @@ mod tests {
 
     #[test]
     fn a_similar_name_is_suggested() {
-        let cure = |target| cure(target, ["story", "character"].map(str::to_owned).to_vec());
+        let cure = |target| remedy(target, ["story", "character"].map(str::to_owned).to_vec());
         assert!(cure("charakter").starts_with("did you mean character? "));
         assert!(cure("charakter").ends_with(": message-hub services register charakter URL"));
         assert_eq!(cure("billing"), "register it: message-hub services register billing URL");
         assert_eq!(
-            absent("charakter", vec!["character".to_owned()]),
+            not_registered_notice("charakter", vec!["character".to_owned()]),
             "no service charakter is registered; did you mean character?"
         );
-        assert_eq!(absent("billing", Vec::new()), "no service billing is registered");
+        assert_eq!(not_registered_notice("billing", Vec::new()), "no service billing is registered");
     }
 }

@@ -80,7 +80,7 @@ pub struct Principal {
     /// The service that the subject names; `None` if the subject is not a valid service name.
     pub service: Option<ServiceName>,
     /// Why an identity provider's token names no service, and what helps.
-    pub unnamed: Option<String>,
+    pub no_service_reason: Option<String>,
     /// The token's scopes.
     pub scopes: BTreeSet<Scope>,
 }
@@ -88,25 +88,27 @@ pub struct Principal {
 impl Principal {
     /// Whether the caller has this scope.
     #[must_use]
-    pub fn has(&self, scope: Scope) -> bool {
+    pub fn has_scope(&self, scope: Scope) -> bool {
         self.scopes.contains(&scope)
     }
 
     /// Whether the caller is this service.
     #[must_use]
-    pub fn is(&self, service: &ServiceName) -> bool {
+    pub fn is_service(&self, service: &ServiceName) -> bool {
         self.service.as_ref() == Some(service)
     }
 
     /// Whether the caller may send messages as `service`.
     #[must_use]
     pub fn may_send_as(&self, service: &ServiceName) -> bool {
-        self.has(Scope::MessagesAdmin) || (self.has(Scope::MessagesSend) && self.is(service))
+        self.has_scope(Scope::MessagesAdmin)
+            || (self.has_scope(Scope::MessagesSend) && self.is_service(service))
     }
 
     /// Whether the caller may register and change `service`.
     #[must_use]
     pub fn may_register(&self, service: &ServiceName) -> bool {
-        self.has(Scope::ClusterAdmin) || (self.has(Scope::ServicesRegister) && self.is(service))
+        self.has_scope(Scope::ClusterAdmin)
+            || (self.has_scope(Scope::ServicesRegister) && self.is_service(service))
     }
 }

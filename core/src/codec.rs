@@ -45,7 +45,7 @@ pub trait Reply: Clone + std::fmt::Debug + Send + Sync + Sized + 'static {
 const MAGIC: u16 = 0x4D48;
 const VERSION: u8 = 1;
 /// Bytes of an envelope before its body.
-pub const ENVELOPE_HEADER: usize = 2 + 1 + 2 + 2 + 1 + 16 + 4 + 4;
+pub const ENVELOPE_HEADER_LEN: usize = 2 + 1 + 2 + 2 + 1 + 16 + 4 + 4;
 /// A node that does not know the kind may skip the envelope.
 pub const FLAG_IGNORABLE: u8 = 1;
 
@@ -114,7 +114,7 @@ impl Envelope {
     /// Appends this envelope to `out`.
     pub fn write(&self, request: RequestId, out: &mut BytesMut) {
         let start = out.len();
-        out.reserve(ENVELOPE_HEADER + self.body.len());
+        out.reserve(ENVELOPE_HEADER_LEN + self.body.len());
         out.put_u16(MAGIC);
         out.put_u8(VERSION);
         out.put_u16(self.kind);
@@ -129,11 +129,11 @@ impl Envelope {
 
     /// Takes one envelope from the front of `bytes`, without copying its body.
     pub fn read(bytes: &mut Bytes) -> Result<(RequestId, Self), CodecError> {
-        if bytes.len() < ENVELOPE_HEADER {
+        if bytes.len() < ENVELOPE_HEADER_LEN {
             return Err(CodecError::Truncated);
         }
-        let mut header = bytes.slice(..ENVELOPE_HEADER);
-        let checked = header.slice(..ENVELOPE_HEADER - 4);
+        let mut header = bytes.slice(..ENVELOPE_HEADER_LEN);
+        let checked = header.slice(..ENVELOPE_HEADER_LEN - 4);
         if header.get_u16() != MAGIC {
             return Err(CodecError::Magic);
         }
@@ -147,11 +147,11 @@ impl Envelope {
         let request = RequestId(Uuid::from_u128(header.get_u128()));
         let length = usize::try_from(header.get_u32()).map_err(|_| CodecError::Truncated)?;
         let checksum = header.get_u32();
-        let end = ENVELOPE_HEADER.checked_add(length).ok_or(CodecError::Truncated)?;
+        let end = ENVELOPE_HEADER_LEN.checked_add(length).ok_or(CodecError::Truncated)?;
         if bytes.len() < end {
             return Err(CodecError::Truncated);
         }
-        let body = bytes.slice(ENVELOPE_HEADER..end);
+        let body = bytes.slice(ENVELOPE_HEADER_LEN..end);
         if crc32c::crc32c_append(crc32c::crc32c(&checked), &body) != checksum {
             return Err(CodecError::Checksum);
         }
@@ -167,11 +167,11 @@ pub fn encode_body<T: Serialize>(body: &T) -> Bytes {
 }
 
 /// Most bytes that one body may claim to hold: a false length must not make the node reserve all memory.
-const BODY_LIMIT: usize = 64 << 20;
+const MAX_BODY_BYTES: usize = 64 << 20;
 
 /// Decodes a frozen struct; bytes left over are an error.
 pub fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> {
-    let config = bincode::config::standard().with_limit::<BODY_LIMIT>();
+    let config = bincode::config::standard().with_limit::<MAX_BODY_BYTES>();
     let (value, read) = bincode::serde::decode_from_slice(body, config)
         .map_err(|error| CodecError::Body(error.to_string()))?;
     if read == body.len() {

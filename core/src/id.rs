@@ -28,7 +28,7 @@ pub struct IdError {
 }
 
 /// Reads an id of the kind that the command `issuer` prints.
-pub(crate) fn read_id(text: &str, issuer: &'static str) -> Result<Uuid, IdError> {
+pub(crate) fn parse_id(text: &str, issuer: &'static str) -> Result<Uuid, IdError> {
     Uuid::parse_str(text).map_err(|_| IdError { issuer })
 }
 
@@ -44,7 +44,7 @@ pub struct MessageId(pub Uuid);
 impl MessageId {
     /// When it was made, in milliseconds since the epoch.
     #[must_use]
-    pub fn made_at_ms(self) -> i64 {
+    pub fn timestamp_ms(self) -> i64 {
         i64::try_from(self.0.as_u128() >> 80).unwrap_or(i64::MAX)
     }
 
@@ -71,7 +71,7 @@ impl FromStr for MessageId {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        read_id(text, "messages send").map(Self)
+        parse_id(text, "messages send").map(Self)
     }
 }
 
@@ -91,7 +91,7 @@ impl fmt::Display for RequestId {
 pub enum NameError {
     /// Not 1 to 100 characters of `[a-z0-9][a-z0-9._-]*`.
     #[error("must be 1 to 100 characters of a-z, 0-9, '.', '_' and '-', and start with a letter or digit")]
-    Shape,
+    Malformed,
     /// `register`, `health` and `watch` are paths of the interface.
     #[error("is a reserved word")]
     Reserved,
@@ -104,7 +104,7 @@ fn check_name(text: &str) -> Result<(), NameError> {
     let head = text.bytes().next().is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
     let tail =
         text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'_' | b'-'));
-    if head && tail && text.len() <= 100 { Ok(()) } else { Err(NameError::Shape) }
+    if head && tail && text.len() <= 100 { Ok(()) } else { Err(NameError::Malformed) }
 }
 
 macro_rules! name {
@@ -177,7 +177,7 @@ impl InstanceId {
     /// The id of an instance that was registered without one: it depends only on the URL (in its normal form), so that
     /// registering again updates the same instance.
     #[must_use]
-    pub fn of_url(url: &str) -> Self {
+    pub fn from_url(url: &str) -> Self {
         Self(format!("i-{:016x}", StableHash::default().text(url).finish()).into())
     }
 }
@@ -195,7 +195,7 @@ mod tests {
             let id = MessageId(Builder::from_unix_timestamp_millis(made_at, &random).into_uuid());
             let test = id.for_test();
             assert_eq!((id.is_test(), test.is_test()), (false, true));
-            assert_eq!((test.made_at_ms(), test.0.get_version_num()), (id.made_at_ms(), 8));
+            assert_eq!((test.timestamp_ms(), test.0.get_version_num()), (id.timestamp_ms(), 8));
             assert_eq!(test.0.get_variant(), uuid::Variant::RFC4122);
         }
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 /// The type of the outermost value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Top {
+pub enum RootKind {
     /// `{…}`
     Object,
     /// `[…]`
@@ -19,9 +19,9 @@ pub enum Top {
 
 /// What a scan found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct JsonShape {
     /// The outermost value.
-    pub top: Top,
+    pub root: RootKind,
     /// Deepest nesting of arrays and objects; 0 for a scalar.
     pub depth: usize,
     /// Byte ranges of name (with quotes) and value of each member, if the outermost value is an object.
@@ -53,11 +53,11 @@ pub fn pointer(name: &str) -> String {
 
 /// Reads a JSON number as a whole number. `9.0` counts as one, too, because it is the same number in JSON.
 #[must_use]
-pub fn whole(text: &str) -> Option<i128> {
+pub fn parse_integer(text: &str) -> Option<i128> {
     /// Above this a float stands for several whole numbers.
-    const EXACT: f64 = 9_007_199_254_740_992.0;
+    const MAX_EXACT_FLOAT: f64 = 9_007_199_254_740_992.0;
     let written = || serde_json::from_str::<f64>(text).ok();
-    let float = || written().filter(|number| number.fract() == 0.0 && number.abs() < EXACT);
+    let float = || written().filter(|number| number.fract() == 0.0 && number.abs() < MAX_EXACT_FLOAT);
     text.parse().ok().or_else(|| float().map(|number| number as i128))
 }
 
@@ -71,26 +71,26 @@ pub fn line_and_column(text: &str, at: usize) -> (usize, usize) {
 }
 
 /// Scans one JSON value. Nesting deeper than `limit` ends the scan with an error.
-pub fn scan(text: &str, limit: usize) -> Result<Shape, JsonError> {
+pub fn scan(text: &str, limit: usize) -> Result<JsonShape, JsonError> {
     scan_first(text, limit, usize::MAX)
 }
 
 /// Like [`scan`], but lists only the first `max_members` members.
-pub fn scan_first(text: &str, limit: usize, max_members: usize) -> Result<Shape, JsonError> {
-    let mut scanner = Scanner { bytes: text.as_bytes(), at: 0, open: Vec::new(), limit, deepest: 0 };
+pub fn scan_first(text: &str, limit: usize, max_members: usize) -> Result<JsonShape, JsonError> {
+    let mut scanner = Scanner { bytes: text.as_bytes(), position: 0, open: Vec::new(), limit, max_depth: 0 };
     let mut members = Vec::new();
     let mut name = 0..0;
     let mut value_start = 0;
-    scanner.space();
-    let top = match scanner.peek() {
-        Some(b'{') => Top::Object,
-        Some(b'[') => Top::Array,
-        _ => Top::Scalar,
+    scanner.skip_whitespace();
+    let root = match scanner.peek() {
+        Some(b'{') => RootKind::Object,
+        Some(b'[') => RootKind::Array,
+        _ => RootKind::Scalar,
     };
     let mut expect = Expect::Value;
     loop {
-        scanner.space();
-        let start = scanner.at;
+        scanner.skip_whitespace();
+        let start = scanner.position;
         let at_top = scanner.open.as_slice() == [b'{'];
         match expect {
             Expect::Name | Expect::NameOrEnd => {
@@ -100,11 +100,11 @@ pub fn scan_first(text: &str, limit: usize, max_members: usize) -> Result<Shape,
                     continue;
                 }
                 scanner.string()?;
-                name = if at_top { start..scanner.at } else { name };
-                scanner.space();
-                scanner.want(b':')?;
-                scanner.space();
-                value_start = if at_top { scanner.at } else { value_start };
+                name = if at_top { start..scanner.position } else { name };
+                scanner.skip_whitespace();
+                scanner.expect(b':')?;
+                scanner.skip_whitespace();
+                value_start = if at_top { scanner.position } else { value_start };
                 expect = Expect::Value;
             }
             Expect::ValueOrEnd if scanner.eat(b']') => {
@@ -120,7 +120,7 @@ pub fn scan_first(text: &str, limit: usize, max_members: usize) -> Result<Shape,
                 }
                 match scanner.next()? {
                     Some(next) => expect = next,
-                    None => return Ok(Shape { top, depth: scanner.deepest, members }),
+                    None => return Ok(JsonShape { root, depth: scanner.max_depth, members }),
                 }
             }
         }
@@ -142,34 +142,34 @@ enum Expect {
 
 struct Scanner<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
     open: Vec<u8>,
     limit: usize,
-    deepest: usize,
+    max_depth: usize,
 }
 
 impl Scanner<'_> {
     fn peek(&self) -> Option<u8> {
-        self.bytes.get(self.at).copied()
+        self.bytes.get(self.position).copied()
     }
 
     fn eat(&mut self, byte: u8) -> bool {
         let found = self.peek() == Some(byte);
-        self.at += usize::from(found);
+        self.position += usize::from(found);
         found
     }
 
-    fn want(&mut self, byte: u8) -> Result<(), JsonError> {
+    fn expect(&mut self, byte: u8) -> Result<(), JsonError> {
         if self.eat(byte) { Ok(()) } else { Err(self.malformed()) }
     }
 
     const fn malformed(&self) -> JsonError {
-        JsonError::Malformed { at: self.at }
+        JsonError::Malformed { at: self.position }
     }
 
-    fn space(&mut self) {
+    fn skip_whitespace(&mut self) {
         while matches!(self.peek(), Some(b' ' | b'\t' | b'\n' | b'\r')) {
-            self.at += 1;
+            self.position += 1;
         }
     }
 
@@ -177,18 +177,18 @@ impl Scanner<'_> {
     fn value(&mut self) -> Result<Expect, JsonError> {
         match self.peek() {
             Some(open @ (b'{' | b'[')) => {
-                self.at += 1;
+                self.position += 1;
                 self.open.push(open);
-                self.deepest = self.deepest.max(self.open.len());
+                self.max_depth = self.max_depth.max(self.open.len());
                 if self.open.len() > self.limit {
                     return Err(JsonError::TooDeep { limit: self.limit });
                 }
                 return Ok(if open == b'{' { Expect::NameOrEnd } else { Expect::ValueOrEnd });
             }
             Some(b'"') => self.string()?,
-            Some(b't') => self.word(b"true")?,
-            Some(b'f') => self.word(b"false")?,
-            Some(b'n') => self.word(b"null")?,
+            Some(b't') => self.literal(b"true")?,
+            Some(b'f') => self.literal(b"false")?,
+            Some(b'n') => self.literal(b"null")?,
             _ => self.number()?,
         }
         Ok(Expect::Next)
@@ -197,34 +197,34 @@ impl Scanner<'_> {
     /// After a value: a comma, the end of the open array or object, or the end of the text (`None`).
     fn next(&mut self) -> Result<Option<Expect>, JsonError> {
         let Some(open) = self.open.last().copied() else {
-            return if self.at == self.bytes.len() { Ok(None) } else { Err(self.malformed()) };
+            return if self.position == self.bytes.len() { Ok(None) } else { Err(self.malformed()) };
         };
         let (close, more) = if open == b'{' { (b'}', Expect::Name) } else { (b']', Expect::Value) };
         if self.eat(b',') {
             return Ok(Some(more));
         }
-        self.want(close)?;
+        self.expect(close)?;
         self.open.pop();
         Ok(Some(Expect::Next))
     }
 
-    fn word(&mut self, word: &[u8]) -> Result<(), JsonError> {
-        word.iter().try_for_each(|byte| self.want(*byte))
+    fn literal(&mut self, word: &[u8]) -> Result<(), JsonError> {
+        word.iter().try_for_each(|byte| self.expect(*byte))
     }
 
     fn string(&mut self) -> Result<(), JsonError> {
-        self.want(b'"')?;
+        self.expect(b'"')?;
         loop {
-            let rest = self.bytes.get(self.at..).unwrap_or_default();
+            let rest = self.bytes.get(self.position..).unwrap_or_default();
             let is_plain = |byte: &u8| *byte >= 0x20 && *byte != b'"' && *byte != b'\\';
-            self.at += rest.iter().position(|byte| !is_plain(byte)).unwrap_or(rest.len());
+            self.position += rest.iter().position(|byte| !is_plain(byte)).unwrap_or(rest.len());
             match self.peek() {
                 Some(b'"') => {
-                    self.at += 1;
+                    self.position += 1;
                     return Ok(());
                 }
                 Some(b'\\') => {
-                    self.at += 1;
+                    self.position += 1;
                     self.escape()?;
                 }
                 _ => return Err(self.malformed()),
@@ -235,16 +235,16 @@ impl Scanner<'_> {
     fn escape(&mut self) -> Result<(), JsonError> {
         match self.peek() {
             Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => {
-                self.at += 1;
+                self.position += 1;
                 Ok(())
             }
             Some(b'u') => {
-                self.at += 1;
+                self.position += 1;
                 for _ in 0..4 {
                     if !self.peek().is_some_and(|byte| byte.is_ascii_hexdigit()) {
                         return Err(self.malformed());
                     }
-                    self.at += 1;
+                    self.position += 1;
                 }
                 Ok(())
             }
@@ -257,7 +257,7 @@ impl Scanner<'_> {
             return Err(self.malformed());
         }
         while self.peek().is_some_and(|byte| byte.is_ascii_digit()) {
-            self.at += 1;
+            self.position += 1;
         }
         Ok(())
     }
@@ -292,7 +292,7 @@ mod tests {
             ("-9.0", Some(-9)),
             ("\"9\"", None),
         ] {
-            assert_eq!(whole(text), number, "{text}");
+            assert_eq!(parse_integer(text), number, "{text}");
         }
     }
 }

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Length of a `traceparent`: `00-<32 hex>-<16 hex>-<2 hex>`.
-const PARENT: usize = 55;
+const TRACEPARENT_LEN: usize = 55;
 /// A longer `tracestate` is left out. The standard requires support for at least this length.
-const MAX_STATE: usize = 512;
+const MAX_STATE_LEN: usize = 512;
 /// Most entries of a `tracestate`.
 const MAX_ENTRIES: usize = 32;
 /// Longest key and longest value of an entry.
-const MAX_PART: usize = 256;
+const MAX_PART_LEN: usize = 256;
 
 /// A trace context whose parts were checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,15 +27,15 @@ pub struct TraceContext<'a> {
 impl<'a> TraceContext<'a> {
     /// The context of these headers; `None` if the `traceparent` is not valid in version 00. An invalid `tracestate` is left out.
     #[must_use]
-    pub fn of(parent: &'a str, state: Option<&'a str>) -> Option<Self> {
+    pub fn from_headers(parent: &'a str, state: Option<&'a str>) -> Option<Self> {
         is_parent(parent).then(|| Self { parent, state: state.filter(|state| is_state(state)) })
     }
 
     /// Reads the output of [`Self::to_text`].
     #[must_use]
-    pub fn read(text: &'a str) -> Option<Self> {
-        let (parent, rest) = text.split_at_checked(PARENT)?;
-        Self::of(parent, rest.strip_prefix('-'))
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let (parent, rest) = text.split_at_checked(TRACEPARENT_LEN)?;
+        Self::from_headers(parent, rest.strip_prefix('-'))
     }
 
     /// The single text that is stored with a message.
@@ -69,18 +69,18 @@ impl<'a> TraceContext<'a> {
 /// The text that is stored for the headers of a request; `None` if its `traceparent` is not valid. Later versions than 00 begin
 /// with the same fields. They are stored as version 00, without what they add.
 #[must_use]
-pub fn received(parent: &str, state: Option<&str>) -> Option<Arc<str>> {
-    if let Some(context) = TraceContext::of(parent, state) {
+pub fn from_request_headers(parent: &str, state: Option<&str>) -> Option<Arc<str>> {
+    if let Some(context) = TraceContext::from_headers(parent, state) {
         return Some(context.to_text());
     }
-    let (known, more) = parent.split_at_checked(PARENT)?;
+    let (known, more) = parent.split_at_checked(TRACEPARENT_LEN)?;
     let (version, fields) = known.split_at_checked(2)?;
     let is_later = is_hex(version) && !matches!(version, "00" | "ff");
     if !is_later || !(more.is_empty() || more.starts_with('-')) {
         return None;
     }
     let parent = format!("00{fields}");
-    let context = TraceContext::of(&parent, state)?;
+    let context = TraceContext::from_headers(&parent, state)?;
     // Of the flags, only the lowest is sure to mean the same in all versions.
     let flags = context.flags() & 1;
     let parent = format!("00-{}-{}-{flags:02x}", context.trace_id(), context.span_id());
@@ -112,18 +112,18 @@ fn is_state(text: &str) -> bool {
     let all = entries.clone().all(|entry| {
         entry.split_once('=').is_some_and(|(key, value)| is_key(key) && is_value(value) && keys.insert(key))
     });
-    all && text.len() <= MAX_STATE && (1..=MAX_ENTRIES).contains(&entries.count())
+    all && text.len() <= MAX_STATE_LEN && (1..=MAX_ENTRIES).contains(&entries.count())
 }
 
 fn is_key(key: &str) -> bool {
     let legal = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-' | b'*' | b'/' | b'@');
-    key.len() <= MAX_PART
+    key.len() <= MAX_PART_LEN
         && key.starts_with(|first: char| first.is_ascii_lowercase() || first.is_ascii_digit())
         && key.bytes().all(legal)
 }
 
 fn is_value(value: &str) -> bool {
-    (1..=MAX_PART).contains(&value.len())
+    (1..=MAX_PART_LEN).contains(&value.len())
         && value.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b',' | b'='))
 }
 
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn parents() {
-        let context = TraceContext::of(CONTEXT, None).unwrap();
+        let context = TraceContext::from_headers(CONTEXT, None).unwrap();
         assert_eq!(context.trace_id(), "4bf92f3577b34da6a3ce929d0e0e4736");
         assert_eq!((context.span_id(), context.flags()), ("00f067aa0ba902b7", 1));
         for bad in [
@@ -146,7 +146,7 @@ mod tests {
             "00-4BF92F3577B34DA6A3CE929D0E0E4736-00f067aa0ba902b7-01",
             "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-x",
         ] {
-            assert_eq!(TraceContext::of(bad, None), None, "{bad}");
+            assert_eq!(TraceContext::from_headers(bad, None), None, "{bad}");
         }
     }
 
@@ -158,19 +158,30 @@ mod tests {
             (format!("01{fields}"), CONTEXT.to_owned()),
             (format!("cc{fields}-what-the-future-brings"), CONTEXT.to_owned()),
             (format!("fe{}f7", &fields[..fields.len() - 2]), CONTEXT.to_owned()),
-            (format!("01{}06", &fields[..fields.len() - 2]), format!("{}00", &CONTEXT[..PARENT - 2])),
+            (
+                format!("01{}06", &fields[..fields.len() - 2]),
+                format!("{}00", &CONTEXT[..TRACEPARENT_LEN - 2]),
+            ),
         ] {
-            assert_eq!(received(&given, None).as_deref(), Some(&*stored), "{given}");
-            assert_eq!(received(&given, Some("a=1")).as_deref(), Some(&*format!("{stored}-a=1")), "{given}");
+            assert_eq!(from_request_headers(&given, None).as_deref(), Some(&*stored), "{given}");
+            assert_eq!(
+                from_request_headers(&given, Some("a=1")).as_deref(),
+                Some(&*format!("{stored}-a=1")),
+                "{given}"
+            );
         }
         for bad in ["ff", "0g", "AB", "é"].map(|version| format!("{version}{fields}")) {
-            assert_eq!(received(&bad, None), None, "{bad}");
+            assert_eq!(from_request_headers(&bad, None), None, "{bad}");
         }
         for more in ["x", ".future", "0"] {
-            assert_eq!(received(&format!("01{fields}{more}"), None), None, "{more}");
+            assert_eq!(from_request_headers(&format!("01{fields}{more}"), None), None, "{more}");
         }
-        assert_eq!(received(&format!("{CONTEXT}-more"), None), None, "version 00 has nothing more");
-        assert_eq!(received("01-4bf92f3577b34da6a3ce929d0e0e4736", None), None, "too short");
+        assert_eq!(
+            from_request_headers(&format!("{CONTEXT}-more"), None),
+            None,
+            "version 00 has nothing more"
+        );
+        assert_eq!(from_request_headers("01-4bf92f3577b34da6a3ce929d0e0e4736", None), None, "too short");
     }
 
     #[test]
@@ -185,10 +196,10 @@ mod tests {
             &long(500),
             &long(512 - 1),
         ] {
-            let text = TraceContext::of(CONTEXT, Some(good)).unwrap().to_text();
+            let text = TraceContext::from_headers(CONTEXT, Some(good)).unwrap().to_text();
             assert_eq!(&*text, format!("{CONTEXT}-{good}"));
             assert_eq!(
-                TraceContext::read(&text).unwrap(),
+                TraceContext::parse(&text).unwrap(),
                 TraceContext { parent: CONTEXT, state: Some(good) }
             );
             // Version 0.1.0 reads the first four parts.
@@ -196,16 +207,16 @@ mod tests {
         }
         for bad in ["", ",", "a", "a=", "A=1", "a=1,a=2", "a=b=c", "a=ü", "a=\u{7}", &entries(33), &long(513)]
         {
-            let context = TraceContext::of(CONTEXT, Some(bad)).unwrap();
+            let context = TraceContext::from_headers(CONTEXT, Some(bad)).unwrap();
             assert_eq!((context.state, &*context.to_text()), (None, CONTEXT), "{bad}");
         }
     }
 
     #[test]
     fn what_is_kept_is_read_with_care() {
-        assert_eq!(TraceContext::read(CONTEXT), TraceContext::of(CONTEXT, None));
+        assert_eq!(TraceContext::parse(CONTEXT), TraceContext::from_headers(CONTEXT, None));
         for bad in ["", "00", &CONTEXT[1..], &"ü".repeat(40)] {
-            assert_eq!(TraceContext::read(bad), None, "{bad}");
+            assert_eq!(TraceContext::parse(bad), None, "{bad}");
         }
     }
 }

@@ -3,10 +3,10 @@
 use hub_core::error::{Code, code};
 use hub_storage::rabbitmq::{Error, Options};
 
-use crate::authorities::authorities;
-use crate::coded::CodedError;
+use crate::ca_certs::read_ca_file;
 use crate::config::Config;
 use crate::database::url_of;
+use crate::error::CodedError;
 
 /// The broker that is configured, if one is.
 ///
@@ -16,14 +16,14 @@ pub fn options(config: &Config) -> Result<Option<Options>, CodedError> {
     let settings = &config.rabbitmq;
     let Some(url) = &settings.url else { return Ok(None) };
     let mut options = Options::new(url_of(url), settings.queue_prefix.clone());
-    options.authorities = authorities("rabbitmq.ca_file", settings.ca_file.as_deref())?;
+    options.authorities = read_ca_file("rabbitmq.ca_file", settings.ca_file.as_deref())?;
     Ok(Some(options))
 }
 
 /// Converts a refusal into an error with its code.
 #[must_use]
-pub fn refused(error: Error) -> CodedError {
-    CodedError::new(code_of(&error), error.to_string()).because(error)
+pub fn coded_error(error: Error) -> CodedError {
+    CodedError::new(code_of(&error), error.to_string()).with_source(error)
 }
 
 /// The code of a refusal.
@@ -32,10 +32,10 @@ pub const fn code_of(error: &Error) -> Code {
     match error {
         Error::Url(_) => code::CONFIG,
         Error::Credentials(_) | Error::VirtualHost(_) => code::BROKER_LOGIN,
-        Error::Rights { .. } => code::BROKER_RIGHTS,
+        Error::Permission { .. } => code::BROKER_RIGHTS,
         Error::Arguments { .. } => code::BROKER_QUEUE,
         Error::Limit(_) => code::BROKER_LIMIT,
-        Error::Unreachable(_) | Error::Silent { .. } | Error::Timeout(_) | Error::Broker { .. } => {
+        Error::Unreachable(_) | Error::QueueUnavailable { .. } | Error::Timeout(_) | Error::Broker { .. } => {
             code::BROKER_SILENT
         }
     }

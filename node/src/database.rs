@@ -4,8 +4,8 @@ use hub_core::error::{Code, code};
 use hub_storage::postgres::SetupError;
 use secrecy::SecretString;
 
-use crate::coded::CodedError;
 use crate::config::Secret;
+use crate::error::CodedError;
 
 /// The URL in the type that the store expects.
 #[must_use]
@@ -15,7 +15,7 @@ pub fn url_of(url: &Secret) -> SecretString {
 
 /// Converts a refusal into an error with its code.
 #[must_use]
-pub fn refused(error: SetupError) -> CodedError {
+pub fn coded_error(error: SetupError) -> CodedError {
     CodedError::new(code_of(&error), error.to_string())
 }
 
@@ -28,9 +28,9 @@ pub const fn code_of(error: &SetupError) -> Code {
         SetupError::Login { .. } => code::DATABASE_LOGIN,
         SetupError::TooOld { .. } => code::DATABASE_OLD,
         SetupError::Encoding { .. } => code::DATABASE_ENCODING,
-        SetupError::Newer { .. } => code::DATABASE_NEWER,
-        SetupError::Foreign(_) => code::DATABASE_FOREIGN,
-        SetupError::HalfCopied => code::COPY_UNFINISHED,
+        SetupError::SchemaTooNew { .. } => code::DATABASE_NEWER,
+        SetupError::MigrationMismatch(_) => code::DATABASE_FOREIGN,
+        SetupError::UnfinishedCopy => code::COPY_UNFINISHED,
         SetupError::Denied(_) => code::DATABASE_RIGHTS,
     }
 }

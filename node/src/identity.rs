@@ -75,7 +75,7 @@ impl Identity {
 
     /// The same node, as the first of a new cluster.
     #[must_use]
-    pub fn founding(&self, cluster: u128) -> Self {
+    pub fn as_founder(&self, cluster: u128) -> Self {
         Self { founder: true, ..self.admitted(cluster, NodeId(1), 1) }
     }
 
@@ -134,7 +134,7 @@ impl Identity {
 
     /// The same node, with its messages in this store.
     #[must_use]
-    pub fn keeping(&self, store: StoreKind) -> Self {
+    pub fn with_store(&self, store: StoreKind) -> Self {
         Self { store, ..self.clone() }
     }
 

@@ -5,10 +5,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::config::Config;
 
 /// A node's open files besides its connections with clients: logs, the database, connections to servers and other nodes.
-const OTHERS: u64 = 512;
+const RESERVED_FILES: u64 = 512;
 
 /// Raises the limit as far as the system allows. Most shells begin with 1,024, and let a process ask for more.
-pub(crate) fn raise() {
+pub(crate) fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
@@ -20,6 +20,6 @@ pub(crate) fn raise() {
 /// How many files this process may open, and how many a node with these settings may need; `None` if the limit is high enough.
 pub(crate) fn shortage(config: &Config) -> Option<(u64, u64)> {
     let wide = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-    let needed = wide(config.rest.max_connections) + u64::from(config.delivery.slots) + OTHERS;
+    let needed = wide(config.rest.max_connections) + u64::from(config.delivery.slots) + RESERVED_FILES;
     getrlimit(Resource::Nofile).maximum.filter(|most| *most < needed).map(|most| (most, needed))
 }

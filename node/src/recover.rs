@@ -10,15 +10,15 @@ use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::port::{AppliedMark, Group, StateMachine};
 use hub_core::time::Timestamp;
-use hub_raft::{MemoryOptions, OpenError, Rebuild, Remains};
-use hub_storage::sqlite::{self, Repaired};
+use hub_raft::{MemoryOptions, OpenError, Rebuild, RecoveredLog};
+use hub_storage::sqlite::{self, RepairReport};
 use tokio::net::TcpStream;
 
-use crate::coded::CodedError;
 use crate::data_folder::DataFolder;
+use crate::error::CodedError;
 
 /// How long a voter may take to answer.
-const ANSWER: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of a recovery.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub struct Report {
     /// The generation of the cluster after the recovery.
     pub generation: u64,
     /// Each group of the node.
-    pub groups: Vec<(Group, Found)>,
+    pub groups: Vec<(Group, GroupOutcome)>,
     /// Waiting messages whose records were damaged. They are due again, and may arrive a second time.
     pub renewed: Vec<MessageId>,
 }
@@ -37,20 +37,20 @@ pub struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Only report what can be recovered.
-    Look,
+    Inspect,
     /// Make the node a cluster of one, unless another voter answers.
     Recover,
     /// Make it one even if others answer.
-    RecoverBesideOthers,
+    Force,
 }
 
 /// The remains of a group.
 #[derive(Clone, Debug)]
-pub enum Found {
+pub enum GroupOutcome {
     /// State and log up to an entry.
-    Kept(Remains),
+    Recovered(RecoveredLog),
     /// The state cannot be read: the group starts empty.
-    Gone {
+    Lost {
         /// The damage.
         damage: String,
         /// Where the old data is now, once it was moved.
@@ -76,33 +76,34 @@ pub fn recover(data: &Path, now: Timestamp, action: Action) -> BoxFuture<'_, Res
         // A partly restored backup has no id yet.
         let node = identity.node.ok_or_else(nothing)?;
         let begun = identity.recovering();
-        folder.make_folders()?;
+        folder.create_folders()?;
         let mut states = Vec::new();
         for group in begun.store.groups().iter().copied() {
-            states.push((group, applied(&folder, group).await?));
+            states.push((group, read_applied(&folder, group).await?));
         }
         let mut report =
             Report { node, generation: begun.generation, groups: Vec::new(), renewed: Vec::new() };
         for (group, state) in &states {
-            let found = look(&folder, *group, state).await?;
-            if let (Found::Kept(_), State::Readable(state)) = (&found, state) {
-                report.renewed.extend(&state.renewed);
+            let found = inspect(&folder, *group, state).await?;
+            if let (GroupOutcome::Recovered(_), StateHealth::Readable(state)) = (&found, state) {
+                report.renewed.extend(&state.rebuilt);
             }
             report.groups.push((*group, found));
         }
-        if action == Action::Look {
+        if action == Action::Inspect {
             return Ok(report);
         }
         if action == Action::Recover {
-            nobody_answers(&report).await?;
+            ensure_no_voter_responds(&report).await?;
         }
         report.groups.clear();
         folder.save(begun.clone())?;
         for (group, state) in states {
             report.groups.push((group, salvage(&mut folder, group, state, node, now).await?));
         }
-        let lost =
-            |(group, found): &(Group, Found)| *group == Group::Control && matches!(found, Found::Gone { .. });
+        let lost = |(group, found): &(Group, GroupOutcome)| {
+            *group == Group::Control && matches!(found, GroupOutcome::Lost { .. })
+        };
         folder.save(begun.rebuilt(report.groups.iter().any(lost)))?;
         Ok(report)
     })
@@ -110,14 +111,14 @@ pub fn recover(data: &Path, now: Timestamp, action: Action) -> BoxFuture<'_, Res
 
 /// A voter that answers may be part of a majority that still works, or may be recovered separately. Two clusters would then
 /// share one identity, and one would end the other when they meet.
-async fn nobody_answers(report: &Report) -> Result<(), CodedError> {
+async fn ensure_no_voter_responds(report: &Report) -> Result<(), CodedError> {
     let kept = report.groups.iter().filter_map(|(_, found)| match found {
-        Found::Kept(remains) => Some(&remains.voters),
-        Found::Gone { .. } => None,
+        GroupOutcome::Recovered(remains) => Some(&remains.voters),
+        GroupOutcome::Lost { .. } => None,
     });
     let others: BTreeSet<_> = kept.flatten().filter(|(node, _)| **node != report.node).collect();
     let asked = others.into_iter().map(|(node, address)| async move {
-        let connected = tokio::time::timeout(ANSWER, TcpStream::connect(address.as_str())).await;
+        let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address.as_str())).await;
         matches!(connected, Ok(Ok(_))).then(|| format!("node {node} at {address}"))
     });
     let answered: Vec<String> = futures::future::join_all(asked).await.into_iter().flatten().collect();
@@ -128,42 +129,42 @@ async fn nobody_answers(report: &Report) -> Result<(), CodedError> {
     Err(CodedError::new(code::OTHERS_ANSWER, detail))
 }
 
-async fn look(folder: &DataFolder, group: Group, state: &State) -> Result<Found, CodedError> {
+async fn inspect(folder: &DataFolder, group: Group, state: &StateHealth) -> Result<GroupOutcome, CodedError> {
     let damage = match state {
-        State::Readable(state) => {
+        StateHealth::Readable(state) => {
             let rebuild = rebuild(folder, group, state.applied.clone());
-            let surveyed = tokio::task::spawn_blocking(move || rebuild.survey()).await;
+            let surveyed = tokio::task::spawn_blocking(move || rebuild.inspect()).await;
             match surveyed.map_err(|error| CodedError::new(code::INTERNAL, error.to_string()))? {
-                Ok(remains) => return Ok(Found::Kept(remains)),
+                Ok(remains) => return Ok(GroupOutcome::Recovered(remains)),
                 Err(error @ OpenError::Damaged { .. }) => error.to_string(),
                 Err(error) => return Err(error.into()),
             }
         }
-        State::Damaged(damage) => damage.clone(),
+        StateHealth::Damaged(damage) => damage.clone(),
     };
-    Ok(Found::Gone { damage, aside: None })
+    Ok(GroupOutcome::Lost { damage, aside: None })
 }
 
 /// Rebuilds a group from its remains, or from nothing if those are inconsistent.
 async fn salvage(
     folder: &mut DataFolder,
     group: Group,
-    state: State,
+    state: StateHealth,
     node: NodeId,
     now: Timestamp,
-) -> Result<Found, CodedError> {
+) -> Result<GroupOutcome, CodedError> {
     let damage = match state {
-        State::Readable(state) => {
+        StateHealth::Readable(state) => {
             if group == Group::Messages {
-                sqlite::repair(&database(folder), true).await?;
+                sqlite::repair(&database_folder(folder), true).await?;
             }
             match rebuild(folder, group, state.applied).rebuild(node).await {
-                Ok(remains) => return Ok(Found::Kept(remains)),
+                Ok(remains) => return Ok(GroupOutcome::Recovered(remains)),
                 Err(error @ OpenError::Damaged { .. }) => error.to_string(),
                 Err(error) => return Err(error.into()),
             }
         }
-        State::Damaged(damage) => damage,
+        StateHealth::Damaged(damage) => damage,
     };
     if group == Group::Control
         && let Some(mut founding) = folder.identity().cloned()
@@ -174,11 +175,11 @@ async fn salvage(
     }
     let aside = Some(folder.set_group_aside(group.as_str(), now)?);
     rebuild(folder, group, AppliedMark::default()).rebuild(node).await?;
-    Ok(Found::Gone { damage, aside })
+    Ok(GroupOutcome::Lost { damage, aside })
 }
 
-enum State {
-    Readable(Repaired),
+enum StateHealth {
+    Readable(RepairReport),
     Damaged(String),
 }
 
@@ -187,26 +188,27 @@ fn rebuild(folder: &DataFolder, group: Group, applied: AppliedMark) -> Rebuild {
 }
 
 /// The folder of the message database.
-fn database(folder: &DataFolder) -> PathBuf {
+fn database_folder(folder: &DataFolder) -> PathBuf {
     folder.path().join(Group::Messages.as_str()).join("db")
 }
 
 /// The state of a group: the last log entry that it includes, and what has to be repaired in it. Changes nothing.
-async fn applied(folder: &DataFolder, group: Group) -> Result<State, CodedError> {
+async fn read_applied(folder: &DataFolder, group: Group) -> Result<StateHealth, CodedError> {
     match group {
         Group::Control => {
             let dir = folder.path().join(group.as_str()).join("snapshot");
             match (MemoryOptions { dir }).build::<Machine>() {
-                Ok((machine, _)) => {
-                    Ok(State::Readable(Repaired { applied: machine.applied(), renewed: Vec::new() }))
-                }
-                Err(error @ OpenError::Damaged { .. }) => Ok(State::Damaged(error.to_string())),
+                Ok((machine, _)) => Ok(StateHealth::Readable(RepairReport {
+                    applied: machine.applied(),
+                    rebuilt: Vec::new(),
+                })),
+                Err(error @ OpenError::Damaged { .. }) => Ok(StateHealth::Damaged(error.to_string())),
                 Err(error) => Err(error.into()),
             }
         }
-        Group::Messages => match sqlite::repair(&database(folder), false).await {
-            Ok(found) => Ok(State::Readable(found)),
-            Err(sqlite::Fault::Corrupt(damage)) => Ok(State::Damaged(damage)),
+        Group::Messages => match sqlite::repair(&database_folder(folder), false).await {
+            Ok(found) => Ok(StateHealth::Readable(found)),
+            Err(sqlite::DbError::Corrupt(damage)) => Ok(StateHealth::Damaged(damage)),
             Err(fault) => Err(fault.into()),
         },
     }
@@ -224,8 +226,8 @@ mod tests {
         let mut folder = DataFolder::open(data.path()).unwrap();
         let member = Identity::joiner(1, StoreKind::Database).admitted(7, NodeId(1), 1).established();
         folder.save(member.recovering()).unwrap();
-        folder.make_folders().unwrap();
-        let damaged = State::Damaged("unreadable".to_owned());
+        folder.create_folders().unwrap();
+        let damaged = StateHealth::Damaged("unreadable".to_owned());
         salvage(&mut folder, Group::Control, damaged, NodeId(1), Timestamp::EPOCH).await.unwrap();
         drop(folder);
         recover(data.path(), Timestamp::EPOCH, Action::Recover).await.unwrap();

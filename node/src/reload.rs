@@ -11,19 +11,19 @@ use crate::config::{self, ConfigErrors, Inputs, Loaded};
 use crate::settings::{Changes, Settings};
 
 /// Waits for SIGHUP. Only the file is read again; environment and flags stay as they were at the start.
-pub(crate) struct Reloads {
+pub(crate) struct Reloader {
     inputs: Inputs,
     hangup: Signal,
     /// Whether the settings in effect were read from a file with any text in it.
     file_had_text: bool,
 }
 
-impl Reloads {
+impl Reloader {
     /// Catches the signal from now on, so that it no longer ends the process.
     ///
     /// # Errors
     /// The system refused.
-    pub(crate) fn catch(inputs: Inputs, file_had_text: bool) -> io::Result<Self> {
+    pub(crate) fn install(inputs: Inputs, file_had_text: bool) -> io::Result<Self> {
         Ok(Self { inputs, hangup: signal(SignalKind::hangup())?, file_had_text })
     }
 
@@ -42,34 +42,34 @@ impl Reloads {
                 ),
                 Ok(Ok(newer)) => {
                     self.file_had_text = newer.file_has_text;
-                    tell(&settings.take_over(&newer.config), &newer);
+                    log_changes(&settings.apply(&newer.config), &newer);
                 }
-                Ok(Err(mistakes)) => refuse(&mistakes),
+                Ok(Err(mistakes)) => log_rejection(&mistakes),
                 Err(error) => warn!(error = %chain(&error), "the settings could not be read again"),
             }
         }
     }
 }
 
-fn tell(changes: &Changes, newer: &Loaded) {
-    for doubt in &newer.doubts {
+fn log_changes(changes: &Changes, newer: &Loaded) {
+    for doubt in &newer.warnings {
         warn!(%doubt, "look at this setting: it may not mean what you want");
     }
     let list = |keys: &[&config::Key]| {
-        keys.iter().map(|key| config::written(key, newer)).collect::<Vec<_>>().join(", ")
+        keys.iter().map(|key| config::assignment(key, newer)).collect::<Vec<_>>().join(", ")
     };
-    if changes.taken.is_empty() {
+    if changes.applied.is_empty() {
         info!("the settings were read again: none that a running node can apply has changed");
     } else {
-        info!(settings = list(&changes.taken), "the settings were read again: these have changed");
+        info!(settings = list(&changes.applied), "the settings were read again: these have changed");
     }
-    if !changes.awaiting.is_empty() {
-        let settings = list(&changes.awaiting);
+    if !changes.pending_restart.is_empty() {
+        let settings = list(&changes.pending_restart);
         warn!(settings, "restart this node for these settings: until then it keeps their old values");
     }
 }
 
-fn refuse(ConfigErrors(mistakes): &ConfigErrors) {
+fn log_rejection(ConfigErrors(mistakes): &ConfigErrors) {
     let mistakes = mistakes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     warn!(mistakes, "no setting was changed: correct these mistakes, then send SIGHUP again");
 }

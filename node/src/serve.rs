@@ -6,33 +6,33 @@ use hub_core::error::code;
 use hub_node_workers::lifecycle::Signals;
 use tracing::{info, warn};
 
-use crate::coded::CodedError;
 use crate::config::{Config, Inputs, Loaded};
+use crate::error::CodedError;
 use crate::open_files;
-use crate::reload::Reloads;
+use crate::reload::Reloader;
 use crate::settings::Settings;
-use crate::supervisor;
-use crate::telemetry::{self, Level};
-use crate::wiring::base::metrics;
-use crate::wiring::{Node, succession};
+use crate::systemd;
+use crate::telemetry::{self, LevelHandle};
+use crate::wiring::context::metrics_error;
+use crate::wiring::{Node, rejoin};
 
 /// Runs a node until a signal or a failure ends it. `config` was read from `inputs`, which are read again on SIGHUP.
 ///
 /// # Errors
 /// It did not start, or could not go on.
 pub fn run(inputs: Inputs, loaded: Loaded, rejoin: bool) -> Result<(), CodedError> {
-    let Loaded { config, doubts, file_has_text, .. } = loaded;
+    let Loaded { config, warnings, file_has_text, .. } = loaded;
     let level = telemetry::init(&config.log)
-        .map_err(|error| CodedError::new(code::CONFIG, "logging cannot be set up").because(error))?;
-    open_files::raise();
-    for doubt in &doubts {
+        .map_err(|error| CodedError::new(code::CONFIG, "logging cannot be set up").with_source(error))?;
+    open_files::raise_limit();
+    for doubt in &warnings {
         warn!(%doubt, "look at this setting: it may not mean what you want");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("hub")
         .build()
-        .map_err(|error| CodedError::new(code::IO, "the runtime cannot be started").because(error))?;
+        .map_err(|error| CodedError::new(code::IO, "the runtime cannot be started").with_source(error))?;
     let outcome = runtime.block_on(serve(inputs, file_has_text, config, Arc::new(level), rejoin));
     // A thread that still blocks (on a disk that hangs) must not keep the process alive.
     runtime.shutdown_background();
@@ -43,46 +43,50 @@ async fn serve(
     inputs: Inputs,
     file_has_text: bool,
     config: Config,
-    level: Arc<Level>,
+    level: Arc<LevelHandle>,
     rejoin: bool,
 ) -> Result<(), CodedError> {
-    let uncaught = |error| CodedError::new(code::IO, "signals cannot be caught").because(error);
+    let uncaught = |error| CodedError::new(code::IO, "signals cannot be caught").with_source(error);
     let mut signals = Signals::catch().map_err(uncaught)?;
-    let mut reloads = Reloads::catch(inputs, file_has_text).map_err(uncaught)?;
+    let mut reloader = Reloader::install(inputs, file_has_text).map_err(uncaught)?;
     if rejoin {
-        succession::check(&config)?;
+        rejoin::check(&config)?;
     }
     let settings = settings(config, &level)?;
-    match live(&settings, &mut signals, &mut reloads).await {
-        Err(error) if rejoin && succession::is_needed(error.code) => {
+    match run_with_reloads(&settings, &mut signals, &mut reloader).await {
+        Err(error) if rejoin && rejoin::is_needed(error.code) => {
             warn!(%error, "this node cannot go on with its data: it joins as a new one");
         }
         outcome => return outcome,
     }
-    let config = Config::clone(&settings.now());
+    let config = Config::clone(&settings.current());
     tokio::select! {
-        joined = succession::succeed(Settings::new(config.clone()).map_err(metrics)?) => joined?,
+        joined = rejoin::run(Settings::new(config.clone()).map_err(metrics_error)?) => joined?,
         signal = signals.next() => {
             info!(signal, "stopped before the node had joined");
             return Ok(());
         }
     }
-    live(&self::settings(config, &level)?, &mut signals, &mut reloads).await
+    run_with_reloads(&self::settings(config, &level)?, &mut signals, &mut reloader).await
 }
 
 /// The settings of one life. The log level follows them.
-fn settings(config: Config, level: &Arc<Level>) -> Result<Settings, CodedError> {
-    let settings = Settings::new(config).map_err(metrics)?;
+fn settings(config: Config, level: &Arc<LevelHandle>) -> Result<Settings, CodedError> {
+    let settings = Settings::new(config).map_err(metrics_error)?;
     let level = Arc::clone(level);
-    settings.follow(|now| now.log.level.clone(), move |wanted| level.set(wanted));
+    settings.subscribe(|now| now.log.level.clone(), move |wanted| level.set(wanted));
     Ok(settings)
 }
 
 /// One life of a node, from its start to its end. Its settings may change at any time.
-async fn live(settings: &Settings, signals: &mut Signals, reloads: &mut Reloads) -> Result<(), CodedError> {
+async fn run_with_reloads(
+    settings: &Settings,
+    signals: &mut Signals,
+    reloader: &mut Reloader,
+) -> Result<(), CodedError> {
     tokio::select! {
         ended = run_node(settings, signals) => ended,
-        never = reloads.run(settings) => match never {},
+        never = reloader.run(settings) => match never {},
     }
 }
 
@@ -100,7 +104,7 @@ async fn run_node(settings: &Settings, signals: &mut Signals) -> Result<(), Code
         raft = node.endpoints().raft_addr,
         "node is up"
     );
-    supervisor::ready(&format!("node {} serves {}", node.endpoints().node_id, node.endpoints().rest_url));
+    systemd::notify_ready(&format!("node {} serves {}", node.endpoints().node_id, node.endpoints().rest_url));
     let failure = tokio::select! {
         signal = signals.next() => {
             info!(signal, "draining; a second signal ends the node at once");
@@ -108,7 +112,7 @@ async fn run_node(settings: &Settings, signals: &mut Signals) -> Result<(), Code
         }
         failure = node.failed() => Some(failure),
     };
-    supervisor::stopping(settings.now().node.drain_limit);
+    systemd::notify_stopping(settings.current().node.drain_limit);
     let tasks = node.tasks();
     let stopped = tokio::select! {
         () = node.stop(failure.is_none()) => true,

@@ -2,32 +2,32 @@
 
 use std::sync::Arc;
 
-use hub_core::current::Current;
+use hub_core::reloadable::Reloadable;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 
 use crate::config::{Config, KEYS, Key};
 
 /// Applies the settings of one part of the node.
-type Follower = Box<dyn FnMut(&Config) + Send>;
+type Subscriber = Box<dyn FnMut(&Config) + Send>;
 
 /// The settings of one node, from its start to its end. Cheap to clone.
 #[derive(Clone)]
 pub struct Settings(Arc<Inner>);
 
 struct Inner {
-    current: Current<Config>,
-    followers: Mutex<Vec<Follower>>,
-    awaiting: IntGauge,
+    current: Reloadable<Config>,
+    subscribers: Mutex<Vec<Subscriber>>,
+    pending_restart: IntGauge,
 }
 
 /// What differs after a reload.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     /// Settings that apply from now on.
-    pub taken: Vec<&'static Key>,
+    pub applied: Vec<&'static Key>,
     /// Settings that keep their old value until the node restarts.
-    pub awaiting: Vec<&'static Key>,
+    pub pending_restart: Vec<&'static Key>,
 }
 
 impl Settings {
@@ -37,25 +37,25 @@ impl Settings {
     /// Never in practice: the name of the metric is legal.
     pub fn new(config: Config) -> Result<Self, prometheus::Error> {
         let help = "Changed settings that take effect only after a restart";
-        let awaiting = IntGauge::new("hub_settings_awaiting_restart", help)?;
-        Ok(Self(Arc::new(Inner { current: config.into(), followers: Mutex::default(), awaiting })))
+        let pending_restart = IntGauge::new("hub_settings_awaiting_restart", help)?;
+        Ok(Self(Arc::new(Inner { current: config.into(), subscribers: Mutex::default(), pending_restart })))
     }
 
     /// The current settings. Those that need a restart keep their value from the start.
     #[must_use]
-    pub fn now(&self) -> Arc<Config> {
+    pub fn current(&self) -> Arc<Config> {
         self.0.current.get()
     }
 
     /// The number of changed settings that wait for a restart, as a metric.
     #[must_use]
-    pub fn awaiting(&self) -> IntGauge {
-        self.0.awaiting.clone()
+    pub fn pending_restart(&self) -> IntGauge {
+        self.0.pending_restart.clone()
     }
 
     /// Passes a part of the settings to `take`: at once, and again whenever it has changed. The first to follow is the first
     /// to be called.
-    pub fn follow<T: PartialEq + Send + 'static>(
+    pub fn subscribe<T: PartialEq + Send + 'static>(
         &self,
         part: impl Fn(&Config) -> T + Send + 'static,
         mut take: impl FnMut(&T) + Send + 'static,
@@ -68,36 +68,36 @@ impl Settings {
                 last = next;
             }
         };
-        let mut followers = self.0.followers.lock();
-        follower(&self.now());
+        let mut followers = self.0.subscribers.lock();
+        follower(&self.current());
         followers.push(Box::new(follower));
     }
 
     /// A part of the settings that stays up to date.
-    pub fn part<T: Clone + PartialEq + Send + Sync + 'static>(
+    pub fn select<T: Clone + PartialEq + Send + Sync + 'static>(
         &self,
         part: impl Fn(&Config) -> T + Send + 'static,
-    ) -> Current<T> {
-        let current = Current::from(part(&self.now()));
+    ) -> Reloadable<T> {
+        let current = Reloadable::from(part(&self.current()));
         let shown = current.clone();
-        self.follow(part, move |value| shown.set(value.clone()));
+        self.subscribe(part, move |value| shown.set(value.clone()));
         current
     }
 
     /// Applies the changes in `newer` that need no restart, and returns what differs.
-    pub fn take_over(&self, newer: &Config) -> Changes {
-        let mut followers = self.0.followers.lock();
-        let mut config = Config::clone(&self.now());
+    pub fn apply(&self, newer: &Config) -> Changes {
+        let mut followers = self.0.subscribers.lock();
+        let mut config = Config::clone(&self.current());
         let differing = config.take_over(newer);
         let differing = differing.iter().filter_map(|(section, name)| {
             KEYS.iter().find(|key| key.section == *section && key.name == *name)
         });
-        let (taken, awaiting): (Vec<_>, Vec<_>) = differing.partition(|key| key.reload);
+        let (applied, pending_restart): (Vec<_>, Vec<_>) = differing.partition(|key| key.reload);
         self.0.current.set(config);
-        let now = self.now();
+        let now = self.current();
         followers.iter_mut().for_each(|follower| follower(&now));
-        self.0.awaiting.set(i64::try_from(awaiting.len()).unwrap_or(i64::MAX));
-        Changes { taken, awaiting }
+        self.0.pending_restart.set(i64::try_from(pending_restart.len()).unwrap_or(i64::MAX));
+        Changes { applied, pending_restart }
     }
 }
 
@@ -124,40 +124,43 @@ mod tests {
         let settings = Settings::new(config(&["rest.max_in_flight=7"])).unwrap();
         let newer =
             ["rest.max_in_flight=8", "raft.tls.ca_file=/x", "rest.listen=127.0.0.1:1", "log.level=warn"];
-        let changes = settings.take_over(&config(&newer));
-        assert_eq!(paths(&changes.taken), ["rest.max_in_flight", "log.level"]);
-        assert_eq!(paths(&changes.awaiting), ["rest.listen", "raft.tls.ca_file"]);
-        let now = settings.now();
+        let changes = settings.apply(&config(&newer));
+        assert_eq!(paths(&changes.applied), ["rest.max_in_flight", "log.level"]);
+        assert_eq!(paths(&changes.pending_restart), ["rest.listen", "raft.tls.ca_file"]);
+        let now = settings.current();
         assert_eq!((now.rest.max_in_flight, &*now.log.level), (8, "warn"));
         assert_eq!((now.rest.listen.port(), now.raft_tls.ca_file.is_none()), (8200, true));
-        assert_eq!(settings.awaiting().get(), 2);
+        assert_eq!(settings.pending_restart().get(), 2);
 
         // A second time, nothing new applies, and the rest still waits. Once it is reverted, nothing waits.
-        let again = settings.take_over(&config(&newer));
-        assert_eq!((again.taken.len(), again.awaiting.len()), (0, 2));
-        let back = settings.take_over(&config(&["rest.max_in_flight=8", "log.level=warn"]));
-        assert_eq!((back.taken.len(), back.awaiting.len(), settings.awaiting().get()), (0, 0, 0));
+        let again = settings.apply(&config(&newer));
+        assert_eq!((again.applied.len(), again.pending_restart.len()), (0, 2));
+        let back = settings.apply(&config(&["rest.max_in_flight=8", "log.level=warn"]));
+        assert_eq!(
+            (back.applied.len(), back.pending_restart.len(), settings.pending_restart().get()),
+            (0, 0, 0)
+        );
     }
 
     #[test]
     fn a_secret_that_changed_is_noticed() {
         let key = |letter: &str| format!("auth.secret_key={}", letter.repeat(40));
         let settings = Settings::new(config(&[&key("a")])).unwrap();
-        assert!(settings.take_over(&config(&[&key("a")])).awaiting.is_empty());
-        assert_eq!(paths(&settings.take_over(&config(&[&key("b")])).awaiting), ["auth.secret_key"]);
+        assert!(settings.apply(&config(&[&key("a")])).pending_restart.is_empty());
+        assert_eq!(paths(&settings.apply(&config(&[&key("b")])).pending_restart), ["auth.secret_key"]);
     }
 
     #[test]
     fn a_part_hears_of_its_own_changes_only() {
         let settings = Settings::new(config(&[])).unwrap();
-        let retries = settings.part(|now| now.delivery.max_retries);
+        let retries = settings.select(|now| now.delivery.max_retries);
         let heard = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&heard);
-        settings.follow(|now| now.delivery.slots, move |_| _ = counter.fetch_add(1, Ordering::Relaxed));
+        settings.subscribe(|now| now.delivery.slots, move |_| _ = counter.fetch_add(1, Ordering::Relaxed));
         assert_eq!((*retries.get(), heard.load(Ordering::Relaxed)), (12, 1));
-        settings.take_over(&config(&["delivery.max_retries=3"]));
+        settings.apply(&config(&["delivery.max_retries=3"]));
         assert_eq!((*retries.get(), heard.load(Ordering::Relaxed)), (3, 1));
-        settings.take_over(&config(&["delivery.slots=8"]));
+        settings.apply(&config(&["delivery.slots=8"]));
         assert_eq!((*retries.get(), heard.load(Ordering::Relaxed)), (12, 2));
     }
 }

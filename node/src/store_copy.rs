@@ -16,16 +16,16 @@ use hub_core::id::{MessageId, NodeId};
 use hub_core::port::{Clock, Group};
 use hub_core::time::Timestamp;
 use hub_node_workers::clock::HubClock;
-use hub_raft::{Rebuild, Remains};
-use hub_storage::copy::{self, Done, Origin, Totals};
-use hub_storage::postgres::{Import, ImportError, Standing};
-use hub_storage::sqlite::Walk;
+use hub_raft::{Rebuild, RecoveredLog};
+use hub_storage::copy::{self, CopyProgress, Origin, Totals};
+use hub_storage::postgres::{DestinationState, Import, ImportError};
+use hub_storage::sqlite::Export;
 use secrecy::SecretString;
 use uuid::Uuid;
 
-use crate::coded::CodedError;
 use crate::data_folder::DataFolder;
 use crate::database;
+use crate::error::CodedError;
 use crate::identity::Identity;
 use crate::store_kind::StoreKind;
 use crate::wiring::recovery;
@@ -49,7 +49,7 @@ pub struct Plan {
     /// How much there is to copy; `None` once the old data is set aside.
     pub totals: Option<Totals>,
     /// The part of it that the database already holds.
-    pub standing: Standing,
+    pub target_state: DestinationState,
 }
 
 /// The result of a copy.
@@ -58,9 +58,9 @@ pub struct Report {
     /// The store that was copied.
     pub origin: Origin,
     /// How much.
-    pub done: Done,
+    pub done: CopyProgress,
     /// Whether everything was there already: at most the last steps were missing.
-    pub before: bool,
+    pub already_copied: bool,
     /// Where the old data is now, if this run moved it.
     pub aside: Option<PathBuf>,
     /// The messages that were left out because they are damaged.
@@ -73,7 +73,7 @@ struct Source {
     identity: Identity,
     origin: Origin,
     /// `None` once the old data is set aside.
-    walk: Option<Walk>,
+    walk: Option<Export>,
 }
 
 /// Examines both sides, and changes nothing.
@@ -81,61 +81,61 @@ struct Source {
 /// # Errors
 /// The copy cannot begin because of the source (`HUB-2028`) or the database (`HUB-2029`), or for the same reasons as a start
 /// of the node.
-pub fn look<'a>(options: &'a Options, clock: &'a dyn Clock) -> BoxFuture<'a, Result<Plan, CodedError>> {
+pub fn inspect<'a>(options: &'a Options, clock: &'a dyn Clock) -> BoxFuture<'a, Result<Plan, CodedError>> {
     Box::pin(async move {
         let source = Source::open(&options.data).await?;
-        let standing = Import::look(&options.url, source.origin, clock).await.map_err(refused)?;
-        source.check(standing, options.start_over)?;
-        Ok(Plan { origin: source.origin, totals: source.walk.map(|walk| walk.totals()), standing })
+        let target_state = Import::inspect(&options.url, source.origin, clock).await.map_err(import_error)?;
+        source.check(target_state, options.start_over)?;
+        Ok(Plan { origin: source.origin, totals: source.walk.map(|walk| walk.totals()), target_state })
     })
 }
 
 /// Copies everything that is still missing, then hands the messages over to the database. Reports its progress to `tell`.
 ///
 /// # Errors
-/// As [`look`]; or it was interrupted (`HUB-2031`), and continues when it is run again.
+/// As [`inspect`]; or it was interrupted (`HUB-2031`), and continues when it is run again.
 pub async fn run(
     options: &Options,
     clock: Arc<HubClock>,
     wall: Timestamp,
-    mut tell: impl FnMut(&Done, &Totals) + Send,
+    mut tell: impl FnMut(&CopyProgress, &Totals) + Send,
 ) -> Result<Report, CodedError> {
     let mut source = Source::open(&options.data).await?;
-    let standing = Import::look(&options.url, source.origin, &*clock).await.map_err(refused)?;
+    let standing = Import::inspect(&options.url, source.origin, &*clock).await.map_err(import_error)?;
     source.check(standing, options.start_over)?;
     let Some(mut walk) = source.walk.take() else {
         let done = match standing {
-            Standing::Finished(done) => done,
-            other => return Err(refused(ImportError::Refused(other))),
+            DestinationState::Finished(done) => done,
+            other => return Err(import_error(ImportError::Refused(other))),
         };
         let damaged = match old_data(source.folder.path()) {
-            Some(old) => left_out_of(&old, done).await,
+            Some(old) => damaged_in(&old, done).await,
             None => Vec::new(),
         };
-        return Ok(Report { origin: source.origin, done, before: true, aside: None, damaged });
+        return Ok(Report { origin: source.origin, done, already_copied: true, aside: None, damaged });
     };
     // The copied times are in the cluster's time, which may be ahead of the date.
-    clock.reach(walk.clock());
+    clock.advance_to(walk.clock());
     let begun = Import::begin(&options.url, source.origin, clock, options.start_over).await;
-    let (mut import, standing) = begun.map_err(refused)?;
-    let before = matches!(standing, Standing::Finished(_));
-    let done = if before {
-        find_damaged(&mut walk, import.done()).await;
-        import.done()
+    let (mut import, standing) = begun.map_err(import_error)?;
+    let already_copied = matches!(standing, DestinationState::Finished(_));
+    let done = if already_copied {
+        find_damaged(&mut walk, import.progress()).await;
+        import.progress()
     } else {
         let totals = walk.totals();
-        copy::run(&mut walk, &mut import, |done| tell(done, &totals)).await.map_err(stopped)?
+        copy::run(&mut walk, &mut import, |done| tell(done, &totals)).await.map_err(copy_error)?
     };
     let damaged = walk.damaged();
     walk.close().await?;
-    if !before {
+    if !already_copied {
         // After a finished copy, the node may have gone on with another database.
-        source.folder.database().remember(Uuid::from_u128(import.database()))?;
+        source.folder.database_pin().remember(Uuid::from_u128(import.database()))?;
     }
     source.folder.save(source.identity.moved(source.origin.entry))?;
-    import.finish().await.map_err(refused)?;
+    import.finish().await.map_err(import_error)?;
     let aside = source.folder.set_group_aside(Group::Messages.as_str(), wall)?;
-    Ok(Report { origin: source.origin, done, before, aside: Some(aside), damaged })
+    Ok(Report { origin: source.origin, done, already_copied, aside: Some(aside), damaged })
 }
 
 impl Source {
@@ -155,30 +155,32 @@ impl Source {
                 let detail = format!("the node in {} keeps its messages in a database", data.display());
                 return Err(CodedError::new(code::COPY_SOURCE, detail));
             }
-            (StoreKind::Database, Some(entry)) if !folder.holds(Group::Messages) => {
+            (StoreKind::Database, Some(entry)) if !folder.has_group(Group::Messages) => {
                 return Ok(Self { origin: origin(entry), folder, identity, walk: None });
             }
-            _ => folder.make_folders()?,
+            _ => folder.create_folders()?,
         }
         let dir = folder.path().join(Group::Messages.as_str());
-        let walk = Walk::open(&dir.join("db")).await?;
+        let walk = Export::open(&dir.join("db")).await?;
         let rebuild = Rebuild { log_dir: dir.join("log"), applied: walk.applied().clone() };
-        let surveyed = tokio::task::spawn_blocking(move || rebuild.survey()).await;
+        let surveyed = tokio::task::spawn_blocking(move || rebuild.inspect()).await;
         let remains = surveyed.map_err(|error| CodedError::new(code::INTERNAL, error.to_string()))??;
-        holds_everything(&remains, node, walk.applied().index)?;
+        ensure_complete(&remains, node, walk.applied().index)?;
         Ok(Self { origin: origin(walk.applied().index), folder, identity, walk: Some(walk) })
     }
 
     /// Messages that were handed over to one database must not go to another: both would deliver them.
-    fn check(&self, standing: Standing, start_over: bool) -> Result<(), CodedError> {
+    fn check(&self, standing: DestinationState, start_over: bool) -> Result<(), CodedError> {
         match standing {
-            Standing::Occupied | Standing::Other(_) => return Err(refused(ImportError::Refused(standing))),
-            Standing::Outdated(_) | Standing::Foreign(_) if !start_over => {
-                return Err(refused(ImportError::Refused(standing)));
+            DestinationState::Occupied | DestinationState::FinishedOther(_) => {
+                return Err(import_error(ImportError::Refused(standing)));
+            }
+            DestinationState::Outdated(_) | DestinationState::Foreign(_) if !start_over => {
+                return Err(import_error(ImportError::Refused(standing)));
             }
             _ => {}
         }
-        let known = matches!(standing, Standing::Part(_) | Standing::Finished(_));
+        let known = matches!(standing, DestinationState::Partial(_) | DestinationState::Finished(_));
         if self.identity.copied.is_none() || known || (start_over && self.walk.is_some()) {
             return Ok(());
         }
@@ -198,15 +200,15 @@ impl Source {
 
 /// Finds the damaged messages that a finished copy has left out. Nothing else needs the old data any more, so the command goes on
 /// if it cannot be read.
-async fn find_damaged(walk: &mut Walk, done: Done) {
-    if let Err(error) = walk.intact(done).await {
+async fn find_damaged(walk: &mut Export, done: CopyProgress) {
+    if let Err(error) = walk.intact_totals(done).await {
         tracing::warn!(%error, "the old data cannot be read: more messages may have been left out");
     }
 }
 
 /// The same for data that was set aside.
-async fn left_out_of(old: &Path, done: Done) -> Vec<MessageId> {
-    match Walk::open(old).await {
+async fn damaged_in(old: &Path, done: CopyProgress) -> Vec<MessageId> {
+    match Export::open(old).await {
         Ok(mut walk) => {
             find_damaged(&mut walk, done).await;
             walk.damaged()
@@ -227,7 +229,7 @@ fn old_data(folder: &Path) -> Option<PathBuf> {
 }
 
 /// Only a node that is the sole voter certainly has everything that was accepted, and only applied entries can be copied.
-fn holds_everything(remains: &Remains, node: NodeId, applied: u64) -> Result<(), CodedError> {
+fn ensure_complete(remains: &RecoveredLog, node: NodeId, applied: u64) -> Result<(), CodedError> {
     if let Some(lost) = &remains.lost {
         return Err(CodedError::new(code::DAMAGED, format!("the log of the messages is damaged: {lost}")));
     }
@@ -254,22 +256,22 @@ fn holds_everything(remains: &Remains, node: NodeId, applied: u64) -> Result<(),
     Err(CodedError::new(code::COPY_SOURCE, detail))
 }
 
-fn refused(error: ImportError) -> CodedError {
+fn import_error(error: ImportError) -> CodedError {
     let code = match &error {
         ImportError::Setup(_) => code::DATABASE_SILENT,
-        ImportError::Refused(_) | ImportError::InUse(_) | ImportError::Wrong(_) => code::COPY_TARGET,
+        ImportError::Refused(_) | ImportError::InUse(_) | ImportError::Mismatch(_) => code::COPY_TARGET,
         ImportError::Interrupted(_) => code::COPY_INTERRUPTED,
     };
     match error {
-        ImportError::Setup(error) => database::refused(error),
+        ImportError::Setup(error) => database::coded_error(error),
         other => CodedError::new(code, other.to_string()),
     }
 }
 
-fn stopped(error: copy::Error) -> CodedError {
+fn copy_error(error: copy::Error) -> CodedError {
     match error {
         copy::Error::Source(fault) => fault.into(),
-        copy::Error::Target(error) => refused(error),
+        copy::Error::Target(error) => import_error(error),
     }
 }
 
@@ -277,15 +279,16 @@ fn stopped(error: copy::Error) -> CodedError {
 mod tests {
     use super::*;
 
-    fn remains(voters: &[u64], last_index: u64, lost: Option<&str>) -> Remains {
+    fn remains(voters: &[u64], last_index: u64, lost: Option<&str>) -> RecoveredLog {
         let voters = voters.iter().map(|id| (NodeId(*id), String::new())).collect();
-        Remains { voters, last_index, lost: lost.map(str::to_owned) }
+        RecoveredLog { voters, last_index, lost: lost.map(str::to_owned) }
     }
 
     #[test]
     fn only_the_whole_state_of_a_lone_voter_is_copied() {
-        holds_everything(&remains(&[4], 9, None), NodeId(4), 9).unwrap();
-        let refused = |remains: &Remains, applied| holds_everything(remains, NodeId(4), applied).unwrap_err();
+        ensure_complete(&remains(&[4], 9, None), NodeId(4), 9).unwrap();
+        let refused =
+            |remains: &RecoveredLog, applied| ensure_complete(remains, NodeId(4), applied).unwrap_err();
         let others = refused(&remains(&[1, 4], 9, None), 9);
         assert!(others.code == code::COPY_SOURCE && others.detail.contains("cluster remove"), "{others}");
         let removed = refused(&remains(&[1, 2], 9, None), 9);

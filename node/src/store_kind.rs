@@ -20,7 +20,7 @@ pub enum StoreKind {
 impl StoreKind {
     /// The kind that is configured.
     #[must_use]
-    pub const fn of(config: &Config) -> Self {
+    pub const fn from_config(config: &Config) -> Self {
         if config.postgres.url.is_some() { Self::Database } else { Self::Embedded }
     }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::current::Current;
+use hub_core::reloadable::Reloadable;
 use openraft::{Config, SnapshotPolicy};
 
 use crate::log_store::LogOptions;
@@ -54,7 +54,7 @@ pub struct GroupOptions {
     /// Folder of its log.
     pub log_dir: PathBuf,
     /// Folder for copies of the state that are being sent or received; emptied at start.
-    pub copies_dir: PathBuf,
+    pub snapshot_dir: PathBuf,
     /// Sizes of the log.
     pub log: LogOptions,
     /// Timing of heartbeats and elections.
@@ -70,11 +70,11 @@ pub struct GroupOptions {
     /// calls and transactions.
     pub entries_in_flight: usize,
     /// Maximum number of unanswered proposals in this node; more are refused as overloaded.
-    pub max_waiting: usize,
+    pub max_pending: usize,
     /// Maximum total size of unanswered proposals, in bytes.
-    pub max_waiting_bytes: Current<usize>,
+    pub max_pending_bytes: Reloadable<usize>,
     /// The state machine recognises repeated requests, so a proposal with an unknown outcome is retried until its deadline.
-    pub repeat_unknown: bool,
+    pub retry_indeterminate: bool,
 }
 
 impl GroupOptions {
@@ -84,21 +84,21 @@ impl GroupOptions {
         Self {
             name: name.into(),
             log_dir: dir.join("log"),
-            copies_dir: dir.join("copies"),
+            snapshot_dir: dir.join("copies"),
             log: LogOptions::default(),
             profile: Profile::default(),
             checkpoint_every: 10_000,
             keep_entries: 10_000,
             entries_in_flight: 2,
-            max_waiting: 32_768,
-            max_waiting_bytes: (128 << 20).into(),
-            repeat_unknown: true,
+            max_pending: 32_768,
+            max_pending_bytes: (128 << 20).into(),
+            retry_indeterminate: true,
         }
     }
 
     /// # Errors
     /// openraft rejects the combination of options.
-    pub(crate) fn openraft(&self) -> Result<Arc<Config>, String> {
+    pub(crate) fn openraft_config(&self) -> Result<Arc<Config>, String> {
         let (heartbeat_interval, election_timeout_min, election_timeout_max) = self.profile.timing();
         let config = Config {
             cluster_name: self.name.to_string(),
@@ -109,13 +109,13 @@ impl GroupOptions {
             max_payload_entries: 1_024,
             replication_lag_threshold: self.checkpoint_every.saturating_add(self.keep_entries),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.checkpoint_every),
-            // `group::trim` purges instead, because it also counts bytes, which openraft does not.
+            // `group::log_purge` purges instead, because it also counts bytes, which openraft does not.
             max_in_snapshot_log_to_keep: u64::MAX,
             api_channel_size: Some(4_096),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
             // `quorum_loss_probe_interval` stays unset: it would cost a healthy leader its leadership after a pause of 400 ms.
-            // `group::cut_off` does the same safely.
+            // `group::check_quorum` does the same safely.
             // A follower whose folder is an older copy is sent the log again, and does not vote until it has caught up
             // (group/recall.rs).
             allow_log_reversion: Some(true),

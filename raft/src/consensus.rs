@@ -31,7 +31,7 @@ pub(crate) struct LogState {
     /// The voters according to its log.
     pub(crate) voters: BTreeSet<u64>,
     /// The last entry of its log.
-    pub(crate) last: Option<LogId>,
+    pub(crate) last_log_id: Option<LogId>,
     /// The last entry that it knows to be committed. Its own log may end earlier.
     pub(crate) committed: Option<LogId>,
 }
@@ -75,7 +75,7 @@ impl Consensus {
     }
 
     /// The last entry of its log.
-    pub(crate) fn last(&self) -> BoxFuture<'_, Result<Option<LogId>, Fatal<C>>> {
+    pub(crate) fn last_log_id(&self) -> BoxFuture<'_, Result<Option<LogId>, Fatal<C>>> {
         self.0.with_raft_state(|state| state.log_ids.last().copied()).boxed()
     }
 
@@ -84,7 +84,7 @@ impl Consensus {
         let state = self.0.with_raft_state(|state| LogState {
             leading: state.server_state.is_leader().then(|| *state.vote_ref().leader_id()),
             voters: state.membership_state.effective().voter_ids().collect(),
-            last: state.log_ids.last().copied(),
+            last_log_id: state.log_ids.last().copied(),
             committed: state.cluster_committed().max(state.local_committed()).copied(),
         });
         state.boxed()
@@ -158,7 +158,7 @@ impl Consensus {
 
     /// Ends the lease of the leader `old`, so that this node can elect another at once. Does nothing if this node's vote is no
     /// longer `vote`.
-    pub(crate) fn end_lease(&self, vote: Vote, old: u64) -> BoxFuture<'_, Result<(), Fatal<C>>> {
+    pub(crate) fn expire_lease(&self, vote: Vote, old: u64) -> BoxFuture<'_, Result<(), Fatal<C>>> {
         // A request to transfer leadership ends the lease. It names another node as the next leader, so it does nothing else
         // here.
         let request = TransferLeaderRequest::new(vote, old, None);
@@ -166,7 +166,7 @@ impl Consensus {
     }
 
     /// Asks the other voters whether they would elect this node, and begins an election if a majority would.
-    pub(crate) fn ask_votes(&self) -> BoxFuture<'_, Result<(), Fatal<C>>> {
+    pub(crate) fn campaign(&self) -> BoxFuture<'_, Result<(), Fatal<C>>> {
         async move { self.0.trigger().elect(true).await }.boxed()
     }
 
@@ -210,7 +210,7 @@ impl Consensus {
     }
 
     /// Handles the leader's request that this node take over.
-    pub(crate) fn take_over(
+    pub(crate) fn handle_transfer_leader(
         &self,
         request: TransferLeaderRequest<C>,
     ) -> BoxFuture<'_, Result<TransferLeaderResponse<C>, Fatal<C>>> {
@@ -218,7 +218,7 @@ impl Consensus {
     }
 
     /// Replaces the state with a copy of the leader's.
-    pub(crate) fn install(
+    pub(crate) fn install_snapshot(
         &self,
         vote: Vote,
         snapshot: SnapshotOf,

@@ -20,17 +20,17 @@ pub struct GroupFailure {
 pub(crate) struct FirstFault(Arc<OnceLock<Code>>);
 
 impl FirstFault {
-    pub(crate) fn note(&self, code: Code) {
+    pub(crate) fn record(&self, code: Code) {
         // Later errors are consequences of the first.
         let _first = self.0.set(code);
     }
 
-    pub(crate) fn note_io(&self, error: &io::Error) {
-        self.note(Code::of_io(error));
+    pub(crate) fn record_io(&self, error: &io::Error) {
+        self.record(Code::of_io(error));
     }
 
-    pub(crate) fn note_machine(&self, error: &StateMachineError) {
-        self.note(match error {
+    pub(crate) fn record_machine(&self, error: &StateMachineError) {
+        self.record(match error {
             StateMachineError::Corrupt(_) => code::DAMAGED,
             StateMachineError::Io { source, .. } => find_cause(&**source).map_or(code::IO, Code::of_io),
         });
@@ -38,7 +38,7 @@ impl FirstFault {
 
     /// Notes the error, and converts it for openraft.
     pub(crate) fn machine_failed(&self, error: StateMachineError) -> io::Error {
-        self.note_machine(&error);
+        self.record_machine(&error);
         io::Error::other(error)
     }
 
@@ -55,11 +55,11 @@ mod tests {
     fn the_first_fault_says_what_it_was() {
         let full = || io::Error::from(io::ErrorKind::StorageFull);
         let fault = FirstFault::default();
-        fault.note_machine(&StateMachineError::Io { during: "applying", source: Box::new(full()) });
-        fault.note_io(&io::Error::other("a consequence"));
+        fault.record_machine(&StateMachineError::Io { during: "applying", source: Box::new(full()) });
+        fault.record_io(&io::Error::other("a consequence"));
         assert_eq!(fault.code(), Some(code::DISK_FULL));
         let fault = FirstFault::default();
-        fault.note_machine(&StateMachineError::Corrupt("a page".to_owned()));
+        fault.record_machine(&StateMachineError::Corrupt("a page".to_owned()));
         assert_eq!(fault.code(), Some(code::DAMAGED));
     }
 }

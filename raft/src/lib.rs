@@ -22,12 +22,15 @@ mod type_config;
 
 pub use config::{GroupOptions, Profile};
 pub use failure::GroupFailure;
-pub use group::{Copy, Copying, Group, GroupStatus};
-pub use log_store::{LogOptions, OpenError, Rebuild, Remains};
-pub use membership::{Card, ControlGroup, JoinError, Joined, Joiner, Keeper, KeeperOptions, Seen};
+pub use group::{ExportedSnapshot, Group, GroupStatus, PendingExport};
+pub use log_store::{LogOptions, OpenError, Rebuild, RecoveredLog};
+pub use membership::{
+    ControlGroup, JoinClient, JoinError, JoinRequest, JoinResponse, MembershipReconciler, ProbedNode,
+    ReconcilerOptions,
+};
 pub use network::{
-    BreakerCalls, ClusterKey, CopyCalls, HandshakeError, HealthCalls, Invitation, Promise, Refusal, Rooms,
-    Transport, TransportOptions, Troubles,
+    BootstrapPromiseFn, BreakerRpc, ClusterKey, HandshakeError, HeadroomTracker, HealthRpc, Invitation,
+    Refusal, RepairRpc, Transport, TransportOptions, TroublesFn,
 };
 pub use peers::Peers;
-pub use state_machine::{MemoryOptions, MemoryState, View, alone};
+pub use state_machine::{MemoryOptions, MemoryState, View, with_single_member};

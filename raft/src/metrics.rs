@@ -25,39 +25,39 @@ pub(crate) struct GroupMetrics {
     pub(crate) snapshots_sent: IntCounter,
 }
 
-struct Maker<'a> {
+struct MetricFactory<'a> {
     registry: &'a Registry,
     group: &'a str,
 }
 
-impl Maker<'_> {
+impl MetricFactory<'_> {
     fn opts(&self, name: &str, help: &str) -> Opts {
         Opts::new(format!("hub_raft_{name}"), help).const_label("group", self.group)
     }
 
-    fn add<T: Collector + Clone + 'static>(&self, collector: T) -> prometheus::Result<T> {
+    fn register<T: Collector + Clone + 'static>(&self, collector: T) -> prometheus::Result<T> {
         self.registry.register(Box::new(collector.clone()))?;
         Ok(collector)
     }
 
     fn gauge(&self, name: &str, help: &str) -> prometheus::Result<IntGauge> {
-        self.add(IntGauge::with_opts(self.opts(name, help))?)
+        self.register(IntGauge::with_opts(self.opts(name, help))?)
     }
 
     fn counter(&self, name: &str, help: &str) -> prometheus::Result<IntCounter> {
-        self.add(IntCounter::with_opts(self.opts(name, help))?)
+        self.register(IntCounter::with_opts(self.opts(name, help))?)
     }
 
     fn histogram(&self, name: &str, help: &str, buckets: Vec<f64>) -> prometheus::Result<Histogram> {
         let opts = HistogramOpts::from(self.opts(name, help)).buckets(buckets);
-        self.add(Histogram::with_opts(opts)?)
+        self.register(Histogram::with_opts(opts)?)
     }
 }
 
 impl GroupMetrics {
     /// Creates and registers the collectors.
     pub(crate) fn register(registry: &Registry, group: &str) -> prometheus::Result<Self> {
-        let make = Maker { registry, group };
+        let make = MetricFactory { registry, group };
         let sizes = || vec![1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1_000.0];
         let seconds =
             || vec![0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
@@ -106,7 +106,7 @@ pub(crate) struct LiveMetrics {
     sync_longest_micros: IntGauge,
     follower_lag: IntGaugeVec,
     /// Allows one scrape at a time.
-    reading: Mutex<()>,
+    scrape_lock: Mutex<()>,
 }
 
 impl LiveMetrics {
@@ -145,7 +145,7 @@ impl LiveMetrics {
                 .const_label("group", group),
                 &["follower"],
             )?,
-            reading: Mutex::default(),
+            scrape_lock: Mutex::default(),
         })
     }
 
@@ -164,7 +164,7 @@ impl LiveMetrics {
         ]
     }
 
-    fn read(&self) {
+    fn refresh(&self) {
         let set = |gauge: &IntGauge, value: u64| gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         let index = |id: &Option<LogId>| id.as_ref().map_or(0, LogId::index);
         {
@@ -199,8 +199,8 @@ impl Collector for LiveMetrics {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock();
-        self.read();
+        let _reading = self.scrape_lock.lock();
+        self.refresh();
         let lag = self.follower_lag.collect();
         self.gauges().into_iter().flat_map(Collector::collect).chain(lag).collect()
     }

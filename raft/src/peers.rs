@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, Trouble};
-use hub_core::time::{Sample, Timestamp};
+use hub_core::time::{ClockSample, Timestamp};
 use hub_tls::Mode;
 use parking_lot::Mutex;
 
@@ -16,22 +16,22 @@ use crate::network::Transport;
 use crate::proto as pb;
 
 /// How often each node is asked.
-const ASK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A node that has not answered for this long is not live.
-const SILENT: Duration = Duration::from_secs(3);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for one answer.
-const ANSWER: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Which nodes answer. Cheap to clone.
 #[derive(Clone)]
 pub struct Peers {
     transport: Transport,
-    heard: Arc<Mutex<BTreeMap<NodeId, Heard>>>,
+    statuses: Arc<Mutex<BTreeMap<NodeId, PeerStatus>>>,
 }
 
 /// A node's last answer, and when it arrived.
-struct Heard {
-    at: Instant,
+struct PeerStatus {
+    received_at: Instant,
     applied: BTreeMap<String, u64>,
     logged: BTreeMap<String, u64>,
     tls: Mode,
@@ -42,35 +42,37 @@ impl Peers {
     /// Starts with no answers.
     #[must_use]
     pub fn new(transport: &Transport) -> Self {
-        Self { transport: transport.clone(), heard: Arc::default() }
+        Self { transport: transport.clone(), statuses: Arc::default() }
     }
 
     /// The other nodes that answered recently.
     #[must_use]
     pub fn live(&self) -> BTreeSet<NodeId> {
         let now = self.transport.inner.clock.instant();
-        let heard = self.heard.lock();
-        let lately = heard.iter().filter(|(_, heard)| now.saturating_duration_since(heard.at) < SILENT);
+        let heard = self.statuses.lock();
+        let lately = heard
+            .iter()
+            .filter(|(_, heard)| now.saturating_duration_since(heard.received_at) < LIVENESS_TIMEOUT);
         lately.map(|(node, _)| *node).collect()
     }
 
     /// How long ago a node last answered; `None` if it has not answered yet.
     #[must_use]
-    pub fn silence(&self, node: NodeId) -> Option<Duration> {
+    pub fn last_seen_ago(&self, node: NodeId) -> Option<Duration> {
         let now = self.transport.inner.clock.instant();
-        self.heard.lock().get(&node).map(|heard| now.saturating_duration_since(heard.at))
+        self.statuses.lock().get(&node).map(|heard| now.saturating_duration_since(heard.received_at))
     }
 
     /// Index of the last entry that a node has applied in each group, as last reported.
     #[must_use]
     pub fn applied(&self, node: NodeId) -> BTreeMap<String, u64> {
-        self.heard.lock().get(&node).map(|heard| heard.applied.clone()).unwrap_or_default()
+        self.statuses.lock().get(&node).map(|heard| heard.applied.clone()).unwrap_or_default()
     }
 
     /// Index of the last entry in a node's log of each group, as last reported.
     #[must_use]
     pub fn logged(&self, node: NodeId) -> BTreeMap<String, u64> {
-        self.heard.lock().get(&node).map(|heard| heard.logged.clone()).unwrap_or_default()
+        self.statuses.lock().get(&node).map(|heard| heard.logged.clone()).unwrap_or_default()
     }
 
     /// A node's mode of encryption between nodes, as last reported; `None` if it has not answered yet.
@@ -79,7 +81,7 @@ impl Peers {
         if node == self.transport.node() {
             return Some(self.transport.inner.tls_mode());
         }
-        self.heard.lock().get(&node).map(|heard| heard.tls)
+        self.statuses.lock().get(&node).map(|heard| heard.tls)
     }
 
     /// Why the latest connection to a node failed, if the node runs but the TLS handshake failed.
@@ -91,68 +93,73 @@ impl Peers {
     /// What is wrong with another node, as last reported.
     #[must_use]
     pub fn troubles(&self, node: NodeId) -> Vec<Trouble> {
-        self.heard.lock().get(&node).map(|heard| heard.troubles.clone()).unwrap_or_default()
+        self.statuses.lock().get(&node).map(|heard| heard.troubles.clone()).unwrap_or_default()
     }
 
     /// Polls all members; `members` lists them.
     pub async fn run(self, members: impl Fn() -> Vec<NodeId> + Send) {
         loop {
             let others = members().into_iter().filter(|node| *node != self.transport.node());
-            self.answering(others.collect()).await;
-            tokio::time::sleep(ASK).await;
+            self.probe_available(others.collect()).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Asks these nodes now. Returns those that answer, are not about to stop, and take part in at least as many groups as this
     /// node.
-    pub async fn answering(&self, nodes: Vec<NodeId>) -> BTreeSet<NodeId> {
-        let asked = nodes.into_iter().map(|node| async move { self.ask(node).await.then_some(node) });
+    pub async fn probe_available(&self, nodes: Vec<NodeId>) -> BTreeSet<NodeId> {
+        let asked = nodes.into_iter().map(|node| async move { self.poll(node).await.then_some(node) });
         futures::future::join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Tells the other nodes, when they ask, that this one is about to stop.
-    pub fn leave(&self) {
+    pub fn announce_leaving(&self) {
         self.transport.inner.leaving.store(true, Ordering::Relaxed);
     }
 
     /// Whether the node answered, and can vote from now on.
-    async fn ask(&self, node: NodeId) -> bool {
-        let client = self.transport.inner.calls(node);
-        let Ok(Ok(reply)) = tokio::time::timeout(ANSWER, client.status(pb::StatusRequest {})).await else {
+    async fn poll(&self, node: NodeId) -> bool {
+        let client = self.transport.inner.client(node);
+        let Ok(Ok(reply)) = tokio::time::timeout(REQUEST_TIMEOUT, client.status(pb::StatusRequest {})).await
+        else {
             return false;
         };
-        self.transport.rooms().heard(node, reply.disk_low);
+        self.transport.headroom().record_peer(node, reply.disk_low);
         let votes = !reply.leaving && reply.groups.len() >= self.transport.inner.groups().len();
         let logged = reply.groups.iter().map(|group| (group.group.clone(), group.last_log_index)).collect();
         let applied = reply.groups.into_iter().map(|group| (group.group, group.applied_index)).collect();
-        let at = self.transport.inner.clock.instant();
+        let received_at = self.transport.inner.clock.instant();
         let tls = reply.tls.parse().unwrap_or_default();
-        self.transport.inner.hear_tls_mode(node, tls);
+        self.transport.inner.record_tls_mode(node, tls);
         let told = |pb::Trouble { check, detail, failing }| Trouble { check, detail, failing };
         let troubles = reply.troubles.into_iter().map(told).collect();
-        self.heard.lock().insert(node, Heard { at, applied, logged, tls, troubles });
+        self.statuses.lock().insert(node, PeerStatus { received_at, applied, logged, tls, troubles });
         votes
     }
 
     /// The current wall-clock times of the live nodes that answer within `limit`.
-    pub fn walls(&self, limit: Duration) -> BoxFuture<'_, Vec<Sample>> {
-        Box::pin(async move { self.walls_of(self.live(), limit).await })
+    pub fn sample_clocks(&self, limit: Duration) -> BoxFuture<'_, Vec<ClockSample>> {
+        Box::pin(async move { self.sample_clocks_of(self.live(), limit).await })
     }
 
     /// The current wall-clock times of those of `nodes` that answer within `limit`.
-    pub async fn walls_of(&self, nodes: impl IntoIterator<Item = NodeId>, limit: Duration) -> Vec<Sample> {
-        let asked = nodes.into_iter().map(|node| self.wall(node, limit));
+    pub async fn sample_clocks_of(
+        &self,
+        nodes: impl IntoIterator<Item = NodeId>,
+        limit: Duration,
+    ) -> Vec<ClockSample> {
+        let asked = nodes.into_iter().map(|node| self.sample_clock(node, limit));
         futures::future::join_all(asked).await.into_iter().flatten().collect()
     }
 
-    async fn wall(&self, node: NodeId, limit: Duration) -> Option<Sample> {
+    async fn sample_clock(&self, node: NodeId, limit: Duration) -> Option<ClockSample> {
         let clock: &Arc<dyn Clock> = &self.transport.inner.clock;
-        let client = self.transport.inner.calls(node);
+        let client = self.transport.inner.client(node);
         let started = clock.instant();
         let reply =
             tokio::time::timeout(limit, client.wall_clock(pb::WallClockRequest {})).await.ok()?.ok()?;
         let trip = clock.instant().saturating_duration_since(started);
         let wall = Timestamp::from_millis(reply.wall_ms).plus(trip / 2);
-        Some(Sample { node, wall })
+        Some(ClockSample { node, wall })
     }
 }

@@ -35,12 +35,12 @@ impl Tasks {
     }
 
     /// Completes when the tasks are told to stop.
-    pub(crate) fn ended(&self) -> WaitForCancellationFutureOwned {
+    pub(crate) fn cancelled(&self) -> WaitForCancellationFutureOwned {
         self.cancel.clone().cancelled_owned()
     }
 
     /// A token that is cancelled with the tasks, or earlier.
-    pub(crate) fn child(&self) -> CancellationToken {
+    pub(crate) fn child_token(&self) -> CancellationToken {
         self.cancel.child_token()
     }
 

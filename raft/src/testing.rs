@@ -20,19 +20,19 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tonic::Status;
 
-pub(crate) use self::clock::Real;
-use crate::network::{ClusterKey, Endpoint, Parts, Transport, TransportOptions};
+pub(crate) use self::clock::SystemClock;
+use crate::network::{ClusterKey, GroupEndpoint, SnapshotParts, Transport, TransportOptions};
 use crate::proto as pb;
 use crate::type_config::C;
 
 /// Generous: tests run on loaded machines.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Repeats the question until the answer is yes.
-pub(crate) async fn until(what: &str, mut ask: impl AsyncFnMut() -> bool) {
-    let deadline = Real.instant() + LONG;
+pub(crate) async fn wait_until(what: &str, mut ask: impl AsyncFnMut() -> bool) {
+    let deadline = SystemClock.instant() + TEST_TIMEOUT;
     while !ask().await {
-        assert!(Real.instant() < deadline, "{what} did not happen");
+        assert!(SystemClock.instant() < deadline, "{what} did not happen");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -52,22 +52,22 @@ pub(crate) async fn transport(node: u64) -> (Transport, String) {
         address: address.as_str().into(),
         tls: Arc::default(),
     };
-    (options.build(listener, Arc::new(Real)), address)
+    (options.build(listener, Arc::new(SystemClock)), address)
 }
 
 /// A follower without a log, which never votes.
 #[derive(Default)]
-pub(crate) struct Follower {
+pub(crate) struct FakeFollower {
     /// It takes entries. Otherwise, the stream of entries stays open without an answer.
-    pub(crate) takes_entries: bool,
+    pub(crate) accepts_entries: bool,
     /// It does not answer heartbeats.
     pub(crate) is_slow: AtomicBool,
     /// How many heartbeats it has received.
     pub(crate) heartbeats: AtomicU64,
     /// Notified when it is sent a copy of the state.
-    pub(crate) copied: Notify,
+    pub(crate) snapshot_received: Notify,
     /// With a status, it answers like a leader of version 0.2 that has heard from nobody in its term.
-    pub(crate) leads: Option<pb::GroupStatus>,
+    pub(crate) leader_status: Option<pb::GroupStatus>,
 }
 
 fn refused<T>() -> Result<T, Status> {
@@ -75,12 +75,12 @@ fn refused<T>() -> Result<T, Status> {
 }
 
 #[async_trait]
-impl Endpoint for Follower {
+impl GroupEndpoint for FakeFollower {
     fn append(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<C>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<C>, Status>> {
-        if !self.takes_entries {
+        if !self.accepts_entries {
             return requests.filter_map(|_| std::future::pending()).boxed();
         }
         let last = |request: AppendEntriesRequest<C>| {
@@ -109,8 +109,8 @@ impl Endpoint for Follower {
         refused()
     }
 
-    async fn snapshot(&self, _: pb::SnapshotHeader, _: Parts) -> Result<pb::SnapshotReply, Status> {
-        self.copied.notify_one();
+    async fn snapshot(&self, _: pb::SnapshotHeader, _: SnapshotParts) -> Result<pb::SnapshotReply, Status> {
+        self.snapshot_received.notify_one();
         refused()
     }
 
@@ -127,10 +127,10 @@ impl Endpoint for Follower {
     }
 
     async fn recall(&self, _: NodeId) -> Result<pb::RecallReply, Status> {
-        Ok(pb::RecallReply { leads: self.leads.is_some(), ..pb::RecallReply::default() })
+        Ok(pb::RecallReply { leads: self.leader_status.is_some(), ..pb::RecallReply::default() })
     }
 
     fn status(&self) -> pb::GroupStatus {
-        self.leads.clone().unwrap_or_default()
+        self.leader_status.clone().unwrap_or_default()
     }
 }

@@ -1,11 +1,11 @@
 //! The message stores, the queues and the shared cache. All SQL, AMQP and Redis code of the hub is in this crate.
 
-mod copies;
 pub mod copy;
-mod lines;
+mod fair_queue;
 mod listing;
 pub mod memory;
 pub mod postgres;
+mod projection_json;
 pub mod rabbitmq;
 pub mod redis;
 pub mod sqlite;

@@ -6,7 +6,7 @@ use serde_json::Value;
 /// What helps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Cure {
+pub(crate) enum Remedy {
     /// Start the service, or correct its address.
     Address,
     /// Give hub and service the same secret.
@@ -25,7 +25,7 @@ pub(crate) struct Advice {
     /// What to do.
     pub(crate) step: String,
     /// The action that the page offers.
-    pub(crate) cure: Cure,
+    pub(crate) cure: Remedy,
     /// The instance that was called.
     pub(crate) instance: Option<String>,
 }
@@ -38,14 +38,14 @@ pub(crate) fn advise(message: &Value) -> Option<Advice> {
         return None;
     }
     let (cause, step, cure) = match last["http_status"].as_u64() {
-        Some(status) => answered(status),
-        None => unanswered(last["error_class"].as_str()?)?,
+        Some(status) => diagnose_status(status),
+        None => diagnose_error_class(last["error_class"].as_str()?)?,
     };
     let status =
         last["http_status"].as_u64().map(|status| format!(" (it answered {status})")).unwrap_or_default();
     // The hub does not try dead letters again.
     let end = match (cure, message["status"] == "dead_letter") {
-        (Cure::Content, _) => "",
+        (Remedy::Content, _) => "",
         (_, true) => " Then send the message again.",
         (_, false) => " The hub tries again by itself.",
     };
@@ -58,72 +58,72 @@ pub(crate) fn advise(message: &Value) -> Option<Advice> {
 }
 
 /// What the service did, what helps, and the action that the page offers.
-type Meaning = (&'static str, &'static str, Cure);
+type Diagnosis = (&'static str, &'static str, Remedy);
 
-const fn answered(status: u64) -> Meaning {
+const fn diagnose_status(status: u64) -> Diagnosis {
     match status {
         401 | 403 => (
             "did not accept the hub's signature",
             "Check the signing secret that the service uses. If you do not have it, make a new one.",
-            Cure::Secret,
+            Remedy::Secret,
         ),
         404 | 405 => (
             "has nothing at the address that the hub calls",
             "Correct the address or the path of the service.",
-            Cure::Address,
+            Remedy::Address,
         ),
         410 => (
             "says that it is gone for good",
             "If that was a mistake, start the service again and register it.",
-            Cure::Address,
+            Remedy::Address,
         ),
         408 | 429 | 503 => {
-            ("has too much to do", "Wait until it has less to do, or give it more room.", Cure::Service)
+            ("has too much to do", "Wait until it has less to do, or give it more room.", Remedy::Service)
         }
         400..=499 => (
             "refused the content of this message",
             "Read its answer, correct the content and send it as a new message. The same content would be refused again.",
-            Cure::Content,
+            Remedy::Content,
         ),
         _ => (
             "failed while it handled the message",
             "Look into the service's own log, and repair the service.",
-            Cure::Service,
+            Remedy::Service,
         ),
     }
 }
 
-fn unanswered(class: &str) -> Option<Meaning> {
+fn diagnose_error_class(class: &str) -> Option<Diagnosis> {
     Some(match class {
         "connect" => (
             "does not run at its address: nothing answers there",
             "Start the service, or correct its address.",
-            Cure::Address,
+            Remedy::Address,
         ),
         "name_not_found" => (
             "has an address whose host name does not exist",
             "Correct the address of the service.",
-            Cure::Address,
+            Remedy::Address,
         ),
         "connect_timeout" => (
             "cannot be reached: its address does not answer",
             "Check that the service runs, and that no firewall is in the way.",
-            Cure::Address,
+            Remedy::Address,
         ),
         "tls" => (
             "has a certificate that the hub does not trust",
             "Renew the certificate, or give the hub its authority.",
-            Cure::Service,
+            Remedy::Service,
         ),
         "guarded" => (
             "has an address that the hub must not call",
             "Register another address, or allow this one in the hub's settings.",
-            Cure::Address,
+            Remedy::Address,
         ),
         "timeout" | "broken" | "lease_expired" => (
             "got the message but did not say whether it worked",
             "Check why the service does not answer, and that it ignores a message whose id it has already seen.",
-            Cure::Service,
+            Remedy::Service,
         ),
         _ => return None,
     })
@@ -135,27 +135,27 @@ mod tests {
 
     use super::*;
 
-    fn cure(attempt: Value) -> Option<Cure> {
+    fn cure(attempt: Value) -> Option<Remedy> {
         advise(&json!({"target_service": "orders", "attempts": [attempt]})).map(|advice| advice.cure)
     }
 
     #[test]
     fn each_kind_of_failure_has_its_cure() {
         for (status, expected) in [
-            (401, Cure::Secret),
-            (403, Cure::Secret),
-            (404, Cure::Address),
-            (408, Cure::Service),
-            (410, Cure::Address),
-            (422, Cure::Content),
-            (429, Cure::Service),
-            (500, Cure::Service),
+            (401, Remedy::Secret),
+            (403, Remedy::Secret),
+            (404, Remedy::Address),
+            (408, Remedy::Service),
+            (410, Remedy::Address),
+            (422, Remedy::Content),
+            (429, Remedy::Service),
+            (500, Remedy::Service),
         ] {
             assert_eq!(cure(json!({"outcome": "failed", "http_status": status})), Some(expected), "{status}");
         }
         let unanswered = |class: &str| cure(json!({"outcome": "not_sent", "error_class": class}));
-        assert_eq!(unanswered("connect"), Some(Cure::Address));
-        assert_eq!(unanswered("timeout"), Some(Cure::Service));
+        assert_eq!(unanswered("connect"), Some(Remedy::Address));
+        assert_eq!(unanswered("timeout"), Some(Remedy::Service));
         assert_eq!(cure(json!({"outcome": "delivered", "http_status": 200})), None);
         assert_eq!(advise(&json!({"target_service": "orders", "attempts": []})), None);
     }

@@ -26,7 +26,7 @@ impl Problem {
 }
 
 /// A successful answer.
-pub(crate) struct Answer {
+pub(crate) struct ApiResponse {
     /// Its headers.
     pub(crate) headers: HeaderMap,
     /// Its body; null if it has none.
@@ -36,7 +36,7 @@ pub(crate) struct Answer {
 }
 
 /// One call.
-pub(crate) struct Call<'a> {
+pub(crate) struct ApiRequest<'a> {
     /// The method.
     pub(crate) method: Method,
     /// Path and query.
@@ -47,7 +47,7 @@ pub(crate) struct Call<'a> {
     pub(crate) headers: HeaderMap,
 }
 
-impl<'a> Call<'a> {
+impl<'a> ApiRequest<'a> {
     /// Reads `path`.
     pub(crate) fn get(path: &'a str) -> Self {
         Self { method: Method::GET, path, body: None, headers: HeaderMap::new() }
@@ -59,8 +59,8 @@ pub(crate) async fn call(
     api: &Router,
     host: &HeaderValue,
     token: Option<&str>,
-    call: Call<'_>,
-) -> Result<Answer, Problem> {
+    call: ApiRequest<'_>,
+) -> Result<ApiResponse, Problem> {
     let request = Request::builder().method(call.method).uri(call.path);
     let body = call.body.map_or_else(Body::empty, Body::from);
     let mut request = request.body(body).map_err(|_| {
@@ -86,7 +86,7 @@ pub(crate) async fn call(
     let text = body.collect().await.map_err(broken)?.to_bytes();
     let body = serde_json::from_slice(&text).unwrap_or(Value::Null);
     if parts.status.is_success() {
-        Ok(Answer { headers: parts.headers, body, text })
+        Ok(ApiResponse { headers: parts.headers, body, text })
     } else {
         Err(Problem { status: parts.status, body })
     }

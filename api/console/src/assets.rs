@@ -6,7 +6,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::response::{IntoResponse, Response};
 
 /// Pages ask for them with the version in the address.
-const KEEP: &str = "public, max-age=86400";
+const CACHE_POLICY: &str = "public, max-age=86400";
 
 /// Serves one file.
 pub(crate) async fn serve(Path(name): Path<String>) -> Response {
@@ -16,5 +16,6 @@ pub(crate) async fn serve(Path(name): Path<String>) -> Response {
         "icon.svg" => ("image/svg+xml", include_str!("../assets/icon.svg")),
         _ => return StatusCode::NOT_FOUND.into_response(),
     };
-    ([(CONTENT_TYPE, kind), (CACHE_CONTROL, KEEP), (X_CONTENT_TYPE_OPTIONS, "nosniff")], text).into_response()
+    ([(CONTENT_TYPE, kind), (CACHE_CONTROL, CACHE_POLICY), (X_CONTENT_TYPE_OPTIONS, "nosniff")], text)
+        .into_response()
 }

@@ -13,7 +13,7 @@ fn text(group: &Value, name: &str) -> Option<String> {
 
 /// Adds `alone` to each group: whether a job for it takes no letters of another group. A job takes all letters of the same
 /// service and reason whose error contains the group's. So for a group without an error text, it takes them all.
-pub(crate) fn mark(groups: &mut Json) {
+pub(crate) fn mark_disjoint(groups: &mut Json) {
     let Some(items) = groups.get_mut("items").and_then(Json::as_array_mut) else { return };
     let cause = |group: &Json| (group["service"].to_string(), group["reason"].to_string());
     let error = |group: &Json| group["error_message"].as_str().unwrap_or_default().to_lowercase();
@@ -30,7 +30,7 @@ pub(crate) fn mark(groups: &mut Json) {
 }
 
 /// The body for `POST /dead-letters/jobs`.
-pub(crate) fn order(action: &str, group: &Value) -> String {
+pub(crate) fn job_body(action: &str, group: &Value) -> String {
     let names = [("service", "service"), ("reason", "reason"), ("error_contains", "error_message")];
     let filter: Map<_, _> = names
         .iter()
@@ -63,7 +63,7 @@ mod tests {
         let group =
             context! { service => "orders", reason => "exhausted", error_message => "it's \"broken\"" };
         assert_eq!(
-            order("replay", &group),
+            job_body("replay", &group),
             r#"{"action":"replay","filter":{"error_contains":"it's \"broken\"","reason":"exhausted","service":"orders"}}"#
         );
         assert_eq!(
@@ -86,10 +86,10 @@ mod tests {
             {"service": "orders", "reason": "no_target", "error_message": null},
             {"service": "stock", "reason": "too_old", "error_message": null},
         ]});
-        mark(&mut groups);
+        mark_disjoint(&mut groups);
         let items = groups["items"].as_array().unwrap();
         let alone: Vec<&Json> = items.iter().map(|group| &group["alone"]).collect();
         assert_eq!(alone, [false, false, true, true, true]);
-        mark(&mut Json::Null);
+        mark_disjoint(&mut Json::Null);
     }
 }

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use crate::random::random;
 
 /// Holds what every form has to repeat. A page of another origin can send the cookie, but cannot read it.
-const FORM: &str = "message-hub-form";
+const FORM_COOKIE: &str = "message-hub-form";
 
 /// The value of a cookie.
 pub(crate) fn value<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -26,8 +26,8 @@ pub(crate) struct FormKey {
 
 impl FormKey {
     /// The browser's key, or a new one.
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
-        if let Some(text) = value(headers, FORM) {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Self {
+        if let Some(text) = value(headers, FORM_COOKIE) {
             return Self { text: text.to_owned(), cookie: None };
         }
         let Some(random) = random() else {
@@ -35,20 +35,20 @@ impl FormKey {
             return Self { text: String::new(), cookie: None };
         };
         let text = format!("{random:032x}");
-        let cookie = format!("{FORM}={text}; Path=/ui; HttpOnly; SameSite=Strict");
+        let cookie = format!("{FORM_COOKIE}={text}; Path=/ui; HttpOnly; SameSite=Strict");
         Self { cookie: HeaderValue::from_str(&cookie).ok(), text }
     }
 
     /// Whether a form that was sent with these headers came from a page of the console.
     pub(crate) fn matches(headers: &HeaderMap, sent: Option<&str>) -> bool {
-        let known = value(headers, FORM);
-        known.is_some() && known == sent && !is_foreign(headers)
+        let known = value(headers, FORM_COOKIE);
+        known.is_some() && known == sent && !is_cross_origin(headers)
     }
 }
 
 /// Whether a page of another origin sent the request. Browsers say so in `Sec-Fetch-Site`, but not over plain HTTP. There, only
 /// `Origin` tells a page at another port of the same host, whose server gets the same cookies.
-fn is_foreign(headers: &HeaderMap) -> bool {
+fn is_cross_origin(headers: &HeaderMap) -> bool {
     match (headers.get("sec-fetch-site"), headers.get(ORIGIN)) {
         (Some(site), _) => site != "same-origin",
         (None, Some(origin)) => {
@@ -70,11 +70,11 @@ mod tests {
 
     #[test]
     fn only_forms_of_the_console_count() {
-        let key = FormKey::of(&HeaderMap::new());
+        let key = FormKey::from_headers(&HeaderMap::new());
         let cookie = key.cookie.unwrap();
         let pair = cookie.to_str().unwrap().split(';').next().unwrap().to_owned();
         let own = headers(&[("cookie", &format!("a=b; {pair}"))]);
-        assert!(FormKey::of(&own).cookie.is_none());
+        assert!(FormKey::from_headers(&own).cookie.is_none());
         assert!(FormKey::matches(&own, Some(&key.text)));
         assert!(!FormKey::matches(&own, Some("0")));
         assert!(!FormKey::matches(&own, None));

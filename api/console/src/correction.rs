@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 /// The fields that the new message takes over from the old one.
 const KEPT: [&str; 5] = ["sender_service", "target_service", "message_type", "metadata", "priority"];
 /// Maximum number of fields. Content with more members is easier to edit as a whole.
-const MOST: usize = 12;
+const MAX_FIELDS: usize = 12;
 
 /// The parts of the form.
 #[derive(Debug, Serialize)]
@@ -42,7 +42,7 @@ pub(crate) fn correction(message: &Value, content: &RawValue) -> Correction {
     let fields = fields(content).unwrap_or_default();
     let by_hand = match fields.is_empty() {
         true => "‹content›".to_owned(),
-        false => format!("{{{}}}", fields.iter().map(Field::by_hand).collect::<Vec<_>>().join(",")),
+        false => format!("{{{}}}", fields.iter().map(Field::placeholder).collect::<Vec<_>>().join(",")),
     };
     Correction { body: with(content.get()), by_hand: with(&by_hand), fields }
 }
@@ -64,7 +64,7 @@ impl Field {
         }
     }
 
-    fn by_hand(&self) -> String {
+    fn placeholder(&self) -> String {
         let name = Value::from(self.name.as_str());
         let quote = if self.kind == "text" { "\"" } else { "" };
         format!("{name}:{quote}‹{}›{quote}", self.name)
@@ -76,7 +76,7 @@ fn fields(content: &RawValue) -> Option<Vec<Field>> {
     let members: BTreeMap<String, &RawValue> = serde_json::from_str(content.get()).ok()?;
     let mut members: Vec<_> = members.into_iter().collect();
     members.sort_by_key(|(_, raw)| raw.get().as_ptr());
-    (members.len() <= MOST).then_some(())?;
+    (members.len() <= MAX_FIELDS).then_some(())?;
     members.into_iter().map(|(name, raw)| Field::new(name, raw)).collect()
 }
 

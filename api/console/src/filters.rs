@@ -5,23 +5,23 @@ use minijinja::{HtmlEscape, Value};
 
 /// A moment: the browser shows it in its own time zone.
 pub(crate) fn time(value: &Value) -> Value {
-    element(value, "", |at| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
+    time_element(value, "", |at| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
 }
 
 /// How long ago a moment was, or how soon it will be. The browser keeps it up to date.
 pub(crate) fn ago(value: &Value) -> Value {
-    element(value, " data-ago", |at| distance(at.as_second() - Timestamp::now().as_second()))
+    time_element(value, " data-ago", |at| relative_time(at.as_second() - Timestamp::now().as_second()))
 }
 
 /// When something is tried again. If that time has passed, the next message is the next try.
 pub(crate) fn next_try(value: &Value) -> Value {
-    element(value, " data-ago=\"next\"", |at| {
+    time_element(value, " data-ago=\"next\"", |at| {
         let seconds = at.as_second() - Timestamp::now().as_second();
-        if seconds < 0 { "with the next message".to_owned() } else { distance(seconds) }
+        if seconds < 0 { "with the next message".to_owned() } else { relative_time(seconds) }
     })
 }
 
-fn element(value: &Value, mark: &str, write: impl FnOnce(Timestamp) -> String) -> Value {
+fn time_element(value: &Value, mark: &str, write: impl FnOnce(Timestamp) -> String) -> Value {
     let Some(text) = value.as_str() else { return Value::from("–") };
     match text.parse::<Timestamp>() {
         Ok(at) => {
@@ -34,7 +34,7 @@ fn element(value: &Value, mark: &str, write: impl FnOnce(Timestamp) -> String) -
 }
 
 /// Seconds from now as people say it.
-fn distance(seconds: i64) -> String {
+fn relative_time(seconds: i64) -> String {
     let size = seconds.unsigned_abs();
     let text = match size {
         0 => return "now".to_owned(),
@@ -130,7 +130,7 @@ mod tests {
         for (seconds, text) in
             [(0, "now"), (-12, "12 s ago"), (120, "in 2 min"), (-7_200, "2 h ago"), (-864_000, "10 days ago")]
         {
-            assert_eq!(distance(seconds), text);
+            assert_eq!(relative_time(seconds), text);
         }
     }
 }

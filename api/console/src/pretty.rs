@@ -7,7 +7,7 @@ pub(crate) fn pretty(json: &str) -> String {
     let mut chars = json.chars().peekable();
     while let Some(char) = chars.next() {
         match char {
-            '"' => string(&mut text, &mut chars),
+            '"' => copy_string(&mut text, &mut chars),
             '{' | '[' => {
                 text.push(char);
                 while chars.next_if(char::is_ascii_whitespace).is_some() {}
@@ -15,17 +15,17 @@ pub(crate) fn pretty(json: &str) -> String {
                     text.push(end);
                 } else {
                     depth += 1;
-                    line(&mut text, depth);
+                    new_line(&mut text, depth);
                 }
             }
             '}' | ']' => {
                 depth = depth.saturating_sub(1);
-                line(&mut text, depth);
+                new_line(&mut text, depth);
                 text.push(char);
             }
             ',' => {
                 text.push(char);
-                line(&mut text, depth);
+                new_line(&mut text, depth);
             }
             ':' => text.push_str(": "),
             char if char.is_ascii_whitespace() => {}
@@ -42,7 +42,7 @@ pub(crate) fn compact(json: &str) -> String {
     let mut chars = json.chars();
     while let Some(char) = chars.next() {
         match char {
-            '"' => string(&mut text, &mut chars),
+            '"' => copy_string(&mut text, &mut chars),
             char if char.is_ascii_whitespace() => {}
             char => text.push(char),
         }
@@ -51,7 +51,7 @@ pub(crate) fn compact(json: &str) -> String {
 }
 
 /// Copies a string whose first quote has been read.
-fn string(text: &mut String, chars: &mut impl Iterator<Item = char>) {
+fn copy_string(text: &mut String, chars: &mut impl Iterator<Item = char>) {
     text.push('"');
     while let Some(char) = chars.next() {
         text.push(char);
@@ -63,7 +63,7 @@ fn string(text: &mut String, chars: &mut impl Iterator<Item = char>) {
     }
 }
 
-fn line(text: &mut String, depth: usize) {
+fn new_line(text: &mut String, depth: usize) {
     text.push('\n');
     text.extend(std::iter::repeat_n("  ", depth));
 }

@@ -4,11 +4,11 @@ use url::form_urlencoded;
 
 /// The pairs in their order.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pairs(Vec<(String, String)>);
+pub(crate) struct Params(Vec<(String, String)>);
 
-impl Pairs {
+impl Params {
     /// Reads `name=value&…`.
-    pub(crate) fn read(text: &[u8]) -> Self {
+    pub(crate) fn parse(text: &[u8]) -> Self {
         Self(form_urlencoded::parse(text).into_owned().collect())
     }
 
@@ -19,7 +19,7 @@ impl Pairs {
     }
 
     /// All values of this name that are more than blanks.
-    pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn get_all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0
             .iter()
             .filter(move |(found, _)| found == name)
@@ -46,9 +46,9 @@ mod tests {
 
     #[test]
     fn empty_fields_do_not_count() {
-        let pairs = Pairs::read(b"status=&target= orders &id=1&id=2&type=a%26b");
+        let pairs = Params::parse(b"status=&target= orders &id=1&id=2&type=a%26b");
         assert_eq!(pairs.get("status"), None);
-        assert_eq!(pairs.all("id").collect::<Vec<_>>(), ["1", "2"]);
+        assert_eq!(pairs.get_all("id").collect::<Vec<_>>(), ["1", "2"]);
         assert_eq!(
             pairs.select(&["status", "target", "type"], &[("limit", "5")]),
             "target=orders&type=a%26b&limit=5"

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// Where `message-hub` looks for a node unless it is told otherwise.
-const DEFAULT: &str = "http://127.0.0.1:8200";
+const DEFAULT_URL: &str = "http://127.0.0.1:8200";
 
 /// A word, quoted for a shell if necessary.
 pub(crate) fn quoted(text: &str) -> String {
@@ -35,7 +35,7 @@ pub(crate) fn curl(origin: &str, with_token: bool, method: &str, path: &str, bod
 
 /// A command of `message-hub` with the address of this node, unless it is the default.
 pub(crate) fn command(origin: &str, command: &str) -> String {
-    if command.is_empty() || origin == DEFAULT {
+    if command.is_empty() || origin == DEFAULT_URL {
         command.to_owned()
     } else {
         format!("{command} --url {}", quoted(origin))
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn the_default_address_is_left_out() {
-        assert_eq!(command(DEFAULT, "message-hub health"), "message-hub health");
+        assert_eq!(command(DEFAULT_URL, "message-hub health"), "message-hub health");
         assert_eq!(
             command("http://hub:8201", "message-hub health"),
             "message-hub health --url http://hub:8201"

@@ -10,37 +10,37 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use minijinja::{Value, context};
 
-use crate::act::own_page;
-use crate::api::{Call, Problem};
-use crate::ask::Ask;
+use crate::action::redirect_target;
+use crate::api::{ApiRequest, Problem};
 use crate::cookies::FormKey;
-use crate::page::{Page, answer, refused};
-use crate::query::Pairs;
-use crate::shared::{Console, HOME};
+use crate::page::{Page, problem_page, render};
+use crate::query::Params;
+use crate::request::PageRequest;
+use crate::state::{Console, HOME};
 
 const SESSION: &str = "/api/v1/session";
 
 /// The page that asks for a token.
 pub(crate) async fn form(State(console): State<Arc<Console>>, parts: Parts) -> Response {
-    let ask = Ask::new(&console, &parts);
-    let then = ask.query().get("then").unwrap_or(HOME).to_owned();
-    let ended = ask.query().get("ended").is_some();
-    page(&ask, StatusCode::OK, context! { then, ended })
+    let request = PageRequest::new(&console, &parts);
+    let then = request.query().get("then").unwrap_or(HOME).to_owned();
+    let ended = request.query().get("ended").is_some();
+    page(&request, StatusCode::OK, context! { then, ended })
 }
 
-fn page(ask: &Ask, status: StatusCode, data: Value) -> Response {
-    answer(ask, status, Value::UNDEFINED, Page::plain("sign_in.html", "Sign in", data))
+fn page(request: &PageRequest, status: StatusCode, data: Value) -> Response {
+    render(request, status, Value::UNDEFINED, Page::plain("sign_in.html", "Sign in", data))
 }
 
 /// Puts the token into a cookie.
 pub(crate) async fn sign_in(State(console): State<Arc<Console>>, parts: Parts, body: Bytes) -> Response {
-    let ask = Ask::new(&console, &parts);
-    let sent = Pairs::read(&body);
+    let request = PageRequest::new(&console, &parts);
+    let sent = Params::parse(&body);
     let then = sent.get("then").unwrap_or(HOME).to_owned();
     let failed = |problem: &Problem| {
-        page(&ask, problem.status, context! { then, problem => Value::from_serialize(&problem.body) })
+        page(&request, problem.status, context! { then, problem => Value::from_serialize(&problem.body) })
     };
-    if !FormKey::matches(ask.headers(), sent.get("form")) {
+    if !FormKey::matches(request.headers(), sent.get("form")) {
         let detail = "reload this page, and allow cookies for it";
         return failed(&Problem::new(StatusCode::FORBIDDEN, "The form is too old", detail));
     }
@@ -48,8 +48,8 @@ pub(crate) async fn sign_in(State(console): State<Arc<Console>>, parts: Parts, b
     let token = sent.get("token").unwrap_or_default();
     let token = token.rsplit(['=', ' ']).next().unwrap_or(token).trim_matches(['"', '\'']);
     match HeaderValue::from_str(&format!("Bearer {token}")) {
-        Ok(bearer) => match session(&ask, Method::POST, Some(bearer)).await {
-            Ok(cookies) => (cookies, Redirect::to(own_page(Some(&then)))).into_response(),
+        Ok(bearer) => match session(&request, Method::POST, Some(bearer)).await {
+            Ok(cookies) => (cookies, Redirect::to(redirect_target(Some(&then)))).into_response(),
             Err(problem) => failed(&problem),
         },
         Err(_) => failed(&Problem::new(
@@ -62,21 +62,25 @@ pub(crate) async fn sign_in(State(console): State<Arc<Console>>, parts: Parts, b
 
 /// Removes the cookie.
 pub(crate) async fn sign_out(State(console): State<Arc<Console>>, parts: Parts, body: Bytes) -> Response {
-    let ask = Ask::new(&console, &parts);
-    if !FormKey::matches(ask.headers(), Pairs::read(&body).get("form")) {
+    let request = PageRequest::new(&console, &parts);
+    if !FormKey::matches(request.headers(), Params::parse(&body).get("form")) {
         return Redirect::to(HOME).into_response();
     }
-    match session(&ask, Method::DELETE, None).await {
+    match session(&request, Method::DELETE, None).await {
         Ok(cookies) => (cookies, Redirect::to("/ui/sign-in")).into_response(),
-        Err(problem) => refused(&ask, &problem).await,
+        Err(problem) => problem_page(&request, &problem).await,
     }
 }
 
 /// Asks the API for the session's cookie. The cookie depends on whether the browser uses plain HTTP or HTTPS.
-async fn session(ask: &Ask, method: Method, token: Option<HeaderValue>) -> Result<HeaderMap, Problem> {
+async fn session(
+    request: &PageRequest,
+    method: Method,
+    token: Option<HeaderValue>,
+) -> Result<HeaderMap, Problem> {
     let mut headers = HeaderMap::new();
-    headers.extend(ask.headers().get(ORIGIN).cloned().map(|origin| (ORIGIN, origin)));
+    headers.extend(request.headers().get(ORIGIN).cloned().map(|origin| (ORIGIN, origin)));
     headers.extend(token.map(|token| (AUTHORIZATION, token)));
-    let answer = ask.call(Call { method, path: SESSION, body: None, headers }).await?;
+    let answer = request.call(ApiRequest { method, path: SESSION, body: None, headers }).await?;
     Ok(answer.headers.get_all(SET_COOKIE).iter().map(|cookie| (SET_COOKIE, cookie.clone())).collect())
 }

@@ -2,7 +2,7 @@
 
 use minijinja::{Environment, State, UndefinedBehavior, Value};
 
-use crate::{bulk, filters, random, rights, shell};
+use crate::{bulk, filters, permissions, random, shell};
 
 macro_rules! files {
     ($($name:literal),+ $(,)?) => { &[$(($name, include_str!(concat!("../templates/", $name)))),+] };
@@ -47,7 +47,7 @@ pub(crate) fn load() -> Environment<'static> {
     templates.add_filter("quoted", |value: String| shell::quoted(&value));
     // For attributes: unlike `tojson`, escaped like all text.
     templates.add_filter("json", |value: Value| serde_json::to_string(&value).unwrap_or_default());
-    templates.add_function("order", |action: &str, group: Value| bulk::order(action, &group));
+    templates.add_function("order", |action: &str, group: Value| bulk::job_body(action, &group));
     templates.add_function("bulk", |action: &str, group: Value| bulk::command(action, &group));
     templates.add_function("form_key", random::form_key);
     templates.add_function("curl", curl);
@@ -84,12 +84,12 @@ fn command_line(state: &State<'_, '_>, command: &str) -> String {
 
 /// `may(scopes)`: whether the person has one of these space-separated scopes.
 fn may(state: &State<'_, '_>, scopes: &str) -> bool {
-    state.lookup("me").is_some_and(|me| rights::may(&me, scopes))
+    state.lookup("me").is_some_and(|me| permissions::has_scope(&me, scopes))
 }
 
 /// `opens(path)`: whether the person may open this page, given by its path below the console's own.
 fn opens(state: &State<'_, '_>, path: &str) -> bool {
-    state.lookup("me").is_some_and(|me| rights::opens(&me, path))
+    state.lookup("me").is_some_and(|me| permissions::can_open(&me, path))
 }
 
 #[cfg(test)]

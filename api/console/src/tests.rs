@@ -24,7 +24,7 @@ fn api(path: &str, answer: Value) -> Router {
     Router::new().route("/api/v1/session", read(session)).route(path, read(answer))
 }
 
-fn answer(api: Router, request: Request<Body>) -> Response {
+fn respond(api: Router, request: Request<Body>) -> Response {
     let settings = Settings { version: "1".to_owned(), session_cookie: "session" };
     pages(api, settings).oneshot(request).now_or_never().unwrap().unwrap()
 }
@@ -35,7 +35,7 @@ fn text(response: Response) -> String {
 }
 
 fn page(api: Router, path: &str) -> String {
-    text(answer(api, Request::get(path).body(Body::empty()).unwrap()))
+    text(respond(api, Request::get(path).body(Body::empty()).unwrap()))
 }
 
 fn message(status: &str, reason: &str) -> Value {
@@ -51,14 +51,14 @@ fn what_was_sent_is_no_failure_if_the_old_letter_stays() {
         .route("/api/v1/messages", post(|| async { Json(json!({"id": "2"})) }));
     let form = "form=k&method=POST&path=/api/v1/messages&body={}&remove=/api/v1/dead-letters/1&then=/ui/messages/{id}&done=sent";
     let request = Request::post("/ui/act").header(COOKIE, "message-hub-form=k").body(Body::from(form));
-    let done = answer(api, request.unwrap());
+    let done = respond(api, request.unwrap());
     assert_eq!(done.status(), StatusCode::SEE_OTHER);
     assert_eq!(done.headers()[LOCATION], "/ui/messages/2?done=sent");
 }
 
 /// Sends a form that calls `POST /messages`, and afterwards deletes a dead letter. The API answers with `status` and the key that
 /// it gets.
-fn sent(status: StatusCode, key: &str) -> Response {
+fn submit_form(status: StatusCode, key: &str) -> Response {
     let key_of =
         |headers: HeaderMap| headers.get("idempotency-key").map(|key| key.to_str().unwrap().to_owned());
     let api = api("/api/v1/other", Value::Null)
@@ -74,21 +74,21 @@ fn sent(status: StatusCode, key: &str) -> Response {
         "form=k&key={key}&path=/api/v1/messages&body={{}}&remove=/api/v1/dead-letters/1&then=/ui/messages/{{id}}"
     );
     let request = Request::post("/ui/act").header(COOKIE, "message-hub-form=k").body(Body::from(form));
-    answer(api, request.unwrap())
+    respond(api, request.unwrap())
 }
 
 #[test]
 fn a_form_that_is_sent_twice_has_the_same_key() {
-    let done = sent(StatusCode::ACCEPTED, "once");
+    let done = submit_form(StatusCode::ACCEPTED, "once");
     assert_eq!(done.headers()[LOCATION], "/ui/messages/once?");
-    let unknown = text(sent(StatusCode::GATEWAY_TIMEOUT, "once"));
+    let unknown = text(submit_form(StatusCode::GATEWAY_TIMEOUT, "once"));
     assert!(unknown.contains(r#"name="key" value="once""#) && unknown.contains(">Try again<"), "{unknown}");
-    assert!(!text(sent(StatusCode::UNPROCESSABLE_ENTITY, "once")).contains(">Try again<"));
+    assert!(!text(submit_form(StatusCode::UNPROCESSABLE_ENTITY, "once")).contains(">Try again<"));
 }
 
 #[test]
 fn who_signs_in_after_sending_a_form_sees_a_page() {
-    let back = answer(Router::new(), Request::get("/ui/act").body(Body::empty()).unwrap());
+    let back = respond(Router::new(), Request::get("/ui/act").body(Body::empty()).unwrap());
     assert_eq!((back.status(), &back.headers()[LOCATION]), (StatusCode::SEE_OTHER, &"/ui".parse().unwrap()));
 }
 
@@ -115,7 +115,7 @@ fn a_page_that_does_not_exist_has_the_menu_and_a_way_out() {
 }
 
 /// An API whose caller has a token of these scopes. It refuses every other call.
-fn limited(service: Option<&str>, scopes: &[&str]) -> Router {
+fn api_with_scopes(service: Option<&str>, scopes: &[&str]) -> Router {
     let session = json!({"subject": "ada", "service": service, "needs_token": true, "scopes": scopes});
     let problem = json!({"title": "Scope missing", "detail": "the token needs another scope"});
     let refusal = move || async move { (StatusCode::FORBIDDEN, Json(problem)) };
@@ -138,7 +138,7 @@ fn the_menu_lists_what_the_token_opens() {
     assert_eq!(menu(&page(api("/api/v1/other", Value::Null), "/ui/nowhere")), all);
     let of = |service, scopes: &[&str]| {
         // This page cannot be opened, and keeps the menu.
-        let text = page(limited(service, scopes), "/ui/transactions/1");
+        let text = page(api_with_scopes(service, scopes), "/ui/transactions/1");
         assert!(text.contains("Scope missing"), "{text}");
         menu(&text)
     };
@@ -150,14 +150,14 @@ fn the_menu_lists_what_the_token_opens() {
 
 #[test]
 fn the_first_page_is_one_that_the_token_opens() {
-    let first = |api: Router| answer(api, Request::get("/ui").body(Body::empty()).unwrap());
+    let first = |api: Router| respond(api, Request::get("/ui").body(Body::empty()).unwrap());
     for (scope, next) in [("messages:read", "/ui/messages"), ("breakers:admin", "/ui/breakers")] {
-        let found = first(limited(Some("ada"), &["messages:send", scope]));
+        let found = first(api_with_scopes(Some("ada"), &["messages:send", scope]));
         assert_eq!(found.status(), StatusCode::SEE_OTHER);
         assert_eq!(found.headers()[LOCATION], next);
     }
     // The token opens no page at all, so the overview says what it lacks.
-    assert_eq!(first(limited(Some("ada"), &["messages:send"])).status(), StatusCode::FORBIDDEN);
+    assert_eq!(first(api_with_scopes(Some("ada"), &["messages:send"])).status(), StatusCode::FORBIDDEN);
     let overview = json!({"findings": [], "services": 1});
     assert_eq!(first(api("/api/v1/overview", overview)).status(), StatusCode::OK);
 }
@@ -167,7 +167,7 @@ fn the_overview_links_only_what_the_token_opens() {
     let finding = |kind: &str| json!({"kind": kind, "severity": "warning", "explanation": kind});
     let findings = [finding("transactions_stuck"), finding("node_away")];
     let overview = json!({"findings": findings, "findings_total": 2, "services": 1, "messages": {"open": 3}});
-    let api = limited(None, &["services:read"])
+    let api = api_with_scopes(None, &["services:read"])
         .route("/api/v1/overview", get(move || async move { Json(overview) }));
     let text = page(api, "/ui").replace("&#x2f;", "/");
     let (_, content) = text.split_once("<main").unwrap();
@@ -313,7 +313,7 @@ fn an_administrator_decides_about_a_message_whose_transaction_may_be_lost() {
     let offered = |action: &str, scope: &str| {
         let mut held = message("held", "transaction");
         held["waiting_for"]["action"] = json!(action);
-        let api = limited(Some("shop"), &[scope])
+        let api = api_with_scopes(Some("shop"), &[scope])
             .route("/api/v1/messages/1", get(move || async move { Json(held) }));
         let text = page(api, "/ui/messages/1");
         assert!(text.contains("It waits."), "{text}");

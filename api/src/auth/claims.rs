@@ -9,11 +9,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 /// The longest subject, in characters.
-const MAX_SUBJECT: usize = 255;
+const MAX_SUBJECT_LEN: usize = 255;
 
 /// The claims that mean the same everywhere. Times are seconds since the epoch, possibly with a fraction.
 #[derive(Debug, Deserialize)]
-pub(super) struct Registered {
+pub(super) struct RegisteredClaims {
     pub(super) exp: Option<f64>,
     pub(super) nbf: Option<f64>,
     pub(super) aud: Option<OneOrMany>,
@@ -58,17 +58,22 @@ impl Default for ClaimNames {
 impl ClaimNames {
     /// The caller; `None` if the claims do not say who it is.
     pub(super) fn principal(&self, claims: &Value) -> Option<Principal> {
-        let text = |name| find(claims, name).and_then(Value::as_str).filter(|text| !text.is_empty());
+        let text = |name| find_claim(claims, name).and_then(Value::as_str).filter(|text| !text.is_empty());
         let named = text(&self.service);
-        let subject = text("sub").or(named).filter(|subject| subject.chars().count() <= MAX_SUBJECT)?;
+        let subject = text("sub").or(named).filter(|subject| subject.chars().count() <= MAX_SUBJECT_LEN)?;
         let service = named.and_then(|name| self.services.get(name).cloned().or_else(|| name.parse().ok()));
-        Some(Principal { subject: subject.to_owned(), service, unnamed: None, scopes: self.scopes(claims) })
+        Some(Principal {
+            subject: subject.to_owned(),
+            service,
+            no_service_reason: None,
+            scopes: self.scopes(claims),
+        })
     }
 
     /// Why the claims name no service, and where an operator can enter it.
-    pub(super) fn unnamed(&self, claims: &Value) -> String {
+    pub(super) fn missing_service_hint(&self, claims: &Value) -> String {
         let claim = &self.service;
-        match find(claims, claim).and_then(Value::as_str).filter(|value| !value.is_empty()) {
+        match find_claim(claims, claim).and_then(Value::as_str).filter(|value| !value.is_empty()) {
             Some(value) => {
                 format!("its claim {claim} is {value:?}: add \"{value}=SERVICE\" to auth.services")
             }
@@ -78,7 +83,7 @@ impl ClaimNames {
 
     /// The scopes known here; a token may carry others for other services.
     fn scopes(&self, claims: &Value) -> BTreeSet<Scope> {
-        let found = self.scopes.iter().filter_map(|name| find(claims, name));
+        let found = self.scopes.iter().filter_map(|name| find_claim(claims, name));
         let texts = found.flat_map(|claim| match claim {
             Value::Array(items) => items.as_slice(),
             single => std::slice::from_ref(single),
@@ -89,11 +94,11 @@ impl ClaimNames {
 }
 
 /// The claim of this name, or the one that its dots lead to. Names may contain dots themselves: `https://example.com/roles`.
-fn find<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+fn find_claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| {
         let dots = name.match_indices('.');
         dots.filter_map(|(at, _)| Some((claims.get(name.get(..at)?)?, name.get(at + 1..)?)))
-            .find_map(|(inner, rest)| find(inner, rest))
+            .find_map(|(inner, rest)| find_claim(inner, rest))
     })
 }
 
@@ -143,9 +148,9 @@ mod tests {
             let name = found.service.as_ref().map(ServiceName::as_str);
             assert_eq!((found.subject.as_str(), name), (subject, service), "{claims}");
         }
-        let why = names.unnamed(&json!({"sub": "stock", "azp": "0oa3C4"}));
+        let why = names.missing_service_hint(&json!({"sub": "stock", "azp": "0oa3C4"}));
         assert_eq!(why, "its claim azp is \"0oa3C4\": add \"0oa3C4=SERVICE\" to auth.services");
-        let why = names.unnamed(&json!({"sub": "stock"}));
+        let why = names.missing_service_hint(&json!({"sub": "stock"}));
         assert!(why.contains("claim azp"), "{why}");
         for nobody in [json!({}), json!({"sub": ""}), json!({"sub": 7}), json!({"sub": "x".repeat(256)})] {
             assert_eq!(names.principal(&nobody), None, "{nobody}");

@@ -19,11 +19,11 @@ pub enum KeyError {
     #[error("key set cannot be read")]
     Jwks(#[source] serde_json::Error),
     /// The JWKS holds no usable key. Says for each key in it why it cannot be used.
-    #[error("key set holds no key that can be used{}", list(.0))]
+    #[error("key set holds no key that can be used{}", join_reasons(.0))]
     Empty(Vec<String>),
 }
 
-fn list(reasons: &[String]) -> String {
+fn join_reasons(reasons: &[String]) -> String {
     if reasons.is_empty() { String::new() } else { format!(": {}", reasons.join("; ")) }
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Key {
 
 impl Key {
     /// Whether it is the cluster's own key, and not one of an identity provider.
-    pub(super) fn is_own(&self) -> bool {
+    pub(super) fn is_cluster_key(&self) -> bool {
         self.algorithm == Algorithm::HS256
     }
 
@@ -85,13 +85,13 @@ impl KeySet {
     /// When the document cannot be read, or none of its keys can be used.
     pub fn with_jwks(mut self, document: &str) -> Result<Self, KeyError> {
         let listed = match serde_json::from_str(document).map_err(KeyError::Jwks)? {
-            Document::Set { keys } => keys,
-            Document::Single(key) => vec![Value::Object(key)],
+            JwksDocument::Set { keys } => keys,
+            JwksDocument::Single(key) => vec![Value::Object(key)],
         };
         let before = self.keys.len();
         let mut ignored = Vec::new();
         for (at, key) in listed.iter().enumerate() {
-            match usable(key) {
+            match parse_jwk(key) {
                 Ok(key) => self.keys.push(key),
                 Err(reason) => {
                     let kid = key.get("kid").and_then(Value::as_str);
@@ -134,13 +134,13 @@ impl KeySet {
 /// What a key set may look like.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Document {
+enum JwksDocument {
     Set { keys: Vec<Value> },
     Single(Map<String, Value>),
 }
 
 /// The key if tokens can be verified with it, otherwise the reason why not.
-fn usable(key: &Value) -> Result<Key, String> {
+fn parse_jwk(key: &Value) -> Result<Key, String> {
     let jwk = Jwk::deserialize(key).map_err(|error| format!("cannot be read: {error}"))?;
     if jwk.common.public_key_use == Some(PublicKeyUse::Encryption) {
         return Err("is for encryption".to_owned());

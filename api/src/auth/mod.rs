@@ -31,7 +31,7 @@ impl Access {
         Self::Open(Arc::new(Principal {
             subject: "anonymous".to_owned(),
             service: None,
-            unnamed: None,
+            no_service_reason: None,
             scopes: BTreeSet::from(Scope::ALL),
         }))
     }

@@ -28,7 +28,7 @@ pub struct Grant<'a> {
 }
 
 #[derive(Serialize)]
-struct Issued<'a> {
+struct IssuedClaims<'a> {
     sub: &'a str,
     scope: String,
     iat: i64,
@@ -46,7 +46,7 @@ struct Issued<'a> {
 pub fn issue(secret: &[u8], grant: &Grant<'_>) -> Result<String, jsonwebtoken::errors::Error> {
     super::install_crypto();
     let words: Vec<&str> = grant.scopes.iter().map(|scope| scope.as_str()).collect();
-    let claims = Issued {
+    let claims = IssuedClaims {
         sub: grant.subject,
         scope: words.join(" "),
         iat: grant.issued_at.as_millis().div_euclid(1_000),

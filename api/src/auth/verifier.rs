@@ -13,14 +13,14 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::claims::{ClaimNames, Registered};
+use super::claims::{ClaimNames, RegisteredClaims};
 use super::keys::{Key, KeySet};
 
 /// How far clocks may differ.
 const LEEWAY: Duration = Duration::from_secs(5);
 
 /// The longest accepted token, in bytes.
-const MAX_TOKEN: usize = 8_192;
+const MAX_TOKEN_BYTES: usize = 8_192;
 
 /// Why a token was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,12 +54,12 @@ pub enum TokenError {
     Expired,
     /// `nbf` is in the future.
     #[error("token is not valid yet")]
-    NotYet,
+    NotYetValid,
 }
 
 impl TokenError {
     /// What is wrong with `token`, as a sentence. If the key is missing that the token was signed with, it is named.
-    pub(crate) fn about(self, token: &str) -> String {
+    pub(crate) fn describe(self, token: &str) -> String {
         match (self, jsonwebtoken::decode_header(token)) {
             (Self::NoKey, Ok(header)) => {
                 let kid = header.kid.map_or_else(|| "no kid".to_owned(), |kid| format!("kid {kid:?}"));
@@ -86,8 +86,8 @@ pub struct Requirements {
 pub struct Verifier {
     keys: Mutex<Arc<KeySet>>,
     requirements: Requirements,
-    cache: Cache,
-    missed: AtomicBool,
+    cache: TokenCache,
+    key_miss: AtomicBool,
 }
 
 impl Verifier {
@@ -98,8 +98,8 @@ impl Verifier {
         Self {
             keys: Mutex::new(Arc::new(keys)),
             requirements,
-            cache: Cache::default(),
-            missed: AtomicBool::new(false),
+            cache: TokenCache::default(),
+            key_miss: AtomicBool::new(false),
         }
     }
 
@@ -112,8 +112,8 @@ impl Verifier {
 
     /// Whether a token of an identity provider has matched no key since the last call. The provider may then have a new key,
     /// perhaps under an old name.
-    pub fn take_missed(&self) -> bool {
-        self.missed.swap(false, Ordering::Relaxed)
+    pub fn take_key_miss(&self) -> bool {
+        self.key_miss.swap(false, Ordering::Relaxed)
     }
 
     /// The principal of a token that is valid at `now`.
@@ -124,11 +124,11 @@ impl Verifier {
         let now_ms = now.as_millis();
         let hash = hash(token);
         if let Some(verified) = self.cache.get(&hash) {
-            return in_time(verified, now_ms);
+            return check_validity_period(verified, now_ms);
         }
         let keys = Arc::clone(&self.keys.lock());
-        let verified = self.check(token, &keys)?;
-        let principal = in_time(verified.clone(), now_ms)?;
+        let verified = self.verify_uncached(token, &keys)?;
+        let principal = check_validity_period(verified.clone(), now_ms)?;
         let current = self.keys.lock();
         if Arc::ptr_eq(&current, &keys) {
             self.cache.put(hash, verified, now_ms);
@@ -136,26 +136,26 @@ impl Verifier {
         Ok(principal)
     }
 
-    fn check(&self, token: &str, keys: &KeySet) -> Result<Verified, TokenError> {
-        if token.len() > MAX_TOKEN {
+    fn verify_uncached(&self, token: &str, keys: &KeySet) -> Result<VerifiedToken, TokenError> {
+        if token.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::Malformed);
         }
         let header = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Malformed)?;
         let mut found = Err(TokenError::NoKey);
         for key in keys.find(header.alg, header.kid.as_deref()) {
-            found = claims_of(token, key).map(|claims| (claims, key.is_own()));
+            found = decode_claims(token, key).map(|claims| (claims, key.is_cluster_key()));
             if !matches!(found, Err(TokenError::Signature)) {
                 break;
             }
         }
         if matches!(found, Err(TokenError::NoKey | TokenError::Signature)) && !is_symmetric(header.alg) {
-            self.missed.store(true, Ordering::Relaxed);
+            self.key_miss.store(true, Ordering::Relaxed);
             if keys.lacks_provider() {
                 return Err(TokenError::NoProviderKeys);
             }
         }
         let (claims, is_own) = found?;
-        let registered = Registered::deserialize(&claims).map_err(|_| TokenError::Malformed)?;
+        let registered = RegisteredClaims::deserialize(&claims).map_err(|_| TokenError::Malformed)?;
         let audience = self.requirements.audience.as_deref();
         if audience.is_some_and(|wanted| !registered.aud.as_ref().is_some_and(|aud| aud.contains(wanted))) {
             return Err(TokenError::Audience);
@@ -167,12 +167,12 @@ impl Verifier {
         let names = if is_own { &own } else { &self.requirements.claims };
         let mut principal = names.principal(&claims).ok_or(TokenError::Subject)?;
         if !is_own && principal.service.is_none() {
-            principal.unnamed = Some(names.unnamed(&claims));
+            principal.no_service_reason = Some(names.missing_service_hint(&claims));
         }
         let leeway = LEEWAY.as_millis() as i64;
         let until_ms = seconds_to_ms(registered.exp.ok_or(TokenError::NoExpiry)?).saturating_add(leeway);
         let from_ms = registered.nbf.map_or(i64::MIN, |nbf| seconds_to_ms(nbf).saturating_sub(leeway));
-        Ok(Verified { principal: Arc::new(principal), from_ms, until_ms })
+        Ok(VerifiedToken { principal: Arc::new(principal), from_ms, until_ms })
     }
 }
 
@@ -180,7 +180,7 @@ const fn is_symmetric(algorithm: Algorithm) -> bool {
     matches!(algorithm, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512)
 }
 
-fn claims_of(token: &str, key: &Key) -> Result<Value, TokenError> {
+fn decode_claims(token: &str, key: &Key) -> Result<Value, TokenError> {
     let decoded = jsonwebtoken::decode(token, &key.decoding, &key.validation);
     decoded.map(|token| token.claims).map_err(|error| match error.kind() {
         jsonwebtoken::errors::ErrorKind::InvalidSignature => TokenError::Signature,
@@ -188,11 +188,11 @@ fn claims_of(token: &str, key: &Key) -> Result<Value, TokenError> {
     })
 }
 
-fn in_time(verified: Verified, now_ms: i64) -> Result<Arc<Principal>, TokenError> {
+fn check_validity_period(verified: VerifiedToken, now_ms: i64) -> Result<Arc<Principal>, TokenError> {
     if now_ms >= verified.until_ms {
         Err(TokenError::Expired)
     } else if now_ms < verified.from_ms {
-        Err(TokenError::NotYet)
+        Err(TokenError::NotYetValid)
     } else {
         Ok(verified.principal)
     }
@@ -207,11 +207,11 @@ fn seconds_to_ms(seconds: f64) -> i64 {
 type TokenHash = [u8; 32];
 
 /// Maximum number of tokens in the cache.
-const CAPACITY: usize = 4_096;
+const CACHE_CAPACITY: usize = 4_096;
 
 /// A verified token.
 #[derive(Clone, Debug)]
-struct Verified {
+struct VerifiedToken {
     /// The token's principal.
     principal: Arc<Principal>,
     /// Valid from this moment, in milliseconds since the epoch; leeway included.
@@ -222,8 +222,8 @@ struct Verified {
 
 /// A bounded map of verified tokens: a caller sends the same one thousands of times.
 #[derive(Debug, Default)]
-struct Cache {
-    tokens: Mutex<HashMap<TokenHash, Verified>>,
+struct TokenCache {
+    tokens: Mutex<HashMap<TokenHash, VerifiedToken>>,
 }
 
 fn hash(token: &str) -> TokenHash {
@@ -233,16 +233,16 @@ fn hash(token: &str) -> TokenHash {
     out
 }
 
-impl Cache {
-    fn get(&self, token: &TokenHash) -> Option<Verified> {
+impl TokenCache {
+    fn get(&self, token: &TokenHash) -> Option<VerifiedToken> {
         self.tokens.lock().get(token).cloned()
     }
 
-    fn put(&self, token: TokenHash, verified: Verified, now_ms: i64) {
+    fn put(&self, token: TokenHash, verified: VerifiedToken, now_ms: i64) {
         let mut tokens = self.tokens.lock();
-        if tokens.len() >= CAPACITY {
+        if tokens.len() >= CACHE_CAPACITY {
             tokens.retain(|_, kept| kept.until_ms > now_ms);
-            if tokens.len() >= CAPACITY {
+            if tokens.len() >= CACHE_CAPACITY {
                 tokens.clear();
             }
         }

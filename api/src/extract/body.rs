@@ -10,15 +10,15 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hub_core::error::code;
 
 use crate::hub::Hub;
-use crate::load::BodyRoom;
+use crate::load::BodyReservation;
 use crate::problem::Problem;
 
 /// The body of a call that needs none.
-const EMPTY: Bytes = Bytes::from_static(b"{}");
+const EMPTY_OBJECT: Bytes = Bytes::from_static(b"{}");
 
 /// The supported media types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Media {
+pub(crate) enum MediaType {
     /// `application/json`.
     Json,
     /// `application/x-ndjson`.
@@ -26,17 +26,17 @@ pub(crate) enum Media {
 }
 
 /// A body, with the memory reserved for it.
-pub(crate) struct BodyText {
+pub(crate) struct RequestBody {
     /// Its bytes.
     pub(crate) bytes: Bytes,
     /// Its type.
-    pub(crate) media: Media,
-    _room: BodyRoom,
+    pub(crate) media: MediaType,
+    _reservation: BodyReservation,
 }
 
-impl BodyText {
+impl RequestBody {
     /// The bytes of an optional object; `{}` if there are none. Many clients name a content type even if they send no body.
-    pub(crate) fn optional(&self) -> &[u8] {
+    pub(crate) fn or_empty_object(&self) -> &[u8] {
         if self.bytes.trim_ascii().is_empty() { b"{}" } else { &self.bytes }
     }
 }
@@ -47,43 +47,47 @@ pub(crate) async fn read_body(
     headers: &HeaderMap,
     body: Body,
     limit: usize,
-    lines: bool,
-) -> Result<BodyText, Problem> {
-    let media = media_type(headers, lines)?;
-    let (room, free) = hub.load.reserve(expected(headers, limit)?);
+    allow_ndjson: bool,
+) -> Result<RequestBody, Problem> {
+    let media = media_type(headers, allow_ndjson)?;
+    let (reservation, free) = hub.load.reserve(expected_size(headers, limit)?);
     if !free {
         hub.metrics.rejected("body_memory");
         return Err(Problem::new(code::OVERLOADED, "this node is already reading too many bodies")
             .retry_after(std::time::Duration::from_secs(1)));
     }
-    read(hub, media, body, limit, room).await
+    read_reserved(hub, media, body, limit, reservation).await
 }
 
 /// Reads the small body of a call that operates breakers. It is accepted no matter how many other bodies are being read.
-pub(crate) async fn read_order(hub: &Arc<Hub>, headers: &HeaderMap, body: Body) -> Result<BodyText, Problem> {
+pub(crate) async fn read_priority_body(
+    hub: &Arc<Hub>,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<RequestBody, Problem> {
     const LIMIT: usize = 16 << 10;
     let media = media_type(headers, false)?;
-    let (room, _) = hub.load.reserve(expected(headers, LIMIT)?);
-    read(hub, media, body, LIMIT, room).await
+    let (reservation, _) = hub.load.reserve(expected_size(headers, LIMIT)?);
+    read_reserved(hub, media, body, LIMIT, reservation).await
 }
 
 /// The announced size; the limit if there is none.
-fn expected(headers: &HeaderMap, limit: usize) -> Result<usize, Problem> {
+fn expected_size(headers: &HeaderMap, limit: usize) -> Result<usize, Problem> {
     let announced = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     let size = announced.unwrap_or(limit);
     if size > limit { Err(too_large(limit)) } else { Ok(size) }
 }
 
-async fn read(
+async fn read_reserved(
     hub: &Hub,
-    media: Media,
+    media: MediaType,
     body: Body,
     limit: usize,
-    room: BodyRoom,
-) -> Result<BodyText, Problem> {
+    reservation: BodyReservation,
+) -> Result<RequestBody, Problem> {
     let bytes = collect(hub, body, limit).await?;
     hub.metrics.body_bytes.inc_by(bytes.len() as u64);
-    Ok(BodyText { bytes, media, _room: room })
+    Ok(RequestBody { bytes, media, _reservation: reservation })
 }
 
 /// Reads the whole body, if it is small enough and arrives in time.
@@ -102,45 +106,45 @@ async fn collect(hub: &Hub, body: Body, limit: usize) -> Result<Bytes, Problem> 
 }
 
 /// For calls without a body: a body is refused, never ignored. `{}` counts as none.
-pub(crate) async fn refuse_body(hub: &Hub, body: Body) -> Result<(), Problem> {
-    const ROOM: usize = 1_024;
-    match collect(hub, body, ROOM).await?.trim_ascii() {
+pub(crate) async fn reject_body(hub: &Hub, body: Body) -> Result<(), Problem> {
+    const MAX_IGNORED_BYTES: usize = 1_024;
+    match collect(hub, body, MAX_IGNORED_BYTES).await?.trim_ascii() {
         [] | b"{}" => Ok(()),
         _ => Err(super::params::bad_field("", "this call takes no body")),
     }
 }
 
-/// For calls with an optional body, if they [seem to have none](is_bare). A body that comes nevertheless is refused, since it
+/// For calls with an optional body, if they [seem to have none](has_no_body). A body that comes nevertheless is refused, since it
 /// has no type.
-pub(crate) async fn refuse_untyped(hub: &Hub, headers: &HeaderMap, body: Body) -> Result<(), Problem> {
-    match refuse_body(hub, body).await {
+pub(crate) async fn reject_untyped_body(hub: &Hub, headers: &HeaderMap, body: Body) -> Result<(), Problem> {
+    match reject_body(hub, body).await {
         Err(problem) if problem.code() == code::INVALID_FIELDS => media_type(headers, false).and(Ok(())),
         read => read,
     }
 }
 
 /// Reads the body of a call that needs none: without one it is an empty object.
-pub(crate) async fn read_any_body(
+pub(crate) async fn read_optional_body(
     hub: &Arc<Hub>,
     headers: &HeaderMap,
     body: Body,
     limit: usize,
-) -> Result<BodyText, Problem> {
+) -> Result<RequestBody, Problem> {
     if !body.is_end_stream() {
         let body = read_body(hub, headers, body, limit, false).await?;
-        let bytes = if body.optional() == b"{}" { EMPTY } else { body.bytes };
-        return Ok(BodyText { bytes, ..body });
+        let bytes = if body.or_empty_object() == b"{}" { EMPTY_OBJECT } else { body.bytes };
+        return Ok(RequestBody { bytes, ..body });
     }
-    let (room, _) = hub.load.reserve(0);
-    Ok(BodyText { bytes: EMPTY, media: Media::Json, _room: room })
+    let (reservation, _) = hub.load.reserve(0);
+    Ok(RequestBody { bytes: EMPTY_OBJECT, media: MediaType::Json, _reservation: reservation })
 }
 
 /// Whether the request has no body.
-pub(crate) fn is_bare(headers: &HeaderMap) -> bool {
+pub(crate) fn has_no_body(headers: &HeaderMap) -> bool {
     !headers.contains_key(CONTENT_TYPE) || headers.get(CONTENT_LENGTH).is_some_and(|length| length == "0")
 }
 
-fn media_type(headers: &HeaderMap, lines: bool) -> Result<Media, Problem> {
+fn media_type(headers: &HeaderMap, allow_ndjson: bool) -> Result<MediaType, Problem> {
     if headers.get(CONTENT_ENCODING).is_some_and(|value| !value.as_bytes().eq_ignore_ascii_case(b"identity"))
     {
         return Err(Problem::new(
@@ -150,7 +154,7 @@ fn media_type(headers: &HeaderMap, lines: bool) -> Result<Media, Problem> {
     }
     let value = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
     if value == Some(b"application/json") {
-        return Ok(Media::Json);
+        return Ok(MediaType::Json);
     }
     let text = value.and_then(|bytes| std::str::from_utf8(bytes).ok()).unwrap_or("");
     let essence = text.split(';').next().unwrap_or("").trim();
@@ -160,11 +164,12 @@ fn media_type(headers: &HeaderMap, lines: bool) -> Result<Media, Problem> {
             || value.trim().trim_matches('"').eq_ignore_ascii_case("utf-8")
     });
     if charset_fits && essence.eq_ignore_ascii_case("application/json") {
-        Ok(Media::Json)
-    } else if charset_fits && lines && essence.eq_ignore_ascii_case("application/x-ndjson") {
-        Ok(Media::Ndjson)
+        Ok(MediaType::Json)
+    } else if charset_fits && allow_ndjson && essence.eq_ignore_ascii_case("application/x-ndjson") {
+        Ok(MediaType::Ndjson)
     } else {
-        let taken = if lines { "application/json or application/x-ndjson" } else { "application/json" };
+        let taken =
+            if allow_ndjson { "application/json or application/x-ndjson" } else { "application/json" };
         let given = if text.is_empty() { "no content type" } else { "another content type" };
         Err(Problem::new(code::MEDIA_TYPE, format!("the body must be {taken} in UTF-8; it has {given}")))
     }

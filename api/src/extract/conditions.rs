@@ -12,14 +12,14 @@ const ANY: &str = "*";
 
 /// What `If-Match` asks of the resource that is changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Expected {
+pub(crate) enum IfMatch {
     /// `*`: it must exist.
     Any,
     /// It must be at one of these revisions. There is at least one.
     OneOf(Vec<u64>),
 }
 
-impl Expected {
+impl IfMatch {
     /// Picks the revision to send with the change, for a resource that is at `current` as far as this node knows. If that is not
     /// one of the expected ones, it is the newest of those: this node may lag, and the state machine refuses a wrong one.
     pub(crate) fn pick(&self, current: Option<u64>) -> Option<u64> {
@@ -33,16 +33,16 @@ impl Expected {
 }
 
 /// `If-Match`: `*`, or revisions as `"5"` or `5`.
-pub(crate) fn if_match(headers: &HeaderMap) -> Result<Option<Expected>, Problem> {
+pub(crate) fn if_match(headers: &HeaderMap) -> Result<Option<IfMatch>, Problem> {
     if !headers.contains_key(IF_MATCH) {
         return Ok(None);
     }
-    let tags: Vec<&str> = tags(headers, &IF_MATCH).collect();
+    let tags: Vec<&str> = entity_tags(headers, &IF_MATCH).collect();
     if tags == [ANY] {
-        return Ok(Some(Expected::Any));
+        return Ok(Some(IfMatch::Any));
     }
     match tags.iter().map(|tag| unquoted(tag).parse()).collect::<Result<Vec<u64>, _>>() {
-        Ok(numbers) if !numbers.is_empty() => Ok(Some(Expected::OneOf(numbers))),
+        Ok(numbers) if !numbers.is_empty() => Ok(Some(IfMatch::OneOf(numbers))),
         _ => Err(Problem::new(
             code::BAD_REQUEST,
             "`If-Match` must be `*` or numbers, as the `ETag` of what is changed shows them",
@@ -51,8 +51,8 @@ pub(crate) fn if_match(headers: &HeaderMap) -> Result<Option<Expected>, Problem>
 }
 
 /// `If-None-Match` of a change: whether it is `*`, so that nothing that exists is changed.
-pub(crate) fn only_new(headers: &HeaderMap) -> Result<bool, Problem> {
-    let mut tags = tags(headers, &IF_NONE_MATCH);
+pub(crate) fn if_none_match_any(headers: &HeaderMap) -> Result<bool, Problem> {
+    let mut tags = entity_tags(headers, &IF_NONE_MATCH);
     match (tags.next(), tags.next()) {
         (None, _) => Ok(false),
         (Some(ANY), None) => Ok(true),
@@ -61,16 +61,16 @@ pub(crate) fn only_new(headers: &HeaderMap) -> Result<bool, Problem> {
 }
 
 /// Whether a caller with this `If-None-Match` already has the version that `tag` names.
-pub(crate) fn has_seen(headers: &HeaderMap, tag: &str) -> bool {
+pub(crate) fn has_current_etag(headers: &HeaderMap, tag: &str) -> bool {
     let text = |tag| unquoted(str::strip_prefix(tag, "W/").unwrap_or(tag));
-    tags(headers, &IF_NONE_MATCH).any(|seen| seen == ANY || text(seen) == text(tag))
+    entity_tags(headers, &IF_NONE_MATCH).any(|seen| seen == ANY || text(seen) == text(tag))
 }
 
 /// Refuses conditions where they have no effect. `If-Match: *` never has one, because only existing things can be changed.
-pub(crate) fn no_condition(headers: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn reject_preconditions(headers: &HeaderMap) -> Result<(), Problem> {
     match if_match(headers)? {
-        None | Some(Expected::Any) => Ok(()),
-        Some(Expected::OneOf(_)) => Err(Problem::new(
+        None | Some(IfMatch::Any) => Ok(()),
+        Some(IfMatch::OneOf(_)) => Err(Problem::new(
             code::NOT_BUILT,
             "`If-Match` is supported only where services and circuit breakers are changed, and transactions \
              prepared and committed",
@@ -83,7 +83,7 @@ fn unquoted(tag: &str) -> &str {
 }
 
 /// The tags of a header, which may be given more than once. The hub's own have no comma.
-fn tags<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
+fn entity_tags<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
     let values = headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or("?"));
     values.flat_map(|text| text.split(',')).map(str::trim).filter(|tag| !tag.is_empty())
 }
@@ -100,11 +100,11 @@ mod tests {
     fn revisions() {
         let read = |values: &[&str]| if_match(&headers(IF_MATCH, values));
         assert_eq!(read(&[]).unwrap(), None);
-        assert_eq!(read(&["*"]).unwrap(), Some(Expected::Any));
+        assert_eq!(read(&["*"]).unwrap(), Some(IfMatch::Any));
         for (values, numbers) in
             [(&["\"12\""][..], vec![12]), (&["12"], vec![12]), (&["\"1\", \"2\"", "3"], vec![1, 2, 3])]
         {
-            assert_eq!(read(values).unwrap(), Some(Expected::OneOf(numbers)));
+            assert_eq!(read(values).unwrap(), Some(IfMatch::OneOf(numbers)));
         }
         for wrong in ["W/\"12\"", "\"a\"", "*, \"1\"", ""] {
             assert_eq!(read(&[wrong]).unwrap_err().code(), code::BAD_REQUEST, "{wrong}");
@@ -113,14 +113,14 @@ mod tests {
 
     #[test]
     fn one_of_many_is_asked_for() {
-        let these = Expected::OneOf(vec![7, 3]);
+        let these = IfMatch::OneOf(vec![7, 3]);
         assert_eq!([Some(3), Some(5), None].map(|current| these.pick(current)), [Some(3), Some(7), Some(7)]);
-        assert_eq!(Expected::Any.pick(Some(3)), None);
+        assert_eq!(IfMatch::Any.pick(Some(3)), None);
     }
 
     #[test]
     fn what_was_seen() {
-        let seen = |values: &[&str]| has_seen(&headers(IF_NONE_MATCH, values), "\"7\"");
+        let seen = |values: &[&str]| has_current_etag(&headers(IF_NONE_MATCH, values), "\"7\"");
         assert!(
             seen(&["\"7\""])
                 && seen(&["\"6\", W/\"7\""])

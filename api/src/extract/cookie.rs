@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, Method};
 pub const SESSION_COOKIE: &str = "message-hub-session";
 
 /// The longest token that fits: browsers drop larger cookies without a word.
-pub(crate) const MAX_TOKEN: usize = 4_000;
+pub(crate) const MAX_TOKEN_BYTES: usize = 4_000;
 
 /// The cookie that signs a browser in with `token`, or out without one. Scripts cannot read it. Only a page that was loaded over
 /// plain HTTP gets a cookie that browsers also send over plain HTTP.
@@ -26,12 +26,12 @@ pub(super) fn session_token(parts: &Parts) -> Option<&str> {
     let cookies = parts.headers.get_all(COOKIE).into_iter().filter_map(|value| value.to_str().ok());
     let mut pairs = cookies.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
     let (_, token) = pairs.find(|(name, _)| *name == SESSION_COOKIE)?;
-    is_own_page(parts).then_some(token)
+    is_same_origin(parts).then_some(token)
 }
 
 /// Browsers also send a page's cookies with requests from other pages of the same machine. They name the page that asks in
 /// `Sec-Fetch-Site`, or over plain HTTP in `Origin`, which they omit when a page reads from its own origin.
-fn is_own_page(parts: &Parts) -> bool {
+fn is_same_origin(parts: &Parts) -> bool {
     let header = |name| parts.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let reads = matches!(parts.method, Method::GET | Method::HEAD);
     match (header("sec-fetch-site"), header(ORIGIN.as_str())) {

@@ -8,13 +8,16 @@ mod half_close;
 mod params;
 mod trace;
 
-pub(crate) use body::{Media, is_bare, read_any_body, read_body, read_order, refuse_body, refuse_untyped};
-pub(crate) use caller::{Caller, bearer};
-pub(crate) use conditions::{Expected, has_seen, if_match, no_condition, only_new};
+pub(crate) use body::{
+    MediaType, has_no_body, read_body, read_optional_body, read_priority_body, reject_body,
+    reject_untyped_body,
+};
+pub(crate) use caller::{Caller, bearer_token};
+pub(crate) use conditions::{IfMatch, has_current_etag, if_match, if_none_match_any, reject_preconditions};
 pub use cookie::SESSION_COOKIE;
-pub(crate) use cookie::{MAX_TOKEN, session_cookie};
+pub(crate) use cookie::{MAX_TOKEN_BYTES, session_cookie};
 pub(crate) use half_close::HalfClose;
 pub(crate) use params::{
     Params, fingerprint, idempotency_key, message_id, one_of, request_id, service_name, transaction_id,
 };
-pub(crate) use trace::{Asker, Origin, REQUEST_ID, Trace};
+pub(crate) use trace::{CallerSlot, PeerAddr, REQUEST_ID, Trace};

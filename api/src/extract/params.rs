@@ -23,7 +23,7 @@ const MAX_PARAMETERS: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct Params {
     pairs: Vec<(String, String)>,
-    wrong: Vec<String>,
+    invalid: Vec<String>,
 }
 
 impl<S: Sync> FromRequestParts<S> for Params {
@@ -39,7 +39,7 @@ impl<S: Sync> FromRequestParts<S> for Params {
             let detail = format!("the query has more than {MAX_PARAMETERS} parameters");
             return Err(Problem::new(code::BAD_REQUEST, detail));
         }
-        Ok(Self { pairs, wrong: Vec::new() })
+        Ok(Self { pairs, invalid: Vec::new() })
     }
 }
 
@@ -50,7 +50,7 @@ impl Params {
         let (_, value) = self.pairs.swap_remove(at);
         if self.pairs.iter().any(|(key, _)| key == name) {
             self.pairs.retain(|(key, _)| key != name);
-            self.wrong.push(format!("`{name}` is given more than once"));
+            self.invalid.push(format!("`{name}` is given more than once"));
         }
         Some(value).filter(|value| !value.is_empty())
     }
@@ -60,7 +60,7 @@ impl Params {
         let text = self.text(name)?;
         let value = text.parse().ok();
         if value.is_none() {
-            self.wrong.push(format!("`{name}` must be {what}"));
+            self.invalid.push(format!("`{name}` must be {what}"));
         }
         value
     }
@@ -70,7 +70,7 @@ impl Params {
         let text = self.text(name)?;
         let value = text.parse().ok().filter(|number| (min..=max).contains(number));
         if value.is_none() {
-            self.wrong.push(format!("`{name}` must be a whole number from {min} to {max}"));
+            self.invalid.push(format!("`{name}` must be a whole number from {min} to {max}"));
         }
         value
     }
@@ -91,26 +91,26 @@ impl Params {
             None | Some("linearizable") => Consistency::Linearizable,
             Some("stale") => Consistency::Stale,
             Some(_) => {
-                self.wrong.push("`consistency` must be `stale` or `linearizable`".to_owned());
+                self.invalid.push("`consistency` must be `stale` or `linearizable`".to_owned());
                 Consistency::Linearizable
             }
         }
     }
 
     /// Reports a parameter whose value is wrong.
-    pub(crate) fn wrong(&mut self, detail: impl Into<String>) {
-        self.wrong.push(detail.into());
+    pub(crate) fn invalid(&mut self, detail: impl Into<String>) {
+        self.invalid.push(detail.into());
     }
 
     /// Fails if a parameter was wrong, or was not taken.
     pub(crate) fn finish(mut self) -> Result<(), Problem> {
         for (name, _) in &self.pairs {
-            self.wrong.push(format!("`{name}` is not a known parameter"));
+            self.invalid.push(format!("`{name}` is not a known parameter"));
         }
-        if self.wrong.is_empty() {
+        if self.invalid.is_empty() {
             return Ok(());
         }
-        Err(Problem::new(code::BAD_REQUEST, format!("in the query: {}", self.wrong.join("; "))))
+        Err(Problem::new(code::BAD_REQUEST, format!("in the query: {}", self.invalid.join("; "))))
     }
 }
 
@@ -144,7 +144,7 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Pro
         Some(rest) => unquote(rest).ok_or_else(|| bad("`Idempotency-Key` has a quote that does not fit"))?,
         None => text.to_owned(),
     };
-    if !IdempotencyKey::allows(&key) {
+    if !IdempotencyKey::is_valid(&key) {
         return Err(bad("`Idempotency-Key` must have 1 to 255 characters"));
     }
     Ok(Some(key))

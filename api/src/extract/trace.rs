@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use hub_core::access::Principal;
 use hub_core::port::{IdSource, Span, SpanKind, Tracer};
-use hub_core::trace::{TraceContext, received};
+use hub_core::trace::{TraceContext, from_request_headers};
 
 use crate::problem::Problem;
 
@@ -18,7 +18,7 @@ const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 
 /// The longest request id that is echoed.
-const MAX_REQUEST_ID: usize = 128;
+const MAX_REQUEST_ID_LEN: usize = 128;
 
 /// The identifiers of one request.
 #[derive(Clone, Debug)]
@@ -31,34 +31,34 @@ pub(crate) struct Trace {
     /// The request's span, if it is traced.
     pub(crate) span: Option<Arc<dyn Span>>,
     /// The `X-Request-Id` of the answer: the sender's, or the trace id.
-    pub(crate) echo: HeaderValue,
+    pub(crate) request_id: HeaderValue,
 }
 
 impl Trace {
     /// Reads the headers, and begins the span as a child of the sender's.
-    pub(crate) fn of(
+    pub(crate) fn from_request(
         (tracer, ids): (Option<&dyn Tracer>, &dyn IdSource),
         headers: &HeaderMap,
         method: &Method,
         route: &str,
     ) -> Self {
-        let sent = sent(headers);
-        let span = tracer.and_then(|tracer| begin(tracer, method, route, sent.as_deref()));
+        let sent = incoming_context(headers);
+        let span = tracer.and_then(|tracer| start_span(tracer, method, route, sent.as_deref()));
         let parent = span.as_ref().map(|span| span.context()).or(sent);
-        let id: Arc<str> = match parent.as_deref().and_then(TraceContext::read) {
+        let id: Arc<str> = match parent.as_deref().and_then(TraceContext::parse) {
             Some(context) => context.trace_id().into(),
             None => {
                 let mut text = [0; uuid::fmt::Simple::LENGTH];
                 (&*ids.request_id().0.simple().encode_lower(&mut text)).into()
             }
         };
-        let given = headers.get(REQUEST_ID).filter(|value| is_echoable(value)).cloned();
+        let given = headers.get(REQUEST_ID).filter(|value| is_valid_request_id(value)).cloned();
         let echo = given.or_else(|| HeaderValue::from_str(&id).ok());
-        Self { id, parent, span, echo: echo.unwrap_or_else(|| HeaderValue::from_static("")) }
+        Self { id, parent, span, request_id: echo.unwrap_or_else(|| HeaderValue::from_static("")) }
     }
 
     /// Records the answer in the span. A refusal does not count as a failure of the hub.
-    pub(crate) fn answered(&self, status: StatusCode, problem: Option<&Problem>) {
+    pub(crate) fn record_response(&self, status: StatusCode, problem: Option<&Problem>) {
         let Some(span) = &self.span else { return };
         span.set("http.response.status_code", i64::from(status.as_u16()).into());
         let code = problem.map(|problem| problem.code().to_string());
@@ -71,19 +71,19 @@ impl Trace {
 }
 
 /// The sender's trace context, if it is valid. `tracestate` may come in several headers.
-fn sent(headers: &HeaderMap) -> Option<Arc<str>> {
+fn incoming_context(headers: &HeaderMap) -> Option<Arc<str>> {
     let parent = headers.get(TRACEPARENT)?.to_str().ok()?;
     let lines: Result<Vec<_>, _> = headers.get_all(TRACESTATE).iter().map(HeaderValue::to_str).collect();
     let state = lines.ok().map(|lines| lines.join(","));
-    received(parent, state.as_deref())
+    from_request_headers(parent, state.as_deref())
 }
 
-fn is_echoable(value: &HeaderValue) -> bool {
-    (1..=MAX_REQUEST_ID).contains(&value.len()) && value.as_bytes().iter().all(u8::is_ascii_graphic)
+fn is_valid_request_id(value: &HeaderValue) -> bool {
+    (1..=MAX_REQUEST_ID_LEN).contains(&value.len()) && value.as_bytes().iter().all(u8::is_ascii_graphic)
 }
 
 /// Routes that send messages or begin transactions.
-const SENDING: [&str; 5] = [
+const TRACED_ROUTES: [&str; 5] = [
     "/api/v1/messages",
     "/api/v1/messages/batch",
     "/api/v1/services/{name}/test",
@@ -91,9 +91,14 @@ const SENDING: [&str; 5] = [
     "/api/v1/transactions/{id}/messages",
 ];
 
-/// Begins the span of a request to one of the [`SENDING`] routes. `parent` is the sender's trace context.
-fn begin(tracer: &dyn Tracer, method: &Method, route: &str, parent: Option<&str>) -> Option<Arc<dyn Span>> {
-    if method != Method::POST || !SENDING.contains(&route) {
+/// Begins the span of a request to one of the [`TRACED_ROUTES`] routes. `parent` is the sender's trace context.
+fn start_span(
+    tracer: &dyn Tracer,
+    method: &Method,
+    route: &str,
+    parent: Option<&str>,
+) -> Option<Arc<dyn Span>> {
+    if method != Method::POST || !TRACED_ROUTES.contains(&route) {
         return None;
     }
     let span = tracer.begin(format!("{method} {route}"), SpanKind::Server, parent);
@@ -104,15 +109,15 @@ fn begin(tracer: &dyn Tracer, method: &Method, route: &str, parent: Option<&str>
 
 /// The address that a request came from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin(pub(crate) IpAddr);
+pub(crate) struct PeerAddr(pub(crate) IpAddr);
 
 /// Who sent a request, for the log: noted as soon as the token is read.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Asker(Arc<OnceLock<Arc<Principal>>>);
+pub(crate) struct CallerSlot(Arc<OnceLock<Arc<Principal>>>);
 
-impl Asker {
+impl CallerSlot {
     /// Records the principal once the token has been read.
-    pub(super) fn note(&self, principal: &Arc<Principal>) {
+    pub(super) fn set(&self, principal: &Arc<Principal>) {
         self.0.get_or_init(|| Arc::clone(principal));
     }
 
@@ -132,6 +137,6 @@ mod tests {
         let later = "01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-more";
         headers.insert(TRACEPARENT, HeaderValue::from_static(later));
         let expected = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-        assert_eq!(sent(&headers).as_deref(), Some(expected));
+        assert_eq!(incoming_context(&headers).as_deref(), Some(expected));
     }
 }

@@ -19,7 +19,7 @@ pub enum Shape<'a> {
     /// An object.
     Object(Fields<'a>),
     /// An object with more than `MAX_FIELDS` fields.
-    Crowded,
+    TooManyFields,
     /// Something else, with the name of its type.
     Other(&'static str),
 }
@@ -45,7 +45,7 @@ impl<'de> Visitor<'de> for ShapeVisitor {
             fields.push((key, map.next_value::<&'de RawValue>()?));
             if fields.len() > MAX_FIELDS {
                 while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-                return Ok(Shape::Crowded);
+                return Ok(Shape::TooManyFields);
             }
         }
         Ok(Shape::Object(fields))
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn an_object_with_too_many_fields_is_recognised() {
         let fields: Vec<String> = (0..200_000).map(|at| format!("\"f{at}\":1")).collect();
-        assert!(matches!(shape(&format!("{{{}}}", fields.join(","))), Shape::Crowded));
+        assert!(matches!(shape(&format!("{{{}}}", fields.join(","))), Shape::TooManyFields));
     }
 
     #[test]

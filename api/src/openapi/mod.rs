@@ -1,10 +1,10 @@
 //! Generates the OpenAPI document from the handlers, and checks that `openapi.json`, which nodes serve, equals it.
 
+mod constraints;
+mod enums;
 mod problems;
-mod shapes;
 mod transactions;
 mod webhooks;
-mod words;
 
 use std::fs;
 use std::path::Path;
@@ -12,8 +12,8 @@ use std::path::Path;
 use utoipa::OpenApi;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 
-use crate::router::NO_VERSION;
-use crate::{health, problem, received, v1};
+use crate::router::VERSION_PLACEHOLDER;
+use crate::{health, problem, v1, webhook};
 
 /// Set this variable to write the file anew after you have changed a call.
 const UPDATE: &str = "UPDATE_OPENAPI";
@@ -31,9 +31,9 @@ const UPDATE: &str = "UPDATE_OPENAPI";
     components(schemas(
         problem::Body,
         problem::FieldProblem,
-        received::DeliveredMessage,
-        received::ParticipantCall,
-        received::ParticipantAnswer,
+        webhook::DeliveredMessage,
+        webhook::ParticipantCall,
+        webhook::ParticipantAnswer,
     )),
     tags(
         (name = "messages", description = "Send messages and track their delivery."),
@@ -51,7 +51,7 @@ const UPDATE: &str = "UPDATE_OPENAPI";
 struct Document;
 
 /// The document as the handlers describe it.
-fn described() -> utoipa::openapi::OpenApi {
+fn generate() -> utoipa::openapi::OpenApi {
     let mut document = Document::openapi();
     let scheme = HttpBuilder::new()
         .scheme(HttpAuthScheme::Bearer)
@@ -65,16 +65,16 @@ fn described() -> utoipa::openapi::OpenApi {
 
 #[test]
 fn every_operation_has_its_terms() {
-    assert_eq!(problems::complete(&mut described()), Vec::<String>::new());
+    assert_eq!(problems::complete(&mut generate()), Vec::<String>::new());
 }
 
 #[test]
 fn the_served_document_is_up_to_date() {
-    let mut document = described();
+    let mut document = generate();
     problems::complete(&mut document);
     document.webhooks = Some(webhooks::paths());
-    document.components.iter_mut().for_each(shapes::complete);
-    NO_VERSION.clone_into(&mut document.info.version);
+    document.components.iter_mut().for_each(constraints::complete);
+    VERSION_PLACEHOLDER.clone_into(&mut document.info.version);
     let fresh = document.to_pretty_json().unwrap() + "\n";
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("openapi.json");
     if std::env::var_os(UPDATE).is_some() {

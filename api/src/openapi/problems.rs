@@ -9,7 +9,7 @@ use utoipa::openapi::path::{Operation, PathItem};
 use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{Content, OpenApi, Ref, RefOr, ResponseBuilder};
 
-use super::shapes;
+use super::constraints;
 use super::transactions::{self, JOIN, TRANSACTION};
 use crate::problem::{PROBLEM_JSON, explain};
 
@@ -81,7 +81,7 @@ const AUDITORS: &[Scope] = &[Scope::ClusterAdmin, Scope::BreakersAdmin, Scope::M
 pub(super) const OPERATORS: &[Scope] = &[Scope::ClusterAdmin];
 
 /// The scopes and problems of an operation.
-pub(super) struct Terms {
+pub(super) struct OperationSpec {
     /// The scopes, of which one is enough; `None` for operations without a token.
     pub(super) scopes: Option<&'static [Scope]>,
     /// The problems, besides those that any operation can return.
@@ -89,7 +89,7 @@ pub(super) struct Terms {
 }
 
 /// The terms of an operation; `None` if they are missing here, which makes a test fail.
-fn terms(operation: &str) -> Option<Terms> {
+fn operation_spec(operation: &str) -> Option<OperationSpec> {
     let (scopes, codes): (Option<&'static [Scope]>, &'static [&'static [Code]]) = match operation {
         "livez" | "health" => (None, &[]),
         "readyz" => (None, &[&[code::NOT_READY]]),
@@ -142,13 +142,13 @@ fn terms(operation: &str) -> Option<Terms> {
         "transferLeader" => (Some(OPERATORS), &[BODY, CLUSTER, &[code::NO_GROUP]]),
         "resumeCluster" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE]),
         "finishUpgrade" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::OLD_NODES]]),
-        _ => return others(operation).or_else(|| transactions::terms(operation)),
+        _ => return other_spec(operation).or_else(|| transactions::operation_spec(operation)),
     };
-    Some(Terms { scopes, codes })
+    Some(OperationSpec { scopes, codes })
 }
 
 /// The terms of operations on bulk jobs.
-fn jobs(operation: &str) -> Option<Terms> {
+fn job_spec(operation: &str) -> Option<OperationSpec> {
     let codes: &'static [&'static [Code]] = match operation {
         "startDeadLetterJob" | "startMessageJob" => {
             &[BODY, STORE, CONTROL, CONTROL_WRITE, &[code::TOO_MANY_JOBS]]
@@ -158,11 +158,11 @@ fn jobs(operation: &str) -> Option<Terms> {
         "stopDeadLetterJob" | "stopMessageJob" => &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_JOB]],
         _ => return None,
     };
-    Some(Terms { scopes: Some(MESSAGE_OPERATORS), codes })
+    Some(OperationSpec { scopes: Some(MESSAGE_OPERATORS), codes })
 }
 
 /// The terms of the overview, backups, sessions and secrets.
-fn others(operation: &str) -> Option<Terms> {
+fn other_spec(operation: &str) -> Option<OperationSpec> {
     let (scopes, codes): (Option<&'static [Scope]>, &'static [&'static [Code]]) = match operation {
         "getOverview" => {
             (Some(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin]), &[CONTROL, STORE])
@@ -174,9 +174,9 @@ fn others(operation: &str) -> Option<Terms> {
         "rotateServiceSecret" => {
             (Some(OWNERS), &[NO_BODY, CONTROL_WRITE, GUARDED, &[code::TOO_MANY_SECRETS]])
         }
-        _ => return jobs(operation),
+        _ => return job_spec(operation),
     };
-    Some(Terms { scopes, codes })
+    Some(OperationSpec { scopes, codes })
 }
 
 /// Completes every operation, and returns the ids of those without terms.
@@ -185,12 +185,12 @@ pub(super) fn complete(document: &mut OpenApi) -> Vec<String> {
     for item in document.paths.paths.values_mut() {
         for operation in operations(item) {
             let id = operation.operation_id.clone().unwrap_or_default();
-            match terms(&id) {
-                Some(terms) => add(operation, &terms),
+            match operation_spec(&id) {
+                Some(spec) => apply_spec(operation, &spec),
                 None => without.push(id),
             }
         }
-        item.get.iter_mut().for_each(shapes::conditions);
+        item.get.iter_mut().for_each(constraints::add_if_none_match);
     }
     without
 }
@@ -199,11 +199,11 @@ fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
     [&mut item.get, &mut item.put, &mut item.post, &mut item.delete].into_iter().flatten()
 }
 
-fn add(operation: &mut Operation, terms: &Terms) {
-    shapes::operation(operation);
+fn apply_spec(operation: &mut Operation, spec: &OperationSpec) {
+    constraints::complete_operation(operation);
     let mut by_status: BTreeMap<u16, Vec<Code>> = BTreeMap::new();
-    let token = if terms.scopes.is_some() { TOKEN } else { &[] };
-    for code in [ANY, token].into_iter().chain(terms.codes.iter().copied()).flatten() {
+    let token = if spec.scopes.is_some() { TOKEN } else { &[] };
+    for code in [ANY, token].into_iter().chain(spec.codes.iter().copied()).flatten() {
         let status = explain(*code).map_or(500, |entry| entry.status);
         let codes = by_status.entry(status).or_default();
         if !codes.contains(code) {
@@ -214,7 +214,7 @@ fn add(operation: &mut Operation, terms: &Terms) {
         codes.sort_unstable();
         operation.responses.responses.insert(status.to_string(), RefOr::T(response(&codes)));
     }
-    if let Some(scopes) = terms.scopes {
+    if let Some(scopes) = spec.scopes {
         // One of the scopes is enough, so each is an alternative.
         let each = scopes.iter().map(|scope| SecurityRequirement::new("token", [scope.as_str()]));
         operation.security = Some(each.collect());

@@ -3,7 +3,7 @@
 use hub_core::access::Scope;
 use hub_core::error::{Code, code};
 
-use super::problems::{BODY, CONTROL, CONTROL_WRITE, NO_BODY, OPERATORS, SEND, STORE_WRITE, Terms};
+use super::problems::{BODY, CONTROL, CONTROL_WRITE, NO_BODY, OPERATORS, OperationSpec, SEND, STORE_WRITE};
 
 /// Problems when looking up a transaction.
 pub(super) const TRANSACTION: &[Code] = &[
@@ -19,7 +19,7 @@ pub(super) const JOIN: &[Code] = &[code::TRANSACTION_NOT_ACTIVE];
 const COORDINATORS: &[Scope] = &[Scope::Transactions, Scope::ClusterAdmin];
 
 /// The scopes and problems of an operation; `None` if it is not about transactions.
-pub(super) fn terms(operation: &str) -> Option<Terms> {
+pub(super) fn operation_spec(operation: &str) -> Option<OperationSpec> {
     let (scopes, codes): (&'static [Scope], &'static [&'static [Code]]) = match operation {
         "beginTransaction" => (
             COORDINATORS,
@@ -57,5 +57,5 @@ pub(super) fn terms(operation: &str) -> Option<Terms> {
         "rollBackTransaction" => (COORDINATORS, &[NO_BODY, CONTROL_WRITE, TRANSACTION, &[code::COMMITTED]]),
         _ => return None,
     };
-    Some(Terms { scopes: Some(scopes), codes })
+    Some(OperationSpec { scopes: Some(scopes), codes })
 }

@@ -11,9 +11,9 @@ pub(super) const TAG: &str = "webhooks";
 /// A header: its name, what it holds, an example, and whether it is always there.
 type Header = (&'static str, &'static str, &'static str, bool);
 /// A status code or a range, its meaning, and the schema of the body, if that counts.
-type Answer = (&'static str, &'static str, Option<&'static str>);
+type ResponseSpec = (&'static str, &'static str, Option<&'static str>);
 
-const ANSWER: Option<&str> = Some("ParticipantAnswer");
+const PARTICIPANT_RESPONSE: Option<&str> = Some("ParticipantAnswer");
 const ID: &str = "01a32c73-f50e-772a-9309-a0ae352b5666";
 const TRANSACTION: &str = "01a32c73-f50e-872a-9309-a0ae352b5666";
 const KEY: &str = "01a32c73-f50e-872a-9309-a0ae352b5666:bank:prepare";
@@ -104,10 +104,10 @@ struct Webhook {
     method: HttpMethod,
     id: &'static str,
     summary: &'static str,
-    about: &'static str,
+    description: &'static str,
     headers: &'static [Header],
     body: Option<&'static str>,
-    answers: &'static [Answer],
+    responses: &'static [ResponseSpec],
 }
 
 /// All of them.
@@ -117,14 +117,14 @@ const ALL: [Webhook; 7] = [
         method: HttpMethod::Post,
         id: "receiveMessage",
         summary: "Receive a message",
-        about: "`POST` to the instance's URL and `delivery.path` (`/messages`). Answer with any 2xx once you have stored the \
+        description: "`POST` to the instance's URL and `delivery.path` (`/messages`). Answer with any 2xx once you have stored the \
                     message or done the work, within 10 seconds (`delivery.timeout_ms`). A message can arrive twice: remember the \
                     ids that you have handled, and answer a repeat with 2xx. The status counts as soon as your headers have \
                     arrived; the first KiB of the body is shown with the attempt. Headers that the service registered \
                     (`delivery.headers`) come, too.",
         headers: MESSAGE,
         body: Some("DeliveredMessage"),
-        answers: &[
+        responses: &[
             ("2XX", "Taken: the message is delivered.", None),
             (
                 "400",
@@ -161,15 +161,23 @@ const ALL: [Webhook; 7] = [
         method: HttpMethod::Post,
         id: "prepareBranch",
         summary: "Vote on a transaction",
-        about: "`POST` to the instance's URL, `transactions.path` (`/transactions`) and `/prepare`. Check whether you can do \
+        description: "`POST` to the instance's URL, `transactions.path` (`/transactions`) and `/prepare`. Check whether you can do \
                     the work, and store everything that you need for it. Answer within 5 seconds (the participant's `timeout_ms`). \
                     After a yes, never decide by yourself. Headers that the service registered (`delivery.headers`) come, too.",
         headers: PARTICIPANT,
         body: Some("ParticipantCall"),
-        answers: &[
-            ("2XX", "Yes, with the state `prepared`, or `read_only` if there is nothing to commit.", ANSWER),
+        responses: &[
+            (
+                "2XX",
+                "Yes, with the state `prepared`, or `read_only` if there is nothing to commit.",
+                PARTICIPANT_RESPONSE,
+            ),
             ("202", "Still working: the hub asks for the `status` until the deadline.", None),
-            ("409", "No, for the `reason` in the body. The transaction is rolled back.", ANSWER),
+            (
+                "409",
+                "No, for the `reason` in the body. The transaction is rolled back.",
+                PARTICIPANT_RESPONSE,
+            ),
             (
                 "5XX",
                 "Not known: the hub asks again until the deadline. So it does after 408, 429 and no answer.",
@@ -183,19 +191,19 @@ const ALL: [Webhook; 7] = [
         method: HttpMethod::Post,
         id: "commitBranch",
         summary: "Commit a transaction",
-        about: "`POST` to the instance's URL, `transactions.path` and `/commit`. Do the work that you have prepared, in one \
+        description: "`POST` to the instance's URL, `transactions.path` and `/commit`. Do the work that you have prepared, in one \
                     local transaction, and answer then. The call is repeated until you answer, so a repeat must do nothing. \
                     Headers that the service registered (`delivery.headers`) come, too.",
         headers: PARTICIPANT,
         body: Some("ParticipantCall"),
-        answers: &[
-            ("2XX", "Done, with the state `committed`.", ANSWER),
+        responses: &[
+            ("2XX", "Done, with the state `committed`.", PARTICIPANT_RESPONSE),
             ("202", "Still working: the hub asks for the `status`.", None),
             ("404", "You do not know the transaction: the hub asks for the `status`.", None),
             (
                 "409",
                 "You have decided otherwise by yourself. This is recorded, and an operator has to settle it.",
-                ANSWER,
+                PARTICIPANT_RESPONSE,
             ),
             ("5XX", "Not done yet: the hub calls again. So it does after 408, 429 and no answer.", None),
             ("default", "An error that an operator has to settle. The hub goes on calling, slowly.", None),
@@ -206,19 +214,19 @@ const ALL: [Webhook; 7] = [
         method: HttpMethod::Post,
         id: "abortBranch",
         summary: "Roll back a transaction",
-        about: "`POST` to the instance's URL, `transactions.path` and `/abort`. Undo what you have prepared. The call may come \
+        description: "`POST` to the instance's URL, `transactions.path` and `/abort`. Undo what you have prepared. The call may come \
                     before `prepare`: store the transaction as aborted, answer 200, and refuse a later `prepare` with 409. \
                     Headers that the service registered (`delivery.headers`) come, too.",
         headers: PARTICIPANT,
         body: Some("ParticipantCall"),
-        answers: &[
-            ("2XX", "Done, with the state `aborted`.", ANSWER),
+        responses: &[
+            ("2XX", "Done, with the state `aborted`.", PARTICIPANT_RESPONSE),
             ("202", "Still working: the hub asks for the `status`.", None),
             ("404", "There is nothing to undo.", None),
             (
                 "409",
                 "You have committed by yourself. This is recorded, and an operator has to settle it.",
-                ANSWER,
+                PARTICIPANT_RESPONSE,
             ),
             ("5XX", "Not done yet: the hub calls again. So it does after 408, 429 and no answer.", None),
             ("default", "An error that an operator has to settle. The hub goes on calling, slowly.", None),
@@ -229,12 +237,12 @@ const ALL: [Webhook; 7] = [
         method: HttpMethod::Get,
         id: "getBranchStatus",
         summary: "Say what became of a transaction",
-        about: "`GET` of the instance's URL, `transactions.path` and `/status`. The headers name the transaction and the branch. \
+        description: "`GET` of the instance's URL, `transactions.path` and `/status`. The headers name the transaction and the branch. \
                     Headers that the service registered (`delivery.headers`) come, too.",
         headers: PARTICIPANT,
         body: None,
-        answers: &[
-            ("2XX", "Its state.", ANSWER),
+        responses: &[
+            ("2XX", "Its state.", PARTICIPANT_RESPONSE),
             ("404", "You do not know the transaction.", None),
             ("default", "Not known: the hub calls again.", None),
         ],
@@ -244,16 +252,16 @@ const ALL: [Webhook; 7] = [
         method: HttpMethod::Get,
         id: "decideHeldMessage",
         summary: "Decide about a message that you hold",
-        about: "`GET` of the sender's URL and the message's `check.path`, with the message's id as `message_id` in the query. \
+        description: "`GET` of the sender's URL and the message's `check.path`, with the message's id as `message_id` in the query. \
                     It comes when you have sent a message with `hold=true`, and neither confirmed nor discarded it in time. \
                     Headers that the service registered (`delivery.headers`) come, too.",
         headers: HELD,
         body: None,
-        answers: &[
+        responses: &[
             (
                 "2XX",
                 "With the state `committed`, the message is delivered; with `aborted`, it never is.",
-                ANSWER,
+                PARTICIPANT_RESPONSE,
             ),
             ("default", "Not decided: the message goes on waiting, and the hub asks again.", None),
         ],
@@ -263,12 +271,12 @@ const ALL: [Webhook; 7] = [
         method: HttpMethod::Get,
         id: "checkHealth",
         summary: "Say whether an instance is well",
-        about: "`GET` of the instance's URL and `health_check.path` (`/health`), if the service registered a check of the kind \
+        description: "`GET` of the instance's URL and `health_check.path` (`/health`), if the service registered a check of the kind \
                     `http`. Answer within 2 seconds (`health_check.timeout_s`). The headers of `health_check.headers` come, too, or \
                     else those of `delivery.headers`.",
         headers: &[AGENT],
         body: None,
-        answers: &[
+        responses: &[
             ("2XX", "Passing: the instance gets messages.", None),
             ("429", "Warning: the instance is busy, but still gets messages.", None),
             (
@@ -296,7 +304,7 @@ impl Webhook {
             .tag(TAG)
             .operation_id(Some(self.id))
             .summary(Some(self.summary))
-            .description(Some(self.about));
+            .description(Some(self.description));
         if self.name == "held-message" {
             let id = ObjectBuilder::new().schema_type(Type::String);
             let parameter = ParameterBuilder::new().name("message_id").parameter_in(ParameterIn::Query);
@@ -319,7 +327,7 @@ impl Webhook {
             let body = RequestBodyBuilder::new().content("application/json", content);
             operation = operation.request_body(Some(body.required(Some(Required::True)).build()));
         }
-        for (status, meaning, schema) in self.answers {
+        for (status, meaning, schema) in self.responses {
             let mut response = ResponseBuilder::new().description(*meaning);
             if let Some(schema) = schema {
                 response =

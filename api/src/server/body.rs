@@ -14,35 +14,35 @@ use hub_core::port::Clock;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 
-use super::io::{Activity, Busy};
+use super::io::{Activity, RequestGuard};
 
 /// How long a client that is answered early may go on sending.
-const FAREWELL: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most that is read of it in this time, in bytes.
-const MOST: usize = 64 << 20;
+const MAX_DRAIN_BYTES: usize = 64 << 20;
 
 /// The part of a request's body that no handler has read.
 #[derive(Clone, Default)]
-pub(super) struct Unread(Arc<Mutex<Option<Incoming>>>);
+pub(super) struct UnreadBody(Arc<Mutex<Option<Incoming>>>);
 
-impl Unread {
+impl UnreadBody {
     fn replace(&self, body: Option<Incoming>) -> Option<Incoming> {
         std::mem::replace(&mut *self.0.lock(), body)
     }
 
-    /// [Reads on](read_on) if something is left.
+    /// [Reads on](drain) if something is left.
     pub(super) async fn discard(self, activity: Arc<Activity>) {
         if let Some(body) = self.replace(None) {
-            read_on(Heard { body: Some(body), activity, waits: false, unread: self }).await;
+            drain(IncomingBody { body: Some(body), activity, expects_continue: false, unread: self }).await;
         }
     }
 }
 
 /// Reads on for a moment before a request is answered early. Otherwise, its client would see a broken connection instead of the
 /// answer.
-pub(crate) async fn read_on(mut body: impl HttpBody<Data = Bytes> + Unpin) {
+pub(crate) async fn drain(mut body: impl HttpBody<Data = Bytes> + Unpin) {
     let all = async {
-        let mut left = MOST;
+        let mut left = MAX_DRAIN_BYTES;
         while left > 0
             && let Some(Ok(frame)) = body.frame().await
         {
@@ -50,28 +50,33 @@ pub(crate) async fn read_on(mut body: impl HttpBody<Data = Bytes> + Unpin) {
         }
     };
     // The answer follows even if the client is still sending.
-    let _ = tokio::time::timeout(FAREWELL, all).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, all).await;
 }
 
 /// A request's body. The connection hides the end of its input from the HTTP library, so this detects a body that is cut short.
-pub(super) struct Heard {
+pub(super) struct IncomingBody {
     /// `None` once it has arrived or broken off.
     body: Option<Incoming>,
     activity: Arc<Activity>,
     /// Whether the client sends it only after `100 Continue`, which it gets when somebody begins to read.
-    waits: bool,
+    expects_continue: bool,
     /// Takes what is left.
-    unread: Unread,
+    unread: UnreadBody,
 }
 
-impl Heard {
+impl IncomingBody {
     /// The body of the request that has just begun.
-    pub(super) fn new(body: Incoming, activity: Arc<Activity>, waits: bool, unread: Unread) -> Self {
-        Self { body: Some(body).filter(|body| !body.is_end_stream()), activity, waits, unread }
+    pub(super) fn new(
+        body: Incoming,
+        activity: Arc<Activity>,
+        expects_continue: bool,
+        unread: UnreadBody,
+    ) -> Self {
+        Self { body: Some(body).filter(|body| !body.is_end_stream()), activity, expects_continue, unread }
     }
 }
 
-impl HttpBody for Heard {
+impl HttpBody for IncomingBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -79,7 +84,7 @@ impl HttpBody for Heard {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        self.waits = false;
+        self.expects_continue = false;
         let this = &mut *self;
         let Some(body) = &mut this.body else { return Poll::Ready(None) };
         let frame = match Pin::new(&mut *body).poll_frame(cx) {
@@ -106,22 +111,22 @@ impl HttpBody for Heard {
     }
 }
 
-impl Drop for Heard {
+impl Drop for IncomingBody {
     fn drop(&mut self) {
-        if !self.waits {
+        if !self.expects_continue {
             self.unread.replace(self.body.take());
         }
     }
 }
 
 /// The body of an answer of unknown length. Its connection counts as busy until the body ends.
-pub(super) struct Streamed {
+pub(super) struct StreamingBody {
     pub(super) body: Body,
-    pub(super) busy: Option<Busy>,
+    pub(super) busy: Option<RequestGuard>,
     pub(super) clock: Arc<dyn Clock>,
 }
 
-impl HttpBody for Streamed {
+impl HttpBody for StreamingBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -141,7 +146,7 @@ impl HttpBody for Streamed {
     }
 }
 
-impl Drop for Streamed {
+impl Drop for StreamingBody {
     fn drop(&mut self) {
         if let Some(busy) = self.busy.take() {
             busy.end(self.clock.instant());

@@ -1,7 +1,7 @@
 //! The accept loop: connection limits, deadlines on what arrives, and an orderly end.
 
+mod acceptor;
 mod body;
-mod entry;
 mod io;
 mod raw;
 
@@ -17,8 +17,8 @@ use axum::body::Body;
 use axum::http::header::{CONNECTION, EXPECT};
 use axum::http::{HeaderValue, Request, Response, Version};
 use futures::future::BoxFuture;
-use hub_core::current::Current;
 use hub_core::port::Clock;
+use hub_core::reloadable::Reloadable;
 use hub_tls::{Mode, Tls};
 use hyper::body::Body as _;
 use hyper::body::Incoming;
@@ -32,28 +32,28 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
-use crate::extract::Origin;
-use crate::hub::{Hub, Leaving};
+use crate::extract::PeerAddr;
+use crate::hub::{Hub, ShutdownNotice};
 use crate::metrics::Metrics;
 use crate::router::{router, with_pages};
-pub(crate) use body::read_on;
-use body::{Heard, Streamed, Unread};
-pub(crate) use entry::Entrance;
-use io::{Activity, Busy, Watched};
+pub(crate) use acceptor::Acceptor;
+pub(crate) use body::drain;
+use body::{IncomingBody, StreamingBody, UnreadBody};
+use io::{Activity, RequestGuard, TimeoutStream};
 
 /// How connections are treated.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
     /// Most connections at a time; others wait to be accepted. Default 10,000.
-    pub max_connections: Current<usize>,
+    pub max_connections: Reloadable<usize>,
     /// Time for a request's header to arrive; also for a new connection's first byte. Default 10 s.
-    pub header_timeout: Current<Duration>,
+    pub header_timeout: Reloadable<Duration>,
     /// How long a connection without requests is kept. Default 75 s.
     pub idle_timeout: Duration,
     /// How long a client that watches may take nothing of its answer. Default 30 s.
     pub write_timeout: Duration,
     /// How long requests in progress may take to end once the server stops. Default 20 s.
-    pub drain_limit: Current<Duration>,
+    pub drain_limit: Reloadable<Duration>,
     /// Largest request header in bytes, at least 8 KiB; also the size of one read. Default 64 KiB.
     pub max_header_bytes: usize,
     /// Most requests at a time on one HTTP/2 connection. Default 256.
@@ -78,7 +78,7 @@ impl Default for ServerOptions {
 }
 
 /// How often to log refusals that were only counted.
-const BEAT: Duration = Duration::from_secs(5);
+const SUPPRESSED_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Serves a router on a listener.
 pub struct Server {
@@ -87,17 +87,17 @@ pub struct Server {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     tasks: TaskTracker,
-    leaving: Leaving,
+    shutdown: ShutdownNotice,
     hub: Arc<Hub>,
     /// The number of connections, with a notification when one ends.
     open: AtomicUsize,
-    ended: Notify,
+    connection_closed: Notify,
 }
 
 /// Counts an open connection, however it ends.
-struct Open(Arc<Server>);
+struct ConnectionGuard(Arc<Server>);
 
-impl Open {
+impl ConnectionGuard {
     fn new(server: &Arc<Server>) -> Self {
         server.open.fetch_add(1, Ordering::Relaxed);
         server.metrics.connections.inc();
@@ -105,19 +105,19 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Ordering::Relaxed);
         self.0.metrics.connections.dec();
-        self.0.ended.notify_one();
+        self.0.connection_closed.notify_one();
     }
 }
 
 /// Runs HTTP/2 streams on the tracker.
 #[derive(Clone)]
-struct Tracked(TaskTracker);
+struct TrackedExecutor(TaskTracker);
 
-impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tracked {
+impl<F: Future<Output: Send> + Send + 'static> Executor<F> for TrackedExecutor {
     fn execute(&self, future: F) {
         self.0.spawn(future);
     }
@@ -128,10 +128,20 @@ impl Server {
     #[must_use]
     pub fn new(hub: Arc<Hub>, options: ServerOptions, clock: Arc<dyn Clock>, tasks: TaskTracker) -> Self {
         let metrics = hub.metrics();
-        let leaving = hub.leaving();
+        let shutdown = hub.shutdown();
         let open = AtomicUsize::new(0);
-        let ended = Notify::new();
-        Self { router: router(Arc::clone(&hub)), options, clock, metrics, tasks, leaving, hub, open, ended }
+        let connection_closed = Notify::new();
+        Self {
+            router: router(Arc::clone(&hub)),
+            options,
+            clock,
+            metrics,
+            tasks,
+            shutdown,
+            hub,
+            open,
+            connection_closed,
+        }
     }
 
     /// Also serves pages for people, which `pages` makes. They call the API that it gets.
@@ -153,13 +163,13 @@ impl Server {
             let connections = TaskTracker::new();
             let cut = abort.child_token();
             let server = Arc::new(self);
-            let mut beat = tokio::time::interval(BEAT);
+            let mut beat = tokio::time::interval(SUPPRESSED_LOG_INTERVAL);
             loop {
                 let accepted = tokio::select! {
                     biased;
                     () = stop.cancelled() => break,
                     _ = beat.tick() => {
-                        server.hub.request_log.tell_left_out(server.clock.instant());
+                        server.hub.request_log.log_suppressed(server.clock.instant());
                         continue;
                     }
                     accepted = server.accept(&listener) => accepted,
@@ -171,7 +181,7 @@ impl Server {
                 let one = Arc::clone(&server);
                 let stop = stop.clone();
                 let cut = cut.clone();
-                let open = Open::new(&server);
+                let open = ConnectionGuard::new(&server);
                 let connection = connections.track_future(async move {
                     let _open = open;
                     tokio::select! {
@@ -182,7 +192,7 @@ impl Server {
                 server.tasks.spawn(connection);
             }
             drop(listener);
-            server.leaving.announce();
+            server.shutdown.announce();
             connections.close();
             tokio::select! {
                 () = connections.wait() => return,
@@ -200,12 +210,12 @@ impl Server {
     /// (too few file descriptors) does not disappear at once.
     async fn accept(&self, listener: &TcpListener) -> Option<TcpStream> {
         while self.open.load(Ordering::Relaxed) >= *self.options.max_connections.get() {
-            self.ended.notified().await;
+            self.connection_closed.notified().await;
         }
         match listener.accept().await {
             Ok((stream, _peer)) => Some(stream),
             Err(error) => {
-                if is_fault_of_ours(&error) {
+                if is_server_error(&error) {
                     tracing::warn!(%error, "a connection could not be accepted");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
@@ -217,10 +227,10 @@ impl Server {
     async fn serve(self: Arc<Self>, stream: TcpStream, stop: &CancellationToken) {
         // Otherwise, small answers would wait for the peer's delayed acknowledgement. If this fails, they are merely slower.
         let _only_slower = stream.set_nodelay(true);
-        let origin = stream.peer_addr().ok().map(|address| Origin(address.ip()));
+        let origin = stream.peer_addr().ok().map(|address| PeerAddr(address.ip()));
         let header_timeout = *self.options.header_timeout.get();
         let entered = tokio::select! {
-            entered = entry::enter(stream, &self.options.tls, header_timeout) => entered,
+            entered = acceptor::handshake(stream, &self.options.tls, header_timeout) => entered,
             () = stop.cancelled(), if self.options.tls.mode() != Mode::Off => return,
         };
         let stream = match entered {
@@ -228,7 +238,7 @@ impl Server {
             Err(missed) => return self.metrics.rejected(missed.reason()),
         };
         let activity = Arc::new(Activity::new(self.clock.instant()));
-        let io = Watched::new(stream, Arc::clone(&activity), Arc::clone(&self.clock), &self.options);
+        let io = TimeoutStream::new(stream, Arc::clone(&activity), Arc::clone(&self.clock), &self.options);
         let server = Arc::clone(&self);
         let work = Arc::clone(&activity);
         let service = service_fn(move |mut request: Request<Incoming>| {
@@ -238,8 +248,8 @@ impl Server {
                 request.extensions_mut().insert(work.half_close.clone());
             }
             // Not within the future: the library may read the end of the input before it first polls that.
-            let busy = work.begin(watches);
-            Arc::clone(&server).answer(request, Arc::clone(&work), busy)
+            let guard = work.begin(watches);
+            Arc::clone(&server).handle(request, Arc::clone(&work), guard)
         });
         let builder = self.builder();
         let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
@@ -258,32 +268,33 @@ impl Server {
         }
     }
 
-    async fn answer(
+    async fn handle(
         self: Arc<Self>,
         request: Request<Incoming>,
         activity: Arc<Activity>,
-        busy: Busy,
+        guard: RequestGuard,
     ) -> Result<Response<Body>, Infallible> {
-        let unread = Unread::default();
+        let unread = UnreadBody::default();
         let waits = request.headers().contains_key(EXPECT);
-        let request = request.map(|body| Heard::new(body, Arc::clone(&activity), waits, unread.clone()));
+        let request =
+            request.map(|body| IncomingBody::new(body, Arc::clone(&activity), waits, unread.clone()));
         let closes = request.version() <= Version::HTTP_11;
         let mut response = self.router.clone().oneshot(request).await?;
         unread.discard(activity).await;
-        if closes && self.leaving.is_announced() {
+        if closes && self.shutdown.is_announced() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if response.body().size_hint().exact().is_some() {
-            busy.end(self.clock.instant());
+            guard.end(self.clock.instant());
             return Ok(response);
         }
         // A streamed answer keeps the connection busy until its end.
         Ok(response
-            .map(|body| Body::new(Streamed { body, busy: Some(busy), clock: Arc::clone(&self.clock) })))
+            .map(|body| Body::new(StreamingBody { body, busy: Some(guard), clock: Arc::clone(&self.clock) })))
     }
 
-    fn builder(&self) -> Builder<Tracked> {
-        let mut builder = Builder::new(Tracked(self.tasks.clone()));
+    fn builder(&self) -> Builder<TrackedExecutor> {
+        let mut builder = Builder::new(TrackedExecutor(self.tasks.clone()));
         builder
             .http1()
             .timer(TokioTimer::new())
@@ -301,7 +312,7 @@ impl Server {
     }
 }
 
-fn is_fault_of_ours(error: &std::io::Error) -> bool {
+fn is_server_error(error: &std::io::Error) -> bool {
     use std::io::ErrorKind as Kind;
     !matches!(error.kind(), Kind::ConnectionAborted | Kind::ConnectionReset | Kind::ConnectionRefused)
 }

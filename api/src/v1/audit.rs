@@ -16,8 +16,8 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 use uuid::Uuid;
 
-use super::control::{HUB_CONSISTENCY, word};
-use super::message::read_fault;
+use super::control::{HUB_CONSISTENCY, consistency_name};
+use super::message::read_problem;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::problem::Problem;
@@ -107,10 +107,12 @@ async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -
     let limit = params.number("limit", 1, MAX_LIMIT).unwrap_or(DEFAULT_LIMIT);
     params.finish()?;
     let page = hub.audit.page(&filter, cursor, limit);
-    let page = hub.store_call(hub.deadline(), page).await.map_err(read_fault)?;
+    let page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
     let items = page.items.into_iter().map(AuditView::from).collect();
     let view = AuditPage { items, next_cursor: page.next.map(|id| id.to_string()) };
     let mut response = Json(view).into_response();
-    response.headers_mut().insert(HUB_CONSISTENCY, HeaderValue::from_static(word(Consistency::Stale)));
+    response
+        .headers_mut()
+        .insert(HUB_CONSISTENCY, HeaderValue::from_static(consistency_name(Consistency::Stale)));
     Ok(response)
 }

@@ -21,7 +21,7 @@ use hub_core::port::Consistency;
 use hub_core::registry::Service;
 
 use super::PREFIX;
-use crate::extract::{Caller, Params, no_condition, refuse_body, request_id};
+use crate::extract::{Caller, Params, reject_body, reject_preconditions, request_id};
 use crate::hub::Hub;
 use crate::problem::Problem;
 
@@ -33,49 +33,54 @@ pub(crate) const HUB_CONSISTENCY: HeaderName = HeaderName::from_static("hub-cons
 pub(crate) const HUB_KNOWN_LEADER: HeaderName = HeaderName::from_static("hub-known-leader");
 
 /// Maximum length of an operator's name, and of a reason, in an audit record, in bytes.
-const MAX_REMARK: usize = 200;
+const MAX_AUDIT_TEXT_BYTES: usize = 200;
 /// How long an answer waits for the audit log.
-const WRITE_DOWN: Duration = Duration::from_secs(2);
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The control state for a read, and how fresh it is.
-pub(crate) struct Seen {
+pub(crate) struct ControlRead {
     /// The state.
     pub(crate) state: State,
     consistency: Consistency,
 }
 
 /// Reads the control state.
-pub(crate) async fn read(hub: &Hub, consistency: Consistency) -> Result<Seen, Problem> {
+pub(crate) async fn read(hub: &Hub, consistency: Consistency) -> Result<ControlRead, Problem> {
     let fresh = consistency == Consistency::Linearizable;
     let state = hub.read_control(fresh, hub.deadline()).await?;
-    Ok(Seen { state, consistency })
+    Ok(ControlRead { state, consistency })
 }
 
-impl Seen {
+impl ControlRead {
     /// A registered service.
     pub(crate) fn service(&self, name: &ServiceName) -> Result<Arc<Service>, Problem> {
         self.state.services.get(name).cloned().ok_or_else(|| no_service(name))
     }
 
     /// An answer with headers for the state that it was read from.
-    pub(crate) fn answer(&self, hub: &Hub, response: impl IntoResponse) -> Response {
+    pub(crate) fn respond(&self, hub: &Hub, response: impl IntoResponse) -> Response {
         let mut response = response.into_response();
-        mark(hub, response.headers_mut(), self.state.revision, self.consistency);
+        set_revision_headers(hub, response.headers_mut(), self.state.revision, self.consistency);
         response
     }
 }
 
 /// Sets the headers for the state that an answer was read from.
-pub(crate) fn mark(hub: &Hub, headers: &mut HeaderMap, revision: u64, consistency: Consistency) {
+pub(crate) fn set_revision_headers(
+    hub: &Hub,
+    headers: &mut HeaderMap,
+    revision: u64,
+    consistency: Consistency,
+) {
     headers.insert(HUB_REVISION, HeaderValue::from(revision));
-    headers.insert(HUB_CONSISTENCY, HeaderValue::from_static(word(consistency)));
+    headers.insert(HUB_CONSISTENCY, HeaderValue::from_static(consistency_name(consistency)));
     if let Some(leader) = hub.control.leadership().leader {
         headers.insert(HUB_KNOWN_LEADER, HeaderValue::from(leader.0));
     }
 }
 
 /// Sets `ETag` to the revision, epoch or version of what is shown.
-pub(crate) fn tag(headers: &mut HeaderMap, revision: u64) {
+pub(crate) fn set_etag(headers: &mut HeaderMap, revision: u64) {
     if let Ok(revision) = HeaderValue::from_str(&format!("\"{revision}\"")) {
         headers.insert(ETAG, revision);
     }
@@ -87,7 +92,7 @@ pub(crate) fn no_service(name: &ServiceName) -> Problem {
 }
 
 /// The name of a consistency in the API.
-pub(crate) const fn word(consistency: Consistency) -> &'static str {
+pub(crate) const fn consistency_name(consistency: Consistency) -> &'static str {
     match consistency {
         Consistency::Linearizable => "linearizable",
         Consistency::Stale => "stale",
@@ -95,7 +100,7 @@ pub(crate) const fn word(consistency: Consistency) -> &'static str {
 }
 
 /// A requested change.
-pub(crate) struct Change {
+pub(crate) struct ChangeRequest {
     /// The caller.
     pub(crate) caller: Caller,
     /// The request's headers.
@@ -108,51 +113,56 @@ pub(crate) struct Change {
     resource: OnceLock<Arc<str>>,
 }
 
-impl FromRequestParts<Arc<Hub>> for Change {
+impl FromRequestParts<Arc<Hub>> for ChangeRequest {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, hub: &Arc<Hub>) -> Result<Self, Problem> {
-        let caller = Caller::of(parts, hub)?;
+        let caller = Caller::authenticate(parts, hub)?;
         let headers = parts.headers.clone();
         let method = parts.method.clone();
         let uri = parts.uri.clone();
-        let reason = headers.get("hub-reason").map(|reason| text(reason).into());
+        let reason = headers.get("hub-reason").map(|reason| decode_header(reason).into());
         Ok(Self { caller, headers, reason, method, uri, resource: OnceLock::new() })
     }
 }
 
 /// A header that people write: UTF-8, or Latin-1, in which browsers and many libraries send it.
-fn text(value: &HeaderValue) -> Cow<'_, str> {
+fn decode_header(value: &HeaderValue) -> Cow<'_, str> {
     let bytes = value.as_bytes();
     let latin_1 = |_| bytes.iter().map(|byte| char::from(*byte)).collect();
     std::str::from_utf8(bytes).map_or_else(latin_1, Cow::Borrowed)
 }
 
 /// The text without control characters, cut to the length that an audit record can hold; `None` if nothing is left.
-fn remark(text: &str) -> Option<Arc<str>> {
+fn audit_text(text: &str) -> Option<Arc<str>> {
     let text: String = text.chars().filter(|char| !char.is_control()).collect();
     let text = text.trim();
-    let fitting = text.get(..text.floor_char_boundary(MAX_REMARK))?;
+    let fitting = text.get(..text.floor_char_boundary(MAX_AUDIT_TEXT_BYTES))?;
     (!fitting.is_empty()).then(|| fitting.into())
 }
 
 /// A service after a change, whether it is new, and its secret if it may be shown.
-pub(crate) type Shown = (Arc<Service>, bool, Option<Arc<str>>);
+pub(crate) type ChangedService = (Arc<Service>, bool, Option<Arc<str>>);
 
 /// The result of a change.
-pub(crate) struct Changed {
+pub(crate) struct ChangeResult {
     /// Log index of the change.
     pub(crate) index: u64,
     /// The state machine's reply; never a refusal.
     pub(crate) reply: Reply,
 }
 
-impl Change {
+impl ChangeRequest {
     /// Refuses a query, a condition and a body, for changes that need only a path.
-    pub(crate) async fn bare(&self, hub: &Hub, params: Params, body: Body) -> Result<(), Problem> {
+    pub(crate) async fn require_path_only(
+        &self,
+        hub: &Hub,
+        params: Params,
+        body: Body,
+    ) -> Result<(), Problem> {
         params.finish()?;
-        no_condition(&self.headers)?;
-        refuse_body(hub, body).await
+        reject_preconditions(&self.headers)?;
+        reject_body(hub, body).await
     }
 
     /// Proposes the command, and writes the audit record when it took effect.
@@ -161,21 +171,21 @@ impl Change {
         hub: &Hub,
         command: Command,
         deadline: Instant,
-    ) -> Result<Changed, Problem> {
+    ) -> Result<ChangeResult, Problem> {
         let request = request_id(&self.headers, &self.caller, &self.method, self.path(), &*hub.ids)?;
         let changed = submit(hub, request, command, deadline).await??;
-        self.audit();
+        self.log_change();
         Ok(changed)
     }
 
     /// The caller as the audit log names it: 1 to 200 bytes, no control characters.
     pub(crate) fn actor(&self) -> Arc<str> {
-        remark(&self.caller.0.subject).unwrap_or_else(|| "unnamed".into())
+        audit_text(&self.caller.0.subject).unwrap_or_else(|| "unnamed".into())
     }
 
     /// The reason, cut to the length that is stored with a change: as long as [`Self::actor`].
     pub(crate) fn comment(&self) -> Option<Arc<str>> {
-        self.reason.as_deref().and_then(remark)
+        self.reason.as_deref().and_then(audit_text)
     }
 
     /// Runs an operator's action, and records it in the audit log: `ACTION.asked` before it is tried, then `ACTION` if it
@@ -188,21 +198,21 @@ impl Change {
         target: impl Display,
         work: impl Future<Output = Result<T, Problem>>,
     ) -> Result<T, Problem> {
-        let target = self.names(target);
+        let target = self.set_resource(target);
         let note = async |action: String| {
-            write_down(hub, vec![self.record(hub, action.into(), Arc::clone(&target))]).await;
+            write_audit_records(hub, vec![self.audit_record(hub, action.into(), Arc::clone(&target))]).await;
         };
         note(format!("{action}.asked")).await;
         let done = work.await;
         match &done {
             Ok(_) => note(action.to_owned()).await,
-            Err(problem) if problem.says_not_done() => note(format!("{action}.refused")).await,
+            Err(problem) if problem.had_no_effect() => note(format!("{action}.refused")).await,
             Err(_) => {}
         }
         done
     }
 
-    fn record(&self, hub: &Hub, action: Arc<str>, target: Arc<str>) -> audit::Record {
+    fn audit_record(&self, hub: &Hub, action: Arc<str>, target: Arc<str>) -> audit::Record {
         let now = hub.clock.now();
         let actor = self.actor();
         let reason = self.reason.clone();
@@ -216,12 +226,12 @@ impl Change {
     }
 
     /// Names what the call changes: a service, a node, a job. The first name stays.
-    pub(crate) fn names(&self, resource: impl Display) -> Arc<str> {
+    pub(crate) fn set_resource(&self, resource: impl Display) -> Arc<str> {
         Arc::clone(self.resource.get_or_init(|| resource.to_string().into()))
     }
 
     /// Logs who changed what. In JSON lines, `target` is the name of this log.
-    pub(crate) fn audit(&self) {
+    pub(crate) fn log_change(&self) {
         tracing::info!(
             target: "hub_api::audit",
             subject = self.caller.0.subject,
@@ -240,7 +250,7 @@ pub(crate) async fn submit(
     request: RequestId,
     command: Command,
     deadline: Instant,
-) -> Result<Result<Changed, Refusal>, Problem> {
+) -> Result<Result<ChangeResult, Refusal>, Problem> {
     let committed = hub.propose(request, command, deadline).await?;
     match committed.reply {
         Reply::Refused(refusal) => Ok(Err(refusal)),
@@ -248,13 +258,13 @@ pub(crate) async fn submit(
             tracing::error!("the leader skipped a command that this node proposed");
             Err(Problem::internal())
         }
-        reply => Ok(Ok(Changed { index: committed.index, reply })),
+        reply => Ok(Ok(ChangeResult { index: committed.index, reply })),
     }
 }
 
 /// Writes audit records. If the store does not accept them, the action continues, and only the node's log has them.
-pub(crate) async fn write_down(hub: &Hub, records: Vec<audit::Record>) {
-    let deadline = hub.clock.instant() + WRITE_DOWN;
+pub(crate) async fn write_audit_records(hub: &Hub, records: Vec<audit::Record>) {
+    let deadline = hub.clock.instant() + AUDIT_TIMEOUT;
     let written = hub.store_call(deadline, hub.audit.write(records.clone(), deadline)).await;
     if let Err(error) = written {
         tracing::warn!(target: "hub_api::audit", %error, ?records, "not written down");
@@ -262,17 +272,17 @@ pub(crate) async fn write_down(hub: &Hub, records: Vec<audit::Record>) {
 }
 
 /// The problem if the state machine's reply to a change is about something else. `what` is what was to be changed.
-pub(crate) fn unexpected(reply: &Reply, what: &str) -> Problem {
+pub(crate) fn unexpected_reply(reply: &Reply, what: &str) -> Problem {
     tracing::error!(?reply, "unexpected reply to a change of {what}");
     Problem::internal()
 }
 
-impl Changed {
+impl ChangeResult {
     /// The service in the reply, with whether it is new and its secret if it may be shown.
-    pub(crate) fn service(self) -> Result<Shown, Problem> {
+    pub(crate) fn service(self) -> Result<ChangedService, Problem> {
         match self.reply {
             Reply::Service { service, created, secret } => Ok((service, created, secret)),
-            other => Err(unexpected(&other, "a service")),
+            other => Err(unexpected_reply(&other, "a service")),
         }
     }
 }
@@ -322,9 +332,13 @@ mod tests {
     #[test]
     fn the_log_names_what_was_changed() {
         let subject = "ann".to_owned();
-        let caller =
-            Caller(Arc::new(Principal { subject, service: None, unnamed: None, scopes: BTreeSet::new() }));
-        let change = Change {
+        let caller = Caller(Arc::new(Principal {
+            subject,
+            service: None,
+            no_service_reason: None,
+            scopes: BTreeSet::new(),
+        }));
+        let change = ChangeRequest {
             caller,
             headers: HeaderMap::new(),
             reason: None,
@@ -332,9 +346,9 @@ mod tests {
             uri: Uri::from_static("/api/v1/services/register"),
             resource: OnceLock::new(),
         };
-        change.names("inventory");
+        change.set_resource("inventory");
         let log = Log::default();
-        tracing::subscriber::with_default(log.clone(), || change.audit());
+        tracing::subscriber::with_default(log.clone(), || change.log_change());
         let fields = log.0.lock();
         assert!(fields.contains("resource=\"inventory\""), "{fields}");
         assert!(fields.contains("path=\"/services/register\""), "{fields}");
@@ -343,7 +357,7 @@ mod tests {
     #[test]
     fn a_reason_keeps_its_letters_however_they_are_sent() {
         for bytes in ["zurück".as_bytes(), b"zur\xfcck"] {
-            assert_eq!(text(&HeaderValue::from_bytes(bytes).unwrap()), "zurück");
+            assert_eq!(decode_header(&HeaderValue::from_bytes(bytes).unwrap()), "zurück");
         }
     }
 }

@@ -19,12 +19,14 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::control::Change;
+use super::control::ChangeRequest;
 use super::message::{MessagePage, MessageView};
-use super::message::{READERS, changeable, conflict, find, id_view, list_query, page_answer, read_fault};
+use super::message::{
+    READERS, authorize_change, conflict, find, list_query, message_response, page_response, read_problem,
+};
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
-use crate::parameters::{Freshness, HubReason};
+use crate::parameters::{ConsistencyParam, ReasonHeader};
 use crate::problem::Problem;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
@@ -71,12 +73,12 @@ pub struct DeadLetterView {
     responses((status = 200, description = "A page.", body = MessagePage)),
 )]
 async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -> Result<Response, Problem> {
-    let (dead_reason, error) = groups::cause(&mut params);
+    let (dead_reason, error) = groups::cause_filter(&mut params);
     let query = list_query(params, &caller, "service", Some(Status::DeadLetter))?;
     let filter = Filter { dead_reason, error, ..query.filter };
     let page = hub.store.list(&filter, query.after, query.limit);
-    let page = hub.store_call(hub.deadline(), page).await.map_err(read_fault)?;
-    page_answer(&caller, &page)
+    let page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
+    page_response(&caller, &page)
 }
 
 /// Show a dead letter
@@ -87,7 +89,7 @@ async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -
     tag = "dead letters",
     params(
         ("id" = String, Path, description = "The message's id.", format = "uuid"),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The message with its attempts.", body = MessageView)),
 )]
@@ -104,7 +106,7 @@ async fn get(
     if record.status != Status::DeadLetter {
         return Err(no_dead_letter());
     }
-    id_view(&caller, &record, consistency)
+    message_response(&caller, &record, consistency)
 }
 
 fn no_dead_letter() -> Problem {
@@ -121,18 +123,18 @@ fn no_dead_letter() -> Problem {
     tag = "dead letters",
     params(
         ("id" = String, Path, description = "The message's id.", format = "uuid"),
-        HubReason,
+        ReasonHeader,
     ),
     responses((status = 200, description = "The message waits for delivery.", body = DeadLetterView)),
 )]
 async fn replay(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Json<DeadLetterView>, Problem> {
-    let id = changeable(&hub, &change, &id, params, body).await?;
+    let id = authorize_change(&hub, &change, &id, params, body).await?;
     let work = async {
         let deadline = hub.deadline();
         let replayed = hub.store_call(deadline, hub.store.replay(id, deadline)).await?;
@@ -146,7 +148,7 @@ async fn replay(
             }
             _ => "`message-hub messages resend` sends a copy once it has ended".to_owned(),
         };
-        answer(&change, id, replayed, &format!("replayed: {instead}"))
+        outcome_response(&change, id, replayed, &format!("replayed: {instead}"))
     };
     change.audited(&hub, "dead_letter.replay", id, work).await
 }
@@ -159,34 +161,39 @@ async fn replay(
     tag = "dead letters",
     params(
         ("id" = String, Path, description = "The message's id.", format = "uuid"),
-        HubReason,
+        ReasonHeader,
     ),
     responses((status = 200, description = "Discarded.", body = DeadLetterView)),
 )]
 async fn discard(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Json<DeadLetterView>, Problem> {
-    let id = changeable(&hub, &change, &id, params, body).await?;
+    let id = authorize_change(&hub, &change, &id, params, body).await?;
     let work = async {
         let deadline = hub.deadline();
-        answer(&change, id, hub.store_call(deadline, hub.store.discard(id, deadline)).await?, "discarded")
+        outcome_response(
+            &change,
+            id,
+            hub.store_call(deadline, hub.store.discard(id, deadline)).await?,
+            "discarded",
+        )
     };
     change.audited(&hub, "dead_letter.discard", id, work).await
 }
 
-fn answer(
-    change: &Change,
+fn outcome_response(
+    change: &ChangeRequest,
     id: MessageId,
     outcome: DeadLetterOutcome,
     what: &str,
 ) -> Result<Json<DeadLetterView>, Problem> {
     match outcome {
         DeadLetterOutcome::Done(status) => {
-            change.audit();
+            change.log_change();
             Ok(Json(DeadLetterView { id, status }))
         }
         DeadLetterOutcome::Conflict(status) => Err(conflict(id, status, what)),

@@ -12,21 +12,21 @@ const DEFAULT_LIMIT: u32 = 100;
 const MAX_LIMIT: u32 = 1_000;
 
 /// Where a page starts, and how long it is.
-pub(crate) struct Page {
+pub(crate) struct ServicePager {
     after: Option<ServiceName>,
     limit: usize,
 }
 
-impl Page {
+impl ServicePager {
     /// Reads the `cursor` and `limit` parameters.
-    pub(crate) fn take(params: &mut Params) -> Self {
+    pub(crate) fn from_params(params: &mut Params) -> Self {
         let after = params.parsed("cursor", "the `next_cursor` of the previous page");
         let limit = params.number("limit", 1, MAX_LIMIT).unwrap_or(DEFAULT_LIMIT) as usize;
         Self { after, limit }
     }
 
     /// The items of the page, and where the next one starts. `show` gives `None` for a service that is left out.
-    pub(crate) fn of<T>(
+    pub(crate) fn page<T>(
         &self,
         state: &State,
         show: impl Fn(&Service) -> Option<T>,

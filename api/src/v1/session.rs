@@ -16,7 +16,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use crate::auth::Access;
-use crate::extract::{Caller, MAX_TOKEN, Params, bearer, refuse_body, session_cookie};
+use crate::extract::{Caller, MAX_TOKEN_BYTES, Params, bearer_token, reject_body, session_cookie};
 use crate::hub::Hub;
 use crate::problem::Problem;
 
@@ -84,13 +84,13 @@ async fn sign_in(
     body: Body,
 ) -> Result<Response, Problem> {
     params.finish()?;
-    refuse_body(&hub, body).await?;
-    let token = bearer(&headers);
-    if token.is_some_and(|token| token.len() > MAX_TOKEN) {
-        let detail = format!("browsers keep no cookie for a token of more than {MAX_TOKEN} bytes");
+    reject_body(&hub, body).await?;
+    let token = bearer_token(&headers);
+    if token.is_some_and(|token| token.len() > MAX_TOKEN_BYTES) {
+        let detail = format!("browsers keep no cookie for a token of more than {MAX_TOKEN_BYTES} bytes");
         return Err(Problem::new(code::TOO_LARGE, detail));
     }
-    Ok(answer(token.and_then(|token| session_cookie(&headers, Some(token)))))
+    Ok(cookie_response(token.and_then(|token| session_cookie(&headers, Some(token)))))
 }
 
 /// Sign out
@@ -112,11 +112,11 @@ async fn sign_out(
     body: Body,
 ) -> Result<Response, Problem> {
     params.finish()?;
-    refuse_body(&hub, body).await?;
-    Ok(answer(session_cookie(&headers, None)))
+    reject_body(&hub, body).await?;
+    Ok(cookie_response(session_cookie(&headers, None)))
 }
 
-fn answer(cookie: Option<HeaderValue>) -> Response {
+fn cookie_response(cookie: Option<HeaderValue>) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response.headers_mut().extend(cookie.map(|cookie| (SET_COOKIE, cookie)));

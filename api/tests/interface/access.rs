@@ -14,7 +14,7 @@ use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 
 use crate::fakes::NOW_MS;
-use crate::rig::{Call, Rig, SECRET, admin, token};
+use crate::harness::{Call, Harness, SECRET, admin, token};
 
 const MESSAGES: &str = "/api/v1/messages";
 const NOW_S: i64 = NOW_MS / 1_000;
@@ -46,7 +46,7 @@ fn claim(name: &str, value: Value) -> Value {
 
 #[tokio::test]
 async fn tokens_that_are_good() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     for claims in [
         claims(),
         claim("scope", json!(["messages:read"])),
@@ -54,15 +54,15 @@ async fn tokens_that_are_good() {
         claim("exp", json!(NOW_S - 3)),
         claim("exp", json!(NOW_S as f64 + 0.5)),
     ] {
-        rig.call(Call::get(MESSAGES).token(&hs256(&claims))).await.expect(200);
+        harness.call(Call::get(MESSAGES).token(&hs256(&claims))).await.expect(200);
     }
     let lower = Call::get(MESSAGES).header("authorization", &format!("bearer {}", admin()));
-    rig.call(lower).await.expect(200);
+    harness.call(lower).await.expect(200);
 }
 
 #[tokio::test]
 async fn tokens_that_are_not() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let none = json!({"alg": "none"});
     let good = hs256(&claims());
     let tampered = format!("{}x", &good[..good.len() - 1]);
@@ -87,54 +87,61 @@ async fn tokens_that_are_not() {
         hs256(&json!({"sub": "shop", "scope": "messages:read"})),
         hs256(&claim("exp", json!("soon"))),
     ] {
-        let answer = rig.call(Call::get(MESSAGES).token(&bad)).await.expect(401).refused(code::BAD_TOKEN);
-        let challenge = answer.header("www-authenticate").unwrap();
+        let response =
+            harness.call(Call::get(MESSAGES).token(&bad)).await.expect(401).rejected(code::BAD_TOKEN);
+        let challenge = response.header("www-authenticate").unwrap();
         assert!(
             challenge.starts_with(r#"Bearer realm="message-hub", error="invalid_token", error_description="#)
         );
     }
     for late in [claim("exp", json!(NOW_S - 6)), claim("nbf", json!(NOW_S + 6))] {
-        rig.call(Call::get(MESSAGES).token(&hs256(&late))).await.expect(401).refused(code::EXPIRED_TOKEN);
+        harness
+            .call(Call::get(MESSAGES).token(&hs256(&late)))
+            .await
+            .expect(401)
+            .rejected(code::EXPIRED_TOKEN);
     }
-    let bare = rig.call(Call::get(MESSAGES)).await.expect(401).refused(code::NO_TOKEN);
+    let bare = harness.call(Call::get(MESSAGES)).await.expect(401).rejected(code::NO_TOKEN);
     assert_eq!(bare.header("www-authenticate"), Some(r#"Bearer realm="message-hub""#));
     let basic = Call::get(MESSAGES).header("authorization", "Basic dTpw");
-    rig.call(basic).await.expect(401).refused(code::NO_TOKEN);
+    harness.call(basic).await.expect(401).rejected(code::NO_TOKEN);
 }
 
 #[tokio::test]
 async fn a_cached_token_still_expires() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let token = hs256(&claims());
-    rig.call(Call::get(MESSAGES).token(&token)).await.expect(200);
-    rig.fakes.clock.0.store(NOW_MS + 120_000, Ordering::SeqCst);
-    rig.call(Call::get(MESSAGES).token(&token)).await.expect(401).refused(code::EXPIRED_TOKEN);
+    harness.call(Call::get(MESSAGES).token(&token)).await.expect(200);
+    harness.fakes.clock.0.store(NOW_MS + 120_000, Ordering::SeqCst);
+    harness.call(Call::get(MESSAGES).token(&token)).await.expect(401).rejected(code::EXPIRED_TOKEN);
 }
 
 #[tokio::test]
 async fn new_keys_end_old_tokens() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let token = hs256(&claims());
-    rig.call(Call::get(MESSAGES).token(&token)).await.expect(200);
-    rig.verifier.set_keys(KeySet::default().with_secret(b"a new key of thirty-two bytes or more").unwrap());
-    rig.call(Call::get(MESSAGES).token(&token)).await.expect(401).refused(code::BAD_TOKEN);
+    harness.call(Call::get(MESSAGES).token(&token)).await.expect(200);
+    harness
+        .verifier
+        .set_keys(KeySet::default().with_secret(b"a new key of thirty-two bytes or more").unwrap());
+    harness.call(Call::get(MESSAGES).token(&token)).await.expect(401).rejected(code::BAD_TOKEN);
 }
 
 #[tokio::test]
 async fn while_a_key_is_changed_both_are_good() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let token = hs256(&claims());
     let new = b"a new key of thirty-two bytes or more";
     for keys in [[SECRET, new.as_slice()], [new.as_slice(), SECRET]] {
         let both = keys.into_iter().try_fold(KeySet::default(), KeySet::with_secret).unwrap();
-        rig.verifier.set_keys(both);
-        rig.call(Call::get(MESSAGES).token(&token)).await.expect(200);
+        harness.verifier.set_keys(both);
+        harness.call(Call::get(MESSAGES).token(&token)).await.expect(200);
     }
 }
 
 #[tokio::test]
 async fn scopes() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let name = "/api/v1/services/shop";
     let calls: [(Call, &[Scope]); 23] = [
         (Call::post(MESSAGES).text("{}"), &[Scope::MessagesSend, Scope::MessagesAdmin]),
@@ -177,16 +184,16 @@ async fn scopes() {
             if kind {
                 call = call.text("{}");
             }
-            let answer = rig.call(call).await;
-            let refused = answer.status == 403;
-            assert_eq!(refused, !allowed.contains(&scope), "{method} {path} {scope:?}: {}", answer.status);
+            let response = harness.call(call).await;
+            let refused = response.status == 403;
+            assert_eq!(refused, !allowed.contains(&scope), "{method} {path} {scope:?}: {}", response.status);
             if refused {
-                let answer = answer.refused(code::SCOPE);
+                let response = response.rejected(code::SCOPE);
                 let wanted = format!(
                     r#"Bearer realm="message-hub", error="insufficient_scope", scope="{}""#,
                     allowed[0].as_str()
                 );
-                assert_eq!(answer.header("www-authenticate"), Some(wanted.as_str()));
+                assert_eq!(response.header("www-authenticate"), Some(wanted.as_str()));
             }
         }
     }
@@ -194,46 +201,46 @@ async fn scopes() {
 
 #[tokio::test]
 async fn a_caller_sees_its_own_rights() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let call = Call::get("/api/v1/session").token(&token("shop", &[Scope::MessagesRead]));
     let expected =
         json!({"subject": "shop", "service": "shop", "scopes": ["messages:read"], "needs_token": true});
-    assert_eq!(rig.call(call).await.expect(200).json(), expected);
-    rig.call(Call::get("/api/v1/session")).await.expect(401).refused(code::NO_TOKEN);
-    let open = Rig::open().call(Call::get("/api/v1/session")).await.expect(200).json();
+    assert_eq!(harness.call(call).await.expect(200).json(), expected);
+    harness.call(Call::get("/api/v1/session")).await.expect(401).rejected(code::NO_TOKEN);
+    let open = Harness::open().call(Call::get("/api/v1/session")).await.expect(200).json();
     assert_eq!(open["needs_token"], false);
 }
 
 #[tokio::test]
 async fn only_as_oneself() {
-    let rig = Rig::new();
-    rig.register("stock").await;
+    let harness = Harness::new();
+    harness.register("stock").await;
     let clerk = token("clerk", &[Scope::MessagesSend, Scope::ServicesRegister]);
     let body =
         json!({"sender_service": "shop", "target_service": "stock", "message_type": "t", "content": 1});
-    let answer = rig.call(Call::post(MESSAGES).token(&clerk).json(&body)).await;
-    answer.expect(403).refused(code::FOREIGN_SERVICE);
+    let response = harness.call(Call::post(MESSAGES).token(&clerk).json(&body)).await;
+    response.expect(403).rejected(code::FOREIGN_SERVICE);
     let body = json!({"name": "shop", "url": "http://shop.test"});
     let call = Call::post("/api/v1/services/register").token(&clerk).json(&body);
-    rig.call(call).await.expect(403).refused(code::FOREIGN_SERVICE);
+    harness.call(call).await.expect(403).rejected(code::FOREIGN_SERVICE);
     let call = Call::delete("/api/v1/services/stock").token(&clerk);
-    rig.call(call).await.expect(403).refused(code::FOREIGN_SERVICE);
+    harness.call(call).await.expect(403).rejected(code::FOREIGN_SERVICE);
     let body = json!({"name": "clerk", "url": "http://clerk.test"});
-    rig.call(Call::post("/api/v1/services/register").token(&clerk).json(&body)).await.expect(201);
+    harness.call(Call::post("/api/v1/services/register").token(&clerk).json(&body)).await.expect(201);
 }
 
 #[tokio::test]
 async fn without_tokens_everyone_may_do_everything() {
-    let rig = Rig::open();
+    let harness = Harness::open();
     let body = json!({"name": "stock", "url": "http://stock.test"});
-    rig.call(Call::post("/api/v1/services/register").json(&body)).await.expect(201);
+    harness.call(Call::post("/api/v1/services/register").json(&body)).await.expect(201);
     let body =
         json!({"sender_service": "shop", "target_service": "stock", "message_type": "t", "content": 1});
-    rig.call(Call::post(MESSAGES).json(&body)).await.expect(202);
-    assert_eq!(rig.fakes.store.taken.lock()[0].sender.as_str(), "shop");
+    harness.call(Call::post(MESSAGES).json(&body)).await.expect(202);
+    assert_eq!(harness.fakes.store.taken.lock()[0].sender.as_str(), "shop");
     let body = json!({"target_service": "stock", "message_type": "t", "content": 1});
-    let answer = rig.call(Call::post(MESSAGES).json(&body)).await.expect(422);
-    assert_eq!(answer.pointers(), ["/sender_service"]);
+    let response = harness.call(Call::post(MESSAGES).json(&body)).await.expect(422);
+    assert_eq!(response.pointers(), ["/sender_service"]);
 }
 
 /// A token that an identity provider signs with `sign`.
@@ -258,7 +265,7 @@ fn keys_of_an_identity_provider() {
     let now = Timestamp::from_millis(NOW_MS);
     let by_ed = |text: &[u8]| ed.sign(text).as_ref().to_vec();
     let by_ec = |text: &[u8]| ec.sign(&SystemRandom::new(), text).unwrap().as_ref().to_vec();
-    assert!(verifier.verify(&signed("EdDSA", "ed", by_ed), now).unwrap().has(Scope::MessagesRead));
+    assert!(verifier.verify(&signed("EdDSA", "ed", by_ed), now).unwrap().has_scope(Scope::MessagesRead));
     assert!(verifier.verify(&signed("ES256", "ec", by_ec), now).is_ok());
     assert_eq!(verifier.verify(&signed("EdDSA", "other", by_ed), now), Err(TokenError::NoKey));
     assert_eq!(verifier.verify(&signed("ES256", "ed", by_ec), now), Err(TokenError::NoKey));

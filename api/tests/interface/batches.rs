@@ -5,7 +5,7 @@ use hub_core::error::code;
 use hub_core::port::{AcceptMode, StoreError};
 use serde_json::{Value, json};
 
-use crate::rig::{Call, Rig, token};
+use crate::harness::{Call, Harness, token};
 
 const BATCH: &str = "/api/v1/messages/batch";
 
@@ -13,11 +13,11 @@ fn item(target: &str) -> Value {
     json!({"sender_service": "shop", "target_service": target, "message_type": "t", "content": 1})
 }
 
-async fn rig() -> Rig {
-    let rig = Rig::new();
-    rig.register("stock").await;
-    rig.register("full").await;
-    rig
+async fn harness() -> Harness {
+    let harness = Harness::new();
+    harness.register("stock").await;
+    harness.register("full").await;
+    harness
 }
 
 fn codes(results: &Value) -> Vec<String> {
@@ -27,11 +27,11 @@ fn codes(results: &Value) -> Vec<String> {
 
 #[tokio::test]
 async fn one_bad_message_does_not_spoil_the_rest() {
-    let rig = rig().await;
+    let rig = harness().await;
     let messages =
         [item("stock"), item("nobody"), json!(7), item("full"), json!({"content": 1}), item("stock")];
-    let answer = rig.call(Call::post(BATCH).admin().json(&json!({"messages": messages}))).await.expect(200);
-    let results = answer.json();
+    let response = rig.call(Call::post(BATCH).admin().json(&json!({"messages": messages}))).await.expect(200);
+    let results = response.json();
     assert_eq!(codes(&results), ["ok", "HUB-1202", "HUB-1003", "HUB-1206", "HUB-1003", "ok"]);
     assert_eq!(results["results"][4]["errors"].as_array().unwrap().len(), 2);
     assert_eq!(results["results"][5]["status"], "pending");
@@ -40,28 +40,28 @@ async fn one_bad_message_does_not_spoil_the_rest() {
 
 #[tokio::test]
 async fn lines() {
-    let rig = rig().await;
+    let rig = harness().await;
     let body = format!("{}\n\n{{broken\n{}\r\n", item("stock"), item("stock"));
     let call = Call::post(BATCH).admin().header("content-type", "application/x-ndjson").body(body);
-    let answer = rig.call(call).await.expect(200);
-    assert_eq!(codes(&answer.json()), ["ok", "HUB-1001", "ok"]);
+    let response = rig.call(call).await.expect(200);
+    assert_eq!(codes(&response.json()), ["ok", "HUB-1001", "ok"]);
     let call = Call::post(BATCH).admin().header("content-type", "application/x-ndjson").body("x\n");
-    let answer = rig.call(call).await.expect(200);
-    assert_eq!(codes(&answer.json()), ["HUB-1001"]);
+    let response = rig.call(call).await.expect(200);
+    assert_eq!(codes(&response.json()), ["HUB-1001"]);
 }
 
 #[tokio::test]
 async fn all_or_none() {
-    let rig = rig().await;
+    let rig = harness().await;
     let path = format!("{BATCH}?atomic=true");
     let good = json!({"messages": [item("stock"), item("stock")]});
     rig.call(Call::post(&path).admin().json(&good)).await.expect(200);
     assert_eq!(rig.fakes.store.taken.lock().len(), 2);
     for (bad, codes_of_both) in [("nobody", ["HUB-1209", "HUB-1202"]), ("full", ["HUB-1209", "HUB-1209"])] {
         let body = json!({"messages": [item("stock"), item(bad)]});
-        let answer =
-            rig.call(Call::post(&path).admin().json(&body)).await.expect(422).refused(code::BATCH_REFUSED);
-        assert_eq!(codes(&answer.json()), codes_of_both);
+        let response =
+            rig.call(Call::post(&path).admin().json(&body)).await.expect(422).rejected(code::BATCH_REFUSED);
+        assert_eq!(codes(&response.json()), codes_of_both);
     }
     assert_eq!(rig.fakes.store.taken.lock().len(), 2);
     rig.call(Call::post(&path).admin().json(&json!({"messages": []}))).await.expect(200);
@@ -69,7 +69,7 @@ async fn all_or_none() {
 
 #[tokio::test]
 async fn keys_of_items() {
-    let rig = rig().await;
+    let rig = harness().await;
     let mut own = item("stock");
     own["idempotency_key"] = json!("mine");
     let body = json!({"messages": [item("stock"), own]});
@@ -88,37 +88,49 @@ async fn keys_of_items() {
 
 #[tokio::test]
 async fn bodies_that_are_no_batch() {
-    let rig = Rig::with(|options| {
+    let harness = Harness::with(|options| {
         options.max_batch_messages = 2;
         options.max_batch_bytes = 2_000;
         options.max_atomic_bytes = 100;
     });
     for body in ["{}", "7", r#"{"messages":1}"#, r#"{"messages":[],"x":1}"#, r#"{"messages":[1,2,3]}"#] {
-        rig.call(Call::post(BATCH).admin().text(body)).await.expect(422).refused(code::INVALID_FIELDS);
+        harness.call(Call::post(BATCH).admin().text(body)).await.expect(422).rejected(code::INVALID_FIELDS);
     }
-    rig.call(Call::post(BATCH).admin().text("{\"messages\":[1,}")).await.expect(400).refused(code::NOT_JSON);
-    rig.call(Call::post(BATCH).admin().text("x".repeat(2_001))).await.expect(413).refused(code::TOO_LARGE);
+    harness
+        .call(Call::post(BATCH).admin().text("{\"messages\":[1,}"))
+        .await
+        .expect(400)
+        .rejected(code::NOT_JSON);
+    harness
+        .call(Call::post(BATCH).admin().text("x".repeat(2_001)))
+        .await
+        .expect(413)
+        .rejected(code::TOO_LARGE);
     let atomic = format!("{BATCH}?atomic");
-    rig.call(Call::post(&atomic).admin().text("x".repeat(101))).await.expect(413).refused(code::TOO_LARGE);
+    harness
+        .call(Call::post(&atomic).admin().text("x".repeat(101)))
+        .await
+        .expect(413)
+        .rejected(code::TOO_LARGE);
     let call = Call::post(BATCH).admin().header("content-type", "text/csv").body("a,b");
-    rig.call(call).await.expect(415).refused(code::MEDIA_TYPE);
-    rig.call(Call::post(&format!("{BATCH}?atomic=maybe")).admin().text("{}")).await.expect(400);
+    harness.call(call).await.expect(415).rejected(code::MEDIA_TYPE);
+    harness.call(Call::post(&format!("{BATCH}?atomic=maybe")).admin().text("{}")).await.expect(400);
 }
 
 #[tokio::test]
 async fn an_unknown_outcome_names_the_messages() {
-    let rig = rig().await;
+    let rig = harness().await;
     *rig.fakes.store.fault.lock() = Some(|| StoreError::Unknown("cut".into()));
     let body = json!({"messages": [item("nobody"), item("stock")]});
-    let answer =
-        rig.call(Call::post(BATCH).admin().json(&body)).await.expect(504).refused(code::UNKNOWN_OUTCOME);
-    let ids = answer.json()["message_ids"].clone();
+    let response =
+        rig.call(Call::post(BATCH).admin().json(&body)).await.expect(504).rejected(code::UNKNOWN_OUTCOME);
+    let ids = response.json()["message_ids"].clone();
     assert!(ids[0].is_null() && ids[1].is_string(), "{ids}");
 }
 
 #[tokio::test]
 async fn foreign_senders_are_refused_one_by_one() {
-    let rig = rig().await;
+    let rig = harness().await;
     let mut own = item("stock");
     own.as_object_mut().unwrap().remove("sender_service");
     let body = json!({"messages": [item("stock"), own]});

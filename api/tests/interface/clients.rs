@@ -7,16 +7,16 @@ use std::time::Duration;
 use axum::http::Method;
 use hub_api::{DeliveredMessage, ParticipantCall};
 use hub_core::id::ServiceName;
-use hub_core::message::Hold;
-use hub_core::port::{Clock, Held};
+use hub_core::message::HoldKind;
+use hub_core::port::{Clock, HeldMessage};
 use hub_core::registry::{Instance, Service};
 use hub_core::transaction::{self, Transaction};
 use hub_outbound::delivery::Delivery;
-use hub_outbound::participant::{Callback, check_back};
+use hub_outbound::participant::{Callback, check_back_request};
 use serde_json::{Value, json};
 
+use crate::harness::{Call, Harness};
 use crate::participants::finish_upgrade;
-use crate::rig::{Call, Rig};
 
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-vendor=value";
 
@@ -25,7 +25,7 @@ fn document() -> Value {
 }
 
 /// The schema behind a reference.
-fn named<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
+fn resolve_ref<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
     let pointer = schema["$ref"].as_str().and_then(|text| text.strip_prefix('#'));
     pointer.map_or(schema, |pointer| document.pointer(pointer).unwrap())
 }
@@ -41,15 +41,15 @@ fn operations(document: &Value) -> impl Iterator<Item = (Method, &str, &str, &Va
 }
 
 /// A cluster where the service of the examples exists.
-async fn rig() -> Rig {
-    let rig = Rig::new();
-    rig.register("demo").await;
-    finish_upgrade(&rig);
-    rig
+async fn harness() -> Harness {
+    let harness = Harness::new();
+    harness.register("demo").await;
+    finish_upgrade(&harness);
+    harness
 }
 
 /// Fills a path with names and ids that exist.
-async fn filled(rig: &Rig, path: &str) -> String {
+async fn fill_path(harness: &Harness, path: &str) -> String {
     let mut path = path.replace("{name}", "demo").replace("{service}", "demo").replace("{branch}", "demo");
     if path.contains("/instances/{id}") {
         path = path.replace("{id}", "demo.test-9000");
@@ -58,12 +58,13 @@ async fn filled(rig: &Rig, path: &str) -> String {
         let folder = path.split("/{id}").next().unwrap();
         let action = if folder.contains("dead-letters") { "replay" } else { "cancel" };
         let body = json!({"action": action, "filter": {"service": "demo"}});
-        let begun = rig.call(Call::post(folder).admin().json(&body)).await.expect(202).json();
+        let begun = harness.call(Call::post(folder).admin().json(&body)).await.expect(202).json();
         path = path.replace("{id}", &begun["id"].to_string());
     }
     if path.contains("/transactions/{id}") {
         let body = json!({"participants": [{"service": "demo"}]});
-        let begun = rig.call(Call::post("/api/v1/transactions").admin().json(&body)).await.expect(201).json();
+        let begun =
+            harness.call(Call::post("/api/v1/transactions").admin().json(&body)).await.expect(201).json();
         path = path.replace("{id}", begun["id"].as_str().unwrap());
     }
     path
@@ -75,21 +76,21 @@ async fn every_example_of_a_request_is_accepted() {
     let mut tried = 0;
     for (method, path, id, operation) in operations(&document) {
         for (kind, content) in operation["requestBody"]["content"].as_object().into_iter().flatten() {
-            let schema = named(&document, &content["schema"]);
+            let schema = resolve_ref(&document, &content["schema"]);
             let example = content.get("example").or_else(|| schema.get("example"));
             let example = example.unwrap_or_else(|| panic!("{id} has no example"));
             let mut whole = schema.clone();
             whole["components"] = document["components"].clone();
             assert!(jsonschema::is_valid(&whole, example), "{id}: {example}");
-            let rig = rig().await;
-            let path = filled(&rig, path).await;
+            let rig = harness().await;
+            let path = fill_path(&rig, path).await;
             let text = example.as_str().map_or_else(|| example.to_string(), ToOwned::to_owned);
-            let answer = rig
+            let response = rig
                 .call(Call::new(method.clone(), &path).admin().header("content-type", kind).body(text))
                 .await;
             // Only resolving a branch needs more than an example can provide: a branch that is stuck.
-            let fits = answer.status.is_success() || (id == "resolveBranch" && answer.status == 409);
-            assert!(fits, "{id}: {} {}", answer.status, answer.text());
+            let fits = response.status.is_success() || (id == "resolveBranch" && response.status == 409);
+            assert!(fits, "{id}: {} {}", response.status, response.text());
             tried += 1;
         }
     }
@@ -104,10 +105,10 @@ async fn a_body_that_can_be_left_out_is_never_null() {
         if body["required"] != false {
             continue;
         }
-        let rig = rig().await;
-        let path = filled(&rig, path).await;
-        let answer = rig.call(Call::new(method, &path).admin()).await;
-        assert!(answer.status.is_success(), "{id}: {} {}", answer.status, answer.text());
+        let rig = harness().await;
+        let path = fill_path(&rig, path).await;
+        let response = rig.call(Call::new(method, &path).admin()).await;
+        assert!(response.status.is_success(), "{id}: {} {}", response.status, response.text());
         assert!(body["content"]["application/json"]["schema"]["$ref"].is_string(), "{id}: {body}");
     }
 }
@@ -115,8 +116,9 @@ async fn a_body_that_can_be_left_out_is_never_null() {
 #[tokio::test]
 async fn the_values_of_requests_are_those_that_the_program_takes() {
     let document = document();
-    let values = |schema: &Value| named(&document, schema)["enum"].as_array().cloned().unwrap_or_default();
-    let rig = rig().await;
+    let values =
+        |schema: &Value| resolve_ref(&document, schema)["enum"].as_array().cloned().unwrap_or_default();
+    let rig = harness().await;
     for (method, path, id, operation) in operations(&document) {
         for parameter in operation["parameters"].as_array().into_iter().flatten() {
             let values = values(&parameter["schema"]);
@@ -127,12 +129,12 @@ async fn the_values_of_requests_are_those_that_the_program_takes() {
             let path = if path.ends_with("{id}") && !path.contains("transactions") && !path.contains("jobs") {
                 path.replace("{id}", "01a32c73-f50e-772a-9309-a0ae352b5666")
             } else {
-                filled(&rig, path).await
+                fill_path(&rig, path).await
             };
             for value in values.iter().map(|value| value.as_str().unwrap()) {
                 let call = Call::new(method.clone(), &format!("{path}?{name}={value}")).admin();
-                let answer = rig.call(call).await;
-                assert!(answer.status != 400, "{id}, {name}={value}: {}", answer.text());
+                let response = rig.call(call).await;
+                assert!(response.status != 400, "{id}, {name}={value}: {}", response.text());
             }
             let call = Call::new(method.clone(), &format!("{path}?{name}=other")).admin();
             rig.call(call).await.expect(400);
@@ -171,7 +173,7 @@ fn check(document: &Value, webhook: &str, call: &hub_outbound::Call) {
     assert!(sent.is_subset(&headers(true)), "{webhook}: {sent:?}");
     assert!(sent.is_superset(&headers(false)), "{webhook}: {sent:?}");
     let Some(body) = operation.get("requestBody") else { return assert!(call.body.is_empty(), "{webhook}") };
-    let mut schema = named(document, &body["content"]["application/json"]["schema"]).clone();
+    let mut schema = resolve_ref(document, &body["content"]["application/json"]["schema"]).clone();
     let fields: BTreeSet<String> = schema["properties"].as_object().unwrap().keys().cloned().collect();
     schema["components"] = document["components"].clone();
     let sent: Value = serde_json::from_slice(&call.body).unwrap();
@@ -182,7 +184,7 @@ fn check(document: &Value, webhook: &str, call: &hub_outbound::Call) {
 #[tokio::test]
 async fn services_get_the_calls_that_the_document_describes() {
     let document = document();
-    let rig = rig().await;
+    let rig = harness().await;
     finish_upgrade(&rig);
     let message = json!({
         "sender_service": "demo", "target_service": "demo", "message_type": "greeting", "content": {"text": "hello"},
@@ -193,7 +195,7 @@ async fn services_get_the_calls_that_the_document_describes() {
     let body = json!({"participants": [participant], "metadata": {"order": 7}});
     rig.call(Call::post("/api/v1/transactions").admin().json(&body)).await.expect(201);
 
-    let state = rig.fakes.control.follow().borrow().clone();
+    let state = rig.fakes.control.subscribe().borrow().clone();
     let now = rig.fakes.clock.moment();
     let patience = Duration::ZERO;
     let name: ServiceName = "demo".parse().unwrap();
@@ -227,8 +229,9 @@ async fn services_get_the_calls_that_the_document_describes() {
     }
     check(&document, "status", &callback(None).request(patience).unwrap());
 
-    let hold = Hold::Transaction(transaction.id);
-    let held = Held { id: record.message.id, sender: service.name.clone(), hold, created_at: now.time };
-    let asked = check_back(&held, "/outbox/check", (service, instance), now, patience).unwrap();
+    let hold = HoldKind::Transaction(transaction.id);
+    let held =
+        HeldMessage { id: record.message.id, sender: service.name.clone(), hold, created_at: now.time };
+    let asked = check_back_request(&held, "/outbox/check", (service, instance), now, patience).unwrap();
     check(&document, "held-message", &asked);
 }

@@ -3,23 +3,23 @@
 use hub_core::error::code;
 use serde_json::{Value, json};
 
+use crate::harness::{Call, Harness, TestResponse};
 use crate::participants::finish_upgrade;
-use crate::rig::{Answer, Call, Rig};
 
 const REGISTER: &str = "/api/v1/services/register";
 const STOCK: &str = "/api/v1/services/stock";
 
-async fn register(rig: &Rig, condition: (&'static str, &str), body: &Value) -> Answer {
-    rig.call(Call::post(REGISTER).admin().header(condition.0, condition.1).json(body)).await
+async fn register(harness: &Harness, condition: (&'static str, &str), body: &Value) -> TestResponse {
+    harness.call(Call::post(REGISTER).admin().header(condition.0, condition.1).json(body)).await
 }
 
 #[tokio::test]
 async fn what_was_seen_is_not_sent_again() {
-    let rig = Rig::new();
-    rig.register("stock").await;
+    let harness = Harness::new();
+    harness.register("stock").await;
     for path in [STOCK, "/api/v1/circuit-breakers/stock/events"] {
-        let tag = rig.call(Call::get(path).admin()).await.expect(200).header("etag").unwrap().to_owned();
-        let again = |seen: &str| rig.call(Call::get(path).admin().header("if-none-match", seen));
+        let tag = harness.call(Call::get(path).admin()).await.expect(200).header("etag").unwrap().to_owned();
+        let again = |seen: &str| harness.call(Call::get(path).admin().header("if-none-match", seen));
         let unchanged = again(&format!("\"77\", W/{tag}")).await.expect(304);
         assert_eq!((unchanged.header("etag"), unchanged.header("content-type")), (Some(&*tag), None));
         assert_eq!(unchanged.header("cache-control"), Some("no-store"));
@@ -27,23 +27,23 @@ async fn what_was_seen_is_not_sent_again() {
     }
     // Its backlog and the views of the nodes change all the time.
     let breaker = || Call::get("/api/v1/circuit-breakers/stock").admin();
-    let tag = rig.call(breaker()).await.expect(200).header("etag").unwrap().to_owned();
-    rig.call(breaker().header("if-none-match", &tag)).await.expect(200);
-    let tag = rig.raw(Call::get("/openapi.json")).await.expect(200).header("etag").unwrap().to_owned();
-    rig.raw(Call::get("/openapi.json").header("if-none-match", &tag)).await.expect(304);
+    let tag = harness.call(breaker()).await.expect(200).header("etag").unwrap().to_owned();
+    harness.call(breaker().header("if-none-match", &tag)).await.expect(200);
+    let tag = harness.raw(Call::get("/openapi.json")).await.expect(200).header("etag").unwrap().to_owned();
+    harness.raw(Call::get("/openapi.json").header("if-none-match", &tag)).await.expect(304);
     let nobody = Call::get(STOCK).header("if-none-match", "*");
-    rig.call(nobody).await.expect(401);
+    harness.call(nobody).await.expect(401);
 }
 
 #[tokio::test]
 async fn a_transaction_that_moves_on_is_always_shown() {
-    let rig = Rig::new();
-    let begun = rig.call(Call::post("/api/v1/transactions").admin()).await.expect(201);
+    let harness = Harness::new();
+    let begun = harness.call(Call::post("/api/v1/transactions").admin()).await.expect(201);
     let path = begun.header("location").unwrap();
     let tag = begun.header("etag").unwrap();
-    let look = || rig.call(Call::get(path).admin().header("if-none-match", tag));
+    let look = || harness.call(Call::get(path).admin().header("if-none-match", tag));
     look().await.expect(304);
-    rig.call(Call::post(&format!("{path}/rollback")).admin()).await;
+    harness.call(Call::post(&format!("{path}/rollback")).admin()).await;
     assert_eq!(look().await.expect(200).header("etag"), Some(tag), "no one has joined");
 }
 
@@ -51,40 +51,41 @@ async fn a_transaction_that_moves_on_is_always_shown() {
 async fn only_a_new_service_is_registered() {
     let body = json!({"name": "stock", "url": "http://a.test"});
     for finished in [false, true] {
-        let rig = Rig::new();
+        let harness = Harness::new();
         if finished {
-            finish_upgrade(&rig);
+            finish_upgrade(&harness);
         }
-        let new = || register(&rig, ("if-none-match", "*"), &body);
+        let new = || register(&harness, ("if-none-match", "*"), &body);
         new().await.expect(201);
-        new().await.expect(412).refused(code::REVISION);
-        register(&rig, ("if-none-match", "\"1\""), &body).await.expect(422).refused(code::NOT_BUILT);
-        rig.call(Call::delete(STOCK).admin()).await.expect(204);
+        new().await.expect(412).rejected(code::REVISION);
+        register(&harness, ("if-none-match", "\"1\""), &body).await.expect(422).rejected(code::NOT_BUILT);
+        harness.call(Call::delete(STOCK).admin()).await.expect(204);
         // No service has revision 0, and it does not stand for a new service.
-        let refused = register(&rig, ("if-match", "\"0\""), &body).await.expect(412).refused(code::REVISION);
+        let refused =
+            register(&harness, ("if-match", "\"0\""), &body).await.expect(412).rejected(code::REVISION);
         assert_eq!(refused.json()["detail"], "the service is not registered");
         let both = Call::post(REGISTER).admin().header("if-match", "*").header("if-none-match", "*");
-        let refused = rig.call(both.json(&body)).await;
+        let refused = harness.call(both.json(&body)).await;
         assert!(refused.status.is_client_error());
     }
 }
 
 #[tokio::test]
 async fn one_of_several_revisions_will_do() {
-    let rig = Rig::new();
-    rig.register("stock").await;
+    let harness = Harness::new();
+    harness.register("stock").await;
     let body = json!({"name": "stock", "version": "2"});
-    register(&rig, ("if-match", "\"77\", \"78\""), &body).await.expect(412).refused(code::REVISION);
-    register(&rig, ("if-match", "\"77\", \"1\""), &body).await.expect(200);
+    register(&harness, ("if-match", "\"77\", \"78\""), &body).await.expect(412).rejected(code::REVISION);
+    register(&harness, ("if-match", "\"77\", \"1\""), &body).await.expect(200);
     let reset = Call::post("/api/v1/circuit-breakers/stock/reset").admin().header("if-match", "\"0\", \"9\"");
-    rig.call(reset).await.expect(200);
+    harness.call(reset).await.expect(200);
 }
 
 #[tokio::test]
 async fn every_change_of_a_service_can_be_guarded() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let body = json!({"name": "stock", "instances": [{"id": "a", "url": "http://a.test"}]});
-    rig.call(Call::post(REGISTER).admin().json(&body)).await.expect(201);
+    harness.call(Call::post(REGISTER).admin().json(&body)).await.expect(201);
     let path = |rest: &str| format!("{STOCK}/{rest}");
     let changes: [&dyn Fn() -> Call; 5] = [
         &|| Call::put(&path("pause")),
@@ -94,42 +95,42 @@ async fn every_change_of_a_service_can_be_guarded() {
         &|| Call::delete(&path("instances/a")),
     ];
     for change in changes {
-        let guarded = |tag: &str| rig.call(change().admin().header("if-match", tag));
-        let tag = rig.call(Call::get(STOCK).admin()).await.expect(200).header("etag").unwrap().to_owned();
-        guarded("\"77\"").await.expect(412).refused(code::REVISION);
+        let guarded = |tag: &str| harness.call(change().admin().header("if-match", tag));
+        let tag = harness.call(Call::get(STOCK).admin()).await.expect(200).header("etag").unwrap().to_owned();
+        guarded("\"77\"").await.expect(412).rejected(code::REVISION);
         assert!(guarded(&tag).await.status.is_success());
     }
 }
 
 #[tokio::test]
 async fn a_guarded_change_is_made_once_and_answers_its_repeat() {
-    let rig = Rig::new();
-    finish_upgrade(&rig);
-    rig.register("stock").await;
-    let tag = rig.call(Call::get(STOCK).admin()).await.expect(200).header("etag").unwrap().to_owned();
+    let harness = Harness::new();
+    finish_upgrade(&harness);
+    harness.register("stock").await;
+    let tag = harness.call(Call::get(STOCK).admin()).await.expect(200).header("etag").unwrap().to_owned();
     let rotate = |key: &str| {
         let call = Call::post(&format!("{STOCK}/secret/rotate")).admin();
-        rig.call(call.header("if-match", &tag).header("idempotency-key", key))
+        harness.call(call.header("if-match", &tag).header("idempotency-key", key))
     };
     let made = rotate("first").await.expect(200).json();
     assert_eq!(rotate("first").await.expect(200).json(), made, "its answer was lost");
-    rotate("second").await.expect(412).refused(code::REVISION);
+    rotate("second").await.expect(412).rejected(code::REVISION);
 }
 
 #[tokio::test]
 async fn a_guarded_removal() {
     for finished in [false, true] {
-        let rig = Rig::new();
+        let harness = Harness::new();
         if finished {
-            finish_upgrade(&rig);
+            finish_upgrade(&harness);
         }
-        rig.register("stock").await;
-        let tag = rig.call(Call::get(STOCK).admin()).await.expect(200).header("etag").unwrap().to_owned();
-        let remove = |tag: &str| rig.call(Call::delete(STOCK).admin().header("if-match", tag));
-        remove("\"77\"").await.expect(412).refused(code::REVISION);
+        harness.register("stock").await;
+        let tag = harness.call(Call::get(STOCK).admin()).await.expect(200).header("etag").unwrap().to_owned();
+        let remove = |tag: &str| harness.call(Call::delete(STOCK).admin().header("if-match", tag));
+        remove("\"77\"").await.expect(412).rejected(code::REVISION);
         remove(&tag).await.expect(204);
-        remove(&tag).await.expect(404).refused(code::NO_SERVICE);
-        rig.register("stock").await;
+        remove(&tag).await.expect(404).rejected(code::NO_SERVICE);
+        harness.register("stock").await;
         remove("*").await.expect(204);
     }
 }

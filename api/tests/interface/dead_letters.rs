@@ -6,13 +6,13 @@ use hub_core::id::MessageId;
 use hub_core::message::{Record, Status};
 use serde_json::{Value, json};
 
-use crate::rig::{Call, Rig, admin, token};
+use crate::harness::{Call, Harness, admin, token};
 
-const LETTERS: &str = "/api/v1/dead-letters";
+const DEAD_LETTERS: &str = "/api/v1/dead-letters";
 const GROUPS: &str = "/api/v1/dead-letters/groups";
 
-async fn buried(rig: &Rig, extra: Option<(&str, Value)>) -> String {
-    *rig.fakes.store.fate.lock() = Some(|record| {
+async fn dead_letter(harness: &Harness, extra: Option<(&str, Value)>) -> String {
+    *harness.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::DeadLetter;
         record.dead_reason = Some("exhausted".into());
         record.error_message = Some("target answered 500".into());
@@ -24,70 +24,83 @@ async fn buried(rig: &Rig, extra: Option<(&str, Value)>) -> String {
         body[field] = value;
     }
     let sent =
-        rig.call(Call::post("/api/v1/messages?allow_unregistered").admin().json(&body)).await.expect(202);
+        harness.call(Call::post("/api/v1/messages?allow_unregistered").admin().json(&body)).await.expect(202);
     sent.json()["id"].as_str().unwrap().to_owned()
 }
 
 #[tokio::test]
 async fn shown_replayed_and_discarded() {
-    let rig = Rig::new();
-    let id = buried(&rig, None).await;
-    let list = rig.call(Call::get(&format!("{LETTERS}?service=stock")).admin()).await.expect(200).json();
+    let harness = Harness::new();
+    let id = dead_letter(&harness, None).await;
+    let list =
+        harness.call(Call::get(&format!("{DEAD_LETTERS}?service=stock")).admin()).await.expect(200).json();
     assert_eq!(list["items"][0]["reason"], "exhausted");
     assert_eq!(list["items"][0]["dead_at"], "2026-11-23T08:55:00.123Z");
-    let path = format!("{LETTERS}/{id}");
-    rig.call(Call::get(&path).admin()).await.expect(200);
-    let answer = rig.call(Call::post(&format!("{path}/replay")).admin()).await.expect(200);
-    assert_eq!(answer.json(), json!({"id": id, "status": "pending"}));
-    rig.call(Call::get(&path).admin()).await.expect(404).refused(code::NO_MESSAGE);
-    let answer = rig.call(Call::post(&format!("{path}/replay")).admin()).await.expect(409);
-    assert_eq!(answer.refused(code::MESSAGE_CONFLICT).json()["message_status"], "pending");
-    let id = buried(&rig, None).await;
-    let answer = rig.call(Call::delete(&format!("{LETTERS}/{id}")).admin()).await.expect(200);
-    assert_eq!(answer.json()["status"], "discarded");
+    let path = format!("{DEAD_LETTERS}/{id}");
+    harness.call(Call::get(&path).admin()).await.expect(200);
+    let response = harness.call(Call::post(&format!("{path}/replay")).admin()).await.expect(200);
+    assert_eq!(response.json(), json!({"id": id, "status": "pending"}));
+    harness.call(Call::get(&path).admin()).await.expect(404).rejected(code::NO_MESSAGE);
+    let response = harness.call(Call::post(&format!("{path}/replay")).admin()).await.expect(409);
+    assert_eq!(response.rejected(code::MESSAGE_CONFLICT).json()["message_status"], "pending");
+    let id = dead_letter(&harness, None).await;
+    let response = harness.call(Call::delete(&format!("{DEAD_LETTERS}/{id}")).admin()).await.expect(200);
+    assert_eq!(response.json()["status"], "discarded");
 }
 
 #[tokio::test]
 async fn what_has_ended_is_resent_instead() {
-    let rig = Rig::new();
-    let id = buried(&rig, None).await;
+    let harness = Harness::new();
+    let id = dead_letter(&harness, None).await;
     let message: MessageId = id.parse().unwrap();
     for (status, helps) in [
         (Status::Delivered, format!("use `message-hub messages resend {id}`")),
         (Status::Delivering, "sends a copy once it has ended".to_owned()),
     ] {
-        rig.fakes.store.records.lock().get_mut(&message).unwrap().status = status;
-        let refused = rig.call(Call::post(&format!("{LETTERS}/{id}/replay")).admin()).await.expect(409);
-        let detail = refused.refused(code::MESSAGE_CONFLICT).json()["detail"].to_string();
+        harness.fakes.store.records.lock().get_mut(&message).unwrap().status = status;
+        let refused =
+            harness.call(Call::post(&format!("{DEAD_LETTERS}/{id}/replay")).admin()).await.expect(409);
+        let detail = refused.rejected(code::MESSAGE_CONFLICT).json()["detail"].to_string();
         assert!(detail.contains(&helps), "{detail}");
     }
 }
 
 #[tokio::test]
 async fn refusals() {
-    let rig = Rig::new();
-    let id = buried(&rig, Some(("ttl_seconds", json!(60)))).await;
-    let replay = format!("{LETTERS}/{id}/replay");
-    rig.call(Call::post(&replay).admin()).await.expect(409).refused(code::EXPIRED);
+    let harness = Harness::new();
+    let id = dead_letter(&harness, Some(("ttl_seconds", json!(60)))).await;
+    let replay = format!("{DEAD_LETTERS}/{id}/replay");
+    harness.call(Call::post(&replay).admin()).await.expect(409).rejected(code::EXPIRED);
     let target = token("stock", &[Scope::MessagesSend, Scope::MessagesRead]);
-    rig.call(Call::get(&format!("{LETTERS}/{id}")).token(&target)).await.expect(200);
-    rig.call(Call::post(&replay).token(&target)).await.expect(403).refused(code::FOREIGN_SERVICE);
+    harness.call(Call::get(&format!("{DEAD_LETTERS}/{id}")).token(&target)).await.expect(200);
+    harness.call(Call::post(&replay).token(&target)).await.expect(403).rejected(code::FOREIGN_SERVICE);
     let reader = token("shop", &[Scope::MessagesRead]);
-    rig.call(Call::delete(&format!("{LETTERS}/{id}")).token(&reader)).await.expect(403).refused(code::SCOPE);
+    harness
+        .call(Call::delete(&format!("{DEAD_LETTERS}/{id}")).token(&reader))
+        .await
+        .expect(403)
+        .rejected(code::SCOPE);
     let nobody = "00000000-0000-7000-8000-000000000000";
-    rig.call(Call::delete(&format!("{LETTERS}/{nobody}")).admin()).await.expect(404);
-    rig.call(Call::get(&format!("{LETTERS}?status=pending")).admin())
+    harness.call(Call::delete(&format!("{DEAD_LETTERS}/{nobody}")).admin()).await.expect(404);
+    harness
+        .call(Call::get(&format!("{DEAD_LETTERS}?status=pending")).admin())
         .await
         .expect(400)
-        .refused(code::BAD_REQUEST);
+        .rejected(code::BAD_REQUEST);
 }
 
 /// Sends one message that ends in this way.
-async fn dies(rig: &Rig, token: &str, from: &str, to: &str, fate: fn(&mut Record)) -> String {
-    *rig.fakes.store.fate.lock() = Some(fate);
+async fn send_dead_letter(
+    harness: &Harness,
+    token: &str,
+    from: &str,
+    to: &str,
+    update: fn(&mut Record),
+) -> String {
+    *harness.fakes.store.fate.lock() = Some(update);
     let body = json!({"sender_service": from, "target_service": to, "message_type": "t", "content": 1});
     let sent = Call::post("/api/v1/messages?allow_unregistered").token(token).json(&body);
-    rig.call(sent).await.expect(202).json()["id"].as_str().unwrap().to_owned()
+    harness.call(sent).await.expect(202).json()["id"].as_str().unwrap().to_owned()
 }
 
 fn exhausted(record: &mut Record) {
@@ -109,15 +122,15 @@ fn encoded(text: &str) -> String {
 
 #[tokio::test]
 async fn grouped_by_cause() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let admin = admin();
-    dies(&rig, &admin, "shop", "stock", never_tried).await;
+    send_dead_letter(&harness, &admin, "shop", "stock", never_tried).await;
     for _ in 0..2 {
-        dies(&rig, &admin, "shop", "stock", exhausted).await;
+        send_dead_letter(&harness, &admin, "shop", "stock", exhausted).await;
     }
-    let last = dies(&rig, &admin, "shop", "stock", exhausted).await;
-    dies(&rig, &admin, "post", "bank", exhausted).await;
-    let found = rig.call(Call::get(GROUPS).admin()).await.expect(200).json();
+    let last = send_dead_letter(&harness, &admin, "shop", "stock", exhausted).await;
+    send_dead_letter(&harness, &admin, "post", "bank", exhausted).await;
+    let found = harness.call(Call::get(GROUPS).admin()).await.expect(200).json();
     let items = found["items"].as_array().unwrap();
     assert_eq!((items.len(), &found["complete"]), (3, &json!(true)));
     let died = "2026-11-23T08:55:00.123Z";
@@ -131,26 +144,27 @@ async fn grouped_by_cause() {
         let pairs = group["filter"].as_object().unwrap().iter();
         let pairs = pairs.map(|(name, value)| format!("{name}={}", encoded(value.as_str().unwrap())));
         let query = pairs.collect::<Vec<_>>().join("&");
-        let listed = rig.call(Call::get(&format!("{LETTERS}?{query}")).admin()).await.expect(200).json();
+        let listed =
+            harness.call(Call::get(&format!("{DEAD_LETTERS}?{query}")).admin()).await.expect(200).json();
         let listed = listed["items"].as_array().unwrap();
         assert_eq!(listed.len() as u64, group["count"], "{query}");
         assert_eq!(listed[0]["id"], group["example"], "{query}");
     }
-    let bank = rig.call(Call::get(&format!("{GROUPS}?service=bank")).admin()).await.expect(200).json();
+    let bank = harness.call(Call::get(&format!("{GROUPS}?service=bank")).admin()).await.expect(200).json();
     assert_eq!((bank["items"].as_array().unwrap().len(), &bank["items"][0]["count"]), (1, &json!(1)));
     let poster = token("post", &[Scope::MessagesRead]);
-    assert_eq!(rig.call(Call::get(GROUPS).token(&poster)).await.expect(200).json(), bank, "only its own");
+    assert_eq!(harness.call(Call::get(GROUPS).token(&poster)).await.expect(200).json(), bank, "only its own");
 }
 
 #[tokio::test]
 async fn unknown_causes_and_parameters_are_refused() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     for path in [
-        format!("{LETTERS}?reason=tired"),
+        format!("{DEAD_LETTERS}?reason=tired"),
         format!("{GROUPS}?service=A%20B"),
         format!("{GROUPS}?reason=exhausted"),
         "/api/v1/messages?reason=exhausted".to_owned(),
     ] {
-        rig.call(Call::get(&path).admin()).await.expect(400).refused(code::BAD_REQUEST);
+        harness.call(Call::get(&path).admin()).await.expect(400).rejected(code::BAD_REQUEST);
     }
 }

@@ -4,32 +4,32 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::rig::{Call, Rig};
+use crate::harness::{Call, Harness};
 
 #[tokio::test]
 async fn served_and_shown() {
-    let rig = Rig::new();
-    let answer = rig.raw(Call::get("/openapi.json")).await.expect(200);
-    assert_eq!(answer.header("content-type"), Some("application/json"));
-    let document = answer.json();
+    let harness = Harness::new();
+    let response = harness.raw(Call::get("/openapi.json")).await.expect(200);
+    assert_eq!(response.header("content-type"), Some("application/json"));
+    let document = response.json();
     assert!(document["openapi"].as_str().unwrap().starts_with("3.1"));
-    rig.raw(Call::get("/docs")).await.expect(303);
-    let page = rig.raw(Call::get("/docs/")).await.expect(200);
+    harness.raw(Call::get("/docs")).await.expect(303);
+    let page = harness.raw(Call::get("/docs/")).await.expect(200);
     assert!(page.text().contains("swagger-ui"));
 }
 
 #[tokio::test]
 async fn the_page_gets_every_file_that_it_names() {
-    let rig = Rig::new();
-    let page = rig.raw(Call::get("/docs/")).await.expect(200);
+    let harness = Harness::new();
+    let page = harness.raw(Call::get("/docs/")).await.expect(200);
     let page = page.text();
     let links = page.split("href=\"").skip(1).chain(page.split("src=\"").skip(1));
     let names: Vec<&str> = links.filter_map(|link| link.trim_start_matches("./").split('"').next()).collect();
     assert_eq!(names.len(), 7, "{page}");
     for name in names {
-        rig.raw(Call::get(&format!("/docs/{name}"))).await.expect(200);
+        harness.raw(Call::get(&format!("/docs/{name}"))).await.expect(200);
     }
-    rig.raw(Call::get("/docs/nothing.js")).await.expect(404);
+    harness.raw(Call::get("/docs/nothing.js")).await.expect(404);
 }
 
 #[test]

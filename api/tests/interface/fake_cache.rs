@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_core::id::MessageId;
-use hub_core::limit::{Ask, Key, Meter, Verdict, decide};
+use hub_core::limit::{Gcra, Key, LimitDecision, LimitRequest, decide};
 use hub_core::message::Record;
 use hub_core::port::{CacheError, SharedCache};
 use parking_lot::Mutex;
@@ -18,10 +18,10 @@ pub struct FakeCache {
     /// Whether every call fails.
     pub down: AtomicBool,
     /// The requests for permits.
-    pub asked: Mutex<Vec<Ask>>,
+    pub asked: Mutex<Vec<LimitRequest>>,
     /// The cached records, with the time for which each is to be kept.
     pub kept: Mutex<HashMap<MessageId, (Record, Duration)>>,
-    meters: Mutex<HashMap<Key, Meter>>,
+    meters: Mutex<HashMap<Key, Gcra>>,
 }
 
 impl FakeCache {
@@ -32,23 +32,23 @@ impl FakeCache {
 
 #[async_trait]
 impl SharedCache for FakeCache {
-    async fn take(&self, ask: &Ask) -> Result<Verdict, CacheError> {
+    async fn take_permits(&self, ask: &LimitRequest) -> Result<LimitDecision, CacheError> {
         self.check()?;
         self.asked.lock().push(ask.clone());
         let mut kept = self.meters.lock();
-        let mut meters: Vec<Meter> =
+        let mut meters: Vec<Gcra> =
             ask.demands().map(|demand| kept.get(&demand.key).copied().unwrap_or_default()).collect();
         let verdict = decide(ask, &mut meters, self.now.load(Ordering::SeqCst) * 1_000_000);
         kept.extend(ask.demands().map(|demand| demand.key.clone()).zip(meters));
         Ok(verdict)
     }
 
-    async fn ended(&self, id: MessageId) -> Result<Option<Record>, CacheError> {
+    async fn get_finished(&self, id: MessageId) -> Result<Option<Record>, CacheError> {
         self.check()?;
         Ok(self.kept.lock().get(&id).map(|(record, _)| record.clone()))
     }
 
-    async fn keep_ended(&self, record: &Record, time: Duration) -> Result<(), CacheError> {
+    async fn put_finished(&self, record: &Record, time: Duration) -> Result<(), CacheError> {
         self.check()?;
         self.kept.lock().insert(record.message.id, (record.clone(), time));
         Ok(())

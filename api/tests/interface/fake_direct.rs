@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
 use hub_core::message::{Attempt, Message};
-use hub_core::port::{DirectDelivery, Tried};
+use hub_core::port::{DirectAttempt, DirectDelivery};
 use hub_core::registry::Service;
 
 /// Every target answers 204.
@@ -15,7 +15,7 @@ pub struct FakeDirect(pub AtomicU32);
 
 #[async_trait]
 impl DirectDelivery for FakeDirect {
-    async fn deliver(&self, service: &Service, message: &Message) -> Option<Tried> {
+    async fn deliver(&self, service: &Service, message: &Message) -> Option<DirectAttempt> {
         self.0.fetch_add(1, Ordering::SeqCst);
         let attempt = Attempt {
             number: 1,
@@ -28,6 +28,6 @@ impl DirectDelivery for FakeDirect {
             error_class: None,
             response: None,
         };
-        Some(Tried { attempt, error: None })
+        Some(DirectAttempt { attempt, error: None })
     }
 }

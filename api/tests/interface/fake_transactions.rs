@@ -7,7 +7,9 @@ use async_trait::async_trait;
 use hub_core::control::{ArchiveRow, State, transaction_from_bytes};
 use hub_core::id::MessageId;
 use hub_core::message::Status;
-use hub_core::port::{Held, HoldEnd, StoreError, TransactionNews, TransactionStore, Until};
+use hub_core::port::{
+    HeldMessage, HoldResolution, StoreError, TransactionNotifier, TransactionStore, WaitUntil,
+};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Transaction, TransactionId};
 use tokio::sync::watch;
@@ -18,17 +20,17 @@ use crate::fakes::FakeStore;
 impl TransactionStore for FakeStore {
     async fn end_hold(
         &self,
-        messages: Vec<(MessageId, HoldEnd)>,
+        messages: Vec<(MessageId, HoldResolution)>,
         _: Instant,
     ) -> Result<Vec<Option<Status>>, StoreError> {
         self.check()?;
         let mut records = self.records.lock();
-        let mut give = |(id, hold_end): (MessageId, HoldEnd)| {
+        let mut give = |(id, hold_end): (MessageId, HoldResolution)| {
             let record = records.get_mut(&id)?;
             match hold_end {
                 _ if record.status != Status::Held => {}
-                HoldEnd::Release => record.status = Status::Pending,
-                HoldEnd::Drop { reason } => {
+                HoldResolution::Release => record.status = Status::Pending,
+                HoldResolution::Drop { reason } => {
                     record.status = Status::Cancelled;
                     record.error_message = Some(reason.into());
                 }
@@ -43,15 +45,15 @@ impl TransactionStore for FakeStore {
         before: Timestamp,
         after: Option<MessageId>,
         limit: u32,
-    ) -> Result<Vec<Held>, StoreError> {
+    ) -> Result<Vec<HeldMessage>, StoreError> {
         self.check()?;
         let taken = self.taken.lock();
         let records = self.records.lock();
-        let mut held: Vec<Held> = taken
+        let mut held: Vec<HeldMessage> = taken
             .iter()
             .filter(|new| records[&new.id].status == Status::Held)
             .filter(|new| new.created_at < before && after.is_none_or(|after| new.id > after))
-            .map(|new| Held {
+            .map(|new| HeldMessage {
                 id: new.id,
                 sender: new.sender.clone(),
                 hold: new.hold.clone().unwrap(),
@@ -66,7 +68,7 @@ impl TransactionStore for FakeStore {
     async fn archive(&self, ended: Vec<Arc<Transaction>>, _: Instant) -> Result<(), StoreError> {
         self.check()?;
         let mut archive = self.archive.lock();
-        for row in ended.iter().flat_map(|transaction| ArchiveRow::all_of(transaction)) {
+        for row in ended.iter().flat_map(|transaction| ArchiveRow::for_transaction(transaction)) {
             archive.entry(row.id).or_insert_with(|| transaction_from_bytes(&row.record).unwrap());
         }
         Ok(())
@@ -82,17 +84,17 @@ impl TransactionStore for FakeStore {
         Ok(found)
     }
 
-    async fn forget_archived(&self, _: Duration, _: u32, _: Instant) -> Result<bool, StoreError> {
+    async fn prune_archive(&self, _: Duration, _: u32, _: Instant) -> Result<bool, StoreError> {
         Ok(false)
     }
 }
 
 /// Reports the changes that the fake control group has applied.
-pub struct FakeNews(pub watch::Receiver<State>);
+pub struct FakeNotifier(pub watch::Receiver<State>);
 
 #[async_trait]
-impl TransactionNews for FakeNews {
-    async fn wait(&self, known: Arc<Transaction>, until: Until, deadline: Instant) -> Arc<Transaction> {
+impl TransactionNotifier for FakeNotifier {
+    async fn wait(&self, known: Arc<Transaction>, until: WaitUntil, deadline: Instant) -> Arc<Transaction> {
         let mut news = self.0.clone();
         let mut newest = Arc::clone(&known);
         let reached = async {

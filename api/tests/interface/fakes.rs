@@ -13,12 +13,12 @@ use hub_core::message::{
     Cursor, DeadGroup, DeadGroups, Filter, Fingerprint, IdempotencyKey, NewMessage, Page, Record, Status,
 };
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogBound, BreakerNeighbours, BreakerView,
+    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogBound, BreakerPeers, BreakerView,
     CancelOutcome, Check, CheckReport, CheckResult, CheckStatus, Clock, ClusterControl, ClusterError,
     ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Group, GroupStatus, HealthReports,
     HeartbeatError, Heartbeats, IdSource, Leadership, LiveBreaker, MemoryMachine, MessageStore, NodeStatus,
-    ProposeError, QuorumCheck, ReadError, Readiness, Replicator, Retries, Role, Scheduled, StoreError,
-    Submitted, Surplus, SweepReport, Trouble, Unreported, Window,
+    PeerQueryError, PeerWindow, ProposeError, QuorumCheck, ReadError, Readiness, Replicator, RetentionCutoff,
+    RetryScope, Role, Scheduled, StoreError, Submitted, SweepReport, Trouble,
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
@@ -30,7 +30,7 @@ use uuid::Uuid;
 use crate::backups::FakeBackups;
 use crate::fake_cache::FakeCache;
 use crate::fake_direct::FakeDirect;
-use crate::fake_transactions::FakeNews;
+use crate::fake_transactions::FakeNotifier;
 
 /// 2026-11-23T08:55:00.123Z.
 pub const NOW_MS: i64 = 1_795_424_100_123;
@@ -78,11 +78,11 @@ impl IdSource for FakeIds {
         RequestId(Uuid::from_u128(u128::from(self.0.fetch_add(1, Ordering::SeqCst)) + 1))
     }
 
-    fn below(&self, _: u64) -> u64 {
+    fn random_below(&self, _: u64) -> u64 {
         0
     }
 
-    fn secret(&self, bytes: &mut [u8]) {
+    fn fill_secret(&self, bytes: &mut [u8]) {
         bytes.fill(u8::try_from(self.0.fetch_add(1, Ordering::SeqCst) % 251).unwrap());
     }
 }
@@ -192,7 +192,7 @@ impl MessageStore for FakeStore {
         Ok(messages.into_iter().map(|message| self.take(message)).collect())
     }
 
-    async fn repeats(&self, keys: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
+    async fn find_repeats(&self, keys: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
         self.check()?;
         let known = self.keys.lock();
         let first = |key: &IdempotencyKey| known.get(&(key.caller.clone(), key.key.clone()));
@@ -292,7 +292,13 @@ impl MessageStore for FakeStore {
         self.end(id, Status::Discarded)
     }
 
-    async fn hasten(&self, _: &ServiceName, _: Retries, _: u32, _: Instant) -> Result<u32, StoreError> {
+    async fn expedite_retries(
+        &self,
+        _: &ServiceName,
+        _: RetryScope,
+        _: u32,
+        _: Instant,
+    ) -> Result<u32, StoreError> {
         panic!("no request does this")
     }
 
@@ -326,7 +332,7 @@ impl MessageStore for FakeStore {
         Ok(backlogs.into_iter().collect())
     }
 
-    async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
+    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
         Ok(Vec::new())
     }
 
@@ -351,7 +357,7 @@ impl MessageStore for FakeStore {
 
     async fn drop_dead_letters(
         &self,
-        _: Surplus,
+        _: RetentionCutoff,
         _: u32,
         _: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
@@ -387,10 +393,10 @@ impl AuditLog for FakeStore {
                 && filter.before.is_none_or(|moment| record.at < moment)
         };
         let found = audits.values().rev().filter(fits).take(limit as usize + 1).cloned().collect();
-        Ok(audit::Page::cut(found, limit))
+        Ok(audit::Page::from_overfetch(found, limit))
     }
 
-    async fn forget(&self, _: Duration, _: u32, _: Instant) -> Result<bool, StoreError> {
+    async fn prune(&self, _: Duration, _: u32, _: Instant) -> Result<bool, StoreError> {
         Ok(false)
     }
 }
@@ -412,7 +418,7 @@ impl FakeStore {
     }
 }
 
-type Concerns = fn(&Command) -> bool;
+type CommandFilter = fn(&Command) -> bool;
 
 /// The real control machine, applied at once.
 #[derive(Default)]
@@ -421,7 +427,7 @@ pub struct FakeControl {
     state: watch::Sender<State>,
     pub fault: Mutex<Option<ProposeError>>,
     /// The commands that `fault` concerns; all if `None`.
-    pub faulty: Mutex<Option<Concerns>>,
+    pub faulty: Mutex<Option<CommandFilter>>,
     pub read_fault: Mutex<Option<ReadError>>,
     /// Proposals are never answered.
     pub stuck: Mutex<bool>,
@@ -433,7 +439,7 @@ impl FakeControl {
         self.state.borrow().clone()
     }
 
-    pub fn follow(&self) -> watch::Receiver<State> {
+    pub fn subscribe(&self) -> watch::Receiver<State> {
         self.state.subscribe()
     }
 
@@ -608,17 +614,17 @@ impl BreakerView for FakeBreakers {
 
 /// The other nodes' views of every target. Nodes without an entry do not answer.
 #[derive(Default)]
-pub struct FakeNeighbours {
-    pub windows: Mutex<BTreeMap<NodeId, Window>>,
+pub struct FakePeerBreakers {
+    pub windows: Mutex<BTreeMap<NodeId, PeerWindow>>,
     pub checks: Mutex<BTreeMap<NodeId, BTreeMap<InstanceId, CheckResult>>>,
     pub asked: AtomicU64,
 }
 
 #[async_trait]
-impl BreakerNeighbours for FakeNeighbours {
-    async fn window(&self, node: NodeId, _: &ServiceName, _: Duration) -> Window {
+impl BreakerPeers for FakePeerBreakers {
+    async fn window(&self, node: NodeId, _: &ServiceName, _: Duration) -> PeerWindow {
         self.asked.fetch_add(1, Ordering::SeqCst);
-        self.windows.lock().get(&node).cloned().unwrap_or(Window::Unreachable)
+        self.windows.lock().get(&node).cloned().unwrap_or(PeerWindow::Unreachable)
     }
 
     async fn last_checks(
@@ -626,8 +632,8 @@ impl BreakerNeighbours for FakeNeighbours {
         node: NodeId,
         _: &ServiceName,
         _: Duration,
-    ) -> Result<BTreeMap<InstanceId, CheckResult>, Unreported> {
-        self.checks.lock().get(&node).cloned().ok_or(Unreported::Unreachable)
+    ) -> Result<BTreeMap<InstanceId, CheckResult>, PeerQueryError> {
+        self.checks.lock().get(&node).cloned().ok_or(PeerQueryError::Unreachable)
     }
 }
 
@@ -640,7 +646,7 @@ pub struct FakeHeartbeats {
 
 #[async_trait]
 impl Heartbeats for FakeHeartbeats {
-    async fn heard(
+    async fn record(
         &self,
         service: &ServiceName,
         instance: &InstanceId,
@@ -668,12 +674,12 @@ pub struct Fakes {
     pub cluster: Arc<FakeCluster>,
     pub health: Arc<FakeHealth>,
     pub breakers: Arc<FakeBreakers>,
-    pub neighbours: Arc<FakeNeighbours>,
+    pub neighbours: Arc<FakePeerBreakers>,
     pub heartbeats: Arc<FakeHeartbeats>,
     pub backups: Arc<FakeBackups>,
     pub direct: Arc<FakeDirect>,
     pub clock: Arc<FakeClock>,
-    pub news: Arc<FakeNews>,
+    pub news: Arc<FakeNotifier>,
 }
 
 impl Default for Fakes {
@@ -688,7 +694,7 @@ impl Default for Fakes {
             direct: Arc::default(),
             store: Arc::default(),
             cache: Arc::default(),
-            news: Arc::new(FakeNews(control.follow())),
+            news: Arc::new(FakeNotifier(control.subscribe())),
             control,
             heartbeats: Arc::new(heartbeats),
             cluster: Arc::default(),

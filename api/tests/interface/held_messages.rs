@@ -1,17 +1,17 @@
 //! Messages that are held back: those of transactions, and those that wait for their sender's decision.
 
 use hub_core::access::Scope;
-use hub_core::control::{Command, Reply, Step, TransactionCommand};
+use hub_core::control::{Command, DriverStep, Reply, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::RequestId;
-use hub_core::message::{Hold, Status};
+use hub_core::message::{HoldKind, Status};
 use hub_core::port::{Entry, MemoryMachine as _, ProposeError, StoreError, Submitted};
-use hub_core::transaction::KEPT;
+use hub_core::transaction::RETENTION;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::rig::{Answer, Call, Rig, token};
-use crate::transactions::{at, begin, drive, id_of, known, post, rig, shop};
+use crate::harness::{Call, Harness, TestResponse, token};
+use crate::transactions::{at, begin, drive, harness, id_of, post, shop, transaction};
 
 const SEND: &str = "/api/v1/messages";
 const ALL: &str = "/api/v1/transactions";
@@ -20,15 +20,15 @@ fn message(content: u32) -> Value {
     json!({"target_service": "stock", "message_type": "t", "content": content})
 }
 
-fn of(id: &Value, content: u32) -> Value {
+fn message_in(id: &Value, content: u32) -> Value {
     let mut message = message(content);
     message["transaction_id"] = id.clone();
     message
 }
 
 /// State and error of each message, in the order in which they were stored.
-fn stored(rig: &Rig) -> Vec<(Status, Option<String>)> {
-    let records = rig.fakes.store.records.lock();
+fn stored(harness: &Harness) -> Vec<(Status, Option<String>)> {
+    let records = harness.fakes.store.records.lock();
     records
         .values()
         .map(|record| (record.status, record.error_message.as_deref().map(str::to_owned)))
@@ -41,22 +41,22 @@ fn dropped() -> (Status, Option<String>) {
 
 #[tokio::test]
 async fn messages_join_a_transaction_on_every_way() {
-    let rig = rig().await;
+    let rig = harness().await;
     let body = json!({"messages": [message(1), message(2)]});
     let begun = post(&rig, ALL, body.clone()).await.expect(201).json();
     let id = begun["id"].clone();
     assert_eq!(begun["messages"].as_array().unwrap().len(), 2);
     let added = post(&rig, &at(&id, "/messages"), body).await.expect(202).json();
     assert_eq!(added["messages"][1]["status"], "held");
-    let sent = post(&rig, SEND, of(&id, 3)).await.expect(202).json();
+    let sent = post(&rig, SEND, message_in(&id, 3)).await.expect(202).json();
     assert_eq!(sent["status"], "held");
-    let batch = json!({"messages": [of(&id, 4), message(5), of(&json!("x"), 6)]});
+    let batch = json!({"messages": [message_in(&id, 4), message(5), message_in(&json!("x"), 6)]});
     let results = post(&rig, &format!("{SEND}/batch"), batch).await.expect(200).json()["results"].clone();
     assert_eq!(
         (&results[0]["status"], &results[1]["status"], &results[2]["status"]),
         (&json!("held"), &json!("pending"), &json!(422))
     );
-    let attached: Vec<Value> = known(&rig, &id).messages.iter().map(|id| json!(id)).collect();
+    let attached: Vec<Value> = transaction(&rig, &id).messages.iter().map(|id| json!(id)).collect();
     assert_eq!(attached.len(), 6);
     assert_eq!(attached[2..4], [added["messages"][0]["id"].clone(), added["messages"][1]["id"].clone()]);
     assert_eq!(attached[4..], [sent["id"].clone(), results[0]["id"].clone()]);
@@ -66,7 +66,7 @@ async fn messages_join_a_transaction_on_every_way() {
         .taken
         .lock()
         .iter()
-        .filter(|new| new.hold == Some(Hold::Transaction(known(&rig, &id).id)))
+        .filter(|new| new.hold == Some(HoldKind::Transaction(transaction(&rig, &id).id)))
         .count();
     assert_eq!(tied, 6);
     // Only the transaction decides about a message that it holds.
@@ -74,70 +74,71 @@ async fn messages_join_a_transaction_on_every_way() {
     for call in
         [Call::delete(&path), Call::post(&format!("{path}/confirm")), Call::post(&format!("{path}/discard"))]
     {
-        let refused = rig.call(call.token(&shop())).await.expect(409).refused(code::MESSAGE_CONFLICT);
+        let refused = rig.call(call.token(&shop())).await.expect(409).rejected(code::MESSAGE_CONFLICT);
         assert_eq!(refused.json()["message_status"], "held");
     }
 }
 
 #[tokio::test]
 async fn a_message_for_an_ended_transaction_is_never_delivered() {
-    let rig = rig().await;
+    let rig = harness().await;
     let id = begin(&rig).await;
     post(&rig, &at(&id, "/rollback"), json!({})).await.expect(202);
-    let refused = post(&rig, SEND, of(&id, 1)).await.expect(409).refused(code::TRANSACTION_NOT_ACTIVE).json();
+    let refused =
+        post(&rig, SEND, message_in(&id, 1)).await.expect(409).rejected(code::TRANSACTION_NOT_ACTIVE).json();
     assert_eq!((&refused["outcome"], refused["message_id"].is_string()), (&json!("aborted"), true));
     post(&rig, &at(&id, "/messages"), json!({"messages": [message(2)]}))
         .await
         .expect(409)
-        .refused(code::TRANSACTION_NOT_ACTIVE);
-    let batch = json!({"messages": [of(&id, 3), message(4)]});
+        .rejected(code::TRANSACTION_NOT_ACTIVE);
+    let batch = json!({"messages": [message_in(&id, 3), message(4)]});
     let results =
         post(&rig, &format!("{SEND}/batch"), batch.clone()).await.expect(200).json()["results"].clone();
     assert_eq!((&results[0]["status"], &results[1]["status"]), (&json!(409), &json!("pending")));
     assert_eq!(stored(&rig), [dropped(), dropped(), dropped(), (Status::Pending, None)]);
     let atomic = post(&rig, &format!("{SEND}/batch?atomic=true"), batch).await.expect(422);
     assert_eq!(atomic.pointers(), ["/messages"], "one transaction for all or none");
-    post(&rig, SEND, of(&json!("019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"), 1))
+    post(&rig, SEND, message_in(&json!("019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"), 1))
         .await
         .expect(404)
-        .refused(code::NO_TRANSACTION);
+        .rejected(code::NO_TRANSACTION);
 }
 
 #[tokio::test]
 async fn a_repeat_sends_nothing_twice_and_loses_nothing() {
-    let rig = rig().await;
+    let rig = harness().await;
     let keyed =
         |path: &str, body: &Value| Call::post(path).token(&shop()).header("idempotency-key", "k").json(body);
     let body = json!({"messages": [message(1)]});
     let id = rig.call(keyed(ALL, &body)).await.expect(201).json()["id"].clone();
     assert_eq!(rig.call(keyed(ALL, &body)).await.expect(201).json()["id"], id);
     for _ in 0..2 {
-        rig.call(keyed(SEND, &of(&id, 2))).await.expect(202);
+        rig.call(keyed(SEND, &message_in(&id, 2))).await.expect(202);
         rig.call(keyed(&at(&id, "/messages"), &json!({"messages": [message(3)]}))).await.expect(202);
     }
-    assert_eq!((stored(&rig).len(), known(&rig, &id).messages.len()), (3, 3));
+    assert_eq!((stored(&rig).len(), transaction(&rig, &id).messages.len()), (3, 3));
     // The same key in another transaction is another message: what was rolled back can be sent again.
     let other = begin(&rig).await;
-    rig.call(keyed(SEND, &of(&other, 2))).await.expect(202);
+    rig.call(keyed(SEND, &message_in(&other, 2))).await.expect(202);
     assert_eq!(stored(&rig).len(), 4);
     // A message whose answer was lost joins with the repeat.
     *rig.fakes.control.fault.lock() = Some(ProposeError::Unknown("lost".into()));
-    let late = || Call::post(SEND).token(&shop()).header("idempotency-key", "late").json(&of(&id, 9));
-    rig.call(late()).await.expect(504).refused(code::UNKNOWN_OUTCOME);
-    let batch = json!({"messages": [of(&id, 7), of(&id, 8)]});
-    post(&rig, &format!("{SEND}/batch?atomic=true"), batch).await.expect(504).refused(code::UNKNOWN_OUTCOME);
+    let late = || Call::post(SEND).token(&shop()).header("idempotency-key", "late").json(&message_in(&id, 9));
+    rig.call(late()).await.expect(504).rejected(code::UNKNOWN_OUTCOME);
+    let batch = json!({"messages": [message_in(&id, 7), message_in(&id, 8)]});
+    post(&rig, &format!("{SEND}/batch?atomic=true"), batch).await.expect(504).rejected(code::UNKNOWN_OUTCOME);
     *rig.fakes.control.fault.lock() = None;
     rig.call(late()).await.expect(202);
-    assert_eq!((stored(&rig).len(), known(&rig, &id).messages.len()), (7, 4));
+    assert_eq!((stored(&rig).len(), transaction(&rig, &id).messages.len()), (7, 4));
     assert!(stored(&rig).iter().all(|(status, _)| *status == Status::Held));
 }
 
 #[tokio::test]
 async fn one_that_has_not_joined_its_transaction_is_not_to_be_confirmed() {
-    let rig = rig().await;
+    let rig = harness().await;
     let id = begin(&rig).await;
     *rig.fakes.control.fault.lock() = Some(ProposeError::Unknown("lost".into()));
-    post(&rig, SEND, of(&id, 1)).await.expect(504).refused(code::UNKNOWN_OUTCOME);
+    post(&rig, SEND, message_in(&id, 1)).await.expect(504).rejected(code::UNKNOWN_OUTCOME);
     *rig.fakes.control.fault.lock() = None;
     let message = rig.fakes.store.taken.lock()[0].id;
     let shown = rig.call(Call::get(&format!("{SEND}/{message}")).admin()).await.expect(200).json();
@@ -147,13 +148,13 @@ async fn one_that_has_not_joined_its_transaction_is_not_to_be_confirmed() {
 }
 
 /// Moves a transaction to the archive, as the cluster does a while after its end.
-fn put_away(rig: &Rig, id: &Value) {
-    let ended = known(rig, id);
-    rig.fakes.store.archive.lock().insert(ended.id, (*ended).clone());
-    rig.fakes.control.restore(|mut machine| {
-        let forget = TransactionCommand::Drive { term: 1, steps: vec![Step::Forget(ended.id)] };
+fn archive(harness: &Harness, id: &Value) {
+    let ended = transaction(harness, id);
+    harness.fakes.store.archive.lock().insert(ended.id, (*ended).clone());
+    harness.fakes.control.restore(|mut machine| {
+        let forget = TransactionCommand::Drive { term: 1, steps: vec![DriverStep::Forget(ended.id)] };
         let index = machine.state().revision;
-        let now = machine.state().clock.plus(KEPT);
+        let now = machine.state().clock.plus(RETENTION);
         let commands =
             vec![Submitted { request: RequestId(Uuid::nil()), command: Command::Transaction(forget) }];
         assert_eq!(machine.apply(&Entry { index, term: 1, now, commands }), [Reply::Changed(1)]);
@@ -163,46 +164,47 @@ fn put_away(rig: &Rig, id: &Value) {
 
 #[tokio::test]
 async fn a_repeat_gets_its_first_answer_however_long_the_transaction_is_over() {
-    let rig = rig().await;
+    let rig = harness().await;
     rig.fakes.control.apply(RequestId(Uuid::nil()), Command::Found { cluster: 42 });
     let id = post(&rig, ALL, json!({})).await.expect(201).json()["id"].clone();
     let keyed =
         |path: &str, body: &Value| Call::post(path).token(&shop()).header("idempotency-key", "k").json(body);
-    let calls = [(SEND.to_owned(), of(&id, 1)), (at(&id, "/messages"), json!({"messages": [message(2)]}))];
+    let calls =
+        [(SEND.to_owned(), message_in(&id, 1)), (at(&id, "/messages"), json!({"messages": [message(2)]}))];
     let mut first = Vec::new();
     for (path, body) in &calls {
         first.push(rig.call(keyed(path, body)).await.expect(202).json());
     }
     post(&rig, &at(&id, "/rollback"), json!({})).await.expect(202);
-    drive(&rig, Step::Settled(id_of(&id)));
-    put_away(&rig, &id);
+    drive(&rig, DriverStep::Settled(id_of(&id)));
+    archive(&rig, &id);
     for ((path, body), first) in calls.iter().zip(&first) {
         let again = rig.call(keyed(path, body)).await.expect(202).json();
         assert_eq!((&again["id"], &again["messages"][0]["id"]), (&first["id"], &first["messages"][0]["id"]));
     }
     for (path, body) in &calls {
         let new = Call::post(path).token(&shop()).json(body);
-        rig.call(new).await.expect(409).refused(code::TRANSACTION_NOT_ACTIVE);
+        rig.call(new).await.expect(409).rejected(code::TRANSACTION_NOT_ACTIVE);
     }
     assert_eq!(stored(&rig)[2..], [dropped(), dropped()]);
 }
 
 #[tokio::test]
 async fn an_administrator_decides_about_messages_whose_transaction_is_known_nowhere() {
-    let rig = rig().await;
+    let rig = harness().await;
     let id = post(&rig, ALL, json!({})).await.expect(201).json()["id"].clone();
     let mut messages = Vec::new();
     for content in [1, 2] {
-        let sent = post(&rig, SEND, of(&id, content)).await.expect(202).json();
+        let sent = post(&rig, SEND, message_in(&id, content)).await.expect(202).json();
         messages.push(sent["id"].as_str().unwrap().to_owned());
     }
     let confirm = || Call::post(&format!("{SEND}/{}/confirm", messages[0]));
     let discard = || Call::post(&format!("{SEND}/{}/discard", messages[1]));
-    rig.call(confirm().admin()).await.expect(409).refused(code::MESSAGE_CONFLICT);
+    rig.call(confirm().admin()).await.expect(409).rejected(code::MESSAGE_CONFLICT);
     post(&rig, &at(&id, "/rollback"), json!({})).await.expect(202);
-    drive(&rig, Step::Settled(id_of(&id)));
-    put_away(&rig, &id);
-    rig.call(discard().admin()).await.expect(409).refused(code::MESSAGE_CONFLICT);
+    drive(&rig, DriverStep::Settled(id_of(&id)));
+    archive(&rig, &id);
+    rig.call(discard().admin()).await.expect(409).rejected(code::MESSAGE_CONFLICT);
 
     // A restore or a recovery can lose it.
     rig.fakes.store.archive.lock().clear();
@@ -210,7 +212,7 @@ async fn an_administrator_decides_about_messages_whose_transaction_is_known_nowh
     let wait = &shown["waiting_for"];
     assert_eq!(wait["reason"], "transaction");
     assert_eq!(wait["action"], format!("message-hub messages confirm {}", messages[0]));
-    rig.call(confirm().token(&shop())).await.expect(403).refused(code::SCOPE);
+    rig.call(confirm().token(&shop())).await.expect(403).rejected(code::SCOPE);
     for _ in 0..2 {
         assert_eq!(rig.call(confirm().admin()).await.expect(200).json()["status"], "pending");
         assert_eq!(rig.call(discard().admin()).await.expect(200).json()["status"], "cancelled");
@@ -219,11 +221,11 @@ async fn an_administrator_decides_about_messages_whose_transaction_is_known_nowh
 
 #[tokio::test]
 async fn a_transaction_is_aborted_if_its_messages_cannot_be_stored() {
-    let rig = rig().await;
+    let rig = harness().await;
     let body = json!({"messages": [message(1)]});
     *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "away".into(), retryable: true });
-    post(&rig, ALL, body.clone()).await.expect(503).refused(code::STORE_UNAVAILABLE);
+    post(&rig, ALL, body.clone()).await.expect(503).rejected(code::STORE_UNAVAILABLE);
     let statuses = || -> Vec<_> {
         rig.fakes.control.view().transactions.all().values().map(|one| one.status().as_str()).collect()
     };
@@ -236,44 +238,44 @@ async fn a_transaction_is_aborted_if_its_messages_cannot_be_stored() {
     assert_eq!(statuses(), ["aborted", "active"]);
 }
 
-async fn hold(rig: &Rig, body: Value) -> Answer {
-    post(rig, &format!("{SEND}?hold=true"), body).await
+async fn hold(harness: &Harness, body: Value) -> TestResponse {
+    post(harness, &format!("{SEND}?hold=true"), body).await
 }
 
 #[tokio::test]
 async fn only_the_sender_confirms_or_discards_its_message() {
-    let rig = rig().await;
+    let rig = harness().await;
     let mut body = message(1);
     body["check"] = json!({"path": "/outbox"});
     body["check_after_seconds"] = json!(5);
     let held = hold(&rig, body.clone()).await.expect(202).json();
     assert_eq!(held["status"], "held");
     let wanted =
-        Hold::Sender { path: "/outbox".into(), check_at: "2026-11-23T08:55:05.123Z".parse().unwrap() };
+        HoldKind::Sender { path: "/outbox".into(), check_at: "2026-11-23T08:55:05.123Z".parse().unwrap() };
     assert_eq!(rig.fakes.store.taken.lock()[0].hold, Some(wanted));
     let say = |id: &Value, what: &str, who: &str| {
         rig.call(Call::post(&format!("{SEND}/{}/{what}", id.as_str().unwrap())).token(who))
     };
     let other = token("stock", &[Scope::MessagesSend]);
-    say(&held["id"], "confirm", &other).await.expect(403).refused(code::FOREIGN_SERVICE);
+    say(&held["id"], "confirm", &other).await.expect(403).rejected(code::FOREIGN_SERVICE);
     for _ in 0..2 {
         assert_eq!(say(&held["id"], "confirm", &shop()).await.expect(200).json()["status"], "pending");
     }
-    say(&held["id"], "discard", &shop()).await.expect(409).refused(code::MESSAGE_CONFLICT);
+    say(&held["id"], "discard", &shop()).await.expect(409).rejected(code::MESSAGE_CONFLICT);
     let second = hold(&rig, body).await.expect(202).json()["id"].clone();
     for _ in 0..2 {
         assert_eq!(say(&second, "discard", &shop()).await.expect(200).json()["status"], "cancelled");
     }
-    say(&second, "confirm", &shop()).await.expect(409).refused(code::MESSAGE_CONFLICT);
+    say(&second, "confirm", &shop()).await.expect(409).rejected(code::MESSAGE_CONFLICT);
     say(&json!("019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"), "confirm", &shop())
         .await
         .expect(404)
-        .refused(code::NO_MESSAGE);
+        .rejected(code::NO_MESSAGE);
 }
 
 #[tokio::test]
 async fn a_check_or_transaction_id_that_does_not_fit_is_refused() {
-    let rig = rig().await;
+    let rig = harness().await;
     let id = begin(&rig).await;
     let with = |more: Value| {
         let mut body = message(1);

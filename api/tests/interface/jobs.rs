@@ -4,31 +4,31 @@ use hub_core::access::Scope;
 use hub_core::control::{Command, Formats, JobCommand, Reply};
 use hub_core::error::code;
 use hub_core::id::RequestId;
-use hub_core::job::{Item, JobId, MAX_RUNNING, Tally, Turn};
+use hub_core::job::{JobCounts, JobId, JobItem, JobProgress, MAX_RUNNING};
 use hub_core::message::Status;
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::fakes::NOW_MS;
-use crate::rig::{Call, Rig, token};
+use crate::harness::{Call, Harness, token};
 
-const LETTERS: &str = "/api/v1/dead-letters/jobs";
+const DEAD_LETTERS: &str = "/api/v1/dead-letters/jobs";
 const MESSAGES: &str = "/api/v1/messages/jobs";
 
-fn apply(rig: &Rig, command: Command) -> Reply {
-    rig.fakes.control.apply(RequestId(Uuid::nil()), command).reply
+fn apply(harness: &Harness, command: Command) -> Reply {
+    harness.fakes.control.apply(RequestId(Uuid::nil()), command).reply
 }
 
 /// A cluster that writes the newest formats.
-fn rig() -> Rig {
-    let rig = Rig::new();
-    apply(&rig, Command::FinishUpgrade(Formats::V0_2));
-    rig
+fn harness() -> Harness {
+    let harness = Harness::new();
+    apply(&harness, Command::FinishUpgrade(Formats::V0_2));
+    harness
 }
 
-async fn buried(rig: &Rig, service: &str, count: usize) {
-    *rig.fakes.store.fate.lock() = Some(|record| {
+async fn add_dead_letters(harness: &Harness, service: &str, count: usize) {
+    *harness.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::DeadLetter;
         record.dead_reason = Some("exhausted".into());
         record.error_message = Some("target answered 503".into());
@@ -38,7 +38,7 @@ async fn buried(rig: &Rig, service: &str, count: usize) {
         let body = json!({
             "sender_service": "shop", "target_service": service, "message_type": "t", "content": number
         });
-        rig.call(Call::post("/api/v1/messages?allow_unregistered").admin().json(&body)).await.expect(202);
+        harness.call(Call::post("/api/v1/messages?allow_unregistered").admin().json(&body)).await.expect(202);
     }
 }
 
@@ -48,9 +48,9 @@ fn replay(filter: &Value) -> Value {
 
 #[tokio::test]
 async fn a_dry_run_counts_and_shows_the_newest() {
-    let rig = rig();
-    buried(&rig, "stock", 12).await;
-    buried(&rig, "orders", 3).await;
+    let rig = harness();
+    add_dead_letters(&rig, "stock", 12).await;
+    add_dead_letters(&rig, "orders", 3).await;
     for (filter, matched) in [
         (json!({}), 15),
         (json!({"service": "stock"}), 12),
@@ -60,18 +60,18 @@ async fn a_dry_run_counts_and_shows_the_newest() {
     ] {
         let mut order = replay(&filter);
         order["dry_run"] = true.into();
-        let shown = rig.call(Call::post(LETTERS).admin().json(&order)).await.expect(200).json();
+        let shown = rig.call(Call::post(DEAD_LETTERS).admin().json(&order)).await.expect(200).json();
         assert_eq!((&shown["matched"], &shown["more"]), (&json!(matched), &json!(false)), "{filter}");
         assert_eq!(shown["newest"].as_array().unwrap().len(), matched.min(10), "{filter}");
     }
-    let all = rig.call(Call::get(LETTERS).admin()).await.expect(200).json();
+    let all = rig.call(Call::get(DEAD_LETTERS).admin()).await.expect(200).json();
     assert_eq!(all["items"], json!([]), "nothing has begun");
 }
 
 #[tokio::test]
 async fn a_dry_run_counts_no_further_than_it_says() {
-    let rig = rig();
-    buried(&rig, "stock", 1).await;
+    let rig = harness();
+    add_dead_letters(&rig, "stock", 1).await;
     {
         let mut records = rig.fakes.store.records.lock();
         let first = records.values().next().unwrap().clone();
@@ -82,19 +82,19 @@ async fn a_dry_run_counts_no_further_than_it_says() {
         }
     }
     let order = json!({"action": "discard", "filter": {}, "dry_run": true});
-    let shown = rig.call(Call::post(LETTERS).admin().json(&order)).await.expect(200).json();
+    let shown = rig.call(Call::post(DEAD_LETTERS).admin().json(&order)).await.expect(200).json();
     assert_eq!((&shown["matched"], &shown["more"]), (&json!(10_000), &json!(true)));
 }
 
 #[tokio::test]
 async fn a_job_is_begun_shown_and_stopped() {
-    let rig = rig();
+    let rig = harness();
     let order = json!({
         "action": "replay", "filter": {"service": "stock", "http_status": 503}, "rate_per_second": 50,
         "reason": "the database is back",
     });
-    let begun = rig.call(Call::post(LETTERS).admin().json(&order)).await.expect(202);
-    let path = format!("{LETTERS}/1");
+    let begun = rig.call(Call::post(DEAD_LETTERS).admin().json(&order)).await.expect(202);
+    let path = format!("{DEAD_LETTERS}/1");
     assert_eq!(begun.header("location"), Some(path.as_str()));
     let begun = begun.json();
     assert_eq!(begun["filter"], order["filter"]);
@@ -105,22 +105,23 @@ async fn a_job_is_begun_shown_and_stopped() {
 
     // Take the leader's part, which works through the messages.
     let job = JobId(1);
-    let item = |number| Item { id: hub_core::id::MessageId(Uuid::from_u128(number)), at: Timestamp::EPOCH };
+    let item =
+        |number| JobItem { id: hub_core::id::MessageId(Uuid::from_u128(number)), at: Timestamp::EPOCH };
     let place = rig.fakes.control.view().jobs.get(job).unwrap().place;
-    let blank = Turn {
+    let blank = JobProgress {
         job,
         turn: 0,
         at: Timestamp::from_millis(NOW_MS),
         matched: Some(5),
-        tally: Tally::default(),
+        tally: JobCounts::default(),
         left: Vec::new(),
         next: vec![item(9), item(8)],
         place,
         deferred: Default::default(),
         waits_for: None,
     };
-    let tally = Tally { done: 1, skipped: 1, failed: 0 };
-    let second = Turn { turn: 1, matched: None, tally, next: vec![item(7)], ..blank.clone() };
+    let tally = JobCounts { done: 1, skipped: 1, failed: 0 };
+    let second = JobProgress { turn: 1, matched: None, tally, next: vec![item(7)], ..blank.clone() };
     for turn in [blank, second] {
         assert_eq!(apply(&rig, Command::Job(JobCommand::Turn(Box::new(turn)))), Reply::Changed(1));
     }
@@ -154,25 +155,25 @@ async fn a_job_is_begun_shown_and_stopped() {
 
 #[tokio::test]
 async fn jobs_on_messages_are_apart_from_those_on_dead_letters() {
-    let rig = rig();
+    let rig = harness();
     let cancel = json!({"action": "cancel", "filter": {"service": "stock", "status": "retrying"}});
     rig.call(Call::post(MESSAGES).admin().json(&cancel)).await.expect(202);
     let path = format!("{MESSAGES}/1");
     assert_eq!(rig.call(Call::get(&path).admin()).await.expect(200).json()["filter"], cancel["filter"]);
     assert_eq!(rig.call(Call::get(MESSAGES).admin()).await.expect(200).json()["items"][0]["id"], 1);
-    assert_eq!(rig.call(Call::get(LETTERS).admin()).await.expect(200).json()["items"], json!([]));
-    for call in [Call::get(&format!("{LETTERS}/1")), Call::delete(&format!("{LETTERS}/1"))] {
-        rig.call(call.admin()).await.expect(404).refused(code::NO_JOB);
+    assert_eq!(rig.call(Call::get(DEAD_LETTERS).admin()).await.expect(200).json()["items"], json!([]));
+    for call in [Call::get(&format!("{DEAD_LETTERS}/1")), Call::delete(&format!("{DEAD_LETTERS}/1"))] {
+        rig.call(call.admin()).await.expect(404).rejected(code::NO_JOB);
     }
     assert_eq!(rig.call(Call::delete(&path).admin()).await.expect(200).json()["status"], "stopped");
-    rig.call(Call::get(&format!("{MESSAGES}/one")).admin()).await.expect(400).refused(code::BAD_REQUEST);
+    rig.call(Call::get(&format!("{MESSAGES}/one")).admin()).await.expect(400).rejected(code::BAD_REQUEST);
 }
 
 #[tokio::test]
 async fn a_repeat_with_the_same_key_begins_no_second_job() {
-    let rig = rig();
+    let rig = harness();
     let order = replay(&json!({"service": "stock"}));
-    let begin = || Call::post(LETTERS).admin().header("idempotency-key", "k").json(&order);
+    let begin = || Call::post(DEAD_LETTERS).admin().header("idempotency-key", "k").json(&order);
     let first = rig.call(begin()).await.expect(202).json();
     rig.fakes.clock.0.store(NOW_MS + 2_000, std::sync::atomic::Ordering::SeqCst);
     assert_eq!(rig.call(begin()).await.expect(202).json()["id"], first["id"]);
@@ -180,15 +181,15 @@ async fn a_repeat_with_the_same_key_begins_no_second_job() {
 
 #[tokio::test]
 async fn wrong_orders_are_refused_with_every_mistake() {
-    let rig = rig();
+    let rig = harness();
     let refused = async |path: &str, order: Value| {
         rig.call(Call::post(path).admin().json(&order)).await.expect(422).pointers()
     };
-    assert_eq!(refused(LETTERS, json!({"action": "cancel"})).await, ["/action", "/filter"]);
-    assert_eq!(refused(LETTERS, json!({"action": "replay"})).await, ["/filter"]);
-    assert_eq!(refused(LETTERS, replay(&json!({"reason": "exausted"}))).await, ["/filter/reason"]);
+    assert_eq!(refused(DEAD_LETTERS, json!({"action": "cancel"})).await, ["/action", "/filter"]);
+    assert_eq!(refused(DEAD_LETTERS, json!({"action": "replay"})).await, ["/filter"]);
+    assert_eq!(refused(DEAD_LETTERS, replay(&json!({"reason": "exausted"}))).await, ["/filter/reason"]);
     let order = json!({"action": "replay", "filter": {"status": "pending", "ids": []}, "rate_per_second": 0});
-    let mut wrong = refused(LETTERS, order).await;
+    let mut wrong = refused(DEAD_LETTERS, order).await;
     wrong.sort();
     assert_eq!(wrong, ["/filter/ids", "/filter/status", "/rate_per_second"]);
     assert_eq!(refused(MESSAGES, json!({"action": "resend", "filter": {}})).await, ["/filter"]);
@@ -198,16 +199,24 @@ async fn wrong_orders_are_refused_with_every_mistake() {
 
 #[tokio::test]
 async fn jobs_need_the_right_and_the_formats_and_room() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let order = replay(&json!({}));
     let sender = token("shop", &[Scope::MessagesSend, Scope::MessagesRead]);
-    rig.call(Call::post(LETTERS).token(&sender).json(&order)).await.expect(403).refused(code::SCOPE);
-    rig.call(Call::get(LETTERS).token(&sender)).await.expect(403).refused(code::SCOPE);
-    let early = rig.call(Call::post(LETTERS).admin().json(&order)).await.expect(422).json();
+    harness
+        .call(Call::post(DEAD_LETTERS).token(&sender).json(&order))
+        .await
+        .expect(403)
+        .rejected(code::SCOPE);
+    harness.call(Call::get(DEAD_LETTERS).token(&sender)).await.expect(403).rejected(code::SCOPE);
+    let early = harness.call(Call::post(DEAD_LETTERS).admin().json(&order)).await.expect(422).json();
     assert!(early["detail"].as_str().unwrap().contains("message-hub cluster upgrade --finish"), "{early}");
-    apply(&rig, Command::FinishUpgrade(Formats::V0_2));
+    apply(&harness, Command::FinishUpgrade(Formats::V0_2));
     for _ in 0..MAX_RUNNING {
-        rig.call(Call::post(LETTERS).admin().json(&order)).await.expect(202);
+        harness.call(Call::post(DEAD_LETTERS).admin().json(&order)).await.expect(202);
     }
-    rig.call(Call::post(LETTERS).admin().json(&order)).await.expect(429).refused(code::TOO_MANY_JOBS);
+    harness
+        .call(Call::post(DEAD_LETTERS).admin().json(&order))
+        .await
+        .expect(429)
+        .rejected(code::TOO_MANY_JOBS);
 }

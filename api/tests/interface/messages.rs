@@ -13,7 +13,7 @@ use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 
 use crate::fakes::{NOW_MS, StoreFault};
-use crate::rig::{Call, Rig, token};
+use crate::harness::{Call, Harness, token};
 
 const SEND: &str = "/api/v1/messages";
 
@@ -27,25 +27,25 @@ fn with(field: &str, value: Value) -> Value {
     message
 }
 
-async fn rig() -> Rig {
-    let rig = Rig::new();
-    rig.register("stock").await;
-    rig
+async fn harness() -> Harness {
+    let harness = Harness::new();
+    harness.register("stock").await;
+    harness
 }
 
 #[tokio::test]
 async fn accepted_and_shown_with_its_text_kept() {
-    let rig = rig().await;
+    let rig = harness().await;
     let content = r#"{"z":1.0, "a":[1e400,-0],"é":"\u00e9","n":12345678901234567890}"#;
     let body = format!(
         r#" {{"target_service":"stock","message_type":"t","priority":9,"content" : {content} ,"metadata":{{"b":1, "a":2}}}} "#
     );
-    let answer =
+    let response =
         rig.call(Call::post(SEND).token(&token("shop", &[Scope::MessagesSend])).text(body)).await.expect(202);
-    let id = answer.json()["id"].as_str().unwrap().to_owned();
-    assert_eq!(answer.json()["status"], "pending");
-    assert_eq!(answer.json()["created_at"], "2026-11-23T08:55:00.123Z");
-    assert_eq!(answer.header("location").unwrap(), format!("{SEND}/{id}"));
+    let id = response.json()["id"].as_str().unwrap().to_owned();
+    assert_eq!(response.json()["status"], "pending");
+    assert_eq!(response.json()["created_at"], "2026-11-23T08:55:00.123Z");
+    assert_eq!(response.header("location").unwrap(), format!("{SEND}/{id}"));
     let taken = rig.fakes.store.taken.lock()[0].clone();
     assert_eq!(&*taken.content, content);
     assert_eq!(taken.sender.as_str(), "shop");
@@ -60,9 +60,9 @@ async fn accepted_and_shown_with_its_text_kept() {
 
 #[tokio::test]
 async fn a_message_that_waits_for_its_targets_breaker_says_until_when() {
-    let rig = rig().await;
-    let answer = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
-    let path = format!("{SEND}/{}", answer.json()["id"].as_str().unwrap());
+    let rig = harness().await;
+    let response = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
+    let path = format!("{SEND}/{}", response.json()["id"].as_str().unwrap());
     let shown = rig.call(Call::get(&path).admin()).await.expect(200);
     assert!(shown.json().get("retry_at").is_none());
     *rig.fakes.breakers.1.lock() = Some(Timestamp::from_millis(NOW_MS + 60_000));
@@ -75,13 +75,13 @@ async fn a_message_that_waits_for_its_targets_breaker_says_until_when() {
 
 #[tokio::test]
 async fn a_message_for_a_paused_service_shows_no_attempt_in_the_past() {
-    let rig = rig().await;
+    let rig = harness().await;
     *rig.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::Retrying;
         record.retry_at = Some(Timestamp::from_millis(NOW_MS - 1_000));
     });
-    let answer = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
-    let path = format!("{SEND}/{}", answer.json()["id"].as_str().unwrap());
+    let response = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
+    let path = format!("{SEND}/{}", response.json()["id"].as_str().unwrap());
     let target = message()["target_service"].as_str().unwrap().to_owned();
     rig.call(Call::put(&format!("/api/v1/services/{target}/pause")).admin()).await.expect(200);
     let shown = rig.call(Call::get(&path).admin()).await.expect(200).json();
@@ -91,8 +91,8 @@ async fn a_message_for_a_paused_service_shows_no_attempt_in_the_past() {
 }
 
 /// Lets every message be delivered, with an answer.
-fn answer_all(rig: &Rig) {
-    *rig.fakes.store.fate.lock() = Some(|record| {
+fn deliver_all(harness: &Harness) {
+    *harness.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::Delivered;
         record.processed_at = Some(record.message.created_at);
         record.attempts.push(Attempt {
@@ -111,8 +111,8 @@ fn answer_all(rig: &Rig) {
 
 #[tokio::test]
 async fn who_only_tracks_messages_does_not_see_what_they_say() {
-    let rig = rig().await;
-    answer_all(&rig);
+    let rig = harness().await;
+    deliver_all(&rig);
     let mut sent = message();
     sent["metadata"] = json!({"correlation_id": "order 7", "customer": "Ann"});
     let accepted = rig.call(Call::post(SEND).admin().json(&sent)).await.expect(202);
@@ -133,13 +133,13 @@ async fn who_only_tracks_messages_does_not_see_what_they_say() {
     assert_eq!((&whole["content"], &whole["metadata"]), (&sent["content"], &sent["metadata"]));
     assert_eq!((&whole["attempts"][0]["response"], whole.get("contents_hidden")), (&json!("fine"), None));
     let cancel = rig.call(Call::delete(&path).token(&support)).await;
-    cancel.expect(403).refused(code::SCOPE);
+    cancel.expect(403).rejected(code::SCOPE);
 }
 
 #[tokio::test]
 async fn attempts_are_shown() {
-    let rig = rig().await;
-    answer_all(&rig);
+    let rig = harness().await;
+    deliver_all(&rig);
     let sent = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     let path = format!("{SEND}/{}", sent.json()["id"].as_str().unwrap());
     let shown = rig.call(Call::get(&format!("{path}?consistency=stale")).admin()).await.expect(200);
@@ -151,12 +151,12 @@ async fn attempts_are_shown() {
 
 #[tokio::test]
 async fn all_bad_fields_are_named() {
-    let rig = rig().await;
+    let rig = harness().await;
     let body = r#"{"sender_service":"Shop","message_type":7,"priority":10,"content":1,"content":2,"x/y":1,
         "metadata":[],"ttl_seconds":0,"max_retries":101}"#;
-    let answer =
-        rig.call(Call::post(SEND).admin().text(body)).await.expect(422).refused(code::INVALID_FIELDS);
-    let mut pointers = answer.pointers();
+    let response =
+        rig.call(Call::post(SEND).admin().text(body)).await.expect(422).rejected(code::INVALID_FIELDS);
+    let mut pointers = response.pointers();
     pointers.sort();
     let expected = [
         "/content",
@@ -174,109 +174,112 @@ async fn all_bad_fields_are_named() {
 
 #[tokio::test]
 async fn what_is_not_built_is_refused() {
-    let rig = rig().await;
+    let rig = harness().await;
     for field in ["ordering_key", "topic"] {
         let call = Call::post(SEND).admin().json(&with(field, json!("x")));
-        let answer = rig.call(call).await.expect(422).refused(code::NOT_BUILT);
-        assert_eq!(answer.pointers(), [format!("/{field}")]);
+        let response = rig.call(call).await.expect(422).rejected(code::NOT_BUILT);
+        assert_eq!(response.pointers(), [format!("/{field}")]);
     }
     assert!(rig.fakes.store.taken.lock().is_empty());
 }
 
 #[tokio::test]
 async fn preferences_that_are_not_honoured_change_nothing() {
-    let rig = rig().await;
+    let rig = harness().await;
     let call = Call::post(SEND).admin().header("prefer", "wait=5, respond-async").json(&message());
     assert_eq!(rig.call(call).await.expect(202).header("preference-applied"), None);
 }
 
 #[tokio::test]
 async fn numbers_and_nulls_are_read_as_json_has_them() {
-    let rig = rig().await;
+    let rig = harness().await;
     rig.call(Call::post(SEND).admin().json(&with("priority", json!(9.0)))).await.expect(202);
     rig.call(Call::post(SEND).admin().json(&with("priority", json!(null)))).await.expect(202);
     for (field, value) in [("priority", json!(8.5)), ("unknown", json!(null))] {
-        let answer = rig.call(Call::post(SEND).admin().json(&with(field, value))).await.expect(422);
-        assert_eq!(answer.pointers(), [format!("/{field}")]);
+        let response = rig.call(Call::post(SEND).admin().json(&with(field, value))).await.expect(422);
+        assert_eq!(response.pointers(), [format!("/{field}")]);
     }
 }
 
 #[tokio::test]
 async fn malformed_bodies() {
-    let rig = rig().await;
+    let rig = harness().await;
     for (body, detail) in
         [("{\n \"content\": tru}", "line 2 column"), ("", "empty"), ("{} x", "line 1 column")]
     {
-        let answer = rig.call(Call::post(SEND).admin().text(body)).await.expect(400).refused(code::NOT_JSON);
-        assert!(answer.json()["detail"].as_str().unwrap().contains(detail), "{}", answer.text());
+        let response =
+            rig.call(Call::post(SEND).admin().text(body)).await.expect(400).rejected(code::NOT_JSON);
+        assert!(response.json()["detail"].as_str().unwrap().contains(detail), "{}", response.text());
     }
     let call =
         Call::post(SEND).admin().header("content-type", "application/json").body(vec![b'"', 0xFF, b'"']);
-    rig.call(call).await.expect(400).refused(code::NOT_JSON);
+    rig.call(call).await.expect(400).rejected(code::NOT_JSON);
     for body in ["[]", "7", "null", "\"x\""] {
-        rig.call(Call::post(SEND).admin().text(body)).await.expect(422).refused(code::INVALID_FIELDS);
+        rig.call(Call::post(SEND).admin().text(body)).await.expect(422).rejected(code::INVALID_FIELDS);
     }
 }
 
 #[tokio::test]
 async fn depth_is_refused_not_followed() {
-    let rig = Rig::with(|options| options.limits.max_content_bytes = 3 << 20);
-    rig.register("stock").await;
+    let harness = Harness::with(|options| options.limits.max_content_bytes = 3 << 20);
+    harness.register("stock").await;
     let nested = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
     let body = |content: &str| {
         format!(r#"{{"sender_service":"a","target_service":"stock","message_type":"t","content":{content}}}"#)
     };
-    rig.call(Call::post(SEND).admin().text(body(&nested(128)))).await.expect(202);
-    let answer = rig.call(Call::post(SEND).admin().text(body(&nested(129)))).await.expect(422);
-    assert_eq!(answer.pointers(), ["/content"]);
-    rig.call(Call::post(SEND).admin().text(body(&nested(1_000_000)))).await.expect(422);
-    rig.call(Call::post(SEND).admin().text("[".repeat(1_000_000))).await.expect(400);
-    rig.call(Call::post(SEND).admin().text("{\"a\":".repeat(500_000))).await.expect(400);
-    rig.call(Call::post(SEND).admin().text(nested(1_000_000))).await.expect(422);
+    harness.call(Call::post(SEND).admin().text(body(&nested(128)))).await.expect(202);
+    let response = harness.call(Call::post(SEND).admin().text(body(&nested(129)))).await.expect(422);
+    assert_eq!(response.pointers(), ["/content"]);
+    harness.call(Call::post(SEND).admin().text(body(&nested(1_000_000)))).await.expect(422);
+    harness.call(Call::post(SEND).admin().text("[".repeat(1_000_000))).await.expect(400);
+    harness.call(Call::post(SEND).admin().text("{\"a\":".repeat(500_000))).await.expect(400);
+    harness.call(Call::post(SEND).admin().text(nested(1_000_000))).await.expect(422);
 }
 
 #[tokio::test]
 async fn sizes_and_types() {
-    let rig = Rig::with(|options| options.limits.max_content_bytes = 100);
-    rig.register("stock").await;
+    let harness = Harness::with(|options| options.limits.max_content_bytes = 100);
+    harness.register("stock").await;
     let long = with("content", json!("x".repeat(100)));
-    let answer = rig.call(Call::post(SEND).admin().json(&long)).await.expect(413).refused(code::TOO_LARGE);
-    assert_eq!(answer.pointers(), ["/content"]);
+    let response =
+        harness.call(Call::post(SEND).admin().json(&long)).await.expect(413).rejected(code::TOO_LARGE);
+    assert_eq!(response.pointers(), ["/content"]);
     let huge = with("content", json!("x".repeat(200_000)));
-    rig.call(Call::post(SEND).admin().json(&huge)).await.expect(413).refused(code::TOO_LARGE);
+    harness.call(Call::post(SEND).admin().json(&huge)).await.expect(413).rejected(code::TOO_LARGE);
     let metadata = with("metadata", json!({"a": "x".repeat(17_000)}));
-    rig.call(Call::post(SEND).admin().json(&metadata)).await.expect(413).refused(code::TOO_LARGE);
+    harness.call(Call::post(SEND).admin().json(&metadata)).await.expect(413).rejected(code::TOO_LARGE);
     for kind in ["text/plain", "application/json; charset=latin1", "application/x-ndjson"] {
         let call = Call::post(SEND).admin().header("content-type", kind).body(message().to_string());
-        rig.call(call).await.expect(415).refused(code::MEDIA_TYPE);
+        harness.call(call).await.expect(415).rejected(code::MEDIA_TYPE);
     }
-    rig.call(Call::post(SEND).admin().body(message().to_string())).await.expect(415);
+    harness.call(Call::post(SEND).admin().body(message().to_string())).await.expect(415);
     let call = Call::post(SEND).admin().header("content-encoding", "gzip").json(&message());
-    rig.call(call).await.expect(415).refused(code::MEDIA_TYPE);
+    harness.call(call).await.expect(415).rejected(code::MEDIA_TYPE);
     let call = Call::post(SEND).admin().header("content-type", "Application/JSON; charset=\"UTF-8\"");
-    rig.call(call.body(message().to_string())).await.expect(202);
+    harness.call(call.body(message().to_string())).await.expect(202);
 }
 
 #[tokio::test]
 async fn targets() {
-    let rig = rig().await;
+    let rig = harness().await;
     let unknown = with("target_service", json!("nobody"));
-    let answer =
-        rig.call(Call::post(SEND).admin().json(&unknown)).await.expect(404).refused(code::UNKNOWN_TARGET);
-    assert!(answer.json()["detail"].as_str().unwrap().contains("nobody"));
+    let response =
+        rig.call(Call::post(SEND).admin().json(&unknown)).await.expect(404).rejected(code::UNKNOWN_TARGET);
+    assert!(response.json()["detail"].as_str().unwrap().contains("nobody"));
     let open = format!("{SEND}?allow_unregistered=true");
     rig.call(Call::post(&open).admin().json(&unknown)).await.expect(202);
     *rig.fakes.control.read_fault.lock() = Some(ReadError::NoLeader);
-    let answer = rig.call(Call::post(SEND).admin().json(&unknown)).await.expect(503).refused(code::NO_LEADER);
-    assert_eq!(answer.header("retry-after"), Some("1"));
+    let response =
+        rig.call(Call::post(SEND).admin().json(&unknown)).await.expect(503).rejected(code::NO_LEADER);
+    assert_eq!(response.header("retry-after"), Some("1"));
     rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     *rig.fakes.control.read_fault.lock() = None;
     let body = json!({"name": "picky", "url": "http://picky.test", "message_types": ["a"], "delivery": {"max_age_s": 60}});
     rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
     let mut picky = with("target_service", json!("picky"));
-    let answer =
-        rig.call(Call::post(SEND).admin().json(&picky)).await.expect(422).refused(code::TYPE_REFUSED);
-    assert_eq!(answer.pointers(), ["/message_type"]);
+    let response =
+        rig.call(Call::post(SEND).admin().json(&picky)).await.expect(422).rejected(code::TYPE_REFUSED);
+    assert_eq!(response.pointers(), ["/message_type"]);
     picky["message_type"] = json!("a");
     rig.call(Call::post(SEND).admin().json(&picky)).await.expect(202);
     let taken = rig.fakes.store.taken.lock().last().unwrap().clone();
@@ -285,30 +288,30 @@ async fn targets() {
 
 #[tokio::test]
 async fn idempotency() {
-    let rig = rig().await;
-    let send = |key: &str, body: &Value| rig_call(key, body);
+    let rig = harness().await;
+    let send = |key: &str, body: &Value| keyed_call(key, body);
     let first = rig.call(send("k", &message())).await.expect(202);
     assert_eq!(first.header("idempotent-replayed"), None);
     let again = rig.call(send("\"k\"", &message())).await.expect(202);
     assert_eq!(again.header("idempotent-replayed"), Some("true"));
     assert_eq!(again.bytes, first.bytes);
     let other = with("content", json!(2));
-    rig.call(send("k", &other)).await.expect(422).refused(code::KEY_REUSED);
+    rig.call(send("k", &other)).await.expect(422).rejected(code::KEY_REUSED);
     let call = Call::post(SEND).token(&token("shop", &[Scope::MessagesSend])).header("idempotency-key", "k");
     rig.call(call.json(&message())).await.expect(202);
     assert_eq!(rig.fakes.store.taken.lock().len(), 2, "keys belong to their caller");
-    rig.call(send(&"x".repeat(256), &message())).await.expect(400).refused(code::BAD_REQUEST);
-    let doubled = rig_call("a", &message()).header("idempotency-key", "b");
-    rig.call(doubled).await.expect(400).refused(code::BAD_REQUEST);
+    rig.call(send(&"x".repeat(256), &message())).await.expect(400).rejected(code::BAD_REQUEST);
+    let doubled = keyed_call("a", &message()).header("idempotency-key", "b");
+    rig.call(doubled).await.expect(400).rejected(code::BAD_REQUEST);
 }
 
-fn rig_call(key: &str, body: &Value) -> Call {
+fn keyed_call(key: &str, body: &Value) -> Call {
     Call::post(SEND).admin().header("idempotency-key", key).json(body)
 }
 
 #[tokio::test]
 async fn failures_of_the_store() {
-    let rig = rig().await;
+    let rig = harness().await;
     let faults: [(StoreFault, u16, _); 6] = [
         (
             || StoreError::Unavailable { reason: "no leader".into(), retryable: true },
@@ -323,43 +326,44 @@ async fn failures_of_the_store() {
     ];
     for (fault, status, code) in faults {
         *rig.fakes.store.fault.lock() = Some(fault);
-        let answer = rig.call(Call::post(SEND).admin().json(&message())).await.expect(status).refused(code);
-        assert_eq!(answer.header("retry-after").is_some(), status == 503, "{code}");
-        assert_eq!(answer.json()["retry_after_ms"].is_u64(), status == 503, "{code}");
-        assert_eq!(answer.json().get("message_id").is_some(), status == 504);
-        assert_eq!(answer.json().get("outcome").is_some(), status == 504);
+        let response =
+            rig.call(Call::post(SEND).admin().json(&message())).await.expect(status).rejected(code);
+        assert_eq!(response.header("retry-after").is_some(), status == 503, "{code}");
+        assert_eq!(response.json()["retry_after_ms"].is_u64(), status == 503, "{code}");
+        assert_eq!(response.json().get("message_id").is_some(), status == 504);
+        assert_eq!(response.json().get("outcome").is_some(), status == 504);
     }
     *rig.fakes.store.fault.lock() = Some(|| StoreError::Unknown("late".into()));
-    rig.call(Call::get(SEND).admin()).await.expect(503).refused(code::STORE_UNAVAILABLE);
+    rig.call(Call::get(SEND).admin()).await.expect(503).rejected(code::STORE_UNAVAILABLE);
 }
 
 #[tokio::test]
 async fn a_stuck_or_panicking_store_still_gets_an_answer() {
-    let rig = rig().await;
+    let rig = harness().await;
     *rig.fakes.store.stuck.lock() = true;
-    let answer =
-        rig.call(Call::post(SEND).admin().json(&message())).await.expect(504).refused(code::UNKNOWN_OUTCOME);
-    assert!(answer.json()["message_id"].is_string());
+    let response =
+        rig.call(Call::post(SEND).admin().json(&message())).await.expect(504).rejected(code::UNKNOWN_OUTCOME);
+    assert!(response.json()["message_id"].is_string());
     *rig.fakes.store.stuck.lock() = false;
     *rig.fakes.store.panics.lock() = true;
-    rig.call(Call::post(SEND).admin().json(&message())).await.expect(500).refused(code::INTERNAL);
+    rig.call(Call::post(SEND).admin().json(&message())).await.expect(500).rejected(code::INTERNAL);
     *rig.fakes.store.panics.lock() = false;
     rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
 }
 
 #[tokio::test]
 async fn a_full_backlog() {
-    let rig = rig().await;
+    let rig = harness().await;
     rig.register("full").await;
     let call = Call::post(SEND).admin().json(&with("target_service", json!("full")));
-    let answer = rig.call(call).await.expect(429).refused(code::BACKLOG_FULL);
-    assert_eq!(answer.header("retry-after"), Some("3"));
-    assert_eq!(answer.json()["retry_after_ms"], 2_500);
+    let response = rig.call(call).await.expect(429).rejected(code::BACKLOG_FULL);
+    assert_eq!(response.header("retry-after"), Some("3"));
+    assert_eq!(response.json()["retry_after_ms"], 2_500);
 }
 
 #[tokio::test]
 async fn lists_and_pages() {
-    let rig = rig().await;
+    let rig = harness().await;
     for _ in 0..5 {
         rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     }
@@ -389,16 +393,16 @@ async fn lists_and_pages() {
         "color=red",
         "limit=1&limit=2",
     ] {
-        rig.call(Call::get(&format!("{SEND}?{query}")).admin()).await.expect(400).refused(code::BAD_REQUEST);
+        rig.call(Call::get(&format!("{SEND}?{query}")).admin()).await.expect(400).rejected(code::BAD_REQUEST);
     }
     let longest = format!("{SEND}?correlation_id={}", "%C3%A9".repeat(255));
     rig.call(Call::get(&longest).admin()).await.expect(200);
-    rig.call(Call::get(&format!("{longest}x")).admin()).await.expect(400).refused(code::BAD_REQUEST);
+    rig.call(Call::get(&format!("{longest}x")).admin()).await.expect(400).rejected(code::BAD_REQUEST);
 }
 
 #[tokio::test]
 async fn who_sees_what() {
-    let rig = rig().await;
+    let rig = harness().await;
     let sent = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     let path = format!("{SEND}/{}", sent.json()["id"].as_str().unwrap());
     for (service, status, count) in [("shop", 200, 1), ("stock", 200, 1), ("spy", 404, 0)] {
@@ -408,38 +412,38 @@ async fn who_sees_what() {
         assert_eq!(list.json()["items"].as_array().unwrap().len(), count, "{service}");
     }
     let nameless = token("Not A Service", &[Scope::MessagesRead]);
-    rig.call(Call::get(SEND).token(&nameless)).await.expect(403).refused(code::FOREIGN_SERVICE);
+    rig.call(Call::get(SEND).token(&nameless)).await.expect(403).rejected(code::FOREIGN_SERVICE);
     let sender = token("shop", &[Scope::MessagesSend]);
-    rig.call(Call::get(&path).token(&sender)).await.expect(403).refused(code::SCOPE);
+    rig.call(Call::get(&path).token(&sender)).await.expect(403).rejected(code::SCOPE);
 }
 
 #[tokio::test]
 async fn calling_back() {
-    let rig = rig().await;
+    let rig = harness().await;
     let sent = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     let path = format!("{SEND}/{}", sent.json()["id"].as_str().unwrap());
     let target = token("stock", &[Scope::MessagesSend]);
-    rig.call(Call::delete(&path).token(&target)).await.expect(403).refused(code::FOREIGN_SERVICE);
+    rig.call(Call::delete(&path).token(&target)).await.expect(403).rejected(code::FOREIGN_SERVICE);
     let spy = token("spy", &[Scope::MessagesSend]);
-    rig.call(Call::delete(&path).token(&spy)).await.expect(404).refused(code::NO_MESSAGE);
+    rig.call(Call::delete(&path).token(&spy)).await.expect(404).rejected(code::NO_MESSAGE);
     rig.call(Call::delete(&path).admin().text("{\"x\":1}")).await.expect(422);
-    rig.call(Call::delete(&path).admin().header("if-match", "1")).await.expect(422).refused(code::NOT_BUILT);
+    rig.call(Call::delete(&path).admin().header("if-match", "1")).await.expect(422).rejected(code::NOT_BUILT);
     let sender = token("shop", &[Scope::MessagesSend]);
-    let answer = rig.call(Call::delete(&path).token(&sender)).await.expect(200);
-    assert_eq!(answer.json()["may_have_arrived"], false);
-    let answer =
-        rig.call(Call::delete(&path).token(&sender)).await.expect(409).refused(code::MESSAGE_CONFLICT);
-    assert_eq!(answer.json()["message_status"], "cancelled");
+    let response = rig.call(Call::delete(&path).token(&sender)).await.expect(200);
+    assert_eq!(response.json()["may_have_arrived"], false);
+    let response =
+        rig.call(Call::delete(&path).token(&sender)).await.expect(409).rejected(code::MESSAGE_CONFLICT);
+    assert_eq!(response.json()["message_status"], "cancelled");
     let nobody = "00000000-0000-7000-8000-000000000000";
-    rig.call(Call::delete(&format!("{SEND}/{nobody}")).admin()).await.expect(404).refused(code::NO_MESSAGE);
-    rig.call(Call::get(&format!("{SEND}/{nobody}")).admin()).await.expect(404).refused(code::NO_MESSAGE);
-    rig.call(Call::get(&format!("{SEND}/x")).admin()).await.expect(400).refused(code::BAD_REQUEST);
+    rig.call(Call::delete(&format!("{SEND}/{nobody}")).admin()).await.expect(404).rejected(code::NO_MESSAGE);
+    rig.call(Call::get(&format!("{SEND}/{nobody}")).admin()).await.expect(404).rejected(code::NO_MESSAGE);
+    rig.call(Call::get(&format!("{SEND}/x")).admin()).await.expect(400).rejected(code::BAD_REQUEST);
 }
 
 #[tokio::test]
 async fn dates_are_true_where_the_cluster_was_founded_a_day_ahead() {
     const DAY: i64 = 86_400_000;
-    let rig = rig().await;
+    let rig = harness().await;
     rig.fakes.clock.1.store(DAY, Ordering::SeqCst);
     let at = |seconds: i64| Timestamp::from_millis(NOW_MS + seconds * 1_000).to_string();
     let mut body = with("deliver_at", json!(at(60)));
@@ -454,7 +458,7 @@ async fn dates_are_true_where_the_cluster_was_founded_a_day_ahead() {
 
 #[tokio::test]
 async fn schedules_expiry_and_traces_reach_the_store() {
-    let rig = rig().await;
+    let rig = harness().await;
     let mut body = with("delay_seconds", json!(60));
     body["ttl_seconds"] = json!(120);
     body["metadata"] = json!({"correlation_id": "c1"});
@@ -471,12 +475,12 @@ async fn schedules_expiry_and_traces_reach_the_store() {
 
 #[tokio::test]
 async fn a_delivery_that_comes_back_to_the_hub_is_no_new_message() {
-    let rig = rig().await;
+    let rig = harness().await;
     let mut delivery = with("id", json!("019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"));
     delivery["created_at"] = json!("2026-11-23T08:55:00.123Z");
     delivery["attempt"] = json!(1);
     let refused = rig.call(Call::post(SEND).admin().json(&delivery)).await.expect(422);
-    let mut unknown = refused.refused(code::INVALID_FIELDS).pointers();
+    let mut unknown = refused.rejected(code::INVALID_FIELDS).pointers();
     unknown.sort();
     assert_eq!(unknown, ["/attempt", "/created_at", "/id"]);
 }

@@ -2,42 +2,42 @@
 //! that others may see.
 
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, Restore};
+use hub_core::control::{Command, Formats, RestoreParams};
 use hub_core::error::code;
 use hub_core::id::RequestId;
 use hub_core::time::Timestamp;
-use hub_core::transaction::{End, Vote};
+use hub_core::transaction::{BranchEnd, Vote};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::rig::{Call, Rig, token};
-use crate::transactions::{ALL, at, begin, ends, known, post, rig, shop, votes};
+use crate::harness::{Call, Harness, token};
+use crate::transactions::{ALL, at, begin, ends, harness, post, shop, transaction, votes};
 
-pub fn finish_upgrade(rig: &Rig) {
-    rig.fakes.control.apply(RequestId(Uuid::nil()), Command::FinishUpgrade(Formats::V0_2));
+pub fn finish_upgrade(harness: &Harness) {
+    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::FinishUpgrade(Formats::V0_2));
 }
 
 /// A committed transaction, in which `payment` had rolled back by itself.
-async fn split(rig: &Rig) -> Value {
-    let id = begin(rig).await;
+async fn split(harness: &Harness) -> Value {
+    let id = begin(harness).await;
     let prepare = at(&id, "/prepare");
     let vote = async {
-        while known(rig, &id).frozen_at.is_none() {
+        while transaction(harness, &id).frozen_at.is_none() {
             tokio::task::yield_now().await;
         }
-        votes(rig, &id, Vote::Prepared);
+        votes(harness, &id, Vote::Prepared);
     };
-    let (prepared, ()) = tokio::join!(post(rig, &prepare, json!({})), vote);
+    let (prepared, ()) = tokio::join!(post(harness, &prepare, json!({})), vote);
     prepared.expect(200);
-    post(rig, &at(&id, "/commit"), json!({})).await.expect(202);
-    ends(rig, &id, "stock", End::Done);
-    ends(rig, &id, "payment", End::Heuristic { note: "it had rolled back".into() });
+    post(harness, &at(&id, "/commit"), json!({})).await.expect(202);
+    ends(harness, &id, "stock", BranchEnd::Done);
+    ends(harness, &id, "payment", BranchEnd::Heuristic { note: "it had rolled back".into() });
     id
 }
 
 #[tokio::test]
 async fn a_split_is_told_and_listed_until_it_is_settled() {
-    let rig = rig().await;
+    let rig = harness().await;
     finish_upgrade(&rig);
     let id = split(&rig).await;
     let told = post(&rig, &at(&id, "/commit"), json!({})).await.expect(200).json();
@@ -59,10 +59,10 @@ async fn a_split_is_told_and_listed_until_it_is_settled() {
 
 #[tokio::test]
 async fn a_branch_that_does_not_follow_names_the_command_that_helps() {
-    let rig = rig().await;
+    let rig = harness().await;
     let id = begin(&rig).await;
     post(&rig, &at(&id, "/rollback"), json!({})).await.expect(202);
-    ends(&rig, &id, "payment", End::Stuck { reason: "answered 400".into() });
+    ends(&rig, &id, "payment", BranchEnd::Stuck { reason: "answered 400".into() });
     let helps = async || {
         let shown = rig.call(Call::get(&at(&id, "")).token(&shop())).await.expect(200).json();
         shown["participants"][1]["waiting_for"]["action"].as_str().unwrap().to_owned()
@@ -74,18 +74,18 @@ async fn a_branch_that_does_not_follow_names_the_command_that_helps() {
     assert_eq!(helps().await, "message-hub breakers auto payment");
     rig.call(Call::post("/api/v1/transactions/pause").admin()).await.expect(200);
     assert_eq!(helps().await, "message-hub transactions resume");
-    let restore = Restore { cluster: 9, incarnation: 9, backup_at: Timestamp::EPOCH };
+    let restore = RestoreParams { cluster: 9, incarnation: 9, backup_at: Timestamp::EPOCH };
     rig.fakes.control.restore(|machine| machine.restored(&restore).0);
     assert_eq!(helps().await, "message-hub cluster resume");
 }
 
 #[tokio::test]
 async fn before_the_end_of_an_upgrade_nothing_new_is_stored() {
-    let rig = rig().await;
+    let rig = harness().await;
     let id = split(&rig).await;
     let settle = Call::post(&at(&id, "/participants/payment/resolve")).admin();
     let refused = rig.call(settle.json(&json!({"note": "booked by hand"}))).await.expect(409);
-    assert!(refused.refused(code::BRANCH_NOT_OPEN).text().contains("message-hub cluster upgrade --finish"));
+    assert!(refused.rejected(code::BRANCH_NOT_OPEN).text().contains("message-hub cluster upgrade --finish"));
     let body = json!({"participants": [{"service": "stock", "metadata": {}}]});
     let refused = post(&rig, ALL, body).await.expect(422);
     assert_eq!(refused.pointers(), ["/participants/0/metadata"]);
@@ -94,7 +94,7 @@ async fn before_the_end_of_an_upgrade_nothing_new_is_stored() {
 
 #[tokio::test]
 async fn a_participant_sees_its_own_part_only() {
-    let rig = rig().await;
+    let rig = harness().await;
     finish_upgrade(&rig);
     let own = |of: &str| json!({"for": of});
     let body = json!({
@@ -126,7 +126,7 @@ async fn a_participant_sees_its_own_part_only() {
 
 #[tokio::test]
 async fn one_begins_without_a_body_and_a_repeat_says_so() {
-    let rig = rig().await;
+    let rig = harness().await;
     let call = || Call::post(ALL).token(&shop()).header("idempotency-key", "k");
     let first = rig.call(call()).await.expect(201);
     assert_eq!(first.header("idempotent-replayed"), None);

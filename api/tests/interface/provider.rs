@@ -10,7 +10,7 @@ use hub_core::error::code;
 use serde_json::{Value, json};
 
 use crate::fakes::NOW_MS;
-use crate::rig::{Call, Rig};
+use crate::harness::{Call, Harness};
 
 const MESSAGES: &str = "/api/v1/messages";
 const NOW_S: i64 = NOW_MS / 1_000;
@@ -66,9 +66,9 @@ fn set(keys: &[&Key]) -> Value {
 async fn each_kind_of_bad_token_has_its_code() {
     let key = Key::new("one");
     let stranger = Key::new("one");
-    let rig = Rig::with_provider(&set(&[&key]), "hub");
-    rig.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(200);
-    rig.call(Call::get(MESSAGES).token(&key.token(&claim("aud", json!(["x", "hub"]))))).await.expect(200);
+    let harness = Harness::with_provider(&set(&[&key]), "hub");
+    harness.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(200);
+    harness.call(Call::get(MESSAGES).token(&key.token(&claim("aud", json!(["x", "hub"]))))).await.expect(200);
 
     let header = |alg: &str| json!({"alg": alg, "kid": "one"});
     let none = {
@@ -93,32 +93,32 @@ async fn each_kind_of_bad_token_has_its_code() {
         ("for another audience", key.token(&claim("aud", json!("elsewhere")))),
         ("for no audience", key.token(&claim("aud", Value::Null))),
     ] {
-        let answer = rig.call(Call::get(MESSAGES).token(&bad)).await;
-        assert_eq!((answer.status.as_u16(), answer.code()), (401, code::BAD_TOKEN.to_string()), "{what}");
+        let response = harness.call(Call::get(MESSAGES).token(&bad)).await;
+        assert_eq!((response.status.as_u16(), response.code()), (401, code::BAD_TOKEN.to_string()), "{what}");
     }
     let late = key.token(&claim("exp", json!(NOW_S - 60)));
-    rig.call(Call::get(MESSAGES).token(&late)).await.expect(401).refused(code::EXPIRED_TOKEN);
+    harness.call(Call::get(MESSAGES).token(&late)).await.expect(401).rejected(code::EXPIRED_TOKEN);
     let early = key.token(&claim("nbf", json!(NOW_S + 60)));
-    rig.call(Call::get(MESSAGES).token(&early)).await.expect(401).refused(code::EXPIRED_TOKEN);
+    harness.call(Call::get(MESSAGES).token(&early)).await.expect(401).rejected(code::EXPIRED_TOKEN);
 
     let foreign = json!({"sender_service": "bank", "target_service": "x", "message_type": "t", "content": 1});
     let call = Call::post(MESSAGES).token(&key.token(&claims())).json(&foreign);
-    rig.call(call).await.expect(403).refused(code::FOREIGN_SERVICE);
+    harness.call(call).await.expect(403).rejected(code::FOREIGN_SERVICE);
     let call = Call::post("/api/v1/cluster/drain").token(&key.token(&claims()));
-    rig.call(call).await.expect(403).refused(code::SCOPE);
+    harness.call(call).await.expect(403).rejected(code::SCOPE);
 }
 
 #[tokio::test]
 async fn keys_rotate_by_their_kid() {
     let old = Key::new("old");
     let new = Key::new("new");
-    let rig = Rig::with_provider(&set(&[&old]), "hub");
+    let harness = Harness::with_provider(&set(&[&old]), "hub");
     let by_old = old.token(&claims());
     let by_new = new.token(&claims());
-    let ask = async |token: &str| rig.call(Call::get(MESSAGES).token(token)).await.status.as_u16();
+    let ask = async |token: &str| harness.call(Call::get(MESSAGES).token(token)).await.status.as_u16();
     assert_eq!((ask(&by_old).await, ask(&by_new).await), (200, 401));
     let change = |keys: &[&Key]| {
-        rig.verifier.set_keys(KeySet::default().with_jwks(&set(keys).to_string()).unwrap());
+        harness.verifier.set_keys(KeySet::default().with_jwks(&set(keys).to_string()).unwrap());
     };
     change(&[&old, &new]);
     assert_eq!((ask(&by_old).await, ask(&by_new).await), (200, 200));
@@ -130,35 +130,35 @@ async fn keys_rotate_by_their_kid() {
 async fn a_token_is_not_refused_because_the_hub_lacks_the_keys() {
     let key = Key::new("one");
     let stranger = Key::new("two");
-    let rig = Rig::new();
-    let own = KeySet::default().with_secret(crate::rig::SECRET).unwrap();
-    rig.verifier.set_keys(own.without_provider());
-    rig.call(Call::get(MESSAGES).admin()).await.expect(200);
-    let answer = rig.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(503);
+    let harness = Harness::new();
+    let own = KeySet::default().with_secret(crate::harness::SECRET).unwrap();
+    harness.verifier.set_keys(own.without_provider());
+    harness.call(Call::get(MESSAGES).admin()).await.expect(200);
+    let response = harness.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(503);
     assert_eq!(
-        (answer.code(), answer.header("retry-after")),
+        (response.code(), response.header("retry-after")),
         (code::NO_PROVIDER_KEYS.to_string(), Some("5"))
     );
-    assert!(rig.verifier.take_missed(), "the keys are asked for");
-    rig.call(Call::post("/api/v1/session").token(&key.token(&claims()))).await.expect(503);
-    rig.verifier.set_keys(KeySet::default().with_jwks(&set(&[&key]).to_string()).unwrap());
-    rig.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(200);
-    rig.call(Call::get(MESSAGES).token(&stranger.token(&claims()))).await.expect(401);
+    assert!(harness.verifier.take_key_miss(), "the keys are asked for");
+    harness.call(Call::post("/api/v1/session").token(&key.token(&claims()))).await.expect(503);
+    harness.verifier.set_keys(KeySet::default().with_jwks(&set(&[&key]).to_string()).unwrap());
+    harness.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(200);
+    harness.call(Call::get(MESSAGES).token(&stranger.token(&claims()))).await.expect(401);
 }
 
 #[tokio::test]
 async fn a_new_key_under_an_old_name_is_asked_for() {
     let old = Key::new("one");
     let new = Key::new("one");
-    let rig = Rig::with_provider(&set(&[&old]), "hub");
-    let ask = async |token: &str| rig.call(Call::get(MESSAGES).token(token)).await.status.as_u16();
-    assert_eq!((ask(&old.token(&claims())).await, rig.verifier.take_missed()), (200, false));
-    assert_eq!((ask(&new.token(&claims())).await, rig.verifier.take_missed()), (401, true));
-    assert!(!rig.verifier.take_missed(), "once");
+    let harness = Harness::with_provider(&set(&[&old]), "hub");
+    let ask = async |token: &str| harness.call(Call::get(MESSAGES).token(token)).await.status.as_u16();
+    assert_eq!((ask(&old.token(&claims())).await, harness.verifier.take_key_miss()), (200, false));
+    assert_eq!((ask(&new.token(&claims())).await, harness.verifier.take_key_miss()), (401, true));
+    assert!(!harness.verifier.take_key_miss(), "once");
     // A new key of the provider could not make a token valid that has expired, or one that the cluster signed itself.
     assert_eq!(ask(&old.token(&claim("exp", json!(NOW_S - 60)))).await, 401);
-    assert_eq!(ask(&crate::rig::admin()).await, 401);
-    assert!(!rig.verifier.take_missed());
+    assert_eq!(ask(&crate::harness::admin()).await, 401);
+    assert!(!harness.verifier.take_key_miss());
 }
 
 #[tokio::test]
@@ -166,13 +166,13 @@ async fn a_token_without_a_kid_is_tried_with_each_key() {
     let one = Key::new("one");
     let two = Key::new("two");
     let stranger = Key::new("three");
-    let rig = Rig::with_provider(&set(&[&one, &two]), "hub");
+    let harness = Harness::with_provider(&set(&[&one, &two]), "hub");
     let header = json!({"alg": "RS256"});
     for (key, status) in [(&one, 200), (&two, 200), (&stranger, 401)] {
         let token = key.signed(&header, &claims(), &RSA_PKCS1_SHA256);
-        rig.call(Call::get(MESSAGES).token(&token)).await.expect(status);
+        harness.call(Call::get(MESSAGES).token(&token)).await.expect(status);
     }
-    assert!(rig.verifier.take_missed());
+    assert!(harness.verifier.take_key_miss());
 }
 
 #[tokio::test]
@@ -194,6 +194,6 @@ async fn keys_of_no_use_here_do_not_spoil_the_others() {
         7,
         key.jwk(),
     ]});
-    let rig = Rig::with_provider(&set, "hub");
-    rig.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(200);
+    let harness = Harness::with_provider(&set, "hub");
+    harness.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(200);
 }

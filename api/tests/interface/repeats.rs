@@ -10,18 +10,18 @@ use hub_core::transaction::Status;
 use serde_json::{Value, json};
 
 use crate::fakes::NOW_MS;
-use crate::rig::{Answer, Call, Rig};
+use crate::harness::{Call, Harness, TestResponse};
 use crate::transactions::{ALL, at, begin, shop};
 
 const SEND: &str = "/api/v1/messages";
 const BATCH: &str = "/api/v1/messages/batch";
 
-async fn rig() -> Rig {
-    let rig = Rig::new();
+async fn harness() -> Harness {
+    let harness = Harness::new();
     for name in ["stock", "gone", "picky"] {
-        rig.register(name).await;
+        harness.register(name).await;
     }
-    rig
+    harness
 }
 
 fn message(target: &str) -> Value {
@@ -36,21 +36,21 @@ fn messages() -> [Value; 3] {
 }
 
 /// The first message expires, the second one's target leaves the registry, and the third one's target takes only other types.
-async fn meanwhile(rig: &Rig) {
-    rig.fakes.clock.0.store(NOW_MS + 20_000, Ordering::SeqCst);
-    rig.call(Call::delete("/api/v1/services/gone").admin()).await.expect(204);
+async fn meanwhile(harness: &Harness) {
+    harness.fakes.clock.0.store(NOW_MS + 20_000, Ordering::SeqCst);
+    harness.call(Call::delete("/api/v1/services/gone").admin()).await.expect(204);
     let picky = json!({"name": "picky", "url": "http://picky.test:9000", "message_types": ["other"]});
-    let changed = rig.call(Call::post("/api/v1/services/register").admin().json(&picky)).await;
+    let changed = harness.call(Call::post("/api/v1/services/register").admin().json(&picky)).await;
     assert!(changed.status.is_success(), "{}", changed.text());
 }
 
-fn ids(answer: &Answer, list: &str) -> Vec<Value> {
-    answer.json()[list].as_array().unwrap().iter().map(|item| item["id"].clone()).collect()
+fn ids(response: &TestResponse, list: &str) -> Vec<Value> {
+    response.json()[list].as_array().unwrap().iter().map(|item| item["id"].clone()).collect()
 }
 
 #[tokio::test]
 async fn a_message_that_would_now_be_refused_gets_its_first_answer() {
-    let rig = rig().await;
+    let rig = harness().await;
     let send = |key: &str, body: &Value| {
         rig.call(Call::post(SEND).admin().header("idempotency-key", key).json(body))
     };
@@ -67,20 +67,20 @@ async fn a_message_that_would_now_be_refused_gets_its_first_answer() {
     }
     let refusals = [(422, code::INVALID_FIELDS), (404, code::UNKNOWN_TARGET), (422, code::TYPE_REFUSED)];
     for (body, (status, code)) in messages().iter().zip(refusals) {
-        send("new", body).await.expect(status).refused(code);
-        rig.call(Call::post(SEND).admin().json(body)).await.expect(status).refused(code);
+        send("new", body).await.expect(status).rejected(code);
+        rig.call(Call::post(SEND).admin().json(body)).await.expect(status).rejected(code);
     }
     assert_eq!(rig.fakes.store.taken.lock().len(), 3);
     // It is unknown whether this is a repeat.
     *rig.fakes.store.fault.lock() = Some(|| StoreError::Unknown("late".into()));
-    send("a", &messages()[0]).await.expect(503).refused(code::STORE_UNAVAILABLE);
+    send("a", &messages()[0]).await.expect(503).rejected(code::STORE_UNAVAILABLE);
 }
 
 #[tokio::test]
 async fn a_batch_that_would_now_be_refused_gets_its_first_answer() {
     let body = json!({"messages": messages()});
     for path in [BATCH.to_owned(), format!("{BATCH}?atomic=true")] {
-        let rig = rig().await;
+        let rig = harness().await;
         let send = || rig.call(Call::post(&path).admin().header("idempotency-key", "k").json(&body));
         let first = send().await.expect(200);
         meanwhile(&rig).await;
@@ -92,7 +92,7 @@ async fn a_batch_that_would_now_be_refused_gets_its_first_answer() {
 
 #[tokio::test]
 async fn a_transaction_that_would_now_be_refused_gets_its_first_answer() {
-    let rig = rig().await;
+    let rig = harness().await;
     let send = |path: &str, body: &Value| {
         rig.call(Call::post(path).token(&shop()).header("idempotency-key", "k").json(body))
     };
@@ -106,12 +106,12 @@ async fn a_transaction_that_would_now_be_refused_gets_its_first_answer() {
     assert_eq!(again.json()["id"], begun.json()["id"]);
     assert_eq!(ids(&send(&more.0, &more.1).await.expect(202), "messages"), ids(&added, "messages"));
     let other = json!({"messages": messages()});
-    send(ALL, &other).await.expect(422).refused(code::INVALID_FIELDS);
+    send(ALL, &other).await.expect(422).rejected(code::INVALID_FIELDS);
 }
 
 #[tokio::test]
 async fn a_refused_repeat_ends_what_the_first_request_began() {
-    let rig = rig().await;
+    let rig = harness().await;
     let body = json!({"messages": messages()});
     let begin = || rig.call(Call::post(ALL).token(&shop()).header("idempotency-key", "k").json(&body));
     *rig.fakes.store.fault.lock() =
@@ -121,7 +121,7 @@ async fn a_refused_repeat_ends_what_the_first_request_began() {
     *rig.fakes.store.fault.lock() = None;
     meanwhile(&rig).await;
     // Otherwise the first request, if it was only slow, could still add the messages and commit.
-    let refused = begin().await.expect(422).refused(code::INVALID_FIELDS).json();
+    let refused = begin().await.expect(422).rejected(code::INVALID_FIELDS).json();
     assert_eq!(
         (&refused["transaction_id"], &refused["outcome"]),
         (&waits["transaction_id"], &json!("aborted"))
@@ -130,13 +130,13 @@ async fn a_refused_repeat_ends_what_the_first_request_began() {
     assert!(state.transactions.all().values().all(|one| one.status() == Status::Aborted));
 }
 
-async fn send_keyed(rig: &Rig, path: &str, body: &Value) -> Answer {
-    rig.call(Call::post(path).token(&shop()).header("idempotency-key", "k").json(body)).await
+async fn send_keyed(harness: &Harness, path: &str, body: &Value) -> TestResponse {
+    harness.call(Call::post(path).token(&shop()).header("idempotency-key", "k").json(body)).await
 }
 
 #[tokio::test]
 async fn a_repeat_of_a_discarded_message_says_that_it_is_cancelled() {
-    let rig = rig().await;
+    let rig = harness().await;
     let mut body = message("stock");
     body["check"] = json!({"path": "/outbox"});
     let send = || send_keyed(&rig, "/api/v1/messages?hold=true", &body);
@@ -148,22 +148,22 @@ async fn a_repeat_of_a_discarded_message_says_that_it_is_cancelled() {
 
     // The key outlives a message with a short retention.
     rig.fakes.store.records.lock().clear();
-    let refused = send().await.expect(409).refused(code::MESSAGE_CONFLICT);
+    let refused = send().await.expect(409).rejected(code::MESSAGE_CONFLICT);
     assert_eq!(refused.json()["message_id"], json!(id));
 }
 
 #[tokio::test]
 async fn a_repeat_shows_the_present_state_of_each_message() {
     for (list, status) in [("results", 200), ("messages", 202)] {
-        let rig = crate::transactions::rig().await;
-        let path = if status == 200 { BATCH.to_owned() } else { at(&begin(&rig).await, "/messages") };
+        let harness = crate::transactions::harness().await;
+        let path = if status == 200 { BATCH.to_owned() } else { at(&begin(&harness).await, "/messages") };
         let body = json!({"messages": [message("stock"), message("stock"), message("stock")]});
-        send_keyed(&rig, &path, &body).await.expect(status);
+        send_keyed(&harness, &path, &body).await.expect(status);
         let states = [MessageStatus::Delivered, MessageStatus::Cancelled, MessageStatus::DeadLetter];
-        for (record, state) in rig.fakes.store.records.lock().values_mut().zip(states) {
+        for (record, state) in harness.fakes.store.records.lock().values_mut().zip(states) {
             record.status = state;
         }
-        let again = send_keyed(&rig, &path, &body).await.expect(status).json();
+        let again = send_keyed(&harness, &path, &body).await.expect(status).json();
         let shown: Vec<&Value> = again[list].as_array().unwrap().iter().map(|item| &item["status"]).collect();
         assert_eq!(json!(shown), json!(states), "{path}");
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_api::{Leaving, Server, ServerOptions};
+use hub_api::{Server, ServerOptions, ShutdownNotice};
 use hub_core::port::StoreError;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -12,49 +12,49 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::rig::{Call, Rig, admin};
+use crate::harness::{Call, Harness, admin};
 
 /// Longer than anything here takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-struct Running {
+struct RunningServer {
     address: std::net::SocketAddr,
     stop: CancellationToken,
     abort: CancellationToken,
-    leaving: Leaving,
+    leaving: ShutdownNotice,
     task: JoinHandle<()>,
-    rig: Rig,
+    rig: Harness,
 }
 
-async fn serve(rig: Rig, change: impl FnOnce(&mut ServerOptions)) -> Running {
+async fn serve(harness: Harness, change: impl FnOnce(&mut ServerOptions)) -> RunningServer {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let mut options = ServerOptions::default();
     change(&mut options);
     let tasks = TaskTracker::new();
-    let clock = Arc::clone(&rig.fakes.clock);
-    let server = Server::new(Arc::clone(&rig.hub), options, clock, tasks.clone());
-    let leaving = rig.hub.leaving();
+    let clock = Arc::clone(&harness.fakes.clock);
+    let server = Server::new(Arc::clone(&harness.hub), options, clock, tasks.clone());
+    let leaving = harness.hub.shutdown();
     let stop = CancellationToken::new();
     let abort = CancellationToken::new();
     let task = tasks.spawn(server.run(listener, stop.clone(), abort.clone()));
-    Running { address, stop, abort, leaving, task, rig }
+    RunningServer { address, stop, abort, leaving, task, rig: harness }
 }
 
-async fn all(stream: &mut TcpStream) -> String {
+async fn read_to_end(stream: &mut TcpStream) -> String {
     let mut text = Vec::new();
     let read = stream.read_to_end(&mut text);
     // A connection that is cut may end with a reset; what came before counts.
-    let _cut = tokio::time::timeout(PATIENCE, read).await.unwrap();
+    let _cut = tokio::time::timeout(TIMEOUT, read).await.unwrap();
     String::from_utf8(text).unwrap()
 }
 
 /// Reads one answer with a body of known length.
-async fn answer(stream: &mut TcpStream) -> String {
+async fn read_response(stream: &mut TcpStream) -> String {
     let mut text = Vec::new();
     loop {
         let mut byte = [0; 1];
-        let count = tokio::time::timeout(PATIENCE, stream.read(&mut byte)).await.unwrap().unwrap();
+        let count = tokio::time::timeout(TIMEOUT, stream.read(&mut byte)).await.unwrap().unwrap();
         assert_ne!(count, 0, "ended: {}", String::from_utf8_lossy(&text));
         text.push(byte[0]);
         let head = String::from_utf8_lossy(&text).to_lowercase();
@@ -72,41 +72,41 @@ const PROBE: &[u8] = b"GET /livez HTTP/1.1\r\nhost: hub\r\n\r\n";
 #[tokio::test]
 async fn a_connection_that_sends_nothing_gets_a_problem() {
     let running =
-        serve(Rig::new(), |options| options.header_timeout = Duration::from_millis(100).into()).await;
+        serve(Harness::new(), |options| options.header_timeout = Duration::from_millis(100).into()).await;
     let mut silent = TcpStream::connect(running.address).await.unwrap();
-    let text = all(&mut silent).await;
+    let text = read_to_end(&mut silent).await;
     assert!(text.starts_with("HTTP/1.1 408 ") && text.contains("HUB-1009"), "{text}");
     let mut slow = TcpStream::connect(running.address).await.unwrap();
     slow.write_all(b"GET /livez HTTP/1.1\r\nhost: h").await.unwrap();
-    let text = all(&mut slow).await;
+    let text = read_to_end(&mut slow).await;
     assert!(text.starts_with("HTTP/1.1 408 ") && text.contains("HUB-1009"), "{text}");
     let mut fine = TcpStream::connect(running.address).await.unwrap();
     fine.write_all(PROBE).await.unwrap();
-    assert!(answer(&mut fine).await.starts_with("http/1.1 200"));
+    assert!(read_response(&mut fine).await.starts_with("http/1.1 200"));
 }
 
 #[tokio::test]
 async fn an_idle_connection_is_closed_without_a_word() {
-    let running = serve(Rig::new(), |options| options.idle_timeout = Duration::from_millis(100)).await;
+    let running = serve(Harness::new(), |options| options.idle_timeout = Duration::from_millis(100)).await;
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     stream.write_all(PROBE).await.unwrap();
-    answer(&mut stream).await;
-    assert_eq!(all(&mut stream).await, "");
+    read_response(&mut stream).await;
+    assert_eq!(read_to_end(&mut stream).await, "");
 }
 
 #[tokio::test]
 async fn a_connection_is_closed_when_it_is_idle_after_a_long_request() {
-    let rig = Rig::new();
-    rig.register("a").await;
-    let running = serve(rig, |options| options.idle_timeout = Duration::from_millis(100)).await;
+    let harness = Harness::new();
+    harness.register("a").await;
+    let running = serve(harness, |options| options.idle_timeout = Duration::from_millis(100)).await;
     let mut stream = begin_watch(&running, "?index=1&wait=1", "application/json").await;
-    answer(&mut stream).await;
-    assert_eq!(all(&mut stream).await, "");
+    read_response(&mut stream).await;
+    assert_eq!(read_to_end(&mut stream).await, "");
 }
 
 #[tokio::test]
 async fn headers_that_are_no_http_get_a_problem() {
-    let running = serve(Rig::new(), |_| {}).await;
+    let running = serve(Harness::new(), |_| {}).await;
     let long = "y".repeat(200_000);
     for (request, code) in [
         ("NONSENSE\r\n\r\n".to_owned(), "HUB-1002"),
@@ -117,49 +117,49 @@ async fn headers_that_are_no_http_get_a_problem() {
         let mut stream = TcpStream::connect(running.address).await.unwrap();
         // The server may answer and close the connection before it has read everything.
         let _refused = stream.write_all(request.as_bytes()).await;
-        let text = all(&mut stream).await;
+        let text = read_to_end(&mut stream).await;
         assert!(text.is_empty() || text.contains(code), "{text}");
     }
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     stream.write_all(b"NONSENSE\r\n\r\n").await.unwrap();
-    let text = all(&mut stream).await;
+    let text = read_to_end(&mut stream).await;
     assert!(text.starts_with("HTTP/1.1 400 ") && text.contains("application/problem+json"), "{text}");
 }
 
 #[tokio::test]
 async fn connections_beyond_the_limit_wait() {
-    let running = serve(Rig::new(), |options| options.max_connections = 1.into()).await;
+    let running = serve(Harness::new(), |options| options.max_connections = 1.into()).await;
     let mut first = TcpStream::connect(running.address).await.unwrap();
     first.write_all(PROBE).await.unwrap();
-    answer(&mut first).await;
+    read_response(&mut first).await;
     let mut second = TcpStream::connect(running.address).await.unwrap();
     second.write_all(PROBE).await.unwrap();
     let mut byte = [0; 1];
     let early = tokio::time::timeout(Duration::from_millis(200), second.read(&mut byte)).await;
     assert!(early.is_err(), "answered beyond the limit");
     drop(first);
-    assert!(answer(&mut second).await.starts_with("http/1.1 200"));
+    assert!(read_response(&mut second).await.starts_with("http/1.1 200"));
 }
 
 #[tokio::test]
 async fn leaving_and_stopping() {
-    let running = serve(Rig::new(), |_| {}).await;
+    let running = serve(Harness::new(), |_| {}).await;
     let mut idle = TcpStream::connect(running.address).await.unwrap();
     idle.write_all(PROBE).await.unwrap();
-    assert!(!answer(&mut idle).await.contains("connection: close"));
+    assert!(!read_response(&mut idle).await.contains("connection: close"));
     running.leaving.announce();
     let mut told = TcpStream::connect(running.address).await.unwrap();
     told.write_all(PROBE).await.unwrap();
-    assert!(answer(&mut told).await.contains("connection: close"));
-    assert_eq!(all(&mut told).await, "");
+    assert!(read_response(&mut told).await.contains("connection: close"));
+    assert_eq!(read_to_end(&mut told).await, "");
     running.stop.cancel();
-    assert_eq!(all(&mut idle).await, "", "an idle connection is closed at once");
-    tokio::time::timeout(PATIENCE, running.task).await.unwrap().unwrap();
+    assert_eq!(read_to_end(&mut idle).await, "", "an idle connection is closed at once");
+    tokio::time::timeout(TIMEOUT, running.task).await.unwrap().unwrap();
     assert!(TcpStream::connect(running.address).await.is_err());
 }
 
 /// A request that the store never answers.
-async fn stuck(running: &Running) -> TcpStream {
+async fn stuck(running: &RunningServer) -> TcpStream {
     *running.rig.fakes.store.stuck.lock() = true;
     let body = r#"{"sender_service":"a","target_service":"b","message_type":"t","content":1}"#;
     let mut stream = TcpStream::connect(running.address).await.unwrap();
@@ -175,52 +175,52 @@ async fn stuck(running: &Running) -> TcpStream {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, reached).await.unwrap();
+    tokio::time::timeout(TIMEOUT, reached).await.unwrap();
     stream
 }
 
 #[tokio::test]
 async fn requests_at_work_are_finished() {
-    let running = serve(Rig::new(), |_| {}).await;
+    let running = serve(Harness::new(), |_| {}).await;
     let mut stream = stuck(&running).await;
     running.stop.cancel();
-    let text = all(&mut stream).await;
+    let text = read_to_end(&mut stream).await;
     assert!(text.starts_with("HTTP/1.1 504 ") && text.contains("HUB-1402"), "{text}");
-    tokio::time::timeout(PATIENCE, running.task).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, running.task).await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn a_client_that_has_said_all_gets_its_answer() {
-    let running = serve(Rig::new(), |_| {}).await;
+    let running = serve(Harness::new(), |_| {}).await;
     let mut stream = stuck(&running).await;
     stream.shutdown().await.unwrap();
-    let text = all(&mut stream).await;
+    let text = read_to_end(&mut stream).await;
     assert!(text.starts_with("HTTP/1.1 504 ") && text.contains("HUB-1402"), "{text}");
 }
 
 /// Sends a request and closes the sending side. The server runs on the same thread, so it finds both at once. Returns
 /// everything up to the end of the connection.
-async fn half_closed(running: &Running, line: &str, rest: &str) -> String {
+async fn half_closed(running: &RunningServer, line: &str, rest: &str) -> String {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 << 10).unwrap();
     let mut stream = socket.connect(running.address).await.unwrap();
     // After this, the server waits for the socket, and one event tells it of the request and of the end.
     stream.write_all(PROBE).await.unwrap();
-    answer(&mut stream).await;
+    read_response(&mut stream).await;
     let request = format!(
         "{line} HTTP/1.1\r\nhost: hub\r\nauthorization: Bearer {}\r\ncontent-type: application/json\r\n{rest}",
         admin()
     );
     stream.write_all(request.as_bytes()).await.unwrap();
     stream.shutdown().await.unwrap();
-    all(&mut stream).await
+    read_to_end(&mut stream).await
 }
 
 /// A server that closes no connection for taking too long.
-async fn serve_without_timeouts() -> Running {
+async fn serve_without_timeouts() -> RunningServer {
     let hour = Duration::from_secs(3_600);
-    let rig = Rig::with(|options| options.body_timeout = hour);
-    serve(rig, |options| {
+    let harness = Harness::with(|options| options.body_timeout = hour);
+    serve(harness, |options| {
         options.header_timeout = hour.into();
         options.idle_timeout = hour;
     })
@@ -282,7 +282,7 @@ async fn a_half_close_does_not_cut_a_response_that_exceeds_the_socket_buffers() 
 
 #[tokio::test]
 async fn a_client_that_is_answered_early_can_finish_and_read() {
-    let running = serve(Rig::new(), |_| {}).await;
+    let running = serve(Harness::new(), |_| {}).await;
     let token = format!("authorization: Bearer {}\r\n", admin());
     let json = format!("{token}content-type: application/json\r\n");
     for (path, headers, status) in [
@@ -299,7 +299,7 @@ async fn a_client_that_is_answered_early_can_finish_and_read() {
         let request = [head.as_bytes(), &vec![b'x'; size], b"\r\n0\r\n\r\n"].concat();
         let mut stream = TcpStream::connect(running.address).await.unwrap();
         stream.write_all(&request).await.unwrap();
-        let text = all(&mut stream).await;
+        let text = read_to_end(&mut stream).await;
         assert!(text.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {text}");
     }
 }
@@ -307,27 +307,27 @@ async fn a_client_that_is_answered_early_can_finish_and_read() {
 #[tokio::test]
 async fn what_takes_too_long_is_cut() {
     let hour = Duration::from_secs(3_600);
-    let rig = Rig::with(|options| options.deadline = hour);
-    let running = serve(rig, |options| options.drain_limit = Duration::from_millis(100).into()).await;
+    let harness = Harness::with(|options| options.deadline = hour);
+    let running = serve(harness, |options| options.drain_limit = Duration::from_millis(100).into()).await;
     let mut stream = stuck(&running).await;
     running.stop.cancel();
-    assert_eq!(all(&mut stream).await, "");
-    tokio::time::timeout(PATIENCE, running.task).await.unwrap().unwrap();
+    assert_eq!(read_to_end(&mut stream).await, "");
+    tokio::time::timeout(TIMEOUT, running.task).await.unwrap().unwrap();
     assert!(!running.abort.is_cancelled(), "only its own connections are cut");
-    let rig = Rig::with(|options| options.deadline = hour);
-    let running = serve(rig, |_| {}).await;
+    let harness = Harness::with(|options| options.deadline = hour);
+    let running = serve(harness, |_| {}).await;
     let mut stream = stuck(&running).await;
     running.stop.cancel();
     running.abort.cancel();
-    assert_eq!(all(&mut stream).await, "");
-    tokio::time::timeout(PATIENCE, running.task).await.unwrap().unwrap();
+    assert_eq!(read_to_end(&mut stream).await, "");
+    tokio::time::timeout(TIMEOUT, running.task).await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn http2_without_upgrade() {
     use hyper_util::rt::{TokioExecutor, TokioIo};
     let running =
-        serve(Rig::new(), |options| options.header_timeout = Duration::from_millis(200).into()).await;
+        serve(Harness::new(), |options| options.header_timeout = Duration::from_millis(200).into()).await;
     *running.rig.fakes.store.fault.lock() = Some(|| StoreError::DiskLow);
     let stream = TcpStream::connect(running.address).await.unwrap();
     let (mut sender, connection) =
@@ -336,7 +336,7 @@ async fn http2_without_upgrade() {
     tasks.spawn(connection);
     for _ in 0..3 {
         let request = axum::http::Request::get("http://hub/livez").body(axum::body::Body::empty()).unwrap();
-        let response = tokio::time::timeout(PATIENCE, sender.send_request(request)).await.unwrap().unwrap();
+        let response = tokio::time::timeout(TIMEOUT, sender.send_request(request)).await.unwrap().unwrap();
         assert_eq!(response.status(), 200);
         // Longer than a header may take: between requests HTTP/2 has no header under way.
         tokio::time::sleep(Duration::from_millis(250)).await;
@@ -344,7 +344,7 @@ async fn http2_without_upgrade() {
 }
 
 /// Begins to watch, over HTTP/1.1.
-async fn begin_watch(running: &Running, query: &str, accept: &str) -> TcpStream {
+async fn begin_watch(running: &RunningServer, query: &str, accept: &str) -> TcpStream {
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     let request = format!(
         "GET /api/v1/services/watch{query} HTTP/1.1\r\nhost: hub\r\naccept: {accept}\r\nauthorization: Bearer {}\r\n\r\n",
@@ -356,49 +356,49 @@ async fn begin_watch(running: &Running, query: &str, accept: &str) -> TcpStream 
 
 #[tokio::test]
 async fn a_stream_outlives_the_idle_time_and_ends_with_the_server() {
-    let rig = Rig::new();
-    rig.register("a").await;
-    let running = serve(rig, |options| options.idle_timeout = Duration::from_millis(50)).await;
+    let harness = Harness::new();
+    harness.register("a").await;
+    let running = serve(harness, |options| options.idle_timeout = Duration::from_millis(50)).await;
     let mut stream = begin_watch(&running, "", "text/event-stream").await;
     let mut first = [0; 4096];
-    let count = tokio::time::timeout(PATIENCE, stream.read(&mut first)).await.unwrap().unwrap();
+    let count = tokio::time::timeout(TIMEOUT, stream.read(&mut first)).await.unwrap().unwrap();
     assert!(String::from_utf8_lossy(&first[..count]).starts_with("HTTP/1.1 200"));
     tokio::time::sleep(Duration::from_millis(300)).await;
     running.rig.register("later").await;
     running.stop.cancel();
-    let rest = all(&mut stream).await;
+    let rest = read_to_end(&mut stream).await;
     assert!(rest.contains("\"later\"") && rest.ends_with("0\r\n\r\n"), "{rest}");
-    tokio::time::timeout(PATIENCE, running.task).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, running.task).await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn a_client_that_leaves_a_long_poll_frees_its_place() {
-    let rig = Rig::with(|options| options.max_watches = 1);
-    rig.register("a").await;
-    let running = serve(rig, |_| {}).await;
+    let harness = Harness::with(|options| options.max_watches = 1);
+    harness.register("a").await;
+    let running = serve(harness, |_| {}).await;
     let first = begin_watch(&running, "?index=1&wait=60", "application/json").await;
     let full = async |wanted: &str| loop {
         let mut second = begin_watch(&running, "?index=1&wait=0", "application/json").await;
-        if answer(&mut second).await.starts_with(wanted) {
+        if read_response(&mut second).await.starts_with(wanted) {
             return;
         }
     };
-    tokio::time::timeout(PATIENCE, full("http/1.1 503")).await.unwrap();
+    tokio::time::timeout(TIMEOUT, full("http/1.1 503")).await.unwrap();
     drop(first);
-    tokio::time::timeout(PATIENCE, full("http/1.1 200")).await.unwrap();
+    tokio::time::timeout(TIMEOUT, full("http/1.1 200")).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_watcher_that_reads_nothing_loses_its_place() {
-    let rig = Rig::with(|options| options.max_watches = 1);
-    let running = serve(rig, |options| options.write_timeout = Duration::from_millis(200)).await;
+    let harness = Harness::with(|options| options.max_watches = 1);
+    let running = serve(harness, |options| options.write_timeout = Duration::from_millis(200)).await;
     let _silent = begin_watch(&running, "", "text/event-stream").await;
     let place = async |wanted: u16| {
         while running.rig.raw(Call::get("/api/v1/services/watch?wait=0").admin()).await.status != wanted {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, place(503)).await.unwrap();
+    tokio::time::timeout(TIMEOUT, place(503)).await.unwrap();
     // Together, these lists are more than the system buffers for a connection.
     let path = "x".repeat(700);
     for name in ["a", "b", "c", "d", "e", "f", "g", "h"] {
@@ -408,5 +408,5 @@ async fn a_watcher_that_reads_nothing_loses_its_place() {
         running.rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    tokio::time::timeout(PATIENCE, place(200)).await.unwrap();
+    tokio::time::timeout(TIMEOUT, place(200)).await.unwrap();
 }

@@ -15,28 +15,28 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::fakes::NOW_MS;
-use crate::rig::{Call, Rig, token};
+use crate::harness::{Call, Harness, token};
 
 const REGISTER: &str = "/api/v1/services/register";
 const SERVICES: &str = "/api/v1/services";
 
-async fn register(rig: &Rig, body: Value) -> crate::rig::Answer {
-    rig.call(Call::post(REGISTER).admin().json(&body)).await
+async fn register(harness: &Harness, body: Value) -> crate::harness::TestResponse {
+    harness.call(Call::post(REGISTER).admin().json(&body)).await
 }
 
 #[tokio::test]
 async fn the_short_form_is_enough() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let body = json!({"name": "stock", "url": "http://Stock.test:9000/base/"});
-    let answer = register(&rig, body.clone()).await.expect(201);
-    assert_eq!(answer.header("location"), Some("/api/v1/services/stock"));
-    assert_eq!(answer.header("etag"), Some("\"1\""));
-    assert_eq!(answer.header("hub-revision"), Some("1"));
-    let first = answer.json();
+    let response = register(&harness, body.clone()).await.expect(201);
+    assert_eq!(response.header("location"), Some("/api/v1/services/stock"));
+    assert_eq!(response.header("etag"), Some("\"1\""));
+    assert_eq!(response.header("hub-revision"), Some("1"));
+    let first = response.json();
     assert!(first["secret"].as_str().unwrap().starts_with("whsec_"));
     assert_eq!(first["service"]["instances"][0]["url"], "http://stock.test:9000/base");
     assert_eq!(first["service"]["delivery"]["path"], "/messages");
-    let again = register(&rig, body).await.expect(200).json();
+    let again = register(&harness, body).await.expect(200).json();
     assert_eq!(again.get("secret"), None, "shown once only");
     assert_eq!(again["revision"], 1, "nothing changed");
     assert_eq!(again["service"]["instances"].as_array().unwrap().len(), 1);
@@ -44,7 +44,7 @@ async fn the_short_form_is_enough() {
 
 #[tokio::test]
 async fn the_long_form_is_kept() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let body = json!({
         "name": "stock", "version": "2",
         "instances": [{"id": "a", "url": "http://a.test", "weight": 7}, {"url": "https://[2001:db8::1]:8443"}],
@@ -54,8 +54,8 @@ async fn the_long_form_is_kept() {
         "health_check": {"path": "/up", "interval_s": 1, "healthy": 1, "unhealthy": 2},
         "message_types": ["a.b"], "metadata": {"z": 1, "a": 2}, "tags": ["blue"],
     });
-    register(&rig, body).await.expect(201);
-    let shown = rig.call(Call::get("/api/v1/services/stock").admin()).await.expect(200);
+    register(&harness, body).await.expect(201);
+    let shown = harness.call(Call::get("/api/v1/services/stock").admin()).await.expect(200);
     assert_eq!(shown.header("etag"), Some("\"1\""));
     assert_eq!(shown.header("hub-known-leader"), Some("2"));
     let shown = shown.json();
@@ -79,7 +79,7 @@ async fn the_long_form_is_kept() {
 
 #[tokio::test]
 async fn every_mistake_is_named() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let body = json!({
         "name": "register",
         "url": "http://a.test",
@@ -91,8 +91,8 @@ async fn every_mistake_is_named() {
         "tags": [1],
         "extra": true,
     });
-    let answer = register(&rig, body).await.expect(422).refused(code::INVALID_FIELDS);
-    let pointers = answer.pointers();
+    let response = register(&harness, body).await.expect(422).rejected(code::INVALID_FIELDS);
+    let pointers = response.pointers();
     for pointer in [
         "/name",
         "/url",
@@ -117,112 +117,113 @@ async fn every_mistake_is_named() {
         assert!(pointers.iter().any(|found| found == pointer), "{pointer} not in {pointers:?}");
     }
     let body = json!({"name": "a", "url": "http://a.test", "delivery": {"headers": {"Host": "x"}}, "tags": ["a", "a"]});
-    let answer = register(&rig, body).await.expect(422);
-    assert_eq!(answer.pointers(), ["/delivery/headers/host", "/tags/1"]);
+    let response = register(&harness, body).await.expect(422);
+    assert_eq!(response.pointers(), ["/delivery/headers/host", "/tags/1"]);
     let body = json!({"name": "a", "url": "http://a.test", "breaker": {"failure_rate": 7, "window_s": 1}});
-    let answer = register(&rig, body).await.expect(422);
-    assert_eq!(answer.pointers(), ["/breaker/window_s", "/breaker/failure_rate"]);
-    register(&rig, json!({})).await.expect(422);
-    register(&rig, json!([])).await.expect(422);
-    rig.call(Call::post(REGISTER).admin().text("{")).await.expect(400).refused(code::NOT_JSON);
+    let response = register(&harness, body).await.expect(422);
+    assert_eq!(response.pointers(), ["/breaker/window_s", "/breaker/failure_rate"]);
+    register(&harness, json!({})).await.expect(422);
+    register(&harness, json!([])).await.expect(422);
+    harness.call(Call::post(REGISTER).admin().text("{")).await.expect(400).rejected(code::NOT_JSON);
 }
 
 #[tokio::test]
 async fn what_is_not_built_is_refused() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let body = json!({"name": "a", "url": "http://a.test", "delivery": {"mode": "pull"}});
-    let answer = register(&rig, body).await.expect(422).refused(code::NOT_BUILT);
-    assert_eq!(answer.pointers(), ["/delivery/mode"]);
+    let response = register(&harness, body).await.expect(422).rejected(code::NOT_BUILT);
+    assert_eq!(response.pointers(), ["/delivery/mode"]);
 }
 
 #[tokio::test]
 async fn a_service_says_where_it_takes_part_in_transactions() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let body = |path: &str| json!({"name": "a", "url": "http://a.test", "transactions": {"path": path}});
-    let shown = register(&rig, json!({"name": "a", "url": "http://a.test"})).await.expect(201).json();
+    let shown = register(&harness, json!({"name": "a", "url": "http://a.test"})).await.expect(201).json();
     assert_eq!(shown["service"]["transactions"], json!({"path": "/transactions"}));
-    let shown = register(&rig, body("/tx")).await.expect(200).json();
+    let shown = register(&harness, body("/tx")).await.expect(200).json();
     assert_eq!(shown["service"]["transactions"], json!({"path": "/tx"}));
     for path in ["tx", "/tx?a=1", "/../tx"] {
-        let answer = register(&rig, body(path)).await.expect(422).refused(code::INVALID_FIELDS);
-        assert_eq!(answer.pointers(), ["/transactions/path"], "{path}");
+        let response = register(&harness, body(path)).await.expect(422).rejected(code::INVALID_FIELDS);
+        assert_eq!(response.pointers(), ["/transactions/path"], "{path}");
     }
 }
 
 #[tokio::test]
 async fn addresses_that_are_never_called() {
-    let rig = Rig::new();
-    let answer = register(&rig, json!({"name": "a", "url": "http://169.254.169.254"})).await.expect(422);
-    assert_eq!(answer.refused(code::URL_REFUSED).pointers(), ["/url"]);
+    let harness = Harness::new();
+    let response =
+        register(&harness, json!({"name": "a", "url": "http://169.254.169.254"})).await.expect(422);
+    assert_eq!(response.rejected(code::URL_REFUSED).pointers(), ["/url"]);
     let body = json!({"name": "a", "instances": [{"url": "http://a.test"}, {"url": "http://169.254.0.1"}]});
-    let answer = register(&rig, body).await.expect(422).refused(code::URL_REFUSED);
-    assert_eq!(answer.pointers(), ["/instances/1/url"]);
+    let response = register(&harness, body).await.expect(422).rejected(code::URL_REFUSED);
+    assert_eq!(response.pointers(), ["/instances/1/url"]);
     for url in ["http://user:pw@a.test", "http://a.test?x=1", "file:///etc/passwd", "a.test"] {
-        let answer = register(&rig, json!({"name": "a", "url": url})).await.expect(422);
-        assert_eq!(answer.pointers(), ["/url"], "{url}");
+        let response = register(&harness, json!({"name": "a", "url": url})).await.expect(422);
+        assert_eq!(response.pointers(), ["/url"], "{url}");
     }
 }
 
 #[tokio::test]
 async fn revisions_guard_updates() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let update = |revision: &str, version: &str| {
         let body = json!({"name": "stock", "url": "http://stock.test", "version": version});
         Call::post(REGISTER).admin().header("if-match", revision).json(&body)
     };
-    rig.call(update("\"1\"", "1")).await.expect(412).refused(code::REVISION);
-    rig.register("stock").await;
-    let revision = rig.fakes.control.view().services.values().next().unwrap().revision;
-    rig.call(update(&format!("\"{revision}\""), "1")).await.expect(200);
-    rig.call(update(&revision.to_string(), "2")).await.expect(412).refused(code::REVISION);
-    rig.call(update("W/\"1\"", "2")).await.expect(400).refused(code::BAD_REQUEST);
+    harness.call(update("\"1\"", "1")).await.expect(412).rejected(code::REVISION);
+    harness.register("stock").await;
+    let revision = harness.fakes.control.view().services.values().next().unwrap().revision;
+    harness.call(update(&format!("\"{revision}\""), "1")).await.expect(200);
+    harness.call(update(&revision.to_string(), "2")).await.expect(412).rejected(code::REVISION);
+    harness.call(update("W/\"1\"", "2")).await.expect(400).rejected(code::BAD_REQUEST);
 }
 
 #[tokio::test]
 async fn repeats_of_a_request_are_one() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let call = |url: &str| {
         let body = json!({"name": "stock", "url": url});
         Call::post(REGISTER).admin().header("idempotency-key", "k").json(&body)
     };
-    let first = rig.call(call("http://a.test")).await.expect(201).json();
-    let again = rig.call(call("http://a.test")).await.expect(201).json();
+    let first = harness.call(call("http://a.test")).await.expect(201).json();
+    let again = harness.call(call("http://a.test")).await.expect(201).json();
     assert_eq!(first["secret"], again["secret"], "a repeat may show it again: it is the same request");
-    rig.call(call("http://b.test")).await.expect(422).refused(code::KEY_REUSED);
+    harness.call(call("http://b.test")).await.expect(422).rejected(code::KEY_REUSED);
 }
 
 #[tokio::test]
 async fn lists_pages_and_filters() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     for name in ["a", "b", "c"] {
         let tags = if name == "b" { json!(["blue"]) } else { json!([]) };
         let body = json!({"name": name, "instances": [{"id": "i", "url": format!("http://{name}.test")}], "tags": tags,
             "health_check": {"kind": "http"}});
-        register(&rig, body).await.expect(201);
+        register(&harness, body).await.expect(201);
     }
-    let names = |answer: &crate::rig::Answer| {
-        let items = answer.json()["items"].as_array().unwrap().clone();
+    let names = |response: &crate::harness::TestResponse| {
+        let items = response.json()["items"].as_array().unwrap().clone();
         items.iter().map(|item| item["name"].as_str().unwrap_or_default().to_owned()).collect::<Vec<_>>()
     };
-    let first = rig.call(Call::get(&format!("{SERVICES}?limit=2")).admin()).await.expect(200);
+    let first = harness.call(Call::get(&format!("{SERVICES}?limit=2")).admin()).await.expect(200);
     assert_eq!(names(&first), ["a", "b"]);
-    let rest = rig.call(Call::get(&format!("{SERVICES}?limit=2&cursor=b")).admin()).await.expect(200);
+    let rest = harness.call(Call::get(&format!("{SERVICES}?limit=2&cursor=b")).admin()).await.expect(200);
     assert_eq!(names(&rest), ["c"]);
     assert_eq!(rest.json()["next_cursor"], Value::Null);
-    assert_eq!(names(&rig.call(Call::get(&format!("{SERVICES}?tag=blue")).admin()).await), ["b"]);
+    assert_eq!(names(&harness.call(Call::get(&format!("{SERVICES}?tag=blue")).admin()).await), ["b"]);
     let change = HealthChange {
         service: "c".parse().unwrap(),
         instance: "i".parse().unwrap(),
         url: "http://c.test".into(),
         health: Health::Critical,
     };
-    rig.fakes.control.apply(RequestId(Uuid::nil()), Command::SetHealth(vec![change]));
+    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::SetHealth(vec![change]));
     let critical =
-        rig.call(Call::get(&format!("{SERVICES}?status=critical&consistency=stale")).admin()).await;
+        harness.call(Call::get(&format!("{SERVICES}?status=critical&consistency=stale")).admin()).await;
     assert_eq!(names(&critical), ["c"]);
     assert_eq!(critical.header("hub-consistency"), Some("stale"));
-    rig.call(Call::get(&format!("{SERVICES}?status=ill")).admin()).await.expect(400);
-    let health = rig.call(Call::get(&format!("{SERVICES}/health")).admin()).await.expect(200).json();
+    harness.call(Call::get(&format!("{SERVICES}?status=ill")).admin()).await.expect(400);
+    let health = harness.call(Call::get(&format!("{SERVICES}/health")).admin()).await.expect(200).json();
     assert_eq!(
         health["items"][2],
         json!({
@@ -230,50 +231,50 @@ async fn lists_pages_and_filters() {
             "total": 1
         })
     );
-    let health = rig.call(Call::get(&format!("{SERVICES}/c/health")).admin()).await.expect(200).json();
+    let health = harness.call(Call::get(&format!("{SERVICES}/c/health")).admin()).await.expect(200).json();
     assert_eq!(health["instances"][0]["health"], "critical");
-    let routes = rig.call(Call::get(&format!("{SERVICES}/c/routes")).admin()).await.expect(200).json();
+    let routes = harness.call(Call::get(&format!("{SERVICES}/c/routes")).admin()).await.expect(200).json();
     assert_eq!(
         (&routes["protected"], &routes["instances"][0]["id"]),
         (&json!(true), &json!("i")),
         "all it has"
     );
     let out = Call::put(&format!("{SERVICES}/c/instances/i/maintenance")).admin();
-    rig.call(out.json(&json!({"maintenance": true}))).await.expect(200);
-    let routes = rig.call(Call::get(&format!("{SERVICES}/c/routes")).admin()).await.expect(200).json();
+    harness.call(out.json(&json!({"maintenance": true}))).await.expect(200);
+    let routes = harness.call(Call::get(&format!("{SERVICES}/c/routes")).admin()).await.expect(200).json();
     assert_eq!(
         (&routes["protected"], &routes["instances"]),
         (&json!(false), &json!([])),
         "not under maintenance"
     );
-    let routes = rig.call(Call::get(&format!("{SERVICES}/a/routes")).admin()).await.expect(200).json();
+    let routes = harness.call(Call::get(&format!("{SERVICES}/a/routes")).admin()).await.expect(200).json();
     assert_eq!(routes["instances"][0]["url"], "http://a.test");
 }
 
 #[tokio::test]
 async fn reads_are_fresh_unless_they_may_be_stale() {
-    let rig = Rig::new();
-    rig.register("stock").await;
-    let before = rig.fakes.control.barriers.load(Ordering::SeqCst);
-    rig.call(Call::get("/api/v1/services/stock?consistency=stale").admin()).await.expect(200);
-    assert_eq!(rig.fakes.control.barriers.load(Ordering::SeqCst), before);
-    rig.call(Call::get("/api/v1/services/stock").admin()).await.expect(200);
-    assert_eq!(rig.fakes.control.barriers.load(Ordering::SeqCst), before + 1);
+    let harness = Harness::new();
+    harness.register("stock").await;
+    let before = harness.fakes.control.barriers.load(Ordering::SeqCst);
+    harness.call(Call::get("/api/v1/services/stock?consistency=stale").admin()).await.expect(200);
+    assert_eq!(harness.fakes.control.barriers.load(Ordering::SeqCst), before);
+    harness.call(Call::get("/api/v1/services/stock").admin()).await.expect(200);
+    assert_eq!(harness.fakes.control.barriers.load(Ordering::SeqCst), before + 1);
     for (fault, code) in [
         (ReadError::NoLeader, code::NO_LEADER),
         (ReadError::Behind, code::NODE_BEHIND),
         (ReadError::Stopped, code::DRAINING),
     ] {
-        *rig.fakes.control.read_fault.lock() = Some(fault);
-        rig.call(Call::get("/api/v1/services/stock").admin()).await.expect(503).refused(code);
+        *harness.fakes.control.read_fault.lock() = Some(fault);
+        harness.call(Call::get("/api/v1/services/stock").admin()).await.expect(503).rejected(code);
     }
-    rig.call(Call::get("/api/v1/services/stock?consistency=stale").admin()).await.expect(200);
-    rig.call(Call::get("/api/v1/services/stock?consistency=eventual").admin()).await.expect(400);
+    harness.call(Call::get("/api/v1/services/stock?consistency=stale").admin()).await.expect(200);
+    harness.call(Call::get("/api/v1/services/stock?consistency=eventual").admin()).await.expect(400);
 }
 
 #[tokio::test]
 async fn failures_of_the_control_group() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     for (fault, status, code) in [
         (ProposeError::NoLeader, 503, code::NO_LEADER),
         (ProposeError::Overloaded, 503, code::OVERLOADED),
@@ -281,34 +282,37 @@ async fn failures_of_the_control_group() {
         (ProposeError::TooLarge { bytes: 1 }, 413, code::TOO_LARGE),
         (ProposeError::Unknown("cut".into()), 504, code::UNKNOWN_OUTCOME),
     ] {
-        *rig.fakes.control.fault.lock() = Some(fault);
-        let answer =
-            register(&rig, json!({"name": "a", "url": "http://a.test"})).await.expect(status).refused(code);
-        assert_eq!(answer.json().get("outcome").is_some(), status == 504);
+        *harness.fakes.control.fault.lock() = Some(fault);
+        let response = register(&harness, json!({"name": "a", "url": "http://a.test"}))
+            .await
+            .expect(status)
+            .rejected(code);
+        assert_eq!(response.json().get("outcome").is_some(), status == 504);
     }
 }
 
 #[tokio::test]
 async fn operating() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let body = json!({"name": "stock", "instances": [{"id": "a", "url": "http://a.test"}]});
-    register(&rig, body).await.expect(201);
+    register(&harness, body).await.expect(201);
     let path = "/api/v1/services/stock";
-    let paused = rig.call(Call::put(&format!("{path}/pause")).admin()).await.expect(200);
+    let paused = harness.call(Call::put(&format!("{path}/pause")).admin()).await.expect(200);
     assert_eq!(paused.json()["paused"], true);
     assert_eq!(paused.header("etag"), Some("\"2\""));
-    let resumed = rig.call(Call::put(&format!("{path}/resume")).admin().text("{}")).await.expect(200);
+    let resumed = harness.call(Call::put(&format!("{path}/resume")).admin().text("{}")).await.expect(200);
     assert_eq!(resumed.json()["paused"], false);
     let maintenance = format!("{path}/instances/a/maintenance");
-    let out = rig.call(Call::put(&maintenance).admin().json(&json!({"maintenance": true}))).await.expect(200);
+    let out =
+        harness.call(Call::put(&maintenance).admin().json(&json!({"maintenance": true}))).await.expect(200);
     assert_eq!(out.json()["status"], "maintenance");
     for body in [json!({}), json!({"maintenance": 1}), json!({"maintenance": true, "x": 1}), json!(7)] {
-        rig.call(Call::put(&maintenance).admin().json(&body)).await.expect(422);
+        harness.call(Call::put(&maintenance).admin().json(&body)).await.expect(422);
     }
     let nobody = format!("{path}/instances/b/maintenance");
     let call = Call::put(&nobody).admin().json(&json!({"maintenance": true}));
-    rig.call(call).await.expect(404).refused(code::NO_INSTANCE);
-    let secret = rig.call(Call::post(&format!("{path}/secret/rotate")).admin()).await.expect(200);
+    harness.call(call).await.expect(404).rejected(code::NO_INSTANCE);
+    let secret = harness.call(Call::post(&format!("{path}/secret/rotate")).admin()).await.expect(200);
     assert_eq!(secret.header("cache-control"), Some("no-store"));
     assert!(secret.json()["secret"].as_str().unwrap().starts_with("whsec_"));
     for call in [
@@ -322,54 +326,55 @@ async fn operating() {
         Call::delete("/api/v1/services/nobody?drain=true"),
         Call::delete("/api/v1/services/nobody/instances/a"),
     ] {
-        rig.call(call.admin()).await.expect(404).refused(code::NO_SERVICE);
+        harness.call(call.admin()).await.expect(404).rejected(code::NO_SERVICE);
     }
 }
 
 #[tokio::test]
 async fn a_secret_is_not_changed_without_end() {
-    let rig = Rig::new();
-    rig.register("stock").await;
-    let rotate = || rig.call(Call::post("/api/v1/services/stock/secret/rotate").admin());
+    let harness = Harness::new();
+    harness.register("stock").await;
+    let rotate = || harness.call(Call::post("/api/v1/services/stock/secret/rotate").admin());
     for _ in 1..5 {
         rotate().await.expect(200);
     }
-    let refused = rotate().await.expect(429).refused(code::TOO_MANY_SECRETS);
+    let refused = rotate().await.expect(429).rejected(code::TOO_MANY_SECRETS);
     assert!(refused.header("retry-after").unwrap().parse::<u32>().unwrap() > 80_000, "a day after the first");
 }
 
 #[tokio::test]
 async fn removing() {
-    let rig = Rig::with(|options| options.long_deadline = std::time::Duration::from_millis(250));
+    let harness = Harness::with(|options| options.long_deadline = std::time::Duration::from_millis(250));
     let body = json!({"name": "stock", "instances": [{"id": "a", "url": "http://a.test"}, {"id": "b", "url": "http://b.test"}]});
-    register(&rig, body).await.expect(201);
+    register(&harness, body).await.expect(201);
     let path = "/api/v1/services/stock";
-    rig.call(Call::delete(&format!("{path}/instances/a")).admin()).await.expect(204);
-    rig.call(Call::delete(&format!("{path}/instances/a")).admin())
+    harness.call(Call::delete(&format!("{path}/instances/a")).admin()).await.expect(204);
+    harness
+        .call(Call::delete(&format!("{path}/instances/a")).admin())
         .await
         .expect(404)
-        .refused(code::NO_INSTANCE);
-    rig.fakes.store.depth.store(3, Ordering::SeqCst);
-    let backlog = rig.call(Call::get(&format!("{path}/backlog")).admin()).await.expect(200);
+        .rejected(code::NO_INSTANCE);
+    harness.fakes.store.depth.store(3, Ordering::SeqCst);
+    let backlog = harness.call(Call::get(&format!("{path}/backlog")).admin()).await.expect(200);
     assert_eq!(backlog.header("hub-consistency"), Some("stale"), "counters may lag, and say so");
     let backlog = backlog.json();
     assert_eq!((backlog["depth"].as_u64(), backlog["oldest_age_s"].as_f64()), (Some(3), Some(1.5)));
     let drain = format!("{path}?drain=true");
-    rig.call(Call::delete(&drain).admin()).await.expect(409).refused(code::BACKLOG_LEFT);
-    rig.call(Call::get(path).admin()).await.expect(200);
-    rig.fakes.store.depth.store(0, Ordering::SeqCst);
+    harness.call(Call::delete(&drain).admin()).await.expect(409).rejected(code::BACKLOG_LEFT);
+    harness.call(Call::get(path).admin()).await.expect(200);
+    harness.fakes.store.depth.store(0, Ordering::SeqCst);
     for _ in 0..2 {
         let again = Call::delete(&drain).admin().header("idempotency-key", "remove");
-        rig.call(again).await.expect(204);
+        harness.call(again).await.expect(204);
     }
-    rig.call(Call::get(path).admin()).await.expect(404).refused(code::NO_SERVICE);
+    harness.call(Call::get(path).admin()).await.expect(404).rejected(code::NO_SERVICE);
 }
 
 #[tokio::test]
 async fn test_messages() {
-    let rig = Rig::new();
-    rig.register("stock").await;
-    *rig.fakes.store.fate.lock() = Some(|record| {
+    let harness = Harness::new();
+    harness.register("stock").await;
+    *harness.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::DeadLetter;
         record.error_message = Some("target answered 500".into());
         record.attempts.push(Attempt {
@@ -384,69 +389,76 @@ async fn test_messages() {
             response: None,
         });
     });
-    let answer = rig.call(Call::post("/api/v1/services/stock/test").admin()).await.expect(200).json();
-    assert_eq!(answer["status"], "dead_letter");
-    assert_eq!(answer["attempt"]["http_status"], 500);
-    assert_eq!(answer["error"], "target answered 500");
-    let left = rig.fakes.store.records.lock().values().next().unwrap().status;
+    let response = harness.call(Call::post("/api/v1/services/stock/test").admin()).await.expect(200).json();
+    assert_eq!(response["status"], "dead_letter");
+    assert_eq!(response["attempt"]["http_status"], 500);
+    assert_eq!(response["error"], "target answered 500");
+    let left = harness.fakes.store.records.lock().values().next().unwrap().status;
     assert_eq!(left, Status::Discarded, "a test leaves no dead letter");
 }
 
 #[tokio::test]
 async fn a_test_message_waits_for_nothing() {
-    let rig = Rig::new();
-    rig.register("stock").await;
-    let test = || rig.call(Call::post("/api/v1/services/stock/test").admin());
-    let sent = || rig.fakes.direct.0.load(Ordering::SeqCst);
-    *rig.fakes.breakers.1.lock() = Some(Timestamp::from_millis(NOW_MS + 60_000));
-    let answer = test().await.expect(200).json();
-    assert_eq!((&answer["status"], &answer["attempt"]["http_status"]), (&json!("delivered"), &json!(204)));
+    let harness = Harness::new();
+    harness.register("stock").await;
+    let test = || harness.call(Call::post("/api/v1/services/stock/test").admin());
+    let sent = || harness.fakes.direct.0.load(Ordering::SeqCst);
+    *harness.fakes.breakers.1.lock() = Some(Timestamp::from_millis(NOW_MS + 60_000));
+    let response = test().await.expect(200).json();
+    assert_eq!(
+        (&response["status"], &response["attempt"]["http_status"]),
+        (&json!("delivered"), &json!(204))
+    );
     assert_eq!(sent(), 1, "past the open breaker");
-    rig.call(Call::put("/api/v1/services/stock/pause").admin()).await.expect(200);
-    let answer = test().await.expect(200).json();
-    assert_eq!(answer["error"], "deliveries to stock are paused");
-    assert_eq!((answer.get("attempt"), sent()), (None, 1));
-    assert!(rig.fakes.store.records.lock().is_empty());
+    harness.call(Call::put("/api/v1/services/stock/pause").admin()).await.expect(200);
+    let response = test().await.expect(200).json();
+    assert_eq!(response["error"], "deliveries to stock are paused");
+    assert_eq!((response.get("attempt"), sent()), (None, 1));
+    assert!(harness.fakes.store.records.lock().is_empty());
 }
 
 #[tokio::test]
 async fn a_service_reads_itself() {
-    let rig = Rig::new();
-    rig.register("stock").await;
+    let harness = Harness::new();
+    harness.register("stock").await;
     let own = token("stock", &[Scope::ServicesRegister]);
-    rig.call(Call::get("/api/v1/services/stock/routes").token(&own)).await.expect(200);
+    harness.call(Call::get("/api/v1/services/stock/routes").token(&own)).await.expect(200);
     let other = token("shop", &[Scope::ServicesRegister]);
-    rig.call(Call::get("/api/v1/services/stock/routes").token(&other)).await.expect(403).refused(code::SCOPE);
+    harness
+        .call(Call::get("/api/v1/services/stock/routes").token(&other))
+        .await
+        .expect(403)
+        .rejected(code::SCOPE);
     let reader = token("stock", &[Scope::MessagesRead]);
-    rig.call(Call::get("/api/v1/services/stock/backlog").token(&reader)).await.expect(200);
+    harness.call(Call::get("/api/v1/services/stock/backlog").token(&reader)).await.expect(200);
 }
 
 #[tokio::test]
 async fn every_node_shows_the_last_check_or_says_why_it_cannot() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let body = json!({"name": "stock", "instances": [
         {"id": "a", "url": "http://a.test"}, {"id": "b", "url": "http://b.test"}, {"id": "c", "url": "http://c.test"},
         {"id": "d", "url": "http://d.test"}, {"id": "e", "url": "http://e.test"},
     ]});
-    register(&rig, body).await.expect(201);
-    let seen = |seen| CheckResult {
+    register(&harness, body).await.expect(201);
+    let observed = |observed| CheckResult {
         at: Timestamp::from_millis(NOW_MS),
         took_ms: 7,
-        seen,
+        observed,
         detail: "answered 429".into(),
     };
     let report = |node: u64, last| CheckReport { checked_by: Some(NodeId(node)), last };
-    *rig.fakes.health.0.lock() = [
-        ("a".parse().unwrap(), report(1, Some(seen(Some(Health::Warning))))),
+    *harness.fakes.health.0.lock() = [
+        ("a".parse().unwrap(), report(1, Some(observed(Some(Health::Warning))))),
         ("b".parse().unwrap(), report(2, None)),
-        ("c".parse().unwrap(), report(1, Some(seen(None)))),
+        ("c".parse().unwrap(), report(1, Some(observed(None)))),
         ("d".parse().unwrap(), report(3, None)),
         ("e".parse().unwrap(), report(2, None)),
     ]
     .into();
-    let reported = [("b".parse().unwrap(), seen(Some(Health::Warning)))].into();
-    rig.fakes.neighbours.checks.lock().insert(NodeId(2), reported);
-    let shown = rig.call(Call::get(&format!("{SERVICES}/stock/health")).admin()).await.expect(200).json();
+    let reported = [("b".parse().unwrap(), observed(Some(Health::Warning)))].into();
+    harness.fakes.neighbours.checks.lock().insert(NodeId(2), reported);
+    let shown = harness.call(Call::get(&format!("{SERVICES}/stock/health")).admin()).await.expect(200).json();
     let check = |at: usize| {
         let instance = &shown["instances"][at];
         (instance["checked_by"].clone(), instance.get("last_check").cloned())
@@ -464,37 +476,37 @@ async fn every_node_shows_the_last_check_or_says_why_it_cannot() {
 
 #[tokio::test]
 async fn heartbeats() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     let instances = json!([{"id": "i", "url": "http://a.test"}]);
     for (name, kind) in [("told", "ttl"), ("asked", "tcp")] {
         let check = json!({"kind": kind, "deregister_after_s": 60});
         let body = json!({"name": name, "instances": instances, "health_check": check});
-        let answer = register(&rig, body).await.expect(201).json();
-        assert_eq!(answer["service"]["health_check"]["kind"], kind);
-        assert_eq!(answer["service"]["health_check"]["deregister_after_s"], 60);
+        let response = register(&harness, body).await.expect(201).json();
+        assert_eq!(response["service"]["health_check"]["kind"], kind);
+        assert_eq!(response["service"]["health_check"]["deregister_after_s"], 60);
     }
     let beat = |service: &str, instance: &str| {
         Call::put(&format!("{SERVICES}/{service}/instances/{instance}/heartbeat"))
     };
-    let index = rig.fakes.control.view().revision;
-    rig.call(beat("told", "i").admin()).await.expect(204);
+    let index = harness.fakes.control.view().revision;
+    harness.call(beat("told", "i").admin()).await.expect(204);
     let own = token("told", &[Scope::ServicesRegister]);
-    rig.call(beat("told", "i").token(&own)).await.expect(204);
-    assert_eq!(*rig.fakes.heartbeats.heard.lock(), ["told/i", "told/i"]);
-    assert_eq!(rig.fakes.control.view().revision, index, "nothing of it is in the log");
+    harness.call(beat("told", "i").token(&own)).await.expect(204);
+    assert_eq!(*harness.fakes.heartbeats.heard.lock(), ["told/i", "told/i"]);
+    assert_eq!(harness.fakes.control.view().revision, index, "nothing of it is in the log");
     for (service, instance) in [("told", "j"), ("told", "NO ID"), ("nobody", "i")] {
         let call = beat(service, &instance.replace(' ', "%20")).admin();
-        rig.call(call).await.expect(404).refused(code::HEARTBEAT_UNKNOWN);
+        harness.call(call).await.expect(404).rejected(code::HEARTBEAT_UNKNOWN);
     }
-    rig.call(beat("asked", "i").admin()).await.expect(409).refused(code::HEARTBEAT_NOT_EXPECTED);
-    rig.call(beat("asked", "i").token(&own)).await.expect(403).refused(code::FOREIGN_SERVICE);
-    rig.call(beat("told", "i").admin().text("{\"x\":1}")).await.expect(422);
-    *rig.fakes.heartbeats.leaderless.lock() = true;
-    let answer = rig.call(beat("told", "i").admin()).await.expect(503).refused(code::NO_LEADER);
-    assert!(answer.header("retry-after").is_some());
+    harness.call(beat("asked", "i").admin()).await.expect(409).rejected(code::HEARTBEAT_NOT_EXPECTED);
+    harness.call(beat("asked", "i").token(&own)).await.expect(403).rejected(code::FOREIGN_SERVICE);
+    harness.call(beat("told", "i").admin().text("{\"x\":1}")).await.expect(422);
+    *harness.fakes.heartbeats.leaderless.lock() = true;
+    let response = harness.call(beat("told", "i").admin()).await.expect(503).rejected(code::NO_LEADER);
+    assert!(response.header("retry-after").is_some());
     for (field, value) in [("deregister_after_s", json!(0)), ("kind", json!("psychic"))] {
         let body = json!({"name": "a", "url": "http://a.test", "health_check": {field: value}});
-        let answer = register(&rig, body).await.expect(422);
-        assert_eq!(answer.pointers(), [format!("/health_check/{field}")]);
+        let response = register(&harness, body).await.expect(422);
+        assert_eq!(response.pointers(), [format!("/health_check/{field}")]);
     }
 }

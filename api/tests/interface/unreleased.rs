@@ -5,31 +5,31 @@ use hub_core::id::MessageId;
 use hub_core::message::Status;
 use serde_json::{Value, json};
 
-use crate::rig::{Call, Rig, admin, token};
-use crate::transactions::{begin, post, rig};
+use crate::harness::{Call, Harness, admin, token};
+use crate::transactions::{begin, harness, post};
 
 const SEND: &str = "/api/v1/messages";
 const HOLD: &str = "/api/v1/messages?hold=true";
 
 /// Sends a message with one more field, and returns its id.
-async fn send(rig: &Rig, path: &str, (field, value): (&str, Value)) -> String {
+async fn send(harness: &Harness, path: &str, (field, value): (&str, Value)) -> String {
     let body = json!({
         "target_service": "stock", "message_type": "t", "content": "private", "metadata": {"note": "private"}, field: value,
     });
-    post(rig, path, body).await.expect(202).json()["id"].as_str().unwrap().to_owned()
+    post(harness, path, body).await.expect(202).json()["id"].as_str().unwrap().to_owned()
 }
 
-async fn hold(rig: &Rig) -> String {
-    send(rig, HOLD, ("check", json!({"path": "/outbox"}))).await
+async fn hold(harness: &Harness) -> String {
+    send(harness, HOLD, ("check", json!({"path": "/outbox"}))).await
 }
 
 /// Whether the token reads the content, which must be the same in the message's own answer, its cached one, and the list.
-async fn reads(rig: &Rig, token: &str, id: &str) -> bool {
+async fn reads(harness: &Harness, token: &str, id: &str) -> bool {
     let mut shown = Vec::new();
     for _ in 0..2 {
-        shown.push(rig.call(Call::get(&format!("{SEND}/{id}")).token(token)).await.expect(200).json());
+        shown.push(harness.call(Call::get(&format!("{SEND}/{id}")).token(token)).await.expect(200).json());
     }
-    let page = rig.call(Call::get(SEND).token(token)).await.expect(200).json();
+    let page = harness.call(Call::get(SEND).token(token)).await.expect(200).json();
     shown.push(page["items"].as_array().unwrap().iter().find(|item| item["id"] == id).unwrap().clone());
     let reads = shown[0]["content"] == "private";
     for message in shown {
@@ -43,15 +43,15 @@ fn target() -> String {
     token("stock", &[Scope::MessagesRead])
 }
 
-async fn assert_private(rig: &Rig, id: &str) {
-    assert!(!reads(rig, &target(), id).await);
-    assert!(reads(rig, &token("shop", &[Scope::MessagesRead]), id).await);
-    assert!(reads(rig, &admin(), id).await);
+async fn assert_private(harness: &Harness, id: &str) {
+    assert!(!reads(harness, &target(), id).await);
+    assert!(reads(harness, &token("shop", &[Scope::MessagesRead]), id).await);
+    assert!(reads(harness, &admin(), id).await);
 }
 
 /// Ends a message as a worker would.
-fn end(rig: &Rig, id: &str, status: Status, error: Option<&str>, retry_count: u32) {
-    let mut records = rig.fakes.store.records.lock();
+fn end(harness: &Harness, id: &str, status: Status, error: Option<&str>, retry_count: u32) {
+    let mut records = harness.fakes.store.records.lock();
     let record = records.get_mut(&id.parse::<MessageId>().unwrap()).unwrap();
     record.status = status;
     record.error_message = error.map(Into::into);
@@ -61,7 +61,7 @@ fn end(rig: &Rig, id: &str, status: Status, error: Option<&str>, retry_count: u3
 
 #[tokio::test]
 async fn a_held_message_is_private_until_it_is_confirmed() {
-    let rig = rig().await;
+    let rig = harness().await;
     let id = hold(&rig).await;
     assert_private(&rig, &id).await;
     post(&rig, &format!("{SEND}/{id}/confirm"), json!({})).await.expect(200);
@@ -70,7 +70,7 @@ async fn a_held_message_is_private_until_it_is_confirmed() {
 
 #[tokio::test]
 async fn a_message_that_ends_while_it_is_held_stays_private() {
-    let rig = rig().await;
+    let rig = harness().await;
     let discarded = hold(&rig).await;
     post(&rig, &format!("{SEND}/{discarded}/discard"), json!({})).await.expect(200);
     assert_private(&rig, &discarded).await;
@@ -87,7 +87,7 @@ async fn a_message_that_ends_while_it_is_held_stays_private() {
 
 #[tokio::test]
 async fn a_target_reads_a_message_that_ended_after_its_release() {
-    let rig = rig().await;
+    let rig = harness().await;
     for (status, error, retry_count) in [
         (Status::Cancelled, None, 0),
         (Status::Cancelled, Some("HTTP 500"), 1),

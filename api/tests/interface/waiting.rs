@@ -2,39 +2,40 @@
 
 use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
-use hub_core::message::{Attempt, Holder, Record, Status};
+use hub_core::message::{Attempt, ClaimHolder, Record, Status};
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 
 use crate::fakes::NOW_MS;
-use crate::rig::{Call, Rig};
+use crate::harness::{Call, Harness};
 
 const SEND: &str = "/api/v1/messages";
 
 /// Changes a message's record in the store.
-type Fate = fn(&mut Record);
+type RecordUpdate = fn(&mut Record);
 
 /// Sends a message with these further fields, and returns what it waits for. `ID` stands for its id.
-async fn waiting(rig: &Rig, query: &str, further: &Value) -> Value {
+async fn waiting(harness: &Harness, query: &str, further: &Value) -> Value {
     let mut body =
         json!({"sender_service": "shop", "target_service": "stock", "message_type": "t", "content": 1});
     body.as_object_mut().unwrap().extend(further.as_object().unwrap().clone());
-    let sent = rig.call(Call::post(&format!("{SEND}{query}")).admin().json(&body)).await.expect(202).json();
+    let sent =
+        harness.call(Call::post(&format!("{SEND}{query}")).admin().json(&body)).await.expect(202).json();
     let id = sent["id"].as_str().unwrap();
-    let mut shown = rig.call(Call::get(&format!("{SEND}/{id}")).admin()).await.expect(200).json();
+    let mut shown = harness.call(Call::get(&format!("{SEND}/{id}")).admin()).await.expect(200).json();
     serde_json::from_str(&shown["waiting_for"].take().to_string().replace(id, "ID")).unwrap()
 }
 
-async fn rig() -> Rig {
-    let rig = Rig::new();
-    rig.register("stock").await;
-    rig
+async fn harness() -> Harness {
+    let harness = Harness::new();
+    harness.register("stock").await;
+    harness
 }
 
 #[tokio::test]
 async fn for_what_keeps_the_target_from_all_messages() {
-    let rig = Rig::new();
-    let found = waiting(&rig, "?allow_unregistered=true", &json!({})).await;
+    let harness = Harness::new();
+    let found = waiting(&harness, "?allow_unregistered=true", &json!({})).await;
     let expected = json!({
         "reason": "registration",
         "explanation": "stock is not registered",
@@ -42,19 +43,19 @@ async fn for_what_keeps_the_target_from_all_messages() {
     });
     assert_eq!(found, expected);
 
-    rig.register("stock").await;
+    harness.register("stock").await;
     let instance =
-        rig.call(Call::get("/api/v1/services/stock").admin()).await.json()["instances"][0]["id"].take();
+        harness.call(Call::get("/api/v1/services/stock").admin()).await.json()["instances"][0]["id"].take();
     let path = format!("/api/v1/services/stock/instances/{}/maintenance", instance.as_str().unwrap());
-    rig.call(Call::put(&path).admin().json(&json!({"maintenance": true}))).await.expect(200);
-    let found = waiting(&rig, "", &json!({})).await;
+    harness.call(Call::put(&path).admin().json(&json!({"maintenance": true}))).await.expect(200);
+    let found = waiting(&harness, "", &json!({})).await;
     assert_eq!(
         (&found["reason"], &found["action"]),
         (&json!("instance"), &json!("message-hub services health stock"))
     );
 
-    rig.call(Call::put("/api/v1/services/stock/pause").admin()).await.expect(200);
-    let found = waiting(&rig, "", &json!({})).await;
+    harness.call(Call::put("/api/v1/services/stock/pause").admin()).await.expect(200);
+    let found = waiting(&harness, "", &json!({})).await;
     assert_eq!(
         (&found["reason"], &found["action"]),
         (&json!("service_resume"), &json!("message-hub services resume stock"))
@@ -63,7 +64,7 @@ async fn for_what_keeps_the_target_from_all_messages() {
 
 #[tokio::test]
 async fn for_a_time() {
-    let rig = rig().await;
+    let rig = harness().await;
     let found = waiting(&rig, "", &json!({"delay_seconds": 60})).await;
     let minute = "2026-11-23T08:56:00.123Z";
     let expected =
@@ -90,10 +91,10 @@ async fn for_a_time() {
 }
 
 /// What a message waits for after each fate.
-async fn check(cases: impl IntoIterator<Item = (Fate, Value)>) {
-    for (fate, expected) in cases {
-        let rig = rig().await;
-        *rig.fakes.store.fate.lock() = Some(fate);
+async fn check(cases: impl IntoIterator<Item = (RecordUpdate, Value)>) {
+    for (update, expected) in cases {
+        let rig = harness().await;
+        *rig.fakes.store.fate.lock() = Some(update);
         assert_eq!(waiting(&rig, "", &json!({})).await, expected);
     }
 }
@@ -123,18 +124,18 @@ async fn for_a_pause_that_its_target_asked_for() {
         "explanation": "stock has asked for a pause",
         "action": "message-hub breakers reset stock",
     });
-    let fate: Fate = |record| retrying(record, AttemptOutcome::Failed, Attempt::RETRY_AFTER);
-    check([(fate, expected)]).await;
+    let update: RecordUpdate = |record| retrying(record, AttemptOutcome::Failed, Attempt::RETRY_AFTER);
+    check([(update, expected)]).await;
 }
 
 #[tokio::test]
 async fn for_a_node_that_may_be_gone() {
-    let cases: [(Fate, Value); 2] = [
+    let cases: [(RecordUpdate, Value); 2] = [
         (
             |record| {
                 record.status = Status::Delivering;
                 let until = Timestamp::from_millis(NOW_MS + 60_000);
-                record.holder = Some(Holder { node: NodeId(2), until });
+                record.holder = Some(ClaimHolder { node: NodeId(2), until });
             },
             json!({
                 "reason": "answer",
@@ -157,7 +158,7 @@ async fn for_a_node_that_may_be_gone() {
 
 #[tokio::test]
 async fn for_what_its_state_says() {
-    let cases: [(Fate, Value); 3] = [
+    let cases: [(RecordUpdate, Value); 3] = [
         (
             |record| {
                 record.status = Status::Retrying;
@@ -185,7 +186,7 @@ async fn for_what_its_state_says() {
         (|record| record.status = Status::Delivered, Value::Null),
     ];
     check(cases).await;
-    let found = waiting(&rig().await, "", &json!({})).await;
+    let found = waiting(&harness().await, "", &json!({})).await;
     assert_eq!(
         (&found["reason"], &found["action"]),
         (&json!("turn"), &json!("message-hub services backlog stock"))
@@ -200,17 +201,17 @@ async fn for_other_content_if_its_target_refused_it() {
                         refused again, so correct it and send it as a new message",
         "action": "message-hub messages get ID -o json",
     });
-    let fate: Fate = |record| {
+    let update: RecordUpdate = |record| {
         record.status = Status::DeadLetter;
         record.dead_reason = Some("rejected".into());
         record.error_message = Some("target answered 422".into());
     };
-    check([(fate, expected)]).await;
+    check([(update, expected)]).await;
 }
 
 #[tokio::test]
 async fn for_its_sender_to_confirm_it() {
-    let rig = rig().await;
+    let rig = harness().await;
     let expected = |more: &str| {
         json!({
             "reason": "sender",

@@ -16,41 +16,41 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 use uuid::Uuid;
 
-use crate::breakers::{found, trip};
+use crate::breakers::{init_cluster, trip};
 use crate::fakes::NOW_MS;
-use crate::rig::{Answer, Call, Rig, admin, token};
+use crate::harness::{Call, Harness, TestResponse, admin, token};
 
 const WATCH: &str = "/api/v1/services/watch";
 /// Longer than anything here takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn watch(rig: &Rig, query: &str) -> Answer {
-    let call = rig.call(Call::get(&format!("{WATCH}{query}")).admin());
-    tokio::time::timeout(PATIENCE, call).await.unwrap().expect(200)
+async fn watch(harness: &Harness, query: &str) -> TestResponse {
+    let call = harness.call(Call::get(&format!("{WATCH}{query}")).admin());
+    tokio::time::timeout(TIMEOUT, call).await.unwrap().expect(200)
 }
 
-fn names(answer: &Answer) -> Vec<String> {
+fn names(answer: &TestResponse) -> Vec<String> {
     let items = answer.json()["items"].as_array().unwrap().clone();
     items.iter().map(|item| item["name"].as_str().unwrap().to_owned()).collect()
 }
 
 /// An entry that has nothing to do with services.
-fn other(rig: &Rig) {
-    rig.fakes.control.apply(RequestId(Uuid::nil()), Command::Remove { node: NodeId(77) });
+fn apply_unrelated(harness: &Harness) {
+    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::Remove { node: NodeId(77) });
 }
 
 /// Sets the health of the service's first instance.
-pub fn health(rig: &Rig, name: &str, health: Health) {
+pub fn health(harness: &Harness, name: &str, health: Health) {
     let service = name.parse().unwrap();
-    let held = rig.fakes.control.view().services.get(&service).cloned().unwrap();
+    let held = harness.fakes.control.view().services.get(&service).cloned().unwrap();
     let instance = held.instances.values().next().unwrap();
     let change = HealthChange { service, instance: instance.id.clone(), url: instance.url.clone(), health };
-    rig.fakes.control.apply(RequestId(Uuid::nil()), Command::SetHealth(vec![change]));
+    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::SetHealth(vec![change]));
 }
 
 /// Starts a watch, checks that it waits, runs `act`, and returns the answer.
-async fn while_waiting(rig: &Rig, query: &str, act: impl Future<Output = ()>) -> Answer {
-    let call = watch(rig, query);
+async fn while_waiting(harness: &Harness, query: &str, act: impl Future<Output = ()>) -> TestResponse {
+    let call = watch(harness, query);
     tokio::pin!(call);
     let early = tokio::time::timeout(Duration::from_millis(100), &mut call).await;
     assert!(early.is_err(), "did not wait");
@@ -60,58 +60,59 @@ async fn while_waiting(rig: &Rig, query: &str, act: impl Future<Output = ()>) ->
 
 #[tokio::test]
 async fn a_watch_without_an_index_shows_what_is_there() {
-    let rig = Rig::new();
-    rig.register("stock").await;
-    let first = watch(&rig, "").await;
+    let harness = Harness::new();
+    harness.register("stock").await;
+    let first = watch(&harness, "").await;
     assert_eq!((names(&first), first.json()["index"].as_u64()), (vec!["stock".to_owned()], Some(1)));
     assert_eq!(first.header("hub-revision"), Some("1"));
     assert_eq!(first.header("hub-consistency"), Some("linearizable"));
     // There has been a change since this index, so the answer comes at once.
-    assert_eq!(names(&watch(&rig, "?index=0").await), ["stock"]);
+    assert_eq!(names(&watch(&harness, "?index=0").await), ["stock"]);
 }
 
 #[tokio::test]
 async fn a_watch_wakes_on_a_change_of_what_it_shows_and_on_nothing_else() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     for (name, tag) in [("a", "blue"), ("b", "red")] {
         let body =
             json!({"name": name, "url": format!("http://{name}.test"), "tags": [tag], "health_check": {}});
-        rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
+        harness.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
     }
-    let index = |answer: &Answer| answer.json()["index"].as_u64().unwrap();
-    let seen = index(&watch(&rig, "").await);
-    let changed = while_waiting(&rig, &format!("?index={seen}&tag=blue&wait=60"), async {
-        other(&rig);
-        health(&rig, "b", Health::Critical);
+    let index = |answer: &TestResponse| answer.json()["index"].as_u64().unwrap();
+    let seen = index(&watch(&harness, "").await);
+    let changed = while_waiting(&harness, &format!("?index={seen}&tag=blue&wait=60"), async {
+        apply_unrelated(&harness);
+        health(&harness, "b", Health::Critical);
         tokio::time::sleep(Duration::from_millis(50)).await;
-        health(&rig, "a", Health::Warning);
+        health(&harness, "a", Health::Warning);
     })
     .await;
     assert_eq!(changed.json()["items"][0]["status"], "warning");
     assert_eq!(changed.header("hub-consistency"), Some("stale"), "it may lag behind, and says so");
     assert_eq!(index(&changed), seen + 3);
     // Removing a service is a change, too.
-    let gone = while_waiting(&rig, &format!("?index={}&wait=60", index(&changed)), async {
-        rig.call(Call::delete("/api/v1/services/b").admin()).await.expect(204);
+    let gone = while_waiting(&harness, &format!("?index={}&wait=60", index(&changed)), async {
+        harness.call(Call::delete("/api/v1/services/b").admin()).await.expect(204);
     })
     .await;
     assert_eq!(names(&gone), ["a"]);
     // If nothing changes, the same list comes when the wait is over.
-    other(&rig);
-    let same = watch(&rig, &format!("?index={}&wait=0", index(&gone))).await;
+    apply_unrelated(&harness);
+    let same = watch(&harness, &format!("?index={}&wait=0", index(&gone))).await;
     assert_eq!((names(&same), index(&same)), (vec!["a".to_owned()], seen + 5));
 }
 
 #[tokio::test]
 async fn a_watch_wakes_when_a_breaker_changes_how_a_service_is() {
-    let rig = Rig::new();
-    found(&rig, 3);
-    rig.register("orders").await;
-    rig.register("stock").await;
-    let seen = watch(&rig, "").await.json()["index"].as_u64().unwrap();
-    let mut events = Events::open(&rig, "?changes", None).await;
+    let harness = Harness::new();
+    init_cluster(&harness, 3);
+    harness.register("orders").await;
+    harness.register("stock").await;
+    let seen = watch(&harness, "").await.json()["index"].as_u64().unwrap();
+    let mut events = Events::open(&harness, "?changes", None).await;
     assert_eq!(events.next().await.unwrap().1["items"][1]["status"], "passing");
-    let changed = while_waiting(&rig, &format!("?index={seen}&wait=60"), async { trip(&rig, "stock") }).await;
+    let changed =
+        while_waiting(&harness, &format!("?index={seen}&wait=60"), async { trip(&harness, "stock") }).await;
     assert_eq!(changed.json()["items"][1]["status"], "critical");
     let (_, told) = events.next().await.unwrap();
     assert_eq!(told["changed"].as_array().unwrap().len(), 1, "{told}");
@@ -124,55 +125,55 @@ async fn a_watch_wakes_when_a_breaker_changes_how_a_service_is() {
 #[tokio::test]
 async fn a_watch_of_breakers_wakes_when_the_next_probe_comes_sooner() {
     const BREAKERS: &str = "/api/v1/circuit-breakers/watch";
-    let rig = Rig::new();
-    found(&rig, 3);
+    let harness = Harness::new();
+    init_cluster(&harness, 3);
     let body = json!({"name": "stock", "url": "http://stock.test", "health_check": {}});
-    rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
-    health(&rig, "stock", Health::Critical);
-    trip(&rig, "stock");
-    let before = rig.call(Call::get(BREAKERS).admin()).await.expect(200).json();
-    let call = rig.call(Call::get(&format!("{BREAKERS}?index={}&wait=60", before["index"])).admin());
+    harness.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
+    health(&harness, "stock", Health::Critical);
+    trip(&harness, "stock");
+    let before = harness.call(Call::get(BREAKERS).admin()).await.expect(200).json();
+    let call = harness.call(Call::get(&format!("{BREAKERS}?index={}&wait=60", before["index"])).admin());
     tokio::pin!(call);
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut call).await.is_err(), "did not wait");
-    health(&rig, "stock", Health::Passing);
-    let after = tokio::time::timeout(PATIENCE, call).await.unwrap().expect(200).json();
+    health(&harness, "stock", Health::Passing);
+    let after = tokio::time::timeout(TIMEOUT, call).await.unwrap().expect(200).json();
     assert_ne!(after["items"][0]["retry_at"], before["items"][0]["retry_at"]);
 }
 
 #[tokio::test]
 async fn who_watches_is_answered_before_the_node_stops() {
-    let rig = Rig::new();
-    rig.register("stock").await;
-    let told = while_waiting(&rig, "?index=1&wait=60", async { rig.hub.leaving().announce() }).await;
+    let harness = Harness::new();
+    harness.register("stock").await;
+    let told = while_waiting(&harness, "?index=1&wait=60", async { harness.hub.shutdown().announce() }).await;
     assert_eq!(names(&told), ["stock"]);
 }
 
 #[tokio::test]
 async fn watches_do_not_take_the_places_of_others() {
-    let rig = Rig::with(|options| options.max_watches = 1);
-    rig.register("stock").await;
+    let harness = Harness::with(|options| options.max_watches = 1);
+    harness.register("stock").await;
     let call = Call::get(&format!("{WATCH}?index=1&wait=60")).admin();
-    let waiting = Box::pin(rig.call(call));
+    let waiting = Box::pin(harness.call(call));
     let started = futures::future::select(waiting, Box::pin(tokio::time::sleep(Duration::from_millis(100))));
     let futures::future::Either::Right((_, waiting)) = started.await else { panic!("did not wait") };
-    let refused = rig.call(Call::get(WATCH).admin()).await.expect(503).refused(code::OVERLOADED);
+    let refused = harness.call(Call::get(WATCH).admin()).await.expect(503).rejected(code::OVERLOADED);
     assert_eq!(refused.header("retry-after"), Some("1"));
-    rig.call(Call::get("/api/v1/services").admin()).await.expect(200);
+    harness.call(Call::get("/api/v1/services").admin()).await.expect(200);
     // A client that leaves makes room.
     drop(waiting);
-    watch(&rig, "").await;
+    watch(&harness, "").await;
 }
 
 #[tokio::test]
 async fn bad_watches() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     for query in ["index=x", "index=-1", "wait=61", "wait=a", "status=ill", "limit=3"] {
         let call = Call::get(&format!("{WATCH}?{query}")).admin();
-        rig.call(call).await.expect(400).refused(code::BAD_REQUEST);
+        harness.call(call).await.expect(400).rejected(code::BAD_REQUEST);
     }
-    rig.call(Call::get(WATCH)).await.expect(401).refused(code::NO_TOKEN);
+    harness.call(Call::get(WATCH)).await.expect(401).rejected(code::NO_TOKEN);
     let nobody = token("stock", &[]);
-    rig.call(Call::get(WATCH).token(&nobody)).await.expect(403).refused(code::SCOPE);
+    harness.call(Call::get(WATCH).token(&nobody)).await.expect(403).rejected(code::SCOPE);
 }
 
 /// Reads the events of a stream.
@@ -184,7 +185,7 @@ struct Events {
 }
 
 impl Events {
-    async fn open(rig: &Rig, query: &str, last: Option<u64>) -> Self {
+    async fn open(harness: &Harness, query: &str, last: Option<u64>) -> Self {
         let mut request = Request::get(format!("{WATCH}{query}"))
             .header("host", "hub")
             .header("authorization", format!("Bearer {}", admin()))
@@ -192,7 +193,7 @@ impl Events {
         if let Some(last) = last {
             request = request.header("last-event-id", last.to_string());
         }
-        let response = rig.router.clone().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+        let response = harness.router.clone().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
         assert_eq!(response.status(), 200);
         assert_eq!(response.headers()["content-type"], "text/event-stream");
         assert_eq!(response.headers()["cache-control"], "no-store");
@@ -212,7 +213,7 @@ impl Events {
                 self.text = rest.to_owned();
                 return Some(read);
             }
-            let part = tokio::time::timeout(PATIENCE, self.body.next()).await.unwrap()?;
+            let part = tokio::time::timeout(TIMEOUT, self.body.next()).await.unwrap()?;
             self.text.push_str(std::str::from_utf8(&part.unwrap()).unwrap());
         }
     }
@@ -220,51 +221,51 @@ impl Events {
 
 #[tokio::test]
 async fn a_stream_tells_every_change_and_can_be_resumed() {
-    let rig = Rig::new();
-    rig.register("a").await;
-    let mut events = Events::open(&rig, "", None).await;
+    let harness = Harness::new();
+    harness.register("a").await;
+    let mut events = Events::open(&harness, "", None).await;
     let (first, shown) = events.next().await.unwrap();
     assert_eq!((first, shown["items"][0]["name"].as_str()), (1, Some("a")));
     assert_eq!(events.event, "services");
-    rig.register("b").await;
+    harness.register("b").await;
     let (second, shown) = events.next().await.unwrap();
     assert_eq!((second, shown["items"].as_array().unwrap().len()), (2, 2));
     drop(events);
-    rig.register("c").await;
-    let mut events = Events::open(&rig, "?index=0", Some(second)).await;
+    harness.register("c").await;
+    let mut events = Events::open(&harness, "?index=0", Some(second)).await;
     let (third, shown) = events.next().await.unwrap();
     assert_eq!((third, shown["items"].as_array().unwrap().len()), (3, 3));
-    rig.hub.leaving().announce();
+    harness.hub.shutdown().announce();
     assert_eq!(events.next().await, None, "ends with the node");
 }
 
 #[tokio::test]
 async fn events_have_true_dates_where_the_cluster_was_founded_a_day_ahead() {
-    let rig = Rig::new();
-    rig.fakes.clock.1.store(86_400_000, Ordering::SeqCst);
-    rig.register("a").await;
-    let shown = watch(&rig, "").await.json()["items"][0]["created_at"].clone();
+    let harness = Harness::new();
+    harness.fakes.clock.1.store(86_400_000, Ordering::SeqCst);
+    harness.register("a").await;
+    let shown = watch(&harness, "").await.json()["items"][0]["created_at"].clone();
     assert_eq!(shown, Timestamp::from_millis(NOW_MS - 86_400_000).to_string());
-    let (_, event) = Events::open(&rig, "", None).await.next().await.unwrap();
+    let (_, event) = Events::open(&harness, "", None).await.next().await.unwrap();
     assert_eq!(event["items"][0]["created_at"], shown);
 }
 
 #[tokio::test]
 async fn a_stream_can_tell_only_what_has_changed() {
-    let rig = Rig::new();
+    let harness = Harness::new();
     for name in ["a", "b", "c"] {
         let body = json!({"name": name, "url": format!("http://{name}.test"), "health_check": {}});
-        rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
+        harness.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
     }
     let names = |list: &Value| -> Vec<String> {
         let list = list.as_array().unwrap().iter();
         list.map(|item| item["name"].as_str().or(item.as_str()).unwrap().to_owned()).collect()
     };
-    let mut all = Events::open(&rig, "?changes=true", None).await;
-    let mut well = Events::open(&rig, "?changes=true&status=passing", None).await;
+    let mut all = Events::open(&harness, "?changes=true", None).await;
+    let mut well = Events::open(&harness, "?changes=true&status=passing", None).await;
     assert_eq!(names(&all.next().await.unwrap().1["items"]), ["a", "b", "c"]);
     assert_eq!((names(&well.next().await.unwrap().1["items"]).len(), &*well.event), (3, "services"));
-    health(&rig, "b", Health::Critical);
+    health(&harness, "b", Health::Critical);
     let (id, told) = all.next().await.unwrap();
     assert_eq!((&*all.event, told["index"].as_u64()), ("changes", Some(id)));
     assert_eq!((names(&told["changed"]), names(&told["removed"]).len()), (vec!["b".to_owned()], 0));
@@ -272,47 +273,48 @@ async fn a_stream_can_tell_only_what_has_changed() {
     let told = well.next().await.unwrap().1;
     assert_eq!((names(&told["changed"]).len(), names(&told["removed"])), (0, vec!["b".to_owned()]));
     // A client that reads late gets everything at once.
-    rig.call(Call::delete("/api/v1/services/c").admin()).await.expect(204);
-    rig.register("d").await;
+    harness.call(Call::delete("/api/v1/services/c").admin()).await.expect(204);
+    harness.register("d").await;
     let (last, told) = all.next().await.unwrap();
     assert_eq!(
         (names(&told["changed"]), names(&told["removed"])),
         (vec!["d".to_owned()], vec!["c".to_owned()])
     );
     drop(all);
-    rig.register("e").await;
-    let mut all = Events::open(&rig, "?changes=true", Some(last)).await;
+    harness.register("e").await;
+    let mut all = Events::open(&harness, "?changes=true", Some(last)).await;
     assert_eq!((names(&all.next().await.unwrap().1["items"]).len(), &*all.event), (4, "services"));
     let plain = Call::get(&format!("{WATCH}?changes=true")).admin();
-    rig.call(plain).await.expect(400).refused(code::BAD_REQUEST);
+    harness.call(plain).await.expect(400).rejected(code::BAD_REQUEST);
 }
 
 #[tokio::test]
 async fn a_browser_comes_back_after_an_election_and_after_a_rush() {
-    let leaderless = Rig::new();
+    let leaderless = Harness::new();
     *leaderless.fakes.control.read_fault.lock() = Some(ReadError::NoLeader);
-    let full = Rig::with(|options| options.max_in_flight = 0);
-    for rig in [leaderless, full] {
+    let full = Harness::with(|options| options.max_in_flight = 0);
+    for harness in [leaderless, full] {
         let stream = Call::get(WATCH).admin().header("accept", "text/event-stream");
-        assert_eq!(rig.call(stream).await.expect(200).text(), "retry: 5000\n\n");
-        rig.call(Call::get(WATCH).admin()).await.expect(503);
+        assert_eq!(harness.call(stream).await.expect(200).text(), "retry: 5000\n\n");
+        harness.call(Call::get(WATCH).admin()).await.expect(503);
         // Some clients accept streams with every request. An answer 200 would tell them that the message was taken.
         let send =
             Call::post("/api/v1/messages").admin().header("accept", "application/json, text/event-stream");
         let message = json!({"target_service": "stock", "message_type": "a", "content": {}});
-        rig.call(send.json(&message)).await.expect(503);
+        harness.call(send.json(&message)).await.expect(503);
     }
 }
 
 #[tokio::test]
 async fn a_stream_holds_a_place_until_its_client_leaves() {
-    let rig = Rig::with(|options| options.max_watches = 1);
-    let mut events = Events::open(&rig, "", None).await;
+    let harness = Harness::with(|options| options.max_watches = 1);
+    let mut events = Events::open(&harness, "", None).await;
     events.next().await.unwrap();
-    rig.call(Call::get(WATCH).admin()).await.expect(503).refused(code::OVERLOADED);
+    harness.call(Call::get(WATCH).admin()).await.expect(503).rejected(code::OVERLOADED);
     // A browser would never come back after a 503.
-    let later = rig.call(Call::get(WATCH).admin().header("accept", "text/event-stream")).await.expect(200);
+    let later =
+        harness.call(Call::get(WATCH).admin().header("accept", "text/event-stream")).await.expect(200);
     assert_eq!(later.text(), "retry: 5000\n\n");
     drop(events);
-    watch(&rig, "").await;
+    watch(&harness, "").await;
 }

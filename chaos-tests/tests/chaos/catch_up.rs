@@ -11,7 +11,7 @@ use hub_chaos_tests::{scenario, wait};
 
 use crate::support::{TARGETS, accepted, arrived_or_cancelled, delivered, nothing_is_lost, receiver};
 
-const CAUGHT_UP: Duration = Duration::from_secs(120);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 /// So few that most messages get a log entry of their own, which makes the log long soon.
 const SENDERS: usize = 4;
 
@@ -27,7 +27,7 @@ fn comes_back(
     until: fn(&Group, u64) -> bool,
     installs: bool,
 ) -> anyhow::Result<()> {
-    scenario::run_beside(name, async |folder| {
+    scenario::run_concurrently(name, async |folder| {
         let mut cluster = Cluster::start(folder, 3, settings).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());
@@ -44,7 +44,7 @@ fn comes_back(
         cluster.kill(follower).await?;
         let load = Load::start(&cluster.client, urls, &TARGETS, SENDERS, &ledger);
         accepted(&ledger, 1_000).await?;
-        let end = wait::until("the log is as wanted", CAUGHT_UP, async || {
+        let end = wait::until("the log is as wanted", CATCH_UP_TIMEOUT, async || {
             let group = messages_group(&cluster, leader).await?;
             anyhow::ensure!(until(&group, before), "the follower had {before}, the leader has {group:?}");
             Ok(Some(group.last_log_index))
@@ -52,12 +52,12 @@ fn comes_back(
         .await?;
         load.finish().await;
         cluster.restart(follower).await?;
-        wait::until("the follower has caught up", CAUGHT_UP, async || {
+        wait::until("the follower has caught up", CATCH_UP_TIMEOUT, async || {
             Ok((messages_group(&cluster, follower).await?.applied_index >= end).then_some(()))
         })
         .await?;
         cluster.ready().await?;
-        let installed = installed(&cluster, follower).await?;
+        let installed = snapshots_installed(&cluster, follower).await?;
         anyhow::ensure!((installed > 0) == installs, "{installed} snapshots were installed");
         nothing_is_lost(&cluster, &ledger).await?;
         arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
@@ -66,7 +66,7 @@ fn comes_back(
 }
 
 /// How many snapshots of `messages` a node has installed since it started.
-async fn installed(cluster: &Cluster, node: usize) -> anyhow::Result<u64> {
+async fn snapshots_installed(cluster: &Cluster, node: usize) -> anyhow::Result<u64> {
     let url = cluster.urls()?.get(node).cloned().context("no such node")?;
     let metrics = cluster.client.get(&format!("{url}/metrics")).await?.success()?;
     let text = metrics.body.as_str().context("metrics are text")?.to_owned();

@@ -14,11 +14,8 @@ use hub_chaos_tests::{scenario, wait};
 use crate::support::{delivered, nothing_is_lost, receiver, send_some};
 
 /// Damages the log of `messages` on a stopped node. The node must refuse to start, and work again once it has rejoined.
-fn is_refused_and_cured_by_rejoining(
-    name: &str,
-    damage: fn(&Path) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    scenario::run_beside(name, async |folder| {
+fn assert_refuses_then_rejoins(name: &str, damage: fn(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    scenario::run_concurrently(name, async |folder| {
         let mut cluster = Cluster::start(folder, 3, &[]).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());
@@ -35,7 +32,7 @@ fn is_refused_and_cured_by_rejoining(
 
         let node = cluster.nodes.get_mut(victim).context("a follower")?;
         node.launch(&[])?;
-        let status = node.ended(Duration::from_secs(60)).await?;
+        let status = node.wait_exit(Duration::from_secs(60)).await?;
         anyhow::ensure!(!status.success(), "started on a damaged log, and ended with {status}");
         anyhow::ensure!(node.log()?.contains("HUB-2006"), "the log does not say what is wrong");
 
@@ -79,7 +76,7 @@ fn a_flipped_byte_is_found() -> anyhow::Result<()> {
         file.write_all_at(&[byte[0] ^ 0x10], middle)?;
         Ok(())
     };
-    is_refused_and_cured_by_rejoining("damage-flip", flip)
+    assert_refuses_then_rejoins("damage-flip", flip)
 }
 
 #[test]
@@ -90,13 +87,13 @@ fn a_missing_tail_that_was_synced_is_found() -> anyhow::Result<()> {
         file.set_len(length * 3 / 4)?;
         Ok(())
     };
-    is_refused_and_cured_by_rejoining("damage-tail", cut)
+    assert_refuses_then_rejoins("damage-tail", cut)
 }
 
 /// If the power fails while an entry is written, the node cuts off this tail and starts.
 #[test]
 fn a_torn_tail_is_cut() -> anyhow::Result<()> {
-    scenario::run_beside("damage-torn", async |folder| {
+    scenario::run_concurrently("damage-torn", async |folder| {
         let mut cluster = Cluster::start(folder, 1, &[]).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());

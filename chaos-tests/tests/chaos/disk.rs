@@ -15,11 +15,11 @@ use crate::support::{
     TARGETS, accepted, arrived_or_cancelled, delivered, nothing_is_lost, receiver, send_some,
 };
 
-const STOPS: Duration = Duration::from_secs(60);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Gives the disk of a single node a fault that the node must not survive: it stops, says why, and acknowledges nothing more.
 fn stops_and_acknowledges_nothing(name: &str, fault: Fault, codes: &[&str]) -> anyhow::Result<()> {
-    scenario::run_beside(name, async |folder| {
+    scenario::run_concurrently(name, async |folder| {
         let mut cluster = Cluster::start(folder, 1, &[]).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());
@@ -34,12 +34,12 @@ fn stops_and_acknowledges_nothing(name: &str, fault: Fault, codes: &[&str]) -> a
             refused.len()
         );
         let node = cluster.nodes.first_mut().context("one node")?;
-        let status = node.ended(STOPS).await?;
+        let status = node.wait_exit(EXIT_TIMEOUT).await?;
         anyhow::ensure!(status.code().is_some_and(|code| code != 0), "ended with {status}");
         let log = node.log()?;
         anyhow::ensure!(codes.iter().any(|code| log.contains(code)), "the log names none of {codes:?}");
 
-        node.disk().end(fault)?;
+        node.disk().clear_fault(fault)?;
         cluster.restart_all().await?;
         nothing_is_lost(&cluster, &ledger).await?;
         delivered(&ledger, &receiver).await.map(drop)
@@ -60,7 +60,7 @@ fn a_full_disk_stops_the_node_before_it_acknowledges() -> anyhow::Result<()> {
 /// between two commits, and everything that it has acknowledged is in the log.
 #[test]
 fn a_database_file_that_cannot_be_written_stops_the_node_and_loses_nothing() -> anyhow::Result<()> {
-    scenario::run_beside("disk-eio-database", async |folder| {
+    scenario::run_concurrently("disk-eio-database", async |folder| {
         let mut cluster = Cluster::start(folder, 1, &[]).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());
@@ -68,27 +68,27 @@ fn a_database_file_that_cannot_be_written_stops_the_node_and_loses_nothing() -> 
         node.disk().start(Fault::EioOnDatabase)?;
         let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 64, &ledger);
         let node = cluster.nodes.first_mut().context("one node")?;
-        let status = node.ended(STOPS).await?;
-        load.cut_off().await;
+        let status = node.wait_exit(EXIT_TIMEOUT).await?;
+        load.abort().await;
         anyhow::ensure!(status.code().is_some_and(|code| code != 0), "ended with {status}");
         let log = node.log()?;
         anyhow::ensure!(log.contains("HUB-2013"), "the log does not name the failing disk");
         anyhow::ensure!(log.contains("writing back to the database file"), "something else failed");
         anyhow::ensure!(ledger.accepted() > 100, "only {} were accepted before", ledger.accepted());
 
-        node.disk().end(Fault::EioOnDatabase)?;
+        node.disk().clear_fault(Fault::EioOnDatabase)?;
         cluster.restart_all().await?;
         nothing_is_lost(&cluster, &ledger).await?;
         let balance = delivered(&ledger, &receiver).await?;
         arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
-        anyhow::ensure!(balance.broken.is_empty(), "arrived although cancelled: {:?}", balance.broken);
+        anyhow::ensure!(balance.violated.is_empty(), "arrived although cancelled: {:?}", balance.violated);
         Ok(())
     })
 }
 
 #[test]
 fn a_cluster_outlives_the_failing_disk_of_its_leader() -> anyhow::Result<()> {
-    scenario::run_beside("disk-eio-leader", async |folder| {
+    scenario::run_concurrently("disk-eio-leader", async |folder| {
         let mut cluster = Cluster::start(folder, 3, &[]).await?;
         let receiver = receiver(&cluster, Duration::from_millis(10)).await?;
         let ledger = Arc::new(Ledger::default());
@@ -97,26 +97,26 @@ fn a_cluster_outlives_the_failing_disk_of_its_leader() -> anyhow::Result<()> {
         let leader = cluster.messages_leader().await?;
         let node = cluster.nodes.get_mut(leader).context("the leader")?;
         node.disk().start(Fault::EioOnSync)?;
-        let status = node.ended(STOPS).await?;
+        let status = node.wait_exit(EXIT_TIMEOUT).await?;
         anyhow::ensure!(!status.success(), "ended with {status}");
         anyhow::ensure!(node.log()?.contains("HUB-2013"), "the log does not say why");
         let before = ledger.accepted();
         accepted(&ledger, before + 500).await?;
-        load.set_pace(sizes::of_this_run().idle_pace);
-        cluster.nodes.get(leader).context("the leader")?.disk().end(Fault::EioOnSync)?;
+        load.set_pace(sizes::current().idle_pace);
+        cluster.nodes.get(leader).context("the leader")?.disk().clear_fault(Fault::EioOnSync)?;
         cluster.restart(leader).await?;
         cluster.ready().await?;
         load.finish().await;
         let balance = delivered(&ledger, &receiver).await?;
         arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
-        anyhow::ensure!(balance.broken.is_empty(), "arrived although cancelled: {:?}", balance.broken);
+        anyhow::ensure!(balance.violated.is_empty(), "arrived although cancelled: {:?}", balance.violated);
         Ok(())
     })
 }
 
 #[test]
 fn low_disk_refuses_new_messages_and_nothing_else() -> anyhow::Result<()> {
-    scenario::run_beside("disk-low", async |folder| {
+    scenario::run_concurrently("disk-low", async |folder| {
         let cluster = Cluster::start(folder, 1, &[]).await?;
         let receiver = receiver(&cluster, Duration::from_millis(500)).await?;
         let ledger = Arc::new(Ledger::default());
@@ -125,7 +125,7 @@ fn low_disk_refuses_new_messages_and_nothing_else() -> anyhow::Result<()> {
 
         let node = cluster.nodes.first().context("one node")?;
         node.disk().start(Fault::LowDisk)?;
-        wait::until("a message is refused for low disk", STOPS, async || {
+        wait::until("a message is refused for low disk", EXIT_TIMEOUT, async || {
             let refused = send_some(&cluster, 0, 1, &ledger).await?;
             let Some((status, body)) = refused.first() else { return Ok(None) };
             anyhow::ensure!(*status == 503 && body["code"] == "HUB-1405", "{status} {body}");
@@ -135,8 +135,8 @@ fn low_disk_refuses_new_messages_and_nothing_else() -> anyhow::Result<()> {
         // What was accepted is still delivered and settled.
         delivered(&ledger, &receiver).await?;
 
-        node.disk().end(Fault::LowDisk)?;
-        wait::until("messages are taken again", STOPS, async || {
+        node.disk().clear_fault(Fault::LowDisk)?;
+        wait::until("messages are taken again", EXIT_TIMEOUT, async || {
             Ok(send_some(&cluster, 0, 1, &ledger).await?.is_empty().then_some(()))
         })
         .await?;
@@ -146,7 +146,7 @@ fn low_disk_refuses_new_messages_and_nothing_else() -> anyhow::Result<()> {
 
 #[test]
 fn how_much_of_the_disk_stays_free_is_a_setting() -> anyhow::Result<()> {
-    scenario::run_beside("disk-share", async |folder| {
+    scenario::run_concurrently("disk-share", async |folder| {
         let mut cluster = Cluster::start(folder, 1, &["messages.min_free_disk=0"]).await?;
         let _receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());
@@ -154,9 +154,9 @@ fn how_much_of_the_disk_stays_free_is_a_setting() -> anyhow::Result<()> {
         for percent in ["0", "1"] {
             let node = cluster.nodes.first_mut().context("one node")?;
             node.kill().await?;
-            node.set(MIN_FREE_PERCENT, percent);
+            node.set_env(MIN_FREE_PERCENT, percent);
             node.start(&[]).await?;
-            wait::until("the limit applies", STOPS, async || {
+            wait::until("the limit applies", EXIT_TIMEOUT, async || {
                 let refused = send_some(&cluster, 0, 5, &ledger).await?;
                 let low = refused.iter().filter(|(_, body)| body["code"] == "HUB-1405").count();
                 Ok((refused.len() == low && low == if percent == "0" { 0 } else { 5 }).then_some(()))

@@ -11,7 +11,7 @@ use hub_chaos_tests::{scenario, wait};
 
 use crate::support::{delivered, receiver, send_some};
 
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn fault(cluster: &Cluster, node: usize, fault: Fault) -> anyhow::Result<()> {
     cluster.nodes.get(node).context("a node")?.disk().start(fault)
@@ -19,7 +19,7 @@ fn fault(cluster: &Cluster, node: usize, fault: Fault) -> anyhow::Result<()> {
 
 /// Waits until a node refuses new messages for lack of disk space.
 async fn refuses(cluster: &Cluster, node: usize, ledger: &Arc<Ledger>) -> anyhow::Result<()> {
-    wait::until("a message is refused for low disk", SOON, async || {
+    wait::until("a message is refused for low disk", TIMEOUT, async || {
         let refused = send_some(cluster, node, 1, ledger).await?;
         Ok(refused.iter().any(|(_, body)| body["code"] == "HUB-1405").then_some(()))
     })
@@ -28,14 +28,14 @@ async fn refuses(cluster: &Cluster, node: usize, ledger: &Arc<Ledger>) -> anyhow
 
 #[test]
 fn a_cluster_goes_on_beside_a_full_disk_and_refuses_only_without_a_majority() -> anyhow::Result<()> {
-    scenario::run_beside("disk-low-cluster", async |folder| {
+    scenario::run_concurrently("disk-low-cluster", async |folder| {
         let cluster = Cluster::start(folder, 3, &[]).await?;
         let receiver = receiver(&cluster, Duration::from_millis(10)).await?;
         let ledger = Arc::new(Ledger::default());
         let first = cluster.messages_leader().await?;
         fault(&cluster, first, Fault::LowDisk)?;
         refuses(&cluster, first, &ledger).await?;
-        wait::until("another node leads", SOON, async || {
+        wait::until("another node leads", TIMEOUT, async || {
             Ok((cluster.messages_leader().await? != first).then_some(()))
         })
         .await?;
@@ -45,7 +45,7 @@ fn a_cluster_goes_on_beside_a_full_disk_and_refuses_only_without_a_majority() ->
 
         // Without any space left, it stops following the leader, but continues to run.
         fault(&cluster, first, Fault::SpentDisk)?;
-        let stuck = wait::until("the node takes no entries", SOON, async || {
+        let stuck = wait::until("the node takes no entries", TIMEOUT, async || {
             let before = cluster.view(first).await?.groups.messages()?.last_log_index;
             let refused = send_some(&cluster, (first + 1) % 3, 20, &ledger).await?;
             anyhow::ensure!(refused.is_empty(), "{refused:?}");
@@ -62,7 +62,7 @@ fn a_cluster_goes_on_beside_a_full_disk_and_refuses_only_without_a_majority() ->
         for (node, fault) in
             [(first, Fault::SpentDisk), (first, Fault::LowDisk), ((first + 1) % 3, Fault::LowDisk)]
         {
-            cluster.nodes.get(node).context("a node")?.disk().end(fault)?;
+            cluster.nodes.get(node).context("a node")?.disk().clear_fault(fault)?;
         }
         cluster.ready().await?;
         let refused = send_some(&cluster, first, 20, &ledger).await?;

@@ -1,19 +1,19 @@
 //! Real clusters of real processes under real faults.
 
 mod backends;
-mod bits;
+mod bit_flips;
 mod breakers;
 mod catch_up;
+mod crash_points;
 mod damage;
 mod disk;
 mod jobs;
+mod leader_stability;
 mod ledger;
 mod low_disk;
+mod node_replacement;
 mod power_cut;
-mod power_cut_moments;
-mod replacing;
 mod small_volume;
-mod steady;
 mod support;
 mod transactions;
 mod upgrade;

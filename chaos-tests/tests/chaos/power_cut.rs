@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use anyhow::Context;
 use hub_chaos_tests::cluster::Cluster;
-use hub_chaos_tests::folder::Folder;
 use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::power::{self, Loss, Unsynced};
 use hub_chaos_tests::receiver::Receiver;
 use hub_chaos_tests::shim::Fault;
+use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{scenario, sizes, wait};
 
 use crate::support::{
-    TARGETS, accepted, arrived_or_cancelled, delivered, keeps_its_promises, lost, nothing_is_lost, receiver,
+    TARGETS, accepted, arrived_or_cancelled, delivered, finish_and_verify, lost, nothing_is_lost, receiver,
     statuses,
 };
 
 /// Requests that wait for an answer when the power fails.
-const UNANSWERED: usize = 100;
+const MIN_PENDING_REQUESTS: usize = 100;
 
 /// Messages accepted one after another before the power fails.
-const ONE_BY_ONE: usize = 30;
+const SEQUENTIAL_MESSAGES: usize = 30;
 
 struct Cut {
     cluster: Cluster,
@@ -35,36 +35,36 @@ struct Cut {
 
 /// Cuts the power of a cluster under load, and starts it again. With `fault`, its disks have this fault from the start of the
 /// load.
-async fn cut_under_load(folder: &Folder, unsynced: Unsynced, fault: Option<Fault>) -> anyhow::Result<Cut> {
-    let mut cluster = Cluster::start(folder, 3, &[]).await?;
+async fn cut_under_load(dir: &TestDir, unsynced: Unsynced, fault: Option<Fault>) -> anyhow::Result<Cut> {
+    let mut cluster = Cluster::start(dir, 3, &[]).await?;
     let receiver = receiver(&cluster, Duration::from_millis(20)).await?;
     for (node, fault) in cluster.nodes.iter().filter_map(|node| Some((node, fault?))) {
         node.disk().start(fault)?;
     }
     let ledger = Arc::new(Ledger::default());
-    let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 2 * UNANSWERED, &ledger);
-    accepted(&ledger, sizes::of_this_run().before_power_cut).await?;
+    let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 2 * MIN_PENDING_REQUESTS, &ledger);
+    accepted(&ledger, sizes::current().before_power_cut).await?;
     let waiting = wait::until("requests wait", Duration::from_secs(30), async || {
-        let waiting = ledger.waiting();
-        Ok((waiting >= UNANSWERED).then_some(waiting))
+        let waiting = ledger.pending_requests();
+        Ok((waiting >= MIN_PENDING_REQUESTS).then_some(waiting))
     })
     .await?;
     cluster.kill_all().await?;
-    load.cut_off().await;
-    anyhow::ensure!(waiting >= UNANSWERED, "only {waiting} requests waited when the power failed");
+    load.abort().await;
+    anyhow::ensure!(waiting >= MIN_PENDING_REQUESTS, "only {waiting} requests waited when the power failed");
     let mut losses = Vec::new();
     for node in &cluster.nodes {
         losses.push(power::cut(node.disk(), unsynced)?);
         if let Some(fault) = fault {
-            node.disk().end(fault)?;
+            node.disk().clear_fault(fault)?;
         }
     }
     cluster.restart_all().await?;
     Ok(Cut { cluster, ledger, receiver, losses })
 }
 
-async fn loses_nothing(folder: &Folder, unsynced: Unsynced) -> anyhow::Result<()> {
-    let cut = cut_under_load(folder, unsynced, None).await?;
+async fn loses_nothing(dir: &TestDir, unsynced: Unsynced) -> anyhow::Result<()> {
+    let cut = cut_under_load(dir, unsynced, None).await?;
     anyhow::ensure!(
         cut.losses.iter().all(|loss| loss.files > 0),
         "the power cut took nothing: {:?}",
@@ -73,19 +73,19 @@ async fn loses_nothing(folder: &Folder, unsynced: Unsynced) -> anyhow::Result<()
     nothing_is_lost(&cut.cluster, &cut.ledger).await?;
     let balance = delivered(&cut.ledger, &cut.receiver).await?;
     arrived_or_cancelled(&cut.cluster, &cut.ledger, &cut.receiver).await?;
-    anyhow::ensure!(balance.broken.is_empty(), "arrived although cancelled: {:?}", balance.broken);
+    anyhow::ensure!(balance.violated.is_empty(), "arrived although cancelled: {:?}", balance.violated);
     Ok(())
 }
 
 #[test]
 fn every_accepted_message_survives() -> anyhow::Result<()> {
-    scenario::run_beside("power-cut", async |folder| loses_nothing(folder, Unsynced::Lost).await)
+    scenario::run_concurrently("power-cut", async |dir| loses_nothing(dir, Unsynced::Lost).await)
 }
 
 #[test]
 fn every_accepted_message_survives_torn_writes() -> anyhow::Result<()> {
-    scenario::run_beside("power-cut-torn", async |folder| {
-        loses_nothing(folder, Unsynced::Torn { seed: 20_261_123 }).await
+    scenario::run_concurrently("power-cut-torn", async |dir| {
+        loses_nothing(dir, Unsynced::Torn { seed: 20_261_123 }).await
     })
 }
 
@@ -96,7 +96,7 @@ async fn cut_at_low_load(
     ledger: &Ledger,
     unsynced: Unsynced,
 ) -> anyhow::Result<usize> {
-    accepted(ledger, ledger.accepted() + ONE_BY_ONE).await?;
+    accepted(ledger, ledger.accepted() + SEQUENTIAL_MESSAGES).await?;
     cluster.kill_all().await?;
     let mut nodes = 0;
     for node in &cluster.nodes {
@@ -116,8 +116,8 @@ fn ends_in_recent(log: &Path) -> anyhow::Result<bool> {
 
 #[test]
 fn every_accepted_message_survives_at_low_load() -> anyhow::Result<()> {
-    scenario::run_beside("power-cut-low-load", async |folder| {
-        let mut cluster = Cluster::start(folder, 3, &[]).await?;
+    scenario::run_concurrently("power-cut-low-load", async |dir| {
+        let mut cluster = Cluster::start(dir, 3, &[]).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());
         let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 1, &ledger);
@@ -127,19 +127,19 @@ fn every_accepted_message_survives_at_low_load() -> anyhow::Result<()> {
             more.next().context("the newest entries of a majority were never in `recent` alone")?;
         }
         cut_at_low_load(&mut cluster, &ledger, Unsynced::Torn { seed: 20_261_222 }).await?;
-        keeps_its_promises(&cluster, load, &ledger, &receiver).await
+        finish_and_verify(&cluster, load, &ledger, &receiver).await
     })
 }
 
 /// Shows that the tests above can fail: if disks ignore syncs, the loss is found.
 #[test]
 fn without_syncs_the_loss_is_found() -> anyhow::Result<()> {
-    scenario::run_beside("power-cut-no-sync", async |folder| {
-        let cut = cut_under_load(folder, Unsynced::Lost, Some(Fault::IgnoreSync)).await?;
+    scenario::run_concurrently("power-cut-no-sync", async |dir| {
+        let cut = cut_under_load(dir, Unsynced::Lost, Some(Fault::IgnoreSync)).await?;
         let statuses = statuses(&cut.cluster, &cut.ledger).await?;
         let lost = lost(&statuses).len();
         anyhow::ensure!(
-            lost >= sizes::of_this_run().before_power_cut,
+            lost >= sizes::current().before_power_cut,
             "only {lost} of {} are lost without any sync",
             statuses.len()
         );

@@ -7,14 +7,14 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::{StreamExt, stream};
 use hub_chaos_tests::cluster::Cluster;
-use hub_chaos_tests::ledger::{Ledger, Promise};
+use hub_chaos_tests::ledger::{Expectation, Ledger};
 use hub_chaos_tests::node::MIN_FREE_PERCENT;
 use hub_chaos_tests::{scenario, sizes};
 
 use crate::support::{TARGETS, delivered, receiver};
 
 /// Bytes of a message.
-const LARGE: usize = 900_000;
+const MESSAGE_SIZE: usize = 900_000;
 /// Messages that are sent in parallel.
 const SENDERS: usize = 4;
 /// How long each sender pauses before a message. At this rate, the volume has room for what arrives in half a minute.
@@ -49,9 +49,9 @@ fn as_root(words: &[&str], path: &Path) -> anyhow::Result<()> {
 
 #[test]
 fn more_than_a_volume_holds_passes_through_it() -> anyhow::Result<()> {
-    scenario::run_beside("small-volume", async |folder| {
-        let (megabytes, count) = sizes::of_this_run().volume;
-        anyhow::ensure!(count * LARGE > megabytes << 20, "the volume could hold all messages");
+    scenario::run_concurrently("small-volume", async |folder| {
+        let (megabytes, count) = sizes::current().volume;
+        anyhow::ensure!(count * MESSAGE_SIZE > megabytes << 20, "the volume could hold all messages");
         let _volume = Volume::mount(&folder.path().join("node-1").join("disk"), megabytes)?;
         let settings = ["messages.retention=3s"];
         // The default limit, and no shim: the shim keeps a copy of everything that is written.
@@ -66,15 +66,15 @@ fn more_than_a_volume_holds_passes_through_it() -> anyhow::Result<()> {
             let ledger = &ledger;
             async move {
                 tokio::time::sleep(PACE).await;
-                let content = format!("{number:09}").repeat(LARGE / 9);
+                let content = format!("{number:09}").repeat(MESSAGE_SIZE / 9);
                 let target = TARGETS[0];
                 let body = format!(
                     r#"{{"target_service":"{target}","message_type":"chaos.large","content":"{content}"}}"#
                 );
-                let answer = client.post_text(&format!("{url}/api/v1/messages"), body).await?.success();
-                ledger.promise(
-                    answer.with_context(|| format!("message {number}"))?.text("id")?,
-                    Promise::Arrives,
+                let response = client.post_text(&format!("{url}/api/v1/messages"), body).await?.success();
+                ledger.set_expectation(
+                    response.with_context(|| format!("message {number}"))?.text("id")?,
+                    Expectation::Arrives,
                 );
                 anyhow::Ok(())
             }

@@ -8,17 +8,17 @@ use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use hub_chaos_tests::client::Client;
 use hub_chaos_tests::cluster::Cluster;
-use hub_chaos_tests::ledger::{Balance, Ledger, Promise};
+use hub_chaos_tests::ledger::{Expectation, Ledger, LedgerReport};
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::receiver::Receiver;
 use hub_chaos_tests::wait;
 use serde_json::{Value, json};
 
 /// Time limit until everything due has arrived. Leases of killed nodes have to expire first.
-pub(crate) const DELIVERED: Duration = Duration::from_secs(150);
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Time limit until a load has reached a count.
-pub(crate) const LOADED: Duration = Duration::from_secs(150);
+pub(crate) const LOAD_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Two services at one receiver.
 pub(crate) const TARGETS: [&str; 2] = ["target-a", "target-b"];
@@ -34,8 +34,8 @@ pub(crate) async fn receiver(cluster: &Cluster, delay: Duration) -> anyhow::Resu
 
 /// Waits until this many messages are accepted.
 pub(crate) async fn accepted(ledger: &Ledger, count: usize) -> anyhow::Result<()> {
-    wait::until(&format!("{count} messages are accepted"), LOADED, async || {
-        if let Err(unexpected) = ledger.as_expected() {
+    wait::until(&format!("{count} messages are accepted"), LOAD_TIMEOUT, async || {
+        if let Err(unexpected) = ledger.check_no_unexpected() {
             return Ok(Some(Err(unexpected)));
         }
         anyhow::ensure!(ledger.accepted() >= count, "{} are", ledger.accepted());
@@ -45,9 +45,9 @@ pub(crate) async fn accepted(ledger: &Ledger, count: usize) -> anyhow::Result<()
 }
 
 /// Waits until everything due has arrived. Returns the balance.
-pub(crate) async fn delivered(ledger: &Ledger, receiver: &Receiver) -> anyhow::Result<Balance> {
-    wait::until("everything due has arrived", DELIVERED, async || {
-        let balance = ledger.balance(&[receiver]);
+pub(crate) async fn delivered(ledger: &Ledger, receiver: &Receiver) -> anyhow::Result<LedgerReport> {
+    wait::until("everything due has arrived", DELIVERY_TIMEOUT, async || {
+        let balance = ledger.report(&[receiver]);
         let missing = balance.missing.len();
         let example = balance.missing.first().cloned();
         anyhow::ensure!(missing == 0, "{missing} of {} are missing, for example {example:?}", balance.due);
@@ -63,8 +63,8 @@ pub(crate) async fn arrived_or_cancelled(
     receiver: &Receiver,
 ) -> anyhow::Result<()> {
     let url = cluster.urls()?.first().cloned().context("a node")?;
-    wait::until("what has not arrived is cancelled", DELIVERED, async || {
-        for id in ledger.balance(&[receiver]).undecided {
+    wait::until("what has not arrived is cancelled", DELIVERY_TIMEOUT, async || {
+        for id in ledger.report(&[receiver]).undecided {
             let status = status(&cluster.client, &url, &id).await?;
             anyhow::ensure!(status.as_deref() == Some("cancelled"), "{id} is {status:?}");
         }
@@ -77,14 +77,14 @@ pub(crate) async fn arrived_or_cancelled(
 pub(crate) async fn statuses(
     cluster: &Cluster,
     ledger: &Ledger,
-) -> anyhow::Result<BTreeMap<String, (Promise, Option<String>)>> {
+) -> anyhow::Result<BTreeMap<String, (Expectation, Option<String>)>> {
     let urls = cluster.urls()?;
-    let looks = ledger.promises().into_iter().enumerate().map(|(index, (id, promise))| {
+    let looks = ledger.expectations().into_iter().enumerate().map(|(index, (id, expectation))| {
         let url = urls.get(index % urls.len()).cloned().unwrap_or_default();
         let client = cluster.client.clone();
         async move {
             let status = status(&client, &url, &id).await?;
-            anyhow::Ok((id, (promise, status)))
+            anyhow::Ok((id, (expectation, status)))
         }
     });
     stream::iter(looks).buffer_unordered(64).try_collect().await
@@ -92,22 +92,24 @@ pub(crate) async fn statuses(
 
 async fn status(client: &Client, url: &str, id: &str) -> anyhow::Result<Option<String>> {
     wait::until("a fresh read", Duration::from_secs(30), async || {
-        let answer = client.get(&format!("{url}/api/v1/messages/{id}")).await?;
-        if answer.status == 404 {
+        let response = client.get(&format!("{url}/api/v1/messages/{id}")).await?;
+        if response.status == 404 {
             return Ok(Some(None));
         }
-        Ok(Some(Some(answer.success()?.text("status")?.to_owned())))
+        Ok(Some(Some(response.success()?.text("status")?.to_owned())))
     })
     .await
 }
 
 /// Promised messages that no longer exist, and promised cancellations that were not kept.
-pub(crate) fn lost(statuses: &BTreeMap<String, (Promise, Option<String>)>) -> Vec<String> {
-    let lost = statuses.iter().filter(|(_, (promise, status))| match status.as_deref() {
+pub(crate) fn lost(statuses: &BTreeMap<String, (Expectation, Option<String>)>) -> Vec<String> {
+    let lost = statuses.iter().filter(|(_, (expectation, status))| match status.as_deref() {
         None => true,
-        Some(status) => matches!(promise, Promise::Never | Promise::Cancelled) && status != "cancelled",
+        Some(status) => {
+            matches!(expectation, Expectation::Never | Expectation::Cancelled) && status != "cancelled"
+        }
     });
-    lost.map(|(id, (promise, status))| format!("{id}: {promise:?}, {status:?}")).collect()
+    lost.map(|(id, (expectation, status))| format!("{id}: {expectation:?}, {status:?}")).collect()
 }
 
 /// Checks that no promised message is lost.
@@ -120,14 +122,14 @@ pub(crate) async fn nothing_is_lost(cluster: &Cluster, ledger: &Ledger) -> anyho
 }
 
 /// Ends the load, and checks every promise.
-pub(crate) async fn keeps_its_promises(
+pub(crate) async fn finish_and_verify(
     cluster: &Cluster,
     load: Load,
     ledger: &Ledger,
     receiver: &Receiver,
 ) -> anyhow::Result<()> {
     load.finish().await;
-    ledger.as_expected()?;
+    ledger.check_no_unexpected()?;
     delivered(ledger, receiver).await?;
     arrived_or_cancelled(cluster, ledger, receiver).await?;
     nothing_is_lost(cluster, ledger).await
@@ -148,14 +150,14 @@ pub(crate) async fn send_some(
             "message_type": "chaos.some",
             "content": { "number": number },
         });
-        let Ok(answer) = cluster.client.post(&format!("{url}/api/v1/messages"), &body).await else {
+        let Ok(response) = cluster.client.post(&format!("{url}/api/v1/messages"), &body).await else {
             refused.push((0, Value::Null));
             continue;
         };
-        if answer.is_success() {
-            ledger.promise(answer.text("id")?, Promise::Arrives);
+        if response.is_success() {
+            ledger.set_expectation(response.text("id")?, Expectation::Arrives);
         } else {
-            refused.push((answer.status, answer.body));
+            refused.push((response.status, response.body));
         }
     }
     Ok(refused)

@@ -5,47 +5,47 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use hub_chaos_tests::cluster::{Cluster, READY};
-use hub_chaos_tests::folder::Folder;
+use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::node::Node;
-use hub_chaos_tests::servers::{Backends, Mix};
+use hub_chaos_tests::servers::{Backends, ServerSet};
+use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{program, scenario, shim};
 use hyper::Method;
 use serde_json::Value;
 
-use crate::support::{TARGETS, accepted, keeps_its_promises, receiver};
+use crate::support::{TARGETS, accepted, finish_and_verify, receiver};
 
 /// Senders, and how long each pauses before a message: 75 messages a second.
 const LOAD: (usize, Duration) = (15, Duration::from_millis(200));
 /// Messages that a cluster of two versions accepts before the next node changes.
-const BETWEEN: usize = 100;
+const MESSAGES_PER_STEP: usize = 100;
 
 #[test]
 fn an_upgrade_goes_both_ways_and_loses_nothing() -> anyhow::Result<()> {
-    scenario::run_beside("upgrade", async |folder| upgrade(folder, &[]).await)
+    scenario::run_concurrently("upgrade", async |dir| upgrade(dir, &[]).await)
 }
 
 #[test]
 fn an_upgrade_goes_both_ways_on_postgres() -> anyhow::Result<()> {
-    scenario::run_beside("upgrade-postgres", async |folder| {
-        let servers = Backends::find(Mix::Postgres).await?;
-        upgrade(folder, &servers.environment()).await
+    scenario::run_concurrently("upgrade-postgres", async |dir| {
+        let servers = Backends::find(ServerSet::Postgres).await?;
+        upgrade(dir, &servers.environment()).await
     })
 }
 
-async fn upgrade(folder: &Folder, environment: &[(&'static str, String)]) -> anyhow::Result<()> {
+async fn upgrade(dir: &TestDir, environment: &[(&'static str, String)]) -> anyhow::Result<()> {
     let old = program::released()?;
     let new = program::message_hub()?;
-    let library = shim::compile(folder.path())?;
+    let library = shim::compile(dir.path())?;
     let nodes = (1..=3).map(|number| {
-        let mut node = Node::new(number, &library, folder.path(), &[])?;
-        environment.iter().for_each(|(name, value)| node.set(name, value));
-        node.install(&old);
+        let mut node = Node::new(number, &library, dir.path(), &[])?;
+        environment.iter().for_each(|(name, value)| node.set_env(name, value));
+        node.set_program(&old);
         anyhow::Ok(node)
     });
-    let mut cluster = Cluster::of(nodes.collect::<Result<_, _>>()?).await?;
+    let mut cluster = Cluster::from_nodes(nodes.collect::<Result<_, _>>()?).await?;
     let receiver = receiver(&cluster, Duration::ZERO).await?;
     let ledger = Arc::new(Ledger::default());
     let load = Load::paced(&cluster.client, cluster.urls()?, &TARGETS, LOAD, &ledger);
@@ -66,30 +66,30 @@ async fn upgrade(folder: &Folder, environment: &[(&'static str, String)]) -> any
     for node in 0..cluster.nodes.len() {
         anyhow::ensure!(finish(&cluster, node).await? == 200, "node {} does not finish", node + 1);
     }
-    accepted(&ledger, ledger.accepted() + BETWEEN).await?;
+    accepted(&ledger, ledger.accepted() + MESSAGES_PER_STEP).await?;
     anyhow::ensure!(oldest_version(&cluster).await? != released, "the formats are still the old ones");
     refuses(&mut cluster, &old).await?;
     restart(&mut cluster, 0, &new, &ledger).await?;
-    keeps_its_promises(&cluster, load, &ledger, &receiver).await
+    finish_and_verify(&cluster, load, &ledger, &receiver).await
 }
 
 /// Restarts a node with this program, and lets the cluster work for a while.
 async fn restart(cluster: &mut Cluster, index: usize, program: &Path, ledger: &Ledger) -> anyhow::Result<()> {
     let node = cluster.nodes.get_mut(index).context("a node")?;
-    if node.runs()? {
+    if node.is_running()? {
         node.stop().await?;
     }
-    node.install(program);
+    node.set_program(program);
     node.start(&[]).await.with_context(|| format!("node {} with {}", index + 1, program.display()))?;
     cluster.ready().await?;
-    accepted(ledger, ledger.accepted() + BETWEEN).await
+    accepted(ledger, ledger.accepted() + MESSAGES_PER_STEP).await
 }
 
 /// The oldest version that the cluster admits, according to its first node.
 async fn oldest_version(cluster: &Cluster) -> anyhow::Result<String> {
     let url = cluster.urls()?.first().cloned().context("a node")?;
-    let answer = cluster.client.get(&format!("{url}/api/v1/cluster")).await?.success()?;
-    let version = answer.body.pointer("/upgrade/oldest_version").and_then(Value::as_str);
+    let response = cluster.client.get(&format!("{url}/api/v1/cluster")).await?.success()?;
+    let version = response.body.pointer("/upgrade/oldest_version").and_then(Value::as_str);
     version.map(str::to_owned).context("no oldest version")
 }
 
@@ -104,9 +104,9 @@ async fn finish(cluster: &Cluster, node: usize) -> anyhow::Result<u16> {
 async fn refuses(cluster: &mut Cluster, old: &Path) -> anyhow::Result<()> {
     let node = cluster.nodes.first_mut().context("a node")?;
     node.stop().await?;
-    node.install(old);
+    node.set_program(old);
     node.launch(&[])?;
-    let status = node.ended(READY).await?;
+    let status = node.wait_exit(READY_TIMEOUT).await?;
     anyhow::ensure!(!status.success() && node.log()?.contains("upgrade this node"), "it ended with {status}");
     Ok(())
 }

@@ -39,13 +39,13 @@ pub enum CertificateError {
     },
     /// Only half of the authority exists.
     #[error("{} is missing: the authority consists of authority.pem and authority.key", .0.display())]
-    Half(PathBuf),
+    IncompleteAuthority(PathBuf),
     /// The name is not valid for a node.
     #[error("{0:?} is neither a host name nor an address; leave out the port")]
     Name(String),
     /// A key or certificate cannot be created or read.
     #[error("{what}: {source}")]
-    Made {
+    Rcgen {
         /// What it was.
         what: String,
         /// Why.
@@ -53,20 +53,20 @@ pub enum CertificateError {
     },
 }
 
-fn made(what: &str) -> impl FnOnce(rcgen::Error) -> CertificateError {
-    move |source| CertificateError::Made { what: what.to_owned(), source }
+fn rcgen_error(what: &str) -> impl FnOnce(rcgen::Error) -> CertificateError {
+    move |source| CertificateError::Rcgen { what: what.to_owned(), source }
 }
 
 /// A certificate and its key, as files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pair {
+pub struct CertificateFiles {
     /// The certificate.
     pub certificate: PathBuf,
     /// Its key.
     pub key: PathBuf,
 }
 
-impl Pair {
+impl CertificateFiles {
     fn at(folder: &Path, name: &str) -> Self {
         let [certificate, key] = ["pem", "key"].map(|kind| folder.join(format!("{name}.{kind}")));
         Self { certificate, key }
@@ -88,12 +88,12 @@ impl Authority {
     pub fn open(folder: &Path) -> Result<Self, CertificateError> {
         let failed = |source| CertificateError::File { path: folder.to_owned(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
-        let files = Pair::at(folder, "authority");
+        let files = CertificateFiles::at(folder, "authority");
         let (issuer, is_new) = match (files.certificate.exists(), files.key.exists()) {
-            (false, false) => (found(&files)?, true),
-            (true, true) => (known(&files)?, false),
-            (true, false) => return Err(CertificateError::Half(files.key)),
-            (false, true) => return Err(CertificateError::Half(files.certificate)),
+            (false, false) => (create_authority(&files)?, true),
+            (true, true) => (load_authority(&files)?, false),
+            (true, false) => return Err(CertificateError::IncompleteAuthority(files.key)),
+            (false, true) => return Err(CertificateError::IncompleteAuthority(files.certificate)),
         };
         Ok(Self { folder: folder.to_owned(), issuer, is_new })
     }
@@ -106,8 +106,8 @@ impl Authority {
 
     /// The authority's certificate and key.
     #[must_use]
-    pub fn files(&self) -> Pair {
-        Pair::at(&self.folder, "authority")
+    pub fn files(&self) -> CertificateFiles {
+        CertificateFiles::at(&self.folder, "authority")
     }
 
     /// Issues a certificate to the node with these names and addresses. The files are named after the first one, and replace
@@ -115,23 +115,23 @@ impl Authority {
     ///
     /// # Errors
     /// A name is not valid, or the files cannot be written.
-    pub fn issue(&self, names: &[String]) -> Result<Pair, CertificateError> {
+    pub fn issue(&self, names: &[String]) -> Result<CertificateFiles, CertificateError> {
         if let Some(wrong) = names.iter().find(|name| !is_name(name)) {
             return Err(CertificateError::Name(wrong.clone()));
         }
         let first = names.first().map_or("", String::as_str);
         let mut all = names.to_vec();
         all.extend(LOOPBACK.map(str::to_owned).into_iter().filter(|name| !names.contains(name)));
-        let mut params = CertificateParams::new(all).map_err(made(first))?;
+        let mut params = CertificateParams::new(all).map_err(rcgen_error(first))?;
         params.distinguished_name.push(DnType::CommonName, first);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        last(&mut params, NODE_DAYS);
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(made(first))?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(made(first))?;
-        let files = Pair::at(&self.folder, &first.replace('*', "_wildcard"));
+        set_validity(&mut params, NODE_DAYS);
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(rcgen_error(first))?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(rcgen_error(first))?;
+        let files = CertificateFiles::at(&self.folder, &first.replace('*', "_wildcard"));
         replace(&files.key, &key.serialize_pem(), KEY_MODE)?;
         replace(&files.certificate, &certificate.pem(), CERTIFICATE_MODE)?;
         Ok(files)
@@ -147,31 +147,31 @@ fn is_name(text: &str) -> bool {
 }
 
 /// Sets the validity. It begins yesterday, since clocks differ.
-fn last(params: &mut CertificateParams, days: u32) {
+fn set_validity(params: &mut CertificateParams, days: u32) {
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(source::unix_seconds());
     (params.not_before, params.not_after) = (now - DAY, now + DAY * days);
 }
 
-fn found(files: &Pair) -> Result<Issuer<'static, KeyPair>, CertificateError> {
+fn create_authority(files: &CertificateFiles) -> Result<Issuer<'static, KeyPair>, CertificateError> {
     const WHAT: &str = "the new authority";
-    let mut params = CertificateParams::new(Vec::new()).map_err(made(WHAT))?;
+    let mut params = CertificateParams::new(Vec::new()).map_err(rcgen_error(WHAT))?;
     params.distinguished_name.push(DnType::CommonName, "Message Hub authority");
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    last(&mut params, AUTHORITY_DAYS);
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(made(WHAT))?;
-    let certificate = params.self_signed(&key).map_err(made(WHAT))?;
+    set_validity(&mut params, AUTHORITY_DAYS);
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(rcgen_error(WHAT))?;
+    let certificate = params.self_signed(&key).map_err(rcgen_error(WHAT))?;
     create(&files.key, &key.serialize_pem(), KEY_MODE)?;
     create(&files.certificate, &certificate.pem(), CERTIFICATE_MODE)?;
     Ok(Issuer::new(params, key))
 }
 
-fn known(files: &Pair) -> Result<Issuer<'static, KeyPair>, CertificateError> {
+fn load_authority(files: &CertificateFiles) -> Result<Issuer<'static, KeyPair>, CertificateError> {
     let read = |path: &PathBuf| {
         fs::read_to_string(path).map_err(|source| CertificateError::File { path: path.clone(), source })
     };
-    let key = KeyPair::from_pem(&read(&files.key)?).map_err(made("authority.key"))?;
-    Issuer::from_ca_cert_pem(&read(&files.certificate)?, key).map_err(made("authority.pem"))
+    let key = KeyPair::from_pem(&read(&files.key)?).map_err(rcgen_error("authority.key"))?;
+    Issuer::from_ca_cert_pem(&read(&files.certificate)?, key).map_err(rcgen_error("authority.pem"))
 }
 
 /// Creates a new file.
@@ -232,7 +232,7 @@ mod tests {
             assert_eq!(mode(&path), mode(&usual) & 0o644, "{}", path.display());
         }
         fs::remove_file(folder.join("authority.key")).unwrap();
-        assert!(matches!(Authority::open(&folder), Err(CertificateError::Half(_))));
+        assert!(matches!(Authority::open(&folder), Err(CertificateError::IncompleteAuthority(_))));
     }
 
     #[test]

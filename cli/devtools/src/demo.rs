@@ -21,18 +21,18 @@ const SERVICE: &str = "demo";
 /// Its only instance.
 const INSTANCE: &str = "demo-1";
 /// Why the service is paused while no demo runs. The next demo resumes it only if this is the reason.
-const PARKED: &str = "dev runs without its demo";
+const PARKED_REASON: &str = "dev runs without its demo";
 /// The service that sends them.
 const SENDER: &str = "demo-sender";
 /// A message that no node accepts within this time has failed.
-const GIVE_UP: Duration = Duration::from_secs(60);
-/// How long to wait before sending a message again if the answer does not say. The wait doubles each time, up to `SLOWEST`.
-const AGAIN: Duration = Duration::from_millis(100);
-const SLOWEST: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait before sending a message again if the answer does not say. The wait doubles each time, up to `MAX_BACKOFF`.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum number of messages being sent at a time.
-const UNDER_WAY: usize = 500;
+const MAX_IN_FLIGHT: usize = 500;
 /// Maximum number of ids in the ledger, so that its memory stays bounded.
-const REMEMBERED: usize = 100_000;
+const MAX_LEDGER_IDS: usize = 100_000;
 
 /// Totals of the traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,7 +60,7 @@ struct Traffic {
     counters: Arc<Counters>,
     /// Held by a message that is over a rate limit, until a node accepts it. Meanwhile, others that are over the limit wait, and
     /// no new ones are sent. Otherwise hundreds of messages would ask again as soon as the limit lets a single one through.
-    turn: Mutex<()>,
+    throttle: Mutex<()>,
 }
 
 /// Live traffic; stops when dropped.
@@ -91,13 +91,16 @@ impl Demo {
         });
         let client = cluster.client()?;
         client.send(Call::post("/api/v1/services/register").json(body.to_string())).await?;
-        if client.send(Call::get(service(""))).await?.json::<Registered>()?.is_parked() {
-            client.send(Call::put(service("/resume"))).await?;
+        if client.send(Call::get(service_path(""))).await?.json::<ServiceView>()?.is_parked() {
+            client.send(Call::put(service_path("/resume"))).await?;
         }
         let counters = Arc::new(Counters::default());
         let mut sender = JoinSet::new();
-        let traffic =
-            Traffic { ledger: Arc::clone(&ledger), counters: Arc::clone(&counters), turn: Mutex::default() };
+        let traffic = Traffic {
+            ledger: Arc::clone(&ledger),
+            counters: Arc::clone(&counters),
+            throttle: Mutex::default(),
+        };
         sender.spawn(send(clients(cluster)?, rate, Arc::new(traffic)));
         Ok(Self { ledger, counters, _receiver: receiver, _sender: sender })
     }
@@ -109,17 +112,17 @@ impl Demo {
     /// When the cluster does not answer, or refuses the pause.
     pub async fn park(cluster: &DevCluster) -> Result<(), Error> {
         let client = cluster.client()?;
-        let found = match client.send(Call::get(service(""))).await {
+        let found = match client.send(Call::get(service_path(""))).await {
             Err(error) if error.problem().is_some_and(|problem| problem.status == 404) => return Ok(()),
-            found => found?.json::<Registered>()?,
+            found => found?.json::<ServiceView>()?,
         };
-        if !found.is_of_demo() {
+        if !found.belongs_to_demo() {
             return Ok(());
         }
-        let backlog: Backlog = client.send(Call::get(service("/backlog"))).await?.json()?;
-        let is_removed = backlog.depth == 0 && client.send(Call::delete(service(""))).await.is_ok();
+        let backlog: Backlog = client.send(Call::get(service_path("/backlog"))).await?.json()?;
+        let is_removed = backlog.depth == 0 && client.send(Call::delete(service_path(""))).await.is_ok();
         if !is_removed && !found.paused {
-            client.send(Call::put(service("/pause")).reason(Some(PARKED.to_owned()))).await?;
+            client.send(Call::put(service_path("/pause")).reason(Some(PARKED_REASON.to_owned()))).await?;
         }
         Ok(())
     }
@@ -128,7 +131,7 @@ impl Demo {
     #[must_use]
     pub fn counts(&self) -> Counts {
         let mut ledger = self.ledger.lock();
-        ledger.forget(REMEMBERED);
+        ledger.prune(MAX_LEDGER_IDS);
         Counts {
             sent: self.counters.sent.load(Ordering::Relaxed),
             failed: self.counters.failed.load(Ordering::Relaxed),
@@ -139,13 +142,13 @@ impl Demo {
 }
 
 /// The path of a call about the demo's service.
-fn service(call: &str) -> String {
+fn service_path(call: &str) -> String {
     format!("/api/v1/services/{SERVICE}{call}")
 }
 
 /// The service as the hub knows it.
 #[derive(Deserialize)]
-struct Registered {
+struct ServiceView {
     instances: Vec<Instance>,
     tags: Vec<String>,
     paused: bool,
@@ -167,15 +170,15 @@ struct Backlog {
     depth: u64,
 }
 
-impl Registered {
+impl ServiceView {
     /// Whether a demo registered it, and not a user who chose the same name.
-    fn is_of_demo(&self) -> bool {
+    fn belongs_to_demo(&self) -> bool {
         self.tags == [SERVICE] && self.instances.iter().all(|instance| instance.id == INSTANCE)
     }
 
     /// Whether it is paused because no demo ran. A cluster whose upgrade is not finished does not store the reason.
     fn is_parked(&self) -> bool {
-        let is_ours = |pause: &Pause| pause.comment.as_deref() == Some(PARKED);
+        let is_ours = |pause: &Pause| pause.comment.as_deref() == Some(PARKED_REASON);
         self.paused && self.pause.as_ref().is_none_or(is_ours)
     }
 }
@@ -207,12 +210,12 @@ async fn send(clients: Vec<Client>, rate: f64, traffic: Arc<Traffic>) {
     let mut clients = clients.iter().cycle();
     loop {
         tokio::select! {
-            _ = tick.tick(), if under_way.len() < UNDER_WAY => {
+            _ = tick.tick(), if under_way.len() < MAX_IN_FLIGHT => {
                 let Some(client) = clients.next() else { return };
-                drop(traffic.turn.lock().await);
+                drop(traffic.throttle.lock().await);
                 let number = traffic.counters.sent.fetch_add(1, Ordering::Relaxed) + 1;
                 // `one` repeats the call itself, and counts that.
-                under_way.spawn(one(client.one_round(), number, Arc::clone(&traffic)));
+                under_way.spawn(send_one(client.one_round(), number, Arc::clone(&traffic)));
             }
             Some(_) = under_way.join_next() => {}
         }
@@ -220,7 +223,7 @@ async fn send(clients: Vec<Client>, rate: f64, traffic: Arc<Traffic>) {
 }
 
 /// Sends one message until a node accepts it, always with the same key, so that it is accepted only once.
-async fn one(client: Client, number: u64, traffic: Arc<Traffic>) {
+async fn send_one(client: Client, number: u64, traffic: Arc<Traffic>) {
     #[derive(Deserialize)]
     struct Accepted {
         id: uuid::Uuid,
@@ -235,30 +238,30 @@ async fn one(client: Client, number: u64, traffic: Arc<Traffic>) {
     let Ok(key) = source::request_key() else { return };
     let began = source::instant();
     let mut turn = None;
-    let mut pause = AGAIN;
+    let mut pause = INITIAL_BACKOFF;
     loop {
         let call = Call::post("/api/v1/messages").json(body.clone()).key(Some(key.clone()));
         let error = match client.send(call).await.and_then(|answer| answer.json::<Accepted>()) {
             Ok(accepted) => return traffic.ledger.lock().accept(accepted.id.as_u128(), source::instant()),
             Err(error) => error,
         };
-        if began.elapsed() >= GIVE_UP || !may_pass(&error) {
+        if began.elapsed() >= SEND_TIMEOUT || !is_retryable(&error) {
             traffic.counters.failed.fetch_add(1, Ordering::Relaxed);
             return;
         }
         let problem = error.problem();
         if turn.is_none() && problem.is_some_and(|problem| problem.status == 429) {
-            turn = Some(traffic.turn.lock().await);
+            turn = Some(traffic.throttle.lock().await);
         }
         let asked = problem.and_then(|problem| problem.retry_after_ms).map(Duration::from_millis);
-        tokio::time::sleep(asked.map_or(pause, |asked| asked.max(AGAIN))).await;
-        pause = (pause * 2).min(SLOWEST);
+        tokio::time::sleep(asked.map_or(pause, |asked| asked.max(INITIAL_BACKOFF))).await;
+        pause = (pause * 2).min(MAX_BACKOFF);
         traffic.counters.repeated.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// Whether a retry may help.
-fn may_pass(error: &client::Error) -> bool {
+fn is_retryable(error: &client::Error) -> bool {
     match error {
         client::Error::Refused(problem) => problem.is_passing() || problem.status == 429,
         client::Error::Unknown { .. } | client::Error::Unreachable { .. } => true,
@@ -317,7 +320,7 @@ mod tests {
         };
         let counters = Arc::new(Counters::default());
         let ledger = Arc::new(SharedLedger::new().unwrap());
-        let traffic = Traffic { ledger, counters: Arc::clone(&counters), turn: Mutex::default() };
+        let traffic = Traffic { ledger, counters: Arc::clone(&counters), throttle: Mutex::default() };
         let sending = send(vec![options.build().unwrap()], 50.0, Arc::new(traffic));
         assert!(tokio::time::timeout(Duration::from_secs(2), sending).await.is_err(), "it goes on");
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);

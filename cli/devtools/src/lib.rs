@@ -9,4 +9,4 @@ mod note;
 pub mod participant_check;
 pub mod token;
 
-pub use note::{counted, note, printable};
+pub use note::{note, pluralize, printable};

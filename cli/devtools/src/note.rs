@@ -11,7 +11,7 @@ pub fn note(text: &str) {
 
 /// A number of things: `1 node`, `3 nodes`.
 #[must_use]
-pub fn counted(count: usize, one: &str) -> String {
+pub fn pluralize(count: usize, one: &str) -> String {
     format!("{count} {one}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -35,7 +35,7 @@ mod tests {
 
     #[test]
     fn one_is_no_plural() {
-        assert_eq!([0, 1, 3].map(|count| counted(count, "node")), ["0 nodes", "1 node", "3 nodes"]);
+        assert_eq!([0, 1, 3].map(|count| pluralize(count, "node")), ["0 nodes", "1 node", "3 nodes"]);
     }
 
     #[test]

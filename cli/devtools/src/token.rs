@@ -11,7 +11,7 @@ use secrecy::{ExposeSecret, SecretString};
 use serde::Serialize;
 
 /// Shortest key, in bytes. `serve` refuses shorter ones, too.
-const LEAST_KEY_BYTES: usize = 32;
+const MIN_KEY_BYTES: usize = 32;
 
 /// The claims of a token.
 #[derive(Clone, Debug, Serialize)]
@@ -35,7 +35,7 @@ pub struct Claims {
 pub enum TokenError {
     /// The key is too short; the cluster would refuse it, too.
     #[error(
-        "{}: the key has {bytes} bytes but needs at least {LEAST_KEY_BYTES}; create one: openssl rand -base64 48",
+        "{}: the key has {bytes} bytes but needs at least {MIN_KEY_BYTES}; create one: openssl rand -base64 48",
         code::NO_KEY
     )]
     ShortKey {
@@ -70,7 +70,7 @@ impl Claims {
     /// The key is too short, or signing failed.
     pub fn sign(&self, key: &SecretString) -> Result<SecretString, TokenError> {
         let key = key.expose_secret().as_bytes();
-        if key.len() < LEAST_KEY_BYTES {
+        if key.len() < MIN_KEY_BYTES {
             return Err(TokenError::ShortKey { bytes: key.len() });
         }
         let token =

@@ -6,14 +6,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Answer, Call, Client};
 use serde::Deserialize;
 
-use super::About;
+use super::JobKind;
 use super::jobs::ITEM;
 use crate::output::{self, Output};
-use crate::watching::{Outage, is_passing};
+use crate::watch::{Outage, is_transient};
 use crate::{Exit, Failure};
 
 /// The pause between two requests.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 pub(super) struct Job {
@@ -35,12 +35,12 @@ impl Job {
     }
 
     /// Whether it ran to its end without a failure.
-    fn has_done_all(&self) -> bool {
+    fn has_succeeded(&self) -> bool {
         self.status == "finished" && self.failed == 0
     }
 
     /// The result of a job that has done all.
-    fn result(&self, about: About) -> String {
+    fn summary(&self, kind: JobKind) -> String {
         let did = match self.action.as_str() {
             "replay" => "replayed",
             "discard" => "discarded",
@@ -51,13 +51,13 @@ impl Job {
             0 => String::new(),
             skipped => format!(", and skipped {skipped} that had changed or expired"),
         };
-        format!("job {} has finished: it {did} {}{skipped}", self.id, about.count(self.done, false))
+        format!("job {} has finished: it {did} {}{skipped}", self.id, kind.count(self.done, false))
     }
 
     /// What a stop does to the job, and how to see the result.
-    pub(super) fn stopped(&self, about: About) -> String {
+    pub(super) fn stop_notice(&self, kind: JobKind) -> String {
         let id = self.id;
-        let command = about.command();
+        let command = kind.command();
         if self.status == "finished" {
             return format!("job {id} had already finished. To see its result: {command} {id}");
         }
@@ -67,7 +67,7 @@ impl Job {
     }
 
     /// The text beside the progress bar.
-    fn remark(&self) -> String {
+    fn progress_text(&self) -> String {
         match &self.waiting_for {
             Some(service) => format!("waits until the backlog of {service} has room"),
             None if self.matched.is_none() => "counting".to_owned(),
@@ -80,15 +80,15 @@ impl Job {
 pub(super) async fn follow(
     client: &Client,
     output: Output,
-    about: About,
+    kind: JobKind,
     first: Answer,
 ) -> Result<(), Failure> {
     let job: Job = first.json()?;
     let id = job.id;
     output::note(&format!("following job {id}"));
-    let bar = bar()?;
+    let bar = progress_bar()?;
     let ended = tokio::select! {
-        ended = until_it_ends(client, about, first, &bar) => Some(ended?),
+        ended = poll_until_ended(client, kind, first, &bar) => Some(ended?),
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.map_err(Failure::failed)?;
             None
@@ -96,22 +96,22 @@ pub(super) async fn follow(
     };
     bar.finish_and_clear();
     let Some(answer) = ended else {
-        let command = about.command();
+        let command = kind.command();
         output::note(&format!("job {id} goes on. To follow it: {command} {id} --follow"));
         output::note(&format!("To stop it: {command} {id} --stop"));
         return Ok(());
     };
     let job: Job = answer.json()?;
-    if job.has_done_all() && output.is_table() {
-        output::note(&job.result(about));
+    if job.has_succeeded() && output.is_table() {
+        output::note(&job.summary(kind));
         return Ok(());
     }
     output.item(&answer.body, ITEM)?;
-    if job.has_done_all() { Ok(()) } else { Err(Failure::Told(Exit::Partly)) }
+    if job.has_succeeded() { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
 }
 
-fn bar() -> Result<ProgressBar, Failure> {
-    if !output::is_watched() {
+fn progress_bar() -> Result<ProgressBar, Failure> {
+    if !output::is_stderr_terminal() {
         return Ok(ProgressBar::hidden());
     }
     let style =
@@ -120,9 +120,9 @@ fn bar() -> Result<ProgressBar, Failure> {
 }
 
 /// Reads the job again and again. If the cluster does not answer, it keeps trying.
-async fn until_it_ends(
+async fn poll_until_ended(
     client: &Client,
-    about: About,
+    kind: JobKind,
     mut answer: Answer,
     bar: &ProgressBar,
 ) -> Result<Answer, Failure> {
@@ -133,19 +133,19 @@ async fn until_it_ends(
             bar.set_length(matched);
             bar.set_position(matched.saturating_sub(remaining));
         }
-        bar.set_message(job.remark());
+        bar.set_message(job.progress_text());
         if job.has_ended() {
             return Ok(answer);
         }
-        tokio::time::sleep(PAUSE).await;
-        match client.send(Call::get(format!("{}/{}", about.path(), job.id))).await {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match client.send(Call::get(format!("{}/{}", kind.path(), job.id))).await {
             Ok(next) => {
-                outage.end();
+                outage.on_success();
                 answer = next;
             }
-            Err(error) if is_passing(&error) => {
-                if let Some(news) = outage.news(&error) {
-                    bar.suspend(|| output::note(&news));
+            Err(error) if is_transient(&error) => {
+                if let Some(notice) = outage.on_failure(&error) {
+                    bar.suspend(|| output::note(&notice));
                 }
             }
             Err(error) => return Err(error.into()),
@@ -173,20 +173,20 @@ mod tests {
 
     #[test]
     fn the_end_of_a_job_is_one_line() {
-        let result = job("finished", 0).result(About::Letters);
+        let result = job("finished", 0).summary(JobKind::DeadLetters);
         assert_eq!(
             result,
             "job 7 has finished: it replayed 8 dead letters, and skipped 1 that had changed or expired"
         );
         for (status, told) in [("stopping", "how far it got"), ("finished", "had already finished")] {
-            let stopped = job(status, 0).stopped(About::Letters);
+            let stopped = job(status, 0).stop_notice(JobKind::DeadLetters);
             assert!(stopped.contains(told) && stopped.ends_with("dead-letters jobs 7"), "{stopped}");
         }
     }
 
     #[test]
     fn a_job_that_was_stopped_has_not_done_all() {
-        assert!(job("finished", 0).has_done_all() && !job("finished", 1).has_done_all());
-        assert!(job("stopped", 0).has_ended() && !job("stopped", 0).has_done_all());
+        assert!(job("finished", 0).has_succeeded() && !job("finished", 1).has_succeeded());
+        assert!(job("stopped", 0).has_ended() && !job("stopped", 0).has_succeeded());
     }
 }

@@ -2,7 +2,7 @@
 
 use message_hub_client::{Call, Client};
 
-use super::About;
+use super::JobKind;
 use super::follow::{self, Job};
 use crate::output::{Column, Output};
 use crate::{Failure, note};
@@ -58,17 +58,17 @@ pub(super) const ITEM: &[Column] = &[
 ];
 
 impl Jobs {
-    pub(crate) async fn run(self, client: &Client, output: Output, about: About) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: &Client, output: Output, kind: JobKind) -> Result<(), Failure> {
         let Some(id) = self.id else {
-            return output.page(&client.send(Call::get(about.path())).await?.body, LIST);
+            return output.page(&client.send(Call::get(kind.path())).await?.body, LIST);
         };
-        let path = format!("{}/{id}", about.path());
+        let path = format!("{}/{id}", kind.path());
         let call = if self.stop { Call::delete(path).reason(self.reason) } else { Call::get(path) };
         let answer = client.send(call).await?;
         if self.follow {
-            follow::follow(client, output, about, answer).await
+            follow::follow(client, output, kind, answer).await
         } else if self.stop && output.is_table() {
-            note(&answer.json::<Job>()?.stopped(about));
+            note(&answer.json::<Job>()?.stop_notice(kind));
             Ok(())
         } else {
             output.item(&answer.body, ITEM)

@@ -9,20 +9,20 @@ use message_hub_client::{Call, Client, Error, Problem, source};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::draft::Drafts;
-use super::file::Entries;
-use crate::{Exit, Failure, Output, given, output};
+use super::file::MessageReader;
+use super::prepare::MessagePreparer;
+use crate::{Exit, Failure, Output, arg_parsers, output};
 
 /// Maximum number of messages in a request: the default limit of the hub.
-const MAX_BATCH: usize = 1_000;
+const MAX_BATCH_SIZE: usize = 1_000;
 /// The size at which a request is full.
-const FULL: usize = 4 << 20;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 /// How long to keep trying while the hub accepts no message.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before another try if the hub does not name one.
-const PAUSE: Duration = Duration::from_secs(1);
+const DEFAULT_BACKOFF: Duration = Duration::from_secs(1);
 /// The most refusals that the JSON document lists. `--output jsonl` has them all.
-const MAX_LISTED: usize = 1_000;
+const MAX_LISTED_REJECTIONS: usize = 1_000;
 
 struct Item {
     line: u64,
@@ -30,32 +30,32 @@ struct Item {
 }
 
 #[derive(Deserialize)]
-struct Results {
+struct BatchResponse {
     /// For each message its id, or its problem.
     results: Vec<Value>,
 }
 
 /// The results so far.
 #[derive(Default)]
-struct Tally {
+struct Totals {
     sent: u64,
     repeated: u64,
     refused: u64,
     listed: Vec<Value>,
 }
 
-struct Sending {
+struct BatchSender {
     client: Client,
     output: Output,
     path: String,
     queue: VecDeque<Item>,
     /// The most messages that the hub takes in a request, as far as is known.
-    largest: usize,
+    max_batch_size: usize,
     /// The most to send next: fewer while a rate limit applies.
-    most: usize,
-    tally: Tally,
+    batch_size: usize,
+    totals: Totals,
     bar: ProgressBar,
-    moved: Instant,
+    last_progress: Instant,
 }
 
 /// Sends all messages of `file`.
@@ -64,51 +64,52 @@ pub(super) async fn run(
     output: Output,
     path: String,
     file: &str,
-    mut drafts: Drafts,
+    mut preparer: MessagePreparer,
 ) -> Result<(), Failure> {
     let (input, bar): (Box<dyn std::io::Read>, _) = if file == "-" {
         (Box::new(std::io::stdin()), bar(None)?)
     } else {
-        let path = given::path(Path::new(file))?;
+        let path = arg_parsers::expand_path(Path::new(file))?;
         let opened = std::fs::File::open(&path).and_then(|file| Ok((file.metadata()?, file)));
-        let (about, file) = opened.map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
-        if about.is_dir() {
+        let (metadata, file) =
+            opened.map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
+        if metadata.is_dir() {
             return Err(Failure::Usage(format!("{} is a folder", path.display())));
         }
-        let bar = bar(about.is_file().then_some(about.len()))?;
+        let bar = bar(metadata.is_file().then_some(metadata.len()))?;
         (Box::new(bar.wrap_read(file)), bar)
     };
-    let mut entries = Entries::open(input)?;
-    let mut sending = Sending {
+    let mut reader = MessageReader::open(input)?;
+    let mut sender = BatchSender {
         // What was refused is sent again from the queue, and the bar says why. Each message has a key of its own.
         client: client.one_round(),
         output,
         path,
         queue: VecDeque::new(),
-        largest: MAX_BATCH,
-        most: MAX_BATCH,
-        tally: Tally::default(),
+        max_batch_size: MAX_BATCH_SIZE,
+        batch_size: MAX_BATCH_SIZE,
+        totals: Totals::default(),
         bar,
-        moved: source::instant(),
+        last_progress: source::instant(),
     };
-    let done = sending.all(&mut entries, &mut drafts).await;
-    sending.bar.finish_and_clear();
+    let done = sender.send_all(&mut reader, &mut preparer).await;
+    sender.bar.finish_and_clear();
     if done.is_err() {
         output::note("not all was sent. Run the same command again: it sends only what is missing");
     }
-    sending.tell()?;
+    sender.print_totals()?;
     done?;
-    let Tally { sent, repeated, refused, .. } = sending.tally;
+    let Totals { sent, repeated, refused, .. } = sender.totals;
     match (refused, sent + repeated) {
         (0, _) => Ok(()),
-        (_, 0) => Err(Failure::Told(Exit::Refused)),
-        _ => Err(Failure::Told(Exit::Partly)),
+        (_, 0) => Err(Failure::Reported(Exit::Refused)),
+        _ => Err(Failure::Reported(Exit::Partial)),
     }
 }
 
 /// Shows the progress on a terminal.
 fn bar(bytes: Option<u64>) -> Result<ProgressBar, Failure> {
-    if !output::is_watched() {
+    if !output::is_stderr_terminal() {
         return Ok(ProgressBar::hidden());
     }
     let (bar, template) = match bytes {
@@ -118,44 +119,52 @@ fn bar(bytes: Option<u64>) -> Result<ProgressBar, Failure> {
     Ok(bar.with_style(ProgressStyle::with_template(template).map_err(Failure::failed)?))
 }
 
-impl Sending {
-    async fn all(&mut self, entries: &mut Entries, drafts: &mut Drafts) -> Result<(), Failure> {
+impl BatchSender {
+    async fn send_all(
+        &mut self,
+        reader: &mut MessageReader,
+        preparer: &mut MessagePreparer,
+    ) -> Result<(), Failure> {
         loop {
-            self.fill(entries, drafts)?;
+            self.fill_queue(reader, preparer)?;
             if self.queue.is_empty() {
                 return Ok(());
             }
-            let Some((wait, why)) = self.send().await? else { continue };
-            if source::instant().saturating_duration_since(self.moved) > PATIENCE {
+            let Some((wait, why)) = self.send_batch().await? else { continue };
+            if source::instant().saturating_duration_since(self.last_progress) > STALL_TIMEOUT {
                 return Err(why);
             }
             let cause = why.to_string().lines().next().unwrap_or_default().to_owned();
-            self.bar.set_message(format!("{}, waiting: {cause}", self.tally.summary()));
+            self.bar.set_message(format!("{}, waiting: {cause}", self.totals.summary()));
             tokio::time::sleep(wait).await;
         }
     }
 
     /// Reads until there is enough for a request.
-    fn fill(&mut self, entries: &mut Entries, drafts: &mut Drafts) -> Result<(), Failure> {
+    fn fill_queue(
+        &mut self,
+        reader: &mut MessageReader,
+        preparer: &mut MessagePreparer,
+    ) -> Result<(), Failure> {
         let mut size: usize = self.queue.iter().map(|item| item.text.len()).sum();
-        while self.queue.len() < self.most && size < FULL {
-            let Some(entry) = entries.next().map_err(Failure::failed)? else { break };
-            match entry.text.and_then(|text| drafts.complete(&text)) {
+        while self.queue.len() < self.batch_size && size < MAX_BATCH_BYTES {
+            let Some(entry) = reader.next().map_err(Failure::failed)? else { break };
+            match entry.text.and_then(|text| preparer.prepare(&text)) {
                 Ok(text) => {
                     size += text.len();
                     self.queue.push_back(Item { line: entry.line, text });
                 }
-                Err(cause) => self.refused(entry.line, &cause, json!({ "detail": cause }))?,
+                Err(cause) => self.record_rejected(entry.line, &cause, json!({ "detail": cause }))?,
             }
         }
         Ok(())
     }
 
     /// Sends one request. If messages have to be sent again, returns how long to wait before that, and why.
-    async fn send(&mut self) -> Result<Option<(Duration, Failure)>, Failure> {
+    async fn send_batch(&mut self) -> Result<Option<(Duration, Failure)>, Failure> {
         let mut size = 0;
-        let fitting = self.queue.iter().take(self.most).take_while(|item| {
-            let fits = size < FULL;
+        let fitting = self.queue.iter().take(self.batch_size).take_while(|item| {
+            let fits = size < MAX_BATCH_BYTES;
             size += item.text.len();
             fits
         });
@@ -165,81 +174,85 @@ impl Sending {
         let body = format!("{{\"messages\":[{}]}}", texts.join(","));
         match self.client.send(Call::post(self.path.clone()).json(body)).await {
             Ok(answer) => {
-                let Results { results } = answer.json()?;
+                let BatchResponse { results } = answer.json()?;
                 if results.len() != batch.len() {
                     return Err(Failure::failed(anyhow::anyhow!(
                         "the hub's answer does not match the request"
                     )));
                 }
-                self.most = self.most.saturating_mul(2).min(self.largest);
-                self.sort(batch, results)
+                self.batch_size = self.batch_size.saturating_mul(2).min(self.max_batch_size);
+                self.handle_results(batch, results)
             }
-            Err(Error::Refused(problem)) if batch.len() > 1 && is_about_size(&problem) => {
-                self.most = batch.len() / 2;
+            Err(Error::Refused(problem)) if batch.len() > 1 && may_accept_smaller(&problem) => {
+                self.batch_size = batch.len() / 2;
                 if problem.status != 429 {
-                    self.largest = self.most;
+                    self.max_batch_size = self.batch_size;
                 }
-                let wait = wait(&problem);
-                self.put_back(batch);
+                let wait = backoff_for(&problem);
+                self.requeue(batch);
                 Ok((problem.status == 429).then(|| (wait, Error::Refused(problem).into())))
             }
             Err(Error::Refused(problem)) if matches!(problem.status, 400 | 413 | 422) => {
                 for item in batch {
-                    self.refused(item.line, &problem.to_string(), problem.raw.clone().unwrap_or_default())?;
+                    self.record_rejected(
+                        item.line,
+                        &problem.to_string(),
+                        problem.raw.clone().unwrap_or_default(),
+                    )?;
                 }
                 Ok(None)
             }
             Err(error) => {
                 let wait = match &error {
-                    Error::Refused(problem) if is_passing(problem) => wait(problem),
-                    Error::Unreachable { .. } | Error::Unknown { .. } => PAUSE,
+                    Error::Refused(problem) if is_transient(problem) => backoff_for(problem),
+                    Error::Unreachable { .. } | Error::Unknown { .. } => DEFAULT_BACKOFF,
                     _ => return Err(error.into()),
                 };
-                self.put_back(batch);
+                self.requeue(batch);
                 Ok(Some((wait, error.into())))
             }
         }
     }
 
     /// Records the result for each message of a request. Messages that were refused only for the moment go back to the queue.
-    fn sort(
+    fn handle_results(
         &mut self,
         batch: Vec<Item>,
         results: Vec<Value>,
     ) -> Result<Option<(Duration, Failure)>, Failure> {
         let mut again = Vec::new();
-        let mut pause = None;
+        let mut retry = None;
         for (item, result) in batch.into_iter().zip(results) {
             if result.get("id").is_some() {
-                self.taken(item.line, result)?;
+                self.record_accepted(item.line, result)?;
                 continue;
             }
             let problem: Problem =
                 serde_json::from_value(result.clone()).map_err(|source| Error::Answer { source })?;
-            if is_passing(&problem) {
-                pause = Some((wait(&problem), Error::Refused(Box::new(problem)).into()));
+            if is_transient(&problem) {
+                retry = Some((backoff_for(&problem), Error::Refused(Box::new(problem)).into()));
                 again.push(item);
             } else {
-                self.refused(item.line, &problem.to_string(), result)?;
+                self.record_rejected(item.line, &problem.to_string(), result)?;
             }
         }
-        self.bar.set_message(self.tally.summary());
-        self.put_back(again);
-        Ok(pause)
+        self.bar.set_message(self.totals.summary());
+        self.requeue(again);
+        Ok(retry)
     }
 
-    fn put_back(&mut self, batch: Vec<Item>) {
+    fn requeue(&mut self, batch: Vec<Item>) {
         batch.into_iter().rev().for_each(|item| self.queue.push_front(item));
     }
 
-    fn taken(&mut self, line: u64, mut result: Value) -> Result<(), Failure> {
-        self.moved = source::instant();
+    fn record_accepted(&mut self, line: u64, mut result: Value) -> Result<(), Failure> {
+        self.last_progress = source::instant();
         if result.get("replayed") == Some(&Value::Bool(true)) {
-            self.tally.repeated += 1;
+            self.totals.repeated += 1;
         } else {
-            self.tally.sent += 1;
+            self.totals.sent += 1;
         }
-        if self.output.is_lines() {
+        if self.output.is_jsonl() {
             if let Some(fields) = result.as_object_mut() {
                 fields.insert("line".to_owned(), line.into());
             }
@@ -248,23 +261,23 @@ impl Sending {
         Ok(())
     }
 
-    fn refused(&mut self, line: u64, cause: &str, problem: Value) -> Result<(), Failure> {
-        self.moved = source::instant();
-        self.tally.refused += 1;
+    fn record_rejected(&mut self, line: u64, cause: &str, problem: Value) -> Result<(), Failure> {
+        self.last_progress = source::instant();
+        self.totals.refused += 1;
         let document = json!({ "line": line, "problem": problem });
-        if self.output.is_lines() {
+        if self.output.is_jsonl() {
             return self.bar.suspend(|| output::print(document.to_string().as_bytes()));
         }
-        if self.tally.listed.len() < MAX_LISTED {
-            self.tally.listed.push(document);
+        if self.totals.listed.len() < MAX_LISTED_REJECTIONS {
+            self.totals.listed.push(document);
         }
-        self.bar.suspend(|| output::note(&format!("line {line}: {}", output::in_words(cause))));
+        self.bar.suspend(|| output::note(&format!("line {line}: {}", output::strip_errors_hint(cause))));
         Ok(())
     }
 
     /// Prints the totals.
-    fn tell(&self) -> Result<(), Failure> {
-        let Tally { sent, repeated, refused, listed } = &self.tally;
+    fn print_totals(&self) -> Result<(), Failure> {
+        let Totals { sent, repeated, refused, listed } = &self.totals;
         if *repeated > 0 {
             let (were, them) = if *repeated == 1 { ("was", "it") } else { ("were", "them") };
             output::note(&format!(
@@ -274,8 +287,8 @@ impl Sending {
         } else if *sent == 0 && *refused == 0 {
             output::note("the file holds no messages");
         }
-        if self.output.is_lines() {
-            output::note(&self.tally.summary());
+        if self.output.is_jsonl() {
+            output::note(&self.totals.summary());
             return Ok(());
         }
         let row = [sent, repeated, refused].map(u64::to_string).to_vec();
@@ -285,7 +298,7 @@ impl Sending {
     }
 }
 
-impl Tally {
+impl Totals {
     fn summary(&self) -> String {
         let Self { sent, repeated, refused, .. } = self;
         format!("{sent} sent, {repeated} sent before, {refused} refused")
@@ -293,15 +306,15 @@ impl Tally {
 }
 
 /// Whether another try may succeed.
-fn is_passing(problem: &Problem) -> bool {
+fn is_transient(problem: &Problem) -> bool {
     problem.status == 429 || problem.is_passing()
 }
 
 /// Whether the hub may accept a smaller request: one with fewer bytes or messages, or within a rate limit.
-fn is_about_size(problem: &Problem) -> bool {
+fn may_accept_smaller(problem: &Problem) -> bool {
     matches!(problem.status, 400 | 413 | 422 | 429)
 }
 
-fn wait(problem: &Problem) -> Duration {
-    problem.retry_after_ms.map_or(PAUSE, Duration::from_millis).min(PATIENCE)
+fn backoff_for(problem: &Problem) -> Duration {
+    problem.retry_after_ms.map_or(DEFAULT_BACKOFF, Duration::from_millis).min(STALL_TIMEOUT)
 }

@@ -8,10 +8,10 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::Failure;
-use crate::given::quoted;
+use crate::arg_parsers::shell_quote;
 
 /// Longer content, in bytes, comes from a file.
-const LONGEST: usize = 1_000;
+const MAX_INLINE_CONTENT: usize = 1_000;
 
 /// The parts of a message that the new one takes over.
 #[derive(Deserialize)]
@@ -33,16 +33,18 @@ impl Message {
     /// Sends the message again. The person who copies the command corrects the content in it.
     fn command(&self) -> String {
         let mut words = vec!["message-hub messages send".to_owned()];
-        let mut put = |option: &str, value: &str| words.push(format!("--{option} {}", quoted(value)));
+        let mut put = |option: &str, value: &str| words.push(format!("--{option} {}", shell_quote(value)));
         put("sender", &self.sender_service);
         put("target", &self.target_service);
         put("type", &self.message_type);
         put("priority", &self.priority.to_string());
         if let Some(metadata) = self.metadata.as_deref().filter(|_| !self.contents_hidden) {
-            put("metadata", &line(metadata));
+            put("metadata", &single_line(metadata));
         }
-        match line(&self.content) {
-            content if content.len() <= LONGEST && !self.contents_hidden => put("content", &content),
+        match single_line(&self.content) {
+            content if content.len() <= MAX_INLINE_CONTENT && !self.contents_hidden => {
+                put("content", &content)
+            }
             _ => put("content", "@FILE"),
         }
         words.join(" ")
@@ -50,12 +52,12 @@ impl Message {
 }
 
 /// JSON text on one line. Its line breaks are all between tokens: in strings, they are escaped.
-fn line(json: &RawValue) -> String {
+fn single_line(json: &RawValue) -> String {
     json.get().replace(['\n', '\r'], " ")
 }
 
 /// The message as people see it: if its target has refused it, with the command that sends it again once it is corrected.
-pub(super) fn suggested(message: &Bytes) -> Result<Bytes, Failure> {
+pub(super) fn with_correction_command(message: &Bytes) -> Result<Bytes, Failure> {
     let mut shown: Value = serde_json::from_slice(message).map_err(|source| Error::Answer { source })?;
     if let Some(action) = shown.pointer_mut("/waiting_for/action")
         && let Ok(refused) = serde_json::from_slice::<Message>(message)
@@ -82,7 +84,8 @@ mod tests {
         for (name, value) in changes {
             message[name] = value.clone();
         }
-        let shown: Value = serde_json::from_slice(&suggested(&message.to_string().into()).unwrap()).unwrap();
+        let shown: Value =
+            serde_json::from_slice(&with_correction_command(&message.to_string().into()).unwrap()).unwrap();
         shown["waiting_for"]["action"].as_str().unwrap().to_owned()
     }
 
@@ -93,7 +96,7 @@ mod tests {
         assert_eq!(helps(&[]), format!(r#"{start} --content '{{"note":"it'\''s 2"}}'"#));
         let metadata = helps(&[("metadata", json!({"a": 1}))]);
         assert!(metadata.contains(r#" --metadata '{"a":1}' --content"#), "{metadata}");
-        for hidden in [("contents_hidden", json!(true)), ("content", json!("x".repeat(LONGEST)))] {
+        for hidden in [("contents_hidden", json!(true)), ("content", json!("x".repeat(MAX_INLINE_CONTENT)))] {
             assert_eq!(helps(&[hidden]), format!("{start} --content '@FILE'"));
         }
         assert_eq!(helps(&[("reason", json!("exhausted"))]), "the hub's");

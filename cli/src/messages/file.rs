@@ -5,12 +5,12 @@ use std::io::{self, BufRead, BufReader, Read};
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
-use super::array::Elements;
-use super::sheet::Sheet;
+use super::csv_reader::CsvReader;
+use super::json_array::JsonArrayReader;
 use crate::Failure;
 
 /// The most bytes of one message that are read. The hub takes no more in a request.
-pub(super) const MAX_MESSAGE: usize = 16 << 20;
+pub(super) const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// One message of a file.
 #[derive(Debug)]
@@ -29,19 +29,19 @@ impl Entry {
 }
 
 pub(super) fn too_long() -> String {
-    format!("is longer than {} MiB", MAX_MESSAGE >> 20)
+    format!("is longer than {} MiB", MAX_MESSAGE_BYTES >> 20)
 }
 
 type Input = BufReader<Box<dyn Read>>;
 
 /// The messages of a file.
-pub(super) enum Entries {
+pub(super) enum MessageReader {
     Lines(Lines<Input>),
-    Array(Elements<Input>),
-    Sheet(Box<Sheet>),
+    Array(JsonArrayReader<Input>),
+    Csv(Box<CsvReader>),
 }
 
-impl Entries {
+impl MessageReader {
     /// Detects the format of the file.
     pub(super) fn open(input: impl Read + 'static) -> Result<Self, Failure> {
         let mut text = DecodeReaderBytesBuilder::new();
@@ -52,14 +52,14 @@ impl Entries {
             match input.fill_buf().map_err(Failure::failed)?.first() {
                 Some(b'[') => {
                     input.consume(1);
-                    return Ok(Self::Array(Elements::new(input, line)));
+                    return Ok(Self::Array(JsonArrayReader::new(input, line)));
                 }
                 Some(b'{') | None => return Ok(Self::Lines(Lines { input, line })),
                 Some(byte) if byte.is_ascii_whitespace() => {
                     line += u64::from(*byte == b'\n');
                     input.consume(1);
                 }
-                Some(_) => return Ok(Self::Sheet(Box::new(Sheet::open(input, line)?))),
+                Some(_) => return Ok(Self::Csv(Box::new(CsvReader::open(input, line)?))),
             }
         }
     }
@@ -69,7 +69,7 @@ impl Entries {
         match self {
             Self::Lines(lines) => lines.next(),
             Self::Array(elements) => elements.next(),
-            Self::Sheet(sheet) => sheet.next(),
+            Self::Csv(rows) => rows.next(),
         }
     }
 }
@@ -85,12 +85,12 @@ impl<R: BufRead> Lines<R> {
         loop {
             let line = self.line;
             let mut bytes = Vec::new();
-            let most = MAX_MESSAGE as u64 + 1;
+            let most = MAX_MESSAGE_BYTES as u64 + 1;
             if self.input.by_ref().take(most).read_until(b'\n', &mut bytes)? == 0 {
                 return Ok(None);
             }
             self.line += 1;
-            if bytes.len() > MAX_MESSAGE && !bytes.ends_with(b"\n") {
+            if bytes.len() > MAX_MESSAGE_BYTES && !bytes.ends_with(b"\n") {
                 self.input.skip_until(b'\n')?;
                 return Ok(Some(Entry { line, text: Err(too_long()) }));
             }
@@ -106,8 +106,8 @@ mod tests {
     use super::*;
 
     fn read(bytes: &[u8]) -> Vec<(u64, Result<String, String>)> {
-        let mut entries = Entries::open(io::Cursor::new(bytes.to_vec())).unwrap();
-        std::iter::from_fn(|| entries.next().unwrap()).map(|entry| (entry.line, entry.text)).collect()
+        let mut reader = MessageReader::open(io::Cursor::new(bytes.to_vec())).unwrap();
+        std::iter::from_fn(|| reader.next().unwrap()).map(|entry| (entry.line, entry.text)).collect()
     }
 
     #[test]
@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_line_that_is_too_long_or_garbled_does_not_hide_the_next() {
-        let long = [b"{\"a\":\"".as_slice(), &vec![b'x'; MAX_MESSAGE], b"\"}\n{\"b\":\"\xe9\"}\n{}"].concat();
+        let long =
+            [b"{\"a\":\"".as_slice(), &vec![b'x'; MAX_MESSAGE_BYTES], b"\"}\n{\"b\":\"\xe9\"}\n{}"].concat();
         let found = read(&long);
         assert!(found[0].1.is_err() && found[1].1.is_err(), "{:?}", &found[1]);
         assert_eq!(found[2], (3, Ok("{}".to_owned())));

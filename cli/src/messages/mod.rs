@@ -10,18 +10,18 @@ use message_hub_client::{Answer, Call, Client, push_query};
 use serde::Deserialize;
 
 use super::args::ClientArgs;
-use super::bulk::{self, About, Asked, Choice, JobOptions, Jobs};
+use super::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest, Jobs};
 use super::output::Column;
-use super::{Failure, Output, attempts, live, note, schedule, unregistered};
+use super::{Failure, Output, attempts, completers, note, time_args, unregistered};
 
-mod array;
 mod batches;
 mod correction;
-mod draft;
+mod csv_reader;
 mod file;
+mod json_array;
+mod prepare;
 mod resend;
 mod send;
-mod sheet;
 mod watch;
 
 /// Send, look up, list and cancel messages.
@@ -73,7 +73,7 @@ struct Cancel {
     #[arg(id = "ids", value_name = "ID", required_unless_present = "filter")]
     id: Option<MessageId>,
     #[command(flatten)]
-    choice: Choice,
+    choice: JobFilter,
     /// Only those of this status: pending, retrying [default: both].
     #[arg(long, requires = "filter")]
     status: Option<String>,
@@ -91,12 +91,12 @@ impl Cancel {
             let columns = [("id", "/id"), ("status", "/status"), ("may have arrived", "/may_have_arrived")];
             return output.item(&answer.body, &columns);
         }
-        let more = ("status", self.status.as_deref());
-        let choice = &self.choice;
+        let extra_filter = ("status", self.status.as_deref());
+        let filter = &self.choice;
         let options = &self.options;
         let reason = self.reason.as_deref();
-        let asked = Asked { action: "cancel", choice, more, options, reason };
-        bulk::run(client, output, About::Messages, asked).await
+        let asked = JobRequest { action: "cancel", filter, extra_filter, options, reason };
+        bulk::run(client, output, JobKind::Messages, asked).await
     }
 }
 
@@ -106,16 +106,16 @@ struct List {
     #[command(flatten)]
     filter: Filter,
     /// Only created within this time, e.g. 1h.
-    #[arg(long, value_parser = schedule::seconds, conflicts_with = "created_after", value_name = "DURATION")]
+    #[arg(long, value_parser = time_args::parse_seconds, conflicts_with = "created_after", value_name = "DURATION")]
     since: Option<u64>,
     /// Only created after this time (RFC 3339).
-    #[arg(long, value_parser = schedule::moment, value_name = "TIME")]
+    #[arg(long, value_parser = time_args::parse_timestamp, value_name = "TIME")]
     created_after: Option<Timestamp>,
     /// Only created before this time (RFC 3339).
-    #[arg(long, value_parser = schedule::moment, value_name = "TIME")]
+    #[arg(long, value_parser = time_args::parse_timestamp, value_name = "TIME")]
     created_before: Option<Timestamp>,
     #[command(flatten)]
-    page: Page,
+    page: PageArgs,
 }
 
 /// Which messages are shown.
@@ -125,10 +125,10 @@ struct Filter {
     #[arg(long)]
     status: Option<String>,
     /// Only for this service.
-    #[arg(long, visible_alias = "service", value_name = "SERVICE", add = ArgValueCompleter::new(live::services))]
+    #[arg(long, visible_alias = "service", value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
     target: Option<ServiceName>,
     /// Only from this service.
-    #[arg(long, value_name = "SERVICE", add = ArgValueCompleter::new(live::services))]
+    #[arg(long, value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
     sender: Option<ServiceName>,
     /// Only of this type.
     #[arg(long = "type", value_name = "TYPE")]
@@ -160,7 +160,7 @@ impl Filter {
 
 /// Which page of a list.
 #[derive(Debug, clap::Args)]
-pub(super) struct Page {
+pub(super) struct PageArgs {
     /// Number of items, up to 500.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=500), value_name = "N")]
     limit: u16,
@@ -169,7 +169,7 @@ pub(super) struct Page {
     cursor: Option<String>,
 }
 
-impl Page {
+impl PageArgs {
     /// Adds it to a path.
     pub(super) fn push(&self, path: &mut String) {
         push_query(path, "limit", &self.limit.to_string());
@@ -223,22 +223,22 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             show(output, &answer.body)
         }
         Command::List(filter) => {
-            let answer = client.send(Call::get(list(&filter))).await?;
+            let answer = client.send(Call::get(list_path(&filter))).await?;
             output.page(&answer.body, LIST)?;
             unregistered::check_filter(&client, &answer, filter.filter.target.as_ref()).await;
             Ok(())
         }
         Command::Watch(watch) => watch.run(&client, output).await,
         Command::Resend(resend) => resend.run(&client, output).await,
-        Command::Confirm { id } => settle(&client, output, id, "confirm").await,
-        Command::Discard { id } => settle(&client, output, id, "discard").await,
+        Command::Confirm { id } => resolve_held(&client, output, id, "confirm").await,
+        Command::Discard { id } => resolve_held(&client, output, id, "discard").await,
         Command::Cancel(cancel) => cancel.run(&client, output).await,
-        Command::Jobs(jobs) => jobs.run(&client, output, About::Messages).await,
+        Command::Jobs(jobs) => jobs.run(&client, output, JobKind::Messages).await,
     }
 }
 
 /// Shows a message that was just accepted, and how to see what becomes of it.
-fn accepted(output: Output, answer: &Answer) -> Result<(), Failure> {
+fn show_accepted(output: Output, answer: &Answer) -> Result<(), Failure> {
     #[derive(Deserialize)]
     struct Accepted {
         id: MessageId,
@@ -252,7 +252,7 @@ fn accepted(output: Output, answer: &Answer) -> Result<(), Failure> {
 }
 
 /// Ends the wait of a held message.
-async fn settle(client: &Client, output: Output, id: MessageId, how: &str) -> Result<(), Failure> {
+async fn resolve_held(client: &Client, output: Output, id: MessageId, how: &str) -> Result<(), Failure> {
     let answer = client.send(Call::post(format!("/api/v1/messages/{id}/{how}"))).await?;
     output.item(&answer.body, &[("id", "/id"), ("status", "/status")])
 }
@@ -262,13 +262,13 @@ pub(super) fn show(output: Output, body: &bytes::Bytes) -> Result<(), Failure> {
     if !output.is_table() {
         return output.item(body, ITEM);
     }
-    output.item(&correction::suggested(body)?, ITEM)?;
+    output.item(&correction::with_correction_command(body)?, ITEM)?;
     attempts::show(output, body)
 }
 
-fn list(list: &List) -> String {
+fn list_path(list: &List) -> String {
     let mut path = list.filter.path();
-    let since = list.since.map(|seconds| schedule::now().minus(Duration::from_secs(seconds)));
+    let since = list.since.map(|seconds| time_args::now().minus(Duration::from_secs(seconds)));
     let times = [("created_after", since.or(list.created_after)), ("created_before", list.created_before)];
     for (name, time) in times {
         if let Some(time) = time {
@@ -313,6 +313,6 @@ mod tests {
     fn filters_become_a_query() {
         let args = parse(&["list", "--status", "dead_letter", "--target", "demo", "--limit", "7"]).unwrap();
         let Command::List(filter) = args.command else { panic!("not list") };
-        assert_eq!(list(&filter), "/api/v1/messages?status=dead_letter&target_service=demo&limit=7");
+        assert_eq!(list_path(&filter), "/api/v1/messages?status=dead_letter&target_service=demo&limit=7");
     }
 }

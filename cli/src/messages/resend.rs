@@ -8,12 +8,12 @@ use message_hub_client::{Answer, Call, Client};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::accepted;
-use crate::bulk::{self, About, Asked, Choice, JobOptions};
+use super::show_accepted;
+use crate::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest};
 use crate::{Exit, Failure, Output, output, unregistered};
 
 /// The entry of the metadata that names the first message.
-const ORIGIN: &str = "resent_from";
+const RESENT_FROM: &str = "resent_from";
 
 /// Send a message that has ended again, or all that match, as new ones with the same content.
 #[derive(Debug, clap::Args)]
@@ -31,7 +31,7 @@ pub(super) struct Resend {
     #[arg(long, value_name = "KEY", conflicts_with = "filter")]
     idempotency_key: Option<String>,
     #[command(flatten)]
-    choice: Choice,
+    choice: JobFilter,
     /// Only those of this status: delivered, cancelled, expired, discarded [default: delivered].
     #[arg(long, requires = "filter")]
     status: Option<String>,
@@ -63,25 +63,25 @@ struct Message {
 impl Resend {
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), Failure> {
         let Some(id) = self.id else {
-            let more = ("status", self.status.as_deref());
-            let choice = &self.choice;
+            let extra_filter = ("status", self.status.as_deref());
+            let filter = &self.choice;
             let options = &self.options;
             let reason = self.reason.as_deref();
-            let asked = Asked { action: "resend", choice, more, options, reason };
-            return bulk::run(client, output, About::Messages, asked).await;
+            let asked = JobRequest { action: "resend", filter, extra_filter, options, reason };
+            return bulk::run(client, output, JobKind::Messages, asked).await;
         };
         let answer = client.send(Call::get(format!("/api/v1/messages/{id}"))).await?;
         let mut message = read(&answer)?;
-        if let Some(reason) = obstacle(id, message.status, message.contents_hidden) {
+        if let Some(reason) = why_not_resendable(id, message.status, message.contents_hidden) {
             output::note(&format!("error: {reason}"));
-            return Err(Failure::Told(Exit::Refused));
+            return Err(Failure::Reported(Exit::Refused));
         }
-        message.metadata.insert(ORIGIN.to_owned(), to_raw_value(&id).map_err(Failure::failed)?);
+        message.metadata.insert(RESENT_FROM.to_owned(), to_raw_value(&id).map_err(Failure::failed)?);
         let body = serde_json::to_string(&message).map_err(Failure::failed)?;
         let call = Call::post("/api/v1/messages").json(body).key(self.idempotency_key);
         match client.send(call).await {
-            Ok(answer) => accepted(output, &answer),
-            Err(error) => Err(unregistered::told(client, &message.target_service, error).await),
+            Ok(answer) => show_accepted(output, &answer),
+            Err(error) => Err(unregistered::send_failure(client, &message.target_service, error).await),
         }
     }
 }
@@ -91,7 +91,7 @@ fn read(answer: &Answer) -> Result<Message, Failure> {
 }
 
 /// Why a message is not sent again, and what to do instead.
-fn obstacle(id: MessageId, status: Status, contents_hidden: bool) -> Option<String> {
+fn why_not_resendable(id: MessageId, status: Status, contents_hidden: bool) -> Option<String> {
     match status {
         Status::Delivered | Status::Cancelled | Status::Discarded | Status::Expired => contents_hidden.then(|| {
             "the token may not read the message's content. Use its sender's token with messages:read, or one with \
@@ -114,9 +114,11 @@ mod tests {
     #[test]
     fn only_what_has_ended_is_sent_again() {
         let id: MessageId = "00000000-0001-7000-8000-000000000001".parse().unwrap();
-        assert_eq!(obstacle(id, Status::Delivered, false), None);
-        assert!(obstacle(id, Status::Cancelled, true).unwrap().contains("may not read"));
-        assert!(obstacle(id, Status::DeadLetter, false).unwrap().ends_with(&format!("replay {id}")));
-        assert!(obstacle(id, Status::Pending, false).unwrap().contains("pending"));
+        assert_eq!(why_not_resendable(id, Status::Delivered, false), None);
+        assert!(why_not_resendable(id, Status::Cancelled, true).unwrap().contains("may not read"));
+        assert!(
+            why_not_resendable(id, Status::DeadLetter, false).unwrap().ends_with(&format!("replay {id}"))
+        );
+        assert!(why_not_resendable(id, Status::Pending, false).unwrap().contains("pending"));
     }
 }

@@ -10,10 +10,10 @@ use secrecy::SecretString;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::draft::Drafts;
-use super::{accepted, batches};
-use crate::given::json_text;
-use crate::{Failure, Output, live, output, schedule, token, unregistered};
+use super::prepare::MessagePreparer;
+use super::{batches, show_accepted};
+use crate::arg_parsers::json_text;
+use crate::{Failure, Output, completers, output, time_args, token, unregistered};
 
 /// Send a message, or all messages of a file.
 #[derive(Debug, clap::Args)]
@@ -24,7 +24,7 @@ pub(super) struct Send {
         long,
         value_name = "SERVICE",
         required_unless_present = "file",
-        add = ArgValueCompleter::new(live::services)
+        add = ArgValueCompleter::new(completers::services)
     )]
     target: Option<ServiceName>,
     /// Message type, e.g. character.created.
@@ -38,7 +38,7 @@ pub(super) struct Send {
     #[arg(long, value_name = "FILE|-")]
     file: Option<String>,
     /// Sending service [default: the token's service].
-    #[arg(long, value_name = "SERVICE", add = ArgValueCompleter::new(live::services))]
+    #[arg(long, value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
     sender: Option<ServiceName>,
     /// A JSON object; @FILE reads a file.
     #[arg(long, value_name = "JSON|@FILE")]
@@ -47,16 +47,16 @@ pub(super) struct Send {
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=9), value_name = "N")]
     priority: Option<u8>,
     /// Deliver after this delay, e.g. 15m.
-    #[arg(long, value_parser = schedule::seconds, value_name = "DURATION", conflicts_with = "deliver_at")]
+    #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION", conflicts_with = "deliver_at")]
     delay: Option<u64>,
     /// Deliver no earlier than this time (RFC 3339).
-    #[arg(long, value_parser = schedule::moment, value_name = "TIME")]
+    #[arg(long, value_parser = time_args::parse_timestamp, value_name = "TIME")]
     deliver_at: Option<Timestamp>,
     /// Give up after this time, e.g. 2h.
-    #[arg(long, value_parser = schedule::seconds, value_name = "DURATION", conflicts_with = "expires_at")]
+    #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION", conflicts_with = "expires_at")]
     ttl: Option<u64>,
     /// Give up at this time (RFC 3339).
-    #[arg(long, value_parser = schedule::moment, value_name = "TIME")]
+    #[arg(long, value_parser = time_args::parse_timestamp, value_name = "TIME")]
     expires_at: Option<Timestamp>,
     /// Retries after the first attempt, 0 to 100.
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=100), value_name = "N")]
@@ -113,21 +113,21 @@ pub(super) async fn run(
         if file == "-" && message.content.as_deref() == Some("-") {
             return Err(Failure::Usage("--file and --content cannot both read standard input".to_owned()));
         }
-        let drafts = Drafts::new(defaults(message, subject)?, message.idempotency_key.as_deref());
+        let preparer = MessagePreparer::new(defaults(message, subject)?, message.idempotency_key.as_deref());
         let path = path("/api/v1/messages/batch", message.allow_unregistered);
-        return batches::run(client, output, path, file, drafts).await;
+        return batches::run(client, output, path, file, preparer).await;
     }
-    let answer = match client.send(call(message, subject)?).await {
+    let answer = match client.send(build_call(message, subject)?).await {
         Ok(answer) => answer,
         Err(error) => {
             let target = message.target.as_ref().map_or("", ServiceName::as_str);
-            return Err(unregistered::told(client, target, error).await);
+            return Err(unregistered::send_failure(client, target, error).await);
         }
     };
     if answer.header("idempotent-replayed") == Some("true") {
         output::note("this request was carried out before; this is the message that it sent");
     }
-    accepted(output, &answer)
+    show_accepted(output, &answer)
 }
 
 fn path(base: &str, allow_unregistered: bool) -> String {
@@ -138,7 +138,7 @@ fn path(base: &str, allow_unregistered: bool) -> String {
     path
 }
 
-fn call(message: &Send, subject: Option<String>) -> Result<Call, Failure> {
+fn build_call(message: &Send, subject: Option<String>) -> Result<Call, Failure> {
     if message.sender.is_none() && subject.is_none() {
         return Err(Failure::Usage(
             "the sender is missing: give --sender, or a token that names a service".to_owned(),
@@ -188,7 +188,7 @@ mod tests {
     fn a_message_is_written_as_it_was_given() {
         let mut line = vec!["--target", "demo", "--type", "a.b", "--content", "{\"z\":1.0,\"a\":[ ]}"];
         line.extend(["--delay", "2m", "--priority", "9", "--idempotency-key", "k", "--allow-unregistered"]);
-        let call = call(&parse(&line), Some("me".to_owned())).unwrap();
+        let call = build_call(&parse(&line), Some("me".to_owned())).unwrap();
         assert_eq!(call.path, "/api/v1/messages?allow_unregistered=true");
         assert_eq!(call.idempotency_key.as_deref(), Some("k"));
         assert_eq!(
@@ -201,6 +201,6 @@ mod tests {
     #[test]
     fn somebody_must_send() {
         let message = parse(&["--target", "a", "--type", "t", "--content", "1"]);
-        assert_eq!(call(&message, None).unwrap_err().exit(), crate::Exit::Usage);
+        assert_eq!(build_call(&message, None).unwrap_err().exit(), crate::Exit::Usage);
     }
 }

@@ -11,19 +11,19 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::Filter;
-use crate::watching::{Outage, is_passing};
-use crate::{Exit, Failure, Output, output, schedule};
+use crate::watch::{Outage, is_transient};
+use crate::{Exit, Failure, Output, output, time_args};
 
 /// The shortest and the longest pause between two polls.
-const SHORT: Duration = Duration::from_millis(500);
-const LONG: Duration = Duration::from_secs(4);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// Messages in a page, and the most pages in one poll.
-const PAGE: &str = "50";
+const PAGE_SIZE: &str = "50";
 const MAX_PAGES: usize = 20;
 /// Maximum number of messages that are looked up by id at a time.
-const MAX_ASKED: usize = 20;
+const MAX_LOOKUPS: usize = 20;
 /// The most messages that are remembered.
-const MAX_KNOWN: usize = 10_000;
+const MAX_TRACKED: usize = 10_000;
 
 /// Follow a message until its end, or show messages as they come and change.
 #[derive(Debug, clap::Args)]
@@ -99,7 +99,7 @@ type State = (Status, u32);
 
 /// The messages that were already shown.
 #[derive(Default)]
-struct Known {
+struct ChangeTracker {
     /// Whether the first poll is over.
     started: bool,
     /// Messages older than this one are not news, unless they were shown before.
@@ -107,14 +107,14 @@ struct Known {
     states: BTreeMap<MessageId, State>,
 }
 
-impl Known {
+impl ChangeTracker {
     /// Whether this state has not been shown yet.
-    fn is_news(&mut self, id: MessageId, state: State) -> bool {
+    fn update(&mut self, id: MessageId, state: State) -> bool {
         if self.oldest.is_some_and(|oldest| id < oldest) && !self.states.contains_key(&id) {
             return false;
         }
         let news = self.states.insert(id, state) != Some(state);
-        while self.states.len() > MAX_KNOWN {
+        while self.states.len() > MAX_TRACKED {
             self.states.pop_first();
             self.oldest = self.states.keys().next().copied();
         }
@@ -124,62 +124,63 @@ impl Known {
     /// Open messages that are not among `seen`.
     fn missing(&self, seen: &[MessageId]) -> Vec<MessageId> {
         let open = self.states.iter().filter(|(id, (status, _))| status.is_open() && !seen.contains(id));
-        open.map(|(id, _)| *id).take(MAX_ASKED).collect()
+        open.map(|(id, _)| *id).take(MAX_LOOKUPS).collect()
     }
 }
 
 impl Watch {
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
-        let mut known = Known::default();
+        let mut tracker = ChangeTracker::default();
         let mut outage = Outage::default();
-        let mut pause = SHORT;
+        let mut interval = MIN_POLL_INTERVAL;
         loop {
-            let looked = match self.id {
-                Some(id) => one(client, id).await.map(|item| vec![item]),
-                None => self.look(client, &mut known).await,
+            let polled = match self.id {
+                Some(id) => fetch_message(client, id).await.map(|item| vec![item]),
+                None => self.poll(client, &mut tracker).await,
             };
-            let items = match looked {
-                Err(error) if known.started && is_passing(&error) => {
-                    if let Some(news) = outage.news(&error) {
+            let items = match polled {
+                Err(error) if tracker.started && is_transient(&error) => {
+                    if let Some(news) = outage.on_failure(&error) {
                         output::note(&news);
                     }
                     Vec::new()
                 }
-                looked => {
-                    outage.end();
-                    looked?
+                polled => {
+                    outage.on_success();
+                    polled?
                 }
             };
             let mut news = false;
             for item in items.iter().rev() {
                 let message: Message =
                     serde_json::from_str(item.get()).map_err(|source| Error::Answer { source })?;
-                let is_new = !known.states.contains_key(&message.id);
-                if known.is_news(message.id, (message.status, message.retry_count)) {
+                let is_new = !tracker.states.contains_key(&message.id);
+                if tracker.update(message.id, (message.status, message.retry_count)) {
                     news = true;
                     show(client, output, item, &message, is_new).await?;
                 }
                 if self.id.is_some() && !message.status.is_open() {
                     let delivered = message.status == Status::Delivered;
-                    return if delivered { Ok(()) } else { Err(Failure::Told(Exit::Failed)) };
+                    return if delivered { Ok(()) } else { Err(Failure::Reported(Exit::Failed)) };
                 }
             }
-            if self.id.is_none() && output::is_unread() {
+            if self.id.is_none() && output::is_stdout_closed() {
                 return Ok(());
             }
-            if !known.started {
-                known.oldest = known.states.keys().next().copied();
-                known.started = true;
+            if !tracker.started {
+                tracker.oldest = tracker.states.keys().next().copied();
+                tracker.started = true;
             }
-            pause = if news { SHORT } else { pause.saturating_mul(2).min(LONG) };
-            tokio::time::sleep(pause).await;
+            interval =
+                if news { MIN_POLL_INTERVAL } else { interval.saturating_mul(2).min(MAX_POLL_INTERVAL) };
+            tokio::time::sleep(interval).await;
         }
     }
 
     /// The newest messages, back to the first one that is known, and the current state of other known ones that were open.
-    async fn look(&self, client: &Client, known: &mut Known) -> Result<Vec<Box<RawValue>>, Error> {
+    async fn poll(&self, client: &Client, tracker: &mut ChangeTracker) -> Result<Vec<Box<RawValue>>, Error> {
         let mut first = self.filter.path();
-        push_query(&mut first, "limit", PAGE);
+        push_query(&mut first, "limit", PAGE_SIZE);
         let mut path = first.clone();
         let mut items = Vec::new();
         let mut seen = Vec::new();
@@ -191,17 +192,17 @@ impl Watch {
                 seen.push(message.id);
             }
             items.extend(page.items);
-            let is_enough = !known.started && !items.is_empty();
-            let meets_known = seen.iter().any(|id| known.states.contains_key(id));
+            let is_enough = !tracker.started && !items.is_empty();
+            let meets_known = seen.iter().any(|id| tracker.states.contains_key(id));
             let Some(cursor) = page.next_cursor.filter(|_| !is_enough && !meets_known) else { break };
             path = first.clone();
             push_query(&mut path, "cursor", &cursor);
         }
-        for id in known.missing(&seen) {
-            match one(client, id).await {
+        for id in tracker.missing(&seen) {
+            match fetch_message(client, id).await {
                 // It has ended since the last poll, and the store has deleted it.
                 Err(Error::Refused(problem)) if problem.status == 404 => {
-                    known.states.remove(&id);
+                    tracker.states.remove(&id);
                 }
                 item => items.push(item?),
             }
@@ -210,7 +211,7 @@ impl Watch {
     }
 }
 
-async fn one(client: &Client, id: MessageId) -> Result<Box<RawValue>, Error> {
+async fn fetch_message(client: &Client, id: MessageId) -> Result<Box<RawValue>, Error> {
     client.send(Call::get(format!("/api/v1/messages/{id}"))).await?.json()
 }
 
@@ -220,12 +221,12 @@ async fn changed_at(client: &Client, message: &Message, is_new: bool) -> Timesta
     if at.is_none()
         && is_new
         && message.status == Status::Retrying
-        && let Ok(whole) = one(client, message.id).await
+        && let Ok(whole) = fetch_message(client, message.id).await
         && let Ok(whole) = serde_json::from_str::<Message>(whole.get())
     {
         at = whole.changed_at(is_new);
     }
-    at.unwrap_or_else(schedule::now)
+    at.unwrap_or_else(time_args::now)
 }
 
 async fn show(
@@ -259,15 +260,15 @@ mod tests {
 
     #[test]
     fn each_change_is_shown_once() {
-        let mut known = Known::default();
-        assert!(known.is_news(id(5), (Status::Pending, 0)));
-        assert!(!known.is_news(id(5), (Status::Pending, 0)));
-        assert!(known.is_news(id(5), (Status::Retrying, 1)));
-        known.oldest = Some(id(5));
-        assert!(!known.is_news(id(4), (Status::Delivered, 0)), "it was there before");
-        assert!(known.is_news(id(6), (Status::Delivered, 0)));
-        assert_eq!(known.missing(&[]), [id(5)]);
-        assert!(known.missing(&[id(5)]).is_empty());
+        let mut tracker = ChangeTracker::default();
+        assert!(tracker.update(id(5), (Status::Pending, 0)));
+        assert!(!tracker.update(id(5), (Status::Pending, 0)));
+        assert!(tracker.update(id(5), (Status::Retrying, 1)));
+        tracker.oldest = Some(id(5));
+        assert!(!tracker.update(id(4), (Status::Delivered, 0)), "it was there before");
+        assert!(tracker.update(id(6), (Status::Delivered, 0)));
+        assert_eq!(tracker.missing(&[]), [id(5)]);
+        assert!(tracker.missing(&[id(5)]).is_empty());
     }
 
     /// The result of `ask`, with a client of this hub.
@@ -324,9 +325,9 @@ mod tests {
         let filter =
             Filter { status: None, target: None, sender: None, message_type: None, correlation_id: None };
         let watch = Watch { id: None, filter };
-        let mut known = Known { started: true, ..Known::default() };
-        assert!(known.is_news(id(5), (Status::Pending, 0)));
-        let looked = asked(hub, async |client| watch.look(&client, &mut known).await.unwrap()).await;
-        assert!(looked.is_empty() && known.states.is_empty());
+        let mut tracker = ChangeTracker { started: true, ..ChangeTracker::default() };
+        assert!(tracker.update(id(5), (Status::Pending, 0)));
+        let polled = asked(hub, async |client| watch.poll(&client, &mut tracker).await.unwrap()).await;
+        assert!(polled.is_empty() && tracker.states.is_empty());
     }
 }

@@ -3,7 +3,7 @@
 use hub_core::id::InstanceId;
 use message_hub_client::{Call, segment};
 
-use super::{Name, of};
+use super::{Name, service_path};
 use crate::{Exit, Failure, output};
 
 /// Remove a service, or one instance of it.
@@ -26,15 +26,17 @@ impl Deregister {
     pub(super) fn call(&self) -> Call {
         let name = &self.service.name;
         match &self.instance {
-            Some(instance) => Call::delete(of(name, &format!("/instances/{}", segment(instance.as_str())))),
-            None if self.drain => Call::delete(of(name, "?drain=true")).long(),
-            None => Call::delete(of(name, "")),
+            Some(instance) => {
+                Call::delete(service_path(name, &format!("/instances/{}", segment(instance.as_str()))))
+            }
+            None if self.drain => Call::delete(service_path(name, "?drain=true")).long(),
+            None => Call::delete(service_path(name, "")),
         }
     }
 
     /// Asks the person at the terminal before a whole service is removed. Scripts are not asked.
     pub(super) fn confirm(&self) -> Result<(), Failure> {
-        if self.instance.is_some() || self.yes || !output::can_ask() {
+        if self.instance.is_some() || self.yes || !output::can_prompt() {
             return Ok(());
         }
         let name = &self.service.name;
@@ -42,15 +44,15 @@ impl Deregister {
             "this removes {name} with all its instances, its settings and its signing secret. To remove one instance: message-hub \
              services deregister {name} --instance ID"
         ));
-        if output::agrees(&format!("Remove {name}?"))? {
+        if output::confirm(&format!("Remove {name}?"))? {
             return Ok(());
         }
         output::note("nothing was changed");
-        Err(Failure::Told(Exit::Refused))
+        Err(Failure::Reported(Exit::Refused))
     }
 
     /// What was removed.
-    pub(super) fn done(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let name = &self.service.name;
         match &self.instance {
             Some(instance) => format!("removed instance {instance} of {name}"),

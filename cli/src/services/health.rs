@@ -9,14 +9,14 @@ use hub_core::id::ServiceName;
 use message_hub_client::{Call, Client, Error, push_query, segment};
 use serde_json::{Value, json};
 
-use super::{of, with_part};
+use super::{service_path, show_with_list};
 use crate::output::Column;
 use crate::{Failure, Output};
 
 /// Stands for `passing` if there are no health checks, as in the console.
 const UNCHECKED: &str = "not checked";
 /// How long to wait for what the table shows besides.
-const LIMIT: Duration = Duration::from_secs(5);
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(5);
 const BREAKERS: &str = "/api/v1/circuit-breakers";
 
 const HEALTH: &[Column] = &[
@@ -55,7 +55,7 @@ const LIST: &[Column] = &[
 ];
 
 /// Shows the health of one service.
-pub(super) async fn one(
+pub(super) async fn show_one(
     client: &Client,
     output: Output,
     name: &ServiceName,
@@ -64,19 +64,20 @@ pub(super) async fn one(
     if !output.is_table() {
         return output.raw(body);
     }
-    let mut health = parsed(body)?;
+    let mut health = parse_json(body)?;
     let breaker = format!("{BREAKERS}/{}", segment(name.as_str()));
-    let (service, breaker) = join(more(client, of(name, "")), more(client, breaker)).await;
+    let (service, breaker) =
+        join(fetch_optional(client, service_path(name, "")), fetch_optional(client, breaker)).await;
     set(&mut health, "health_check", service.get("health_check").cloned());
     mark_unchecked(&mut health);
     for instance in items(&mut health, "/instances").filter(|instance| instance.get("resting").is_none()) {
-        set(instance, "resting", held_back(&breaker));
+        set(instance, "resting", breaker_block_reason(&breaker));
     }
-    with_part(output, &health.to_string().into(), HEALTH, "/instances", CHECKS)
+    show_with_list(output, &health.to_string().into(), HEALTH, "/instances", CHECKS)
 }
 
 /// Shows the health of all services on a page. `cursor` is where it begins.
-pub(super) async fn list(
+pub(super) async fn show_list(
     client: &Client,
     output: Output,
     cursor: Option<&str>,
@@ -85,13 +86,13 @@ pub(super) async fn list(
     if !output.is_table() {
         return output.page(body, LIST);
     }
-    let mut page = parsed(body)?;
+    let mut page = parse_json(body)?;
     // Both lists are sorted by service, and their pages have the same length.
     let mut path = BREAKERS.to_owned();
     if let Some(cursor) = cursor {
         push_query(&mut path, "cursor", cursor);
     }
-    let breakers = more(client, path).await;
+    let breakers = fetch_optional(client, path).await;
     let breakers = breakers.get("items").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     for service in items(&mut page, "/items") {
         if service.get("checked") == Some(&Value::Bool(false)) {
@@ -99,18 +100,18 @@ pub(super) async fn list(
         }
         let breaker = breakers.iter().find(|breaker| breaker.get("service") == service.get("service"));
         let why = service.pointer("/pause/reason").cloned();
-        let why = why.or_else(|| breaker.and_then(held_back)?.get("reason").cloned());
+        let why = why.or_else(|| breaker.and_then(breaker_block_reason)?.get("reason").cloned());
         set(service, "why", why);
     }
     output.page(&page.to_string().into(), LIST)
 }
 
 /// A service for a table: says `not checked` if it has no health check. The hub calls it passing until deliveries fail.
-pub(super) fn shown(output: Output, service: &Bytes) -> Result<Bytes, Failure> {
+pub(super) fn for_display(output: Output, service: &Bytes) -> Result<Bytes, Failure> {
     if !output.is_table() {
         return Ok(service.clone());
     }
-    let mut service = parsed(service)?;
+    let mut service = parse_json(service)?;
     mark_unchecked(&mut service);
     Ok(service.to_string().into())
 }
@@ -132,7 +133,7 @@ fn relabel(health: Option<&mut Value>) {
 }
 
 /// Why the circuit breaker holds deliveries back, and until when; `None` if it lets them through.
-fn held_back(breaker: &Value) -> Option<Value> {
+fn breaker_block_reason(breaker: &Value) -> Option<Value> {
     let text = |field: &str| breaker.get(field).and_then(Value::as_str);
     let (reason, until) = match text("effective_state")? {
         "forced_open" => {
@@ -150,12 +151,12 @@ fn held_back(breaker: &Value) -> Option<Value> {
 }
 
 /// The answer to a further call; null if there is none. What the command was asked for is known without it.
-async fn more(client: &Client, path: String) -> Value {
-    let answer = client.within(LIMIT).send(Call::get(path)).await;
+async fn fetch_optional(client: &Client, path: String) -> Value {
+    let answer = client.within(DETAILS_TIMEOUT).send(Call::get(path)).await;
     answer.and_then(|answer| answer.json()).unwrap_or_default()
 }
 
-fn parsed(body: &Bytes) -> Result<Value, Failure> {
+fn parse_json(body: &Bytes) -> Result<Value, Failure> {
     Ok(serde_json::from_slice(body).map_err(|source| Error::Answer { source })?)
 }
 
@@ -192,12 +193,15 @@ mod tests {
     #[test]
     fn an_open_breaker_has_its_reason() {
         let open = json!({"effective_state": "open", "retry_at": "2026-12-20T05:38:44Z"});
-        let told = held_back(&open).unwrap();
+        let told = breaker_block_reason(&open).unwrap();
         assert_eq!(told["until"], open["retry_at"]);
         assert_eq!(told["reason"], "the circuit breaker is open: deliveries failed");
         let forced = json!({"effective_state": "forced_open", "actor": "ada", "reason": "an audit"});
-        assert_eq!(held_back(&forced).unwrap()["reason"], "ada holds the circuit breaker open: an audit");
-        assert_eq!(held_back(&json!({"effective_state": "closed"})), None);
-        assert_eq!(held_back(&Value::Null), None);
+        assert_eq!(
+            breaker_block_reason(&forced).unwrap()["reason"],
+            "ada holds the circuit breaker open: an audit"
+        );
+        assert_eq!(breaker_block_reason(&json!({"effective_state": "closed"})), None);
+        assert_eq!(breaker_block_reason(&Value::Null), None);
     }
 }

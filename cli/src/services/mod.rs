@@ -7,12 +7,12 @@ use hub_core::id::{InstanceId, ServiceName};
 use message_hub_client::{Call, push_query, segment};
 
 use super::args::ClientArgs;
-use super::messages::Page;
+use super::messages::PageArgs;
 use super::output::{self, Column};
-use super::{Failure, Output, live};
+use super::{Failure, Output, completers};
 
-mod before;
 mod deregister;
+mod existing;
 mod health;
 mod pause;
 mod probe;
@@ -42,7 +42,7 @@ enum Command {
         #[arg(long)]
         status: Option<String>,
         #[command(flatten)]
-        page: Page,
+        page: PageArgs,
     },
     /// Show the services now and whenever one changes, until interrupted.
     Watch(watch::Watch),
@@ -52,15 +52,15 @@ enum Command {
     #[command(aliases = ["remove", "delete"])]
     Deregister(deregister::Deregister),
     /// Stop deliveries to a service; its messages wait.
-    Pause(pause::Change),
+    Pause(pause::PauseArgs),
     /// Deliver to a paused service again.
-    Resume(pause::Change),
+    Resume(pause::PauseArgs),
     /// Send a test message, wait for it, and show what the service answered.
     Test(Name),
     /// Show the health of one service, or of all.
     Health {
         /// The service; all if none is given.
-        #[arg(add = ArgValueCompleter::new(live::services))]
+        #[arg(add = ArgValueCompleter::new(completers::services))]
         name: Option<ServiceName>,
         /// Cursor that the previous page ended with.
         #[arg(long, conflicts_with = "name")]
@@ -84,7 +84,7 @@ enum Command {
 #[derive(Debug, clap::Args)]
 struct Name {
     /// The service.
-    #[arg(add = ArgValueCompleter::new(live::services))]
+    #[arg(add = ArgValueCompleter::new(completers::services))]
     name: ServiceName,
 }
 
@@ -150,51 +150,53 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
     match &args.command {
         Command::Register(register) => return register.run(&client, output).await,
-        Command::Watch(watched) => return watched.watching().run(&client, output).await,
+        Command::Watch(watched) => return watched.list_watch().run(&client, output).await,
         Command::Deregister(removal) => removal.confirm()?,
         _ => {}
     }
     // Each repeat would send another test message.
     let client = if matches!(args.command, Command::Test(_)) { client.once() } else { client };
-    let call = call(&args.command)?;
+    let call = build_call(&args.command)?;
     let answer = client.send(call).await?;
     match &args.command {
         Command::List { .. } => output.page(&answer.body, LIST),
         // Handled above.
         Command::Register(_) | Command::Watch(_) => Ok(()),
         Command::Get(_) => {
-            with_part(output, &health::shown(output, &answer.body)?, ITEM, "/instances", INSTANCES)
+            show_with_list(output, &health::for_display(output, &answer.body)?, ITEM, "/instances", INSTANCES)
         }
         Command::Health { name: None, cursor } => {
-            health::list(&client, output, cursor.as_deref(), &answer.body).await
+            health::show_list(&client, output, cursor.as_deref(), &answer.body).await
         }
-        Command::Health { name: Some(name), .. } => health::one(&client, output, name, &answer.body).await,
-        Command::Routes(_) => with_part(output, &answer.body, ROUTE, "/instances", ROUTES),
+        Command::Health { name: Some(name), .. } => {
+            health::show_one(&client, output, name, &answer.body).await
+        }
+        Command::Routes(_) => show_with_list(output, &answer.body, ROUTE, "/instances", ROUTES),
         Command::Test(service) => probe::show(&client, output, &service.name, &answer).await,
         Command::Backlog(_) => output.item(&answer.body, BACKLOG),
         Command::Secret(_) => secret::show(output, &answer.body),
         Command::Deregister(removal) => {
-            output::note(&removal.done());
+            output::note(&removal.summary());
             Ok(())
         }
         Command::Heartbeat { instance, .. } => {
             output::note(&format!("the hub has the heartbeat of {instance}"));
             Ok(())
         }
-        Command::Pause(change) => changed(output, &answer.body, &change.paused()),
-        Command::Resume(change) => changed(output, &answer.body, &change.resumed()),
+        Command::Pause(change) => show_change(output, &answer.body, &change.paused_notice()),
+        Command::Resume(change) => show_change(output, &answer.body, &change.resumed_notice()),
     }
 }
 
 /// Says in one line what has changed. Programs and scripts get the whole service.
-fn changed(output: Output, body: &Bytes, told: &str) -> Result<(), Failure> {
+fn show_change(output: Output, body: &Bytes, summary: &str) -> Result<(), Failure> {
     if output.is_table() {
-        output::note(told);
+        output::note(summary);
     }
     if output.is_on_screen() { Ok(()) } else { output.item(body, ITEM) }
 }
 
-fn with_part(
+fn show_with_list(
     output: Output,
     body: &Bytes,
     item: &[Column],
@@ -203,17 +205,17 @@ fn with_part(
 ) -> Result<(), Failure> {
     output.item(body, item)?;
     if output.is_table() {
-        output.part(body, list, columns)?;
+        output.nested_list(body, list, columns)?;
     }
     Ok(())
 }
 
 /// The path of a service, or of something below it.
-fn of(name: &ServiceName, rest: &str) -> String {
+fn service_path(name: &ServiceName, rest: &str) -> String {
     format!("{BASE}/{}{rest}", segment(name.as_str()))
 }
 
-fn call(command: &Command) -> Result<Call, Failure> {
+fn build_call(command: &Command) -> Result<Call, Failure> {
     Ok(match command {
         Command::Register(register) => register.call()?,
         Command::List { tag, status, page } => {
@@ -226,14 +228,14 @@ fn call(command: &Command) -> Result<Call, Failure> {
             page.push(&mut path);
             Call::get(path)
         }
-        Command::Watch(watched) => Call::get(watched.watching().path),
-        Command::Get(service) => Call::get(of(&service.name, "")),
+        Command::Watch(watched) => Call::get(watched.list_watch().path),
+        Command::Get(service) => Call::get(service_path(&service.name, "")),
         Command::Deregister(removal) => removal.call(),
         Command::Pause(change) => change.call("pause"),
         Command::Resume(change) => change.call("resume"),
         // Gives the node enough time to answer: after a lost answer, no other one is asked.
-        Command::Test(service) => Call::post(of(&service.name, "/test")).long(),
-        Command::Health { name: Some(name), .. } => Call::get(of(name, "/health")),
+        Command::Test(service) => Call::post(service_path(&service.name, "/test")).long(),
+        Command::Health { name: Some(name), .. } => Call::get(service_path(name, "/health")),
         Command::Health { name: None, cursor } => {
             let mut path = format!("{BASE}/health");
             if let Some(cursor) = cursor {
@@ -242,10 +244,10 @@ fn call(command: &Command) -> Result<Call, Failure> {
             Call::get(path)
         }
         Command::Heartbeat { name, instance } => {
-            Call::put(of(name, &format!("/instances/{}/heartbeat", segment(instance.as_str()))))
+            Call::put(service_path(name, &format!("/instances/{}/heartbeat", segment(instance.as_str()))))
         }
-        Command::Routes(service) => Call::get(of(&service.name, "/routes")),
-        Command::Backlog(service) => Call::get(of(&service.name, "/backlog")),
+        Command::Routes(service) => Call::get(service_path(&service.name, "/routes")),
+        Command::Backlog(service) => Call::get(service_path(&service.name, "/backlog")),
         Command::Secret(secret) => secret.call(),
     })
 }
@@ -257,7 +259,7 @@ mod tests {
 
     fn parsed(line: &[&str]) -> Call {
         let args: Args = arguments(line).unwrap();
-        call(&args.command).unwrap()
+        build_call(&args.command).unwrap()
     }
 
     #[test]

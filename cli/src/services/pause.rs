@@ -6,7 +6,7 @@ use super::{BASE, Name};
 
 /// Which service, and why.
 #[derive(Debug, clap::Args)]
-pub(super) struct Change {
+pub(super) struct PauseArgs {
     #[command(flatten)]
     service: Name,
     /// Why, for the record.
@@ -14,7 +14,7 @@ pub(super) struct Change {
     reason: Option<String>,
 }
 
-impl Change {
+impl PauseArgs {
     /// The call that does this to the service.
     pub(super) fn call(&self, what: &str) -> Call {
         let path = format!("{BASE}/{}/{what}", segment(self.service.name.as_str()));
@@ -22,7 +22,7 @@ impl Change {
     }
 
     /// What holds after a pause, and how to end it.
-    pub(super) fn paused(&self) -> String {
+    pub(super) fn paused_notice(&self) -> String {
         let name = &self.service.name;
         format!(
             "{name} gets no deliveries, and its messages wait. To end this: message-hub services resume {name}"
@@ -30,7 +30,7 @@ impl Change {
     }
 
     /// What holds after the end of a pause, and where to look if it does not help.
-    pub(super) fn resumed(&self) -> String {
+    pub(super) fn resumed_notice(&self) -> String {
         let name = &self.service.name;
         format!("{name} gets deliveries again. If its messages still wait, see why: message-hub overview")
     }

@@ -8,7 +8,7 @@ use message_hub_client::{Answer, Call, Client};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::of;
+use super::service_path;
 use crate::output::{self, Column};
 use crate::{Exit, Failure, Output};
 
@@ -24,22 +24,22 @@ const ITEM: &[Column] = &[
 ];
 
 /// How long to wait for the state of a service that took the test message.
-const LIMIT: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What scripts read besides: earlier versions printed it.
-const FOR_SCRIPTS: &[Column] = &[("message", "/message_id"), ("status", "/status")];
+const SCRIPT_COLUMNS: &[Column] = &[("message", "/message_id"), ("status", "/status")];
 
 #[derive(Deserialize)]
-struct Tested {
+struct TestResult {
     message_id: MessageId,
     status: Status,
     #[serde(default)]
     attempt: Option<IgnoredAny>,
 }
 
-impl Tested {
+impl TestResult {
     /// What happened to the test message, and what to do next.
-    fn told(&self, service: &ServiceName) -> String {
+    fn summary(&self, service: &ServiceName) -> String {
         if self.status == Status::Delivered {
             format!("{service} took the test message. If others still wait, see why: message-hub overview")
         } else if self.status.is_open() {
@@ -63,11 +63,11 @@ async fn is_paused(client: &Client, service: &ServiceName) -> bool {
     struct Service {
         paused: bool,
     }
-    let answer = client.within(LIMIT).send(Call::get(of(service, ""))).await;
+    let answer = client.within(LOOKUP_TIMEOUT).send(Call::get(service_path(service, ""))).await;
     answer.and_then(|answer| answer.json::<Service>()).is_ok_and(|service| service.paused)
 }
 
-fn still_paused(service: &ServiceName) -> String {
+fn still_paused_notice(service: &ServiceName) -> String {
     format!(
         "{service} took the test message, but is still paused: its other messages wait. To deliver them: message-hub services \
          resume {service}"
@@ -80,14 +80,14 @@ pub(super) async fn show(
     service: &ServiceName,
     answer: &Answer,
 ) -> Result<(), Failure> {
-    let more: &[Column] = if output.is_on_screen() { &[] } else { FOR_SCRIPTS };
+    let more: &[Column] = if output.is_on_screen() { &[] } else { SCRIPT_COLUMNS };
     output.item(&answer.body, &[more, ITEM].concat())?;
-    let tested: Tested = answer.json()?;
+    let tested: TestResult = answer.json()?;
     if output.is_table() {
         let is_paused = tested.status == Status::Delivered && is_paused(client, service).await;
-        output::note(&if is_paused { still_paused(service) } else { tested.told(service) });
+        output::note(&if is_paused { still_paused_notice(service) } else { tested.summary(service) });
     }
-    if tested.status == Status::Delivered { Ok(()) } else { Err(Failure::Told(Exit::Failed)) }
+    if tested.status == Status::Delivered { Ok(()) } else { Err(Failure::Reported(Exit::Failed)) }
 }
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ mod tests {
 
     fn told(status: &str, attempt: &Value) -> String {
         let answer = json!({"message_id": ID, "status": status, "attempt": attempt});
-        serde_json::from_value::<Tested>(answer).unwrap().told(&"demo".parse().unwrap())
+        serde_json::from_value::<TestResult>(answer).unwrap().summary(&"demo".parse().unwrap())
     }
 
     #[test]

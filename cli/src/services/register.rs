@@ -9,11 +9,11 @@ use message_hub_client::{Answer, Call, Client, Error};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::before::Before;
+use super::existing::ExistingService;
 use super::health::mark_unchecked;
-use super::{BASE, INSTANCES, with_part};
-use crate::given::{self, Addresses, json_text};
-use crate::{Failure, Output, output, schedule};
+use super::{BASE, INSTANCES, show_with_list};
+use crate::arg_parsers::{self, Addresses, json_text};
+use crate::{Failure, Output, output, time_args};
 
 /// Register a service, or change it.
 #[derive(Debug, clap::Args)]
@@ -36,7 +36,7 @@ pub(super) struct Register {
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
     /// Time limit for an attempt, in whole seconds [default: 10s].
-    #[arg(long, value_parser = schedule::seconds, value_name = "DURATION")]
+    #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION")]
     attempt_timeout: Option<u64>,
     /// Most deliveries at a time on one node, 1 to 200 [default: 200].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=200), value_name = "N")]
@@ -54,7 +54,7 @@ pub(super) struct Register {
     #[arg(long, group = "health_check")]
     health_ttl: bool,
     /// Time between two checks or heartbeats, in whole seconds [default: 10s].
-    #[arg(long, value_parser = schedule::seconds, value_name = "DURATION", requires = "health_check")]
+    #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION", requires = "health_check")]
     health_interval: Option<u64>,
     /// Takes only this type of message; separate several by commas, or repeat it.
     #[arg(long = "type", value_name = "TYPE")]
@@ -103,19 +103,21 @@ struct HealthCheck<'a> {
 }
 
 /// How often to begin again if somebody else changes the service at the same time. Its health changes count, too.
-const TRIES: u32 = 10;
+const MAX_CONFLICT_RETRIES: u32 = 10;
 
 impl Register {
     /// Registers the service, and says what people may not expect of the result.
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         let body = self.body()?;
-        let asked: Value = serde_json::from_str(&body).unwrap_or_default();
-        let (before, answer) = self.send(client, &body, &asked).await?;
+        let requested: Value = serde_json::from_str(&body).unwrap_or_default();
+        let (before, answer) = self.send(client, &body, &requested).await?;
         let registered: Value = answer.json()?;
         show(output, &answer, &registered)?;
         let before = before.as_ref();
         let service = registered.get("service").unwrap_or(&Value::Null);
-        let reset = before.filter(|_| self.keeps(&asked)).map(|before| before.reset(&asked, service));
+        let reset = before
+            .filter(|_| self.preserves_settings(&requested))
+            .map(|before| before.reset_settings(&requested, service));
         if let Some(reset) = reset.filter(|reset| !reset.is_empty()) {
             output::note(&format!(
                 "back at the default, since the command leaves it out: {}. To keep such a setting, give it, too",
@@ -123,8 +125,9 @@ impl Register {
             ));
         }
         if output.is_table() {
-            let added = before.and_then(|before| added(&before.service, service, &addresses(&asked)));
-            let steps = [destinations(&asked, service), added, next_step(&registered)];
+            let added = before
+                .and_then(|before| added_instance_notice(&before.service, service, &addresses(&requested)));
+            let steps = [destinations(&requested, service), added, next_step(&registered)];
             steps.iter().flatten().for_each(|step| output::note(step));
         }
         Ok(())
@@ -135,40 +138,40 @@ impl Register {
         &self,
         client: &Client,
         body: &str,
-        asked: &Value,
-    ) -> Result<(Option<Before>, Answer), Failure> {
-        let name = asked.get("name").and_then(Value::as_str).unwrap_or_default();
-        let mut tries = 1..TRIES;
+        requested: &Value,
+    ) -> Result<(Option<ExistingService>, Answer), Failure> {
+        let name = requested.get("name").and_then(Value::as_str).unwrap_or_default();
+        let mut tries = 1..MAX_CONFLICT_RETRIES;
         loop {
-            let before = Before::read(client, name).await?;
-            let kept = before.as_ref().filter(|_| self.keeps(asked));
+            let before = ExistingService::read(client, name).await?;
+            let kept = before.as_ref().filter(|_| self.preserves_settings(requested));
             let call = match kept {
                 Some(before) => {
-                    let body = before.complete(body).map_err(Failure::failed)?;
-                    self.order(body).if_match(self.if_match.or_else(|| before.revision()))
+                    let body = before.merge(body).map_err(Failure::failed)?;
+                    self.call_with_body(body).if_match(self.if_match.or_else(|| before.revision()))
                 }
-                None => self.order(body.to_owned()),
+                None => self.call_with_body(body.to_owned()),
             };
             let may_repeat = kept.is_some() && self.if_match.is_none();
             match client.send(call).await {
-                Err(error) if may_repeat && is_outdated(&error) && tries.next().is_some() => {}
+                Err(error) if may_repeat && is_revision_conflict(&error) && tries.next().is_some() => {}
                 answer => return Ok((before, answer?)),
             }
         }
     }
 
     /// Whether the service keeps what the command has no option for. With addresses only, the hub itself keeps all settings.
-    fn keeps(&self, asked: &Value) -> bool {
+    fn preserves_settings(&self, requested: &Value) -> bool {
         let is_setting = |field: &String| !matches!(field.as_str(), "name" | "instances");
-        self.file.is_none() && asked.as_object().is_some_and(|fields| fields.keys().any(is_setting))
+        self.file.is_none() && requested.as_object().is_some_and(|fields| fields.keys().any(is_setting))
     }
 
     /// The call that registers a new service.
     pub(super) fn call(&self) -> Result<Call, Failure> {
-        Ok(self.order(self.body()?))
+        Ok(self.call_with_body(self.body()?))
     }
 
-    fn order(&self, body: String) -> Call {
+    fn call_with_body(&self, body: String) -> Call {
         Call::post(format!("{BASE}/register")).json(body).if_match(self.if_match)
     }
 
@@ -183,8 +186,8 @@ impl Register {
             instances: instances.iter().map(|url| BTreeMap::from([("url", url.to_string())])).collect(),
             delivery: self.delivery(),
             health_check: self.health_check(),
-            message_types: given::words(&self.types),
-            tags: given::words(&self.tags),
+            message_types: arg_parsers::split_list(&self.types),
+            tags: arg_parsers::split_list(&self.tags),
         };
         serde_json::to_string(&body).map_err(Failure::failed)
     }
@@ -211,7 +214,7 @@ impl Register {
 }
 
 /// Whether the service has changed since it was read.
-fn is_outdated(error: &Error) -> bool {
+fn is_revision_conflict(error: &Error) -> bool {
     error.problem().is_some_and(|problem| problem.code == code::REVISION.to_string())
 }
 
@@ -223,7 +226,7 @@ fn show(output: Output, answer: &Answer, registered: &Value) -> Result<(), Failu
             mark_unchecked(service);
         }
         let columns = [("service", "/service/name"), ("revision", "/revision"), ("secret", "/secret")];
-        with_part(output, &shown.to_string().into(), &columns, "/service/instances", INSTANCES)?;
+        show_with_list(output, &shown.to_string().into(), &columns, "/service/instances", INSTANCES)?;
     } else {
         output.raw(&answer.body)?;
     }
@@ -238,22 +241,22 @@ fn instances(service: &Value) -> &[Value] {
 }
 
 /// The addresses in a registration, as the hub writes them.
-fn addresses(asked: &Value) -> Vec<String> {
-    let urls = instances(asked).iter().map(|instance| instance.get("url")).chain([asked.get("url")]);
+fn addresses(requested: &Value) -> Vec<String> {
+    let urls = instances(requested).iter().map(|instance| instance.get("url")).chain([requested.get("url")]);
     let urls = urls.flatten().filter_map(|url| url.as_str()?.parse::<TargetUrl>().ok());
     urls.map(|url| url.to_string()).collect()
 }
 
 /// The full URLs that the hub calls: it adds the path of deliveries to each address.
-fn destinations(asked: &Value, service: &Value) -> Option<String> {
+fn destinations(requested: &Value, service: &Value) -> Option<String> {
     let path = service.pointer("/delivery/path")?.as_str()?;
-    let urls: Vec<String> = addresses(asked).iter().map(|address| format!("{address}{path}")).collect();
+    let urls: Vec<String> = addresses(requested).iter().map(|address| format!("{address}{path}")).collect();
     (!urls.is_empty()).then(|| format!("deliveries go to {}", urls.join(", ")))
 }
 
 /// Says that the service has one more instance: a corrected address does not replace the wrong one. `named` are the addresses
 /// that the command gave.
-fn added(before: &Value, service: &Value, named: &[String]) -> Option<String> {
+fn added_instance_notice(before: &Value, service: &Value, named: &[String]) -> Option<String> {
     let text = |instance: &Value, field: &str| instance.get(field).and_then(Value::as_str).map(str::to_owned);
     let old = instances(before);
     let all = instances(service);
@@ -309,8 +312,8 @@ mod tests {
 
     #[test]
     fn the_url_of_deliveries_is_told_in_full() {
-        let asked = json!({"name": "demo", "instances": [{"url": "http://localhost:9000/messages/"}]});
-        let told = destinations(&asked, &json!({"delivery": {"path": "/messages"}})).unwrap();
+        let requested = json!({"name": "demo", "instances": [{"url": "http://localhost:9000/messages/"}]});
+        let told = destinations(&requested, &json!({"delivery": {"path": "/messages"}})).unwrap();
         assert_eq!(told, "deliveries go to http://localhost:9000/messages/messages");
     }
 
@@ -322,7 +325,7 @@ mod tests {
         };
         let told = |before, now, named: &[&str]| {
             let named: Vec<String> = named.iter().map(|url| (*url).to_owned()).collect();
-            added(&service(before), &service(now), &named)
+            added_instance_notice(&service(before), &service(now), &named)
         };
         let second = told(&[9009], &[9000, 9009], &["http://a:9000"]).unwrap();
         assert!(second.starts_with("added a second instance; to remove the other: "), "{second}");

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use clap::Subcommand;
 use message_hub_client::Call;
 
-use super::{Name, of};
+use super::{Name, service_path};
 use crate::output::{self, Column};
 use crate::{Failure, Output};
 
@@ -27,7 +27,7 @@ const ITEM: &[Column] =
 impl Secret {
     pub(super) fn call(&self) -> Call {
         let Command::Rotate(service) = &self.command;
-        Call::post(of(&service.name, "/secret/rotate"))
+        Call::post(service_path(&service.name, "/secret/rotate"))
     }
 }
 

@@ -3,7 +3,7 @@
 use message_hub_client::push_query;
 
 use super::{BASE, LIST};
-use crate::watching::Watching;
+use crate::watch::ListWatch;
 
 /// Show the services now and whenever one changes, until interrupted.
 #[derive(Debug, clap::Args)]
@@ -18,13 +18,13 @@ pub(super) struct Watch {
 
 impl Watch {
     /// The list to watch.
-    pub(super) fn watching(&self) -> Watching {
+    pub(super) fn list_watch(&self) -> ListWatch {
         let mut path = format!("{BASE}/watch");
         for (name, value) in [("tag", &self.tag), ("status", &self.status)] {
             if let Some(value) = value {
                 push_query(&mut path, name, value);
             }
         }
-        Watching { path, columns: LIST }
+        ListWatch { path, columns: LIST }
     }
 }

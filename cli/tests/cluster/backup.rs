@@ -14,32 +14,35 @@ use hub_node::backup::{restore, verify};
 use hub_node::data_folder::DataFolder;
 use hub_node::identity::Identity;
 use hub_node::store_kind::StoreKind;
-use hub_test_servers::{Kind, Place, Server};
+use hub_test_servers::{Kind, Namespace, Server};
 use hyper::{Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use crate::support::{Http, Receiver, TestNode, leader, lone, refused, stop_all, three, until, voters};
+use crate::support::{
+    Http, Receiver, TestNode, leader, single_node, start_expecting_error, stop_all, three_nodes, until,
+    wait_for_voters,
+};
 
 /// How long to watch that nothing happens.
-const QUIET: Duration = Duration::from_secs(3);
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
 /// Runs the program as an operator does.
-async fn hub(arguments: &[&str], url: &str) -> anyhow::Result<Output> {
+async fn run_cli(arguments: &[&str], url: &str) -> anyhow::Result<Output> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_message-hub"));
     Ok(command.args(arguments).env("MESSAGE_HUB_URL", url).env_remove("MESSAGE_HUB_TOKEN").output().await?)
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 /// The same, but it must succeed. Returns the output.
-async fn done(arguments: &[&str], url: &str) -> anyhow::Result<String> {
-    let output = hub(arguments, url).await?;
-    ensure!(output.status.success(), "{arguments:?}: {}", said(&output));
+async fn run_ok(arguments: &[&str], url: &str) -> anyhow::Result<String> {
+    let output = run_cli(arguments, url).await?;
+    ensure!(output.status.success(), "{arguments:?}: {}", output_text(&output));
     Ok(String::from_utf8(output.stdout)?)
 }
 
@@ -89,12 +92,12 @@ impl Load {
 }
 
 /// A server that closes every connection.
-struct Deaf {
+struct ClosingServer {
     url: String,
     _listening: JoinSet<()>,
 }
 
-impl Deaf {
+impl ClosingServer {
     async fn start() -> anyhow::Result<Self> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}", listener.local_addr()?);
@@ -105,12 +108,12 @@ impl Deaf {
 }
 
 /// Counts the calls to addresses of nodes that have stopped.
-struct Ears {
+struct ConnectionCounter {
     heard: Arc<AtomicUsize>,
     _listening: JoinSet<()>,
 }
 
-impl Ears {
+impl ConnectionCounter {
     async fn at(addresses: &[String]) -> anyhow::Result<Self> {
         let heard = Arc::new(AtomicUsize::new(0));
         let mut listening = JoinSet::new();
@@ -135,7 +138,7 @@ async fn status_of(http: &Http, url: &str, id: &str) -> anyhow::Result<String> {
 }
 
 /// Checks that the node is ready, and says that its cluster stands still and how to resume it.
-async fn stands_still(http: &Http, node: &TestNode) -> anyhow::Result<()> {
+async fn assert_restore_hold(http: &Http, node: &TestNode) -> anyhow::Result<()> {
     node.ready(http).await?;
     let (_, text) = http.get(&format!("{}/readyz?verbose", node.url)).await?;
     let text = text.as_str().unwrap_or_default();
@@ -162,13 +165,13 @@ async fn save_under_load(http: &Http, nodes: &[TestNode], name: &str) -> anyhow:
     .await?;
     // Whichever node is asked, the backup holds what the others have acknowledged.
     let ledger = load.ledger();
-    done(&["backup", "save", name], &nodes[2].url).await?;
+    run_ok(&["backup", "save", name], &nodes[2].url).await?;
     let sent = load.end().await?;
     ensure!(sent > ledger.len(), "no message was sent during the backup");
     let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(name)?.permissions());
     assert_eq!(mode & 0o777, 0o600);
     let summary: Value =
-        serde_json::from_str(&done(&["backup", "verify", name, "-o", "json"], &nodes[2].url).await?)?;
+        serde_json::from_str(&run_ok(&["backup", "verify", name, "-o", "json"], &nodes[2].url).await?)?;
     assert_eq!((&summary["services"], &summary["nodes"]), (&json!(2), &json!(3)), "{summary}");
     let counts = summary["messages"].as_object().context("no counts")?;
     let held: u64 = counts.values().filter_map(Value::as_u64).sum();
@@ -177,15 +180,15 @@ async fn save_under_load(http: &Http, nodes: &[TestNode], name: &str) -> anyhow:
 }
 
 /// Two nodes join the restored one, and one of them leads.
-async fn lead_elsewhere(http: &Http, folder: &Path, first: &TestNode) -> anyhow::Result<Vec<TestNode>> {
+async fn move_leadership(http: &Http, folder: &Path, first: &TestNode) -> anyhow::Result<Vec<TestNode>> {
     let joining = [("raft.join", first.raft.as_str())];
     let mut others = Vec::new();
     for name in ["second", "third"] {
         others.push(TestNode::start(&folder.join(name), &joining).await?);
     }
     for node in &others {
-        stands_still(http, node).await?;
-        voters(http, &node.url, 3).await?;
+        assert_restore_hold(http, node).await?;
+        wait_for_voters(http, &node.url, 3).await?;
     }
     for group in ["control", "messages"] {
         let body = json!({"group": group, "to": others[0].id()});
@@ -202,7 +205,7 @@ async fn lead_elsewhere(http: &Http, folder: &Path, first: &TestNode) -> anyhow:
 }
 
 /// The messages that are not delivered yet.
-async fn open_ones(http: &Http, url: &str, ledger: &[String]) -> anyhow::Result<BTreeSet<String>> {
+async fn undelivered(http: &Http, url: &str, ledger: &[String]) -> anyhow::Result<BTreeSet<String>> {
     let mut open = BTreeSet::new();
     for id in ledger {
         match status_of(http, url, id).await?.as_str() {
@@ -227,7 +230,7 @@ async fn a_backup_under_load_is_whole_elsewhere_and_calls_nobody_until_it_is_res
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut nodes = three(folder.path(), &http).await?;
+    let mut nodes = three_nodes(folder.path(), &http).await?;
     for name in ["target", "later"] {
         http.register(&nodes[0].url, name, &receiver).await?;
     }
@@ -238,37 +241,37 @@ async fn a_backup_under_load_is_whole_elsewhere_and_calls_nobody_until_it_is_res
     // The old cluster has stopped, and its addresses are watched.
     let left: Vec<String> = nodes.iter().map(|node| node.raft.clone()).collect();
     stop_all(&mut nodes).await;
-    let ears = Ears::at(&left).await?;
-    let before = receiver.seen().len();
+    let counter = ConnectionCounter::at(&left).await?;
+    let before = receiver.received().len();
     let (data, to) = path(folder.path(), "restored");
-    done(&["backup", "restore", &name, "--data", &to], &receiver.url).await?;
+    run_ok(&["backup", "restore", &name, "--data", &to], &receiver.url).await?;
     let mut first = TestNode::start(&data, &[]).await?;
-    stands_still(&http, &first).await?;
-    voters(&http, &first.url, 1).await?;
-    let open = open_ones(&http, &first.url, &ledger).await?;
+    assert_restore_hold(&http, &first).await?;
+    wait_for_voters(&http, &first.url, 1).await?;
+    let open = undelivered(&http, &first.url, &ledger).await?;
 
     // New messages wait, also after a restart and under another leader.
     let new = http.send(&first.url, "target", 1).await?;
     first.restart().await?;
-    stands_still(&http, &first).await?;
-    let mut others = lead_elsewhere(&http, folder.path(), &first).await?;
-    tokio::time::sleep(QUIET).await;
+    assert_restore_hold(&http, &first).await?;
+    let mut others = move_leadership(&http, folder.path(), &first).await?;
+    tokio::time::sleep(QUIET_PERIOD).await;
     assert_eq!(status_of(&http, &first.url, &new).await?, "pending");
-    assert_eq!(receiver.seen().len(), before, "a message was delivered before the resume");
+    assert_eq!(receiver.received().len(), before, "a message was delivered before the resume");
 
-    done(&["cluster", "resume"], &others[1].url).await?;
-    http.delivered(&first.url, &new).await?;
+    run_ok(&["cluster", "resume"], &others[1].url).await?;
+    http.wait_delivered(&first.url, &new).await?;
     pause(&http, &first, "resume").await?;
     for id in &open {
-        http.delivered(&first.url, id).await?;
+        http.wait_delivered(&first.url, id).await?;
     }
-    let seen = receiver.seen();
+    let seen = receiver.received();
     let came: BTreeSet<&str> =
         seen.iter().skip(before).filter_map(|message| message["id"].as_str()).collect();
     ensure!(open.iter().all(|id| came.contains(id.as_str())), "a message did not arrive under its old id");
     let (_, cluster) = http.get(&format!("{}/api/v1/cluster", first.url)).await?;
     ensure!(cluster["standstill"].is_null() && cluster["generation"] == 2, "{cluster}");
-    assert_eq!(ears.heard.load(Ordering::Acquire), 0, "an old node was called");
+    assert_eq!(counter.heard.load(Ordering::Acquire), 0, "an old node was called");
     for node in others.iter_mut().chain([&mut first]) {
         node.stop().await;
     }
@@ -280,23 +283,28 @@ async fn what_is_no_whole_backup_or_no_empty_folder_is_refused() -> anyhow::Resu
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(hub_node_workers::clock::SystemMachine, folder.path(), &http, &receiver).await?;
-    http.carry(&node.url, "target", 1).await?;
+    let mut node =
+        single_node(hub_node_workers::clock::SystemTimeSource, folder.path(), &http, &receiver).await?;
+    http.send_and_await_delivery(&node.url, "target", 1).await?;
     let (file, name) = path(folder.path(), "hub.backup");
-    done(&["backup", "save", &name], &node.url).await?;
+    run_ok(&["backup", "save", &name], &node.url).await?;
 
     // An existing file stays, except with --force. No part of a backup is left beside it.
     let first = std::fs::read(&file)?;
-    let again = hub(&["backup", "save", &name], &node.url).await?;
-    ensure!(again.status.code() == Some(2) && said(&again).contains("--force"), "{}", said(&again));
+    let again = run_cli(&["backup", "save", &name], &node.url).await?;
+    ensure!(
+        again.status.code() == Some(2) && output_text(&again).contains("--force"),
+        "{}",
+        output_text(&again)
+    );
     assert_eq!(std::fs::read(&file)?, first);
-    done(&["backup", "save", &name, "--force"], &node.url).await?;
+    run_ok(&["backup", "save", &name, "--force"], &node.url).await?;
     ensure!(std::fs::read(&file)? != first);
-    let printed = hub(&["backup", "save", "-"], &node.url).await?;
-    ensure!(printed.status.success() && printed.stdout.starts_with(b"MHBACKUP"), "{}", said(&printed));
-    let deaf = Deaf::start().await?;
-    let lost = hub(&["backup", "save", &format!("{name}.2"), "--timeout", "2s"], &deaf.url).await?;
-    assert_eq!(lost.status.code(), Some(5), "{}", said(&lost));
+    let printed = run_cli(&["backup", "save", "-"], &node.url).await?;
+    ensure!(printed.status.success() && printed.stdout.starts_with(b"MHBACKUP"), "{}", output_text(&printed));
+    let deaf = ClosingServer::start().await?;
+    let lost = run_cli(&["backup", "save", &format!("{name}.2"), "--timeout", "2s"], &deaf.url).await?;
+    assert_eq!(lost.status.code(), Some(5), "{}", output_text(&lost));
     let names = std::fs::read_dir(folder.path())?
         .map(|entry| Ok(entry?.file_name().into_string().unwrap_or_default()));
     let names = names.collect::<std::io::Result<Vec<_>>>()?;
@@ -347,16 +355,17 @@ async fn a_folder_that_was_restored_in_part_does_not_start() -> anyhow::Result<(
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(hub_node_workers::clock::SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node =
+        single_node(hub_node_workers::clock::SystemTimeSource, folder.path(), &http, &receiver).await?;
     let (file, name) = path(folder.path(), "hub.backup");
-    done(&["backup", "save", &name], &node.url).await?;
+    run_ok(&["backup", "save", &name], &node.url).await?;
     node.stop().await;
     // The folder as it is after the first step.
     let data = folder.path().join("begun");
     let mut begun = DataFolder::open(&data)?;
     begun.save(Identity::restoring(1, 2, 2, StoreKind::Embedded))?;
     drop(begun);
-    let error = refused(&data, &[]).await?;
+    let error = start_expecting_error(&data, &[]).await?;
     ensure!(error.code == code::DAMAGED && error.detail.contains("restore"), "{error}");
     assert_eq!(
         restore(&File::open(&file)?, &data).await.err().context("restored")?.code,
@@ -368,7 +377,7 @@ async fn a_folder_that_was_restored_in_part_does_not_start() -> anyhow::Result<(
     let mut nearly = DataFolder::open(&data)?;
     nearly.save(Identity::restoring(1, 2, 2, StoreKind::Embedded))?;
     drop(nearly);
-    assert_eq!(refused(&data, &[]).await?.code, code::DAMAGED);
+    assert_eq!(start_expecting_error(&data, &[]).await?.code, code::DAMAGED);
     Ok(())
 }
 
@@ -388,7 +397,7 @@ async fn with_a_database_the_backup_names_its_state_and_the_node_goes_on_with_it
     pause(&http, &node, "pause").await?;
     let old = http.send(&node.url, "later", 1).await?;
     let (file, name) = path(folder.path(), "hub.backup");
-    done(&["backup", "save", &name], &node.url).await?;
+    run_ok(&["backup", "save", &name], &node.url).await?;
     node.stop().await;
 
     let summary = verify(&File::open(&file)?, folder.path()).await?;
@@ -401,21 +410,21 @@ async fn with_a_database_the_backup_names_its_state_and_the_node_goes_on_with_it
 
     let data = folder.path().join("restored");
     let restored = restore(&File::open(&file)?, &data).await?;
-    let other = refused(&data, &[]).await?;
+    let other = start_expecting_error(&data, &[]).await?;
     assert_eq!(other.code, code::OTHER_STORE, "without its database");
-    let empty = Place::on_shared(Kind::Postgres).await?;
-    let other = refused(&data, &[("postgres.url", empty.url())]).await?;
+    let empty = Namespace::on_shared(Kind::Postgres).await?;
+    let other = start_expecting_error(&data, &[("postgres.url", empty.url())]).await?;
     assert_eq!(other.code, code::DATABASE_REPLACED, "with an empty one");
     let mut node = TestNode::start(&data, &settings).await?;
     assert_eq!(node.id(), restored.node.0);
-    stands_still(&http, &node).await?;
+    assert_restore_hold(&http, &node).await?;
     pause(&http, &node, "resume").await?;
     let new = http.send(&node.url, "target", 2).await?;
-    tokio::time::sleep(QUIET).await;
-    assert_eq!(receiver.seen().len(), 0, "a message was delivered before the resume");
-    done(&["cluster", "resume"], &node.url).await?;
+    tokio::time::sleep(QUIET_PERIOD).await;
+    assert_eq!(receiver.received().len(), 0, "a message was delivered before the resume");
+    run_ok(&["cluster", "resume"], &node.url).await?;
     for id in [&old, &new] {
-        http.delivered(&node.url, id).await?;
+        http.wait_delivered(&node.url, id).await?;
     }
     node.stop().await;
     Ok(())

@@ -10,24 +10,24 @@ use anyhow::{Context, ensure};
 use axum::Router;
 use axum::extract::State;
 use axum::routing::post;
-use hub_core::breaker::{Phase, Record, Why};
+use hub_core::breaker::{Phase, Record, TransitionReason};
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use hub_test_servers::{Kind, Place};
+use hub_test_servers::{Kind, Namespace};
 use hyper::{Method, StatusCode};
 use serde_json::json;
 
-use crate::support::{Http, TestNode, USUAL_TIMING, serving, stop_all, three_with, until};
+use crate::support::{DEFAULT_RAFT_PROFILE, Http, TestNode, serve_router, stop_all, three_nodes_with, until};
 
 /// A target that answers 503 until it is well. It counts its calls.
-struct Moody {
+struct FlakyTarget {
     url: String,
     well: Arc<AtomicBool>,
     calls: Arc<AtomicUsize>,
     _task: tokio::task::JoinSet<()>,
 }
 
-impl Moody {
+impl FlakyTarget {
     async fn start(well: bool) -> anyhow::Result<Self> {
         let well = Arc::new(AtomicBool::new(well));
         let calls = Arc::<AtomicUsize>::default();
@@ -37,7 +37,7 @@ impl Moody {
         };
         let state = (Arc::clone(&well), Arc::clone(&calls));
         let router = Router::new().route("/messages", post(take)).with_state(state);
-        let (url, task) = serving(router).await?;
+        let (url, task) = serve_router(router).await?;
         Ok(Self { url, well, calls, _task: task })
     }
 
@@ -46,7 +46,7 @@ impl Moody {
     }
 }
 
-async fn register(http: &Http, url: &str, name: &str, target: &Moody) -> anyhow::Result<()> {
+async fn register(http: &Http, url: &str, name: &str, target: &FlakyTarget) -> anyhow::Result<()> {
     let body = json!({"name": name, "url": target.url, "retry": {"base_ms": 50, "max_retries": 100}});
     let (status, answer) = http.post(&format!("{url}/api/v1/services/register"), body).await?;
     ensure!(status.is_success(), "{status}: {answer}");
@@ -54,7 +54,7 @@ async fn register(http: &Http, url: &str, name: &str, target: &Moody) -> anyhow:
 }
 
 /// Waits until the node knows the service.
-async fn known(http: &Http, node: &TestNode, name: &str) -> anyhow::Result<()> {
+async fn wait_for_service(http: &Http, node: &TestNode, name: &str) -> anyhow::Result<()> {
     until("the service is known", || async {
         let url = format!("{}/api/v1/services/{name}?consistency=stale", node.url);
         let (status, answer) = http.get(&url).await?;
@@ -106,7 +106,7 @@ async fn entries_without(kinds: &[&str], nodes: &[TestNode], http: &Http) -> any
     Ok(sum as u64)
 }
 
-fn tells(record: &Record, why: impl Fn(&Why) -> bool) -> usize {
+fn count_events(record: &Record, why: impl Fn(&TransitionReason) -> bool) -> usize {
     record.transitions.iter().filter(|transition| why(&transition.why)).count()
 }
 
@@ -123,11 +123,11 @@ const OPEN_FOR: Duration = Duration::from_secs(2);
 async fn three_on(settings: &[(&str, &str)], folder: &Path, http: &Http) -> anyhow::Result<Vec<TestNode>> {
     let timeout = format!("{}s", OPEN_FOR.as_secs());
     let breakers = [("breakers.timeout", timeout.as_str()), ("breakers.threshold", "3")];
-    three_with(folder, http, &[&breakers, settings].concat()).await
+    three_nodes_with(folder, http, &[&breakers, settings].concat()).await
 }
 
 async fn postgres() -> anyhow::Result<String> {
-    Ok(Place::on_shared(Kind::Postgres).await?.url().to_owned())
+    Ok(Namespace::on_shared(Kind::Postgres).await?.url().to_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,21 +143,21 @@ async fn the_same_where_every_node_delivers() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_with_a_broker() -> anyhow::Result<()> {
     let url = postgres().await?;
-    let amqp = Place::on_shared(Kind::RabbitMq).await?.url().to_owned();
+    let amqp = Namespace::on_shared(Kind::RabbitMq).await?.url().to_owned();
     outage(&[("postgres.url", &url), ("rabbitmq.url", &amqp), ("rabbitmq.queue_prefix", "breakers")]).await
 }
 
 async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    let target = Moody::start(true).await?;
+    let target = FlakyTarget::start(true).await?;
     let mut nodes = three_on(store, folder.path(), &http).await?;
     register(&http, &nodes[0].url, "target", &target).await?;
     for node in &nodes {
-        known(&http, node, "target").await?;
+        wait_for_service(&http, node, "target").await?;
     }
     for (number, node) in nodes.iter().enumerate() {
-        http.carry(&node.url, "target", number).await?;
+        http.send_and_await_delivery(&node.url, "target", number).await?;
     }
     ensure!(entries(&nodes, &http).await? == 0, "deliveries cost entries");
 
@@ -169,8 +169,8 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     for number in 0..30 {
         ids.push(http.send(&nodes[number % 3].url, "target", number).await?);
     }
-    let votes = |why: &Why| matches!(why, Why::Votes { .. });
-    wait_for(&nodes, "target", "open", |record| tells(record, votes) == 1).await?;
+    let votes = |why: &TransitionReason| matches!(why, TransitionReason::Votes { .. });
+    wait_for(&nodes, "target", "open", |record| count_events(record, votes) == 1).await?;
     let mut told = entries(&nodes, &http).await?;
     // On a busy machine, it may already be time for the first probe.
     if since.elapsed() >= OPEN_FOR {
@@ -179,10 +179,10 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     ensure!(told <= 4, "a trip cost {told} entries");
 
     // The next delivery is a probe, one at a time. It fails, and the breaker stays open for longer.
-    let failed = |why: &Why| matches!(why, Why::ProbeFailed);
-    wait_for(&nodes, "target", "probed", |record| tells(record, failed) >= 1).await?;
+    let failed = |why: &TransitionReason| matches!(why, TransitionReason::ProbeFailed);
+    wait_for(&nodes, "target", "probed", |record| count_events(record, failed) >= 1).await?;
     let calls = target.calls() - healthy;
-    let probes = tells(&record(&nodes[0], "target")?, failed);
+    let probes = count_events(&record(&nodes[0], "target")?, failed);
     // Each node stops at its third failure, but deliveries that were already under way are answered, too.
     ensure!(calls <= 3 * (10 + 3) + probes + 1, "{calls} calls and {probes} probes");
     let mut spent = 0;
@@ -194,11 +194,11 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     target.well.store(true, Ordering::SeqCst);
     let closed = |record: &Record| {
         matches!(record.phase, Phase::Closed(_))
-            && tells(record, |why| matches!(why, Why::ProbesSucceeded)) == 1
+            && count_events(record, |why| matches!(why, TransitionReason::ProbesSucceeded)) == 1
     };
     wait_for(&nodes, "target", "closed", closed).await?;
     for id in &ids {
-        http.delivered(&nodes[1].url, id).await?;
+        http.wait_delivered(&nodes[1].url, id).await?;
     }
     stop_all(&mut nodes).await;
     Ok(())
@@ -208,7 +208,7 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
 async fn an_open_breaker_with_nothing_to_deliver_costs_no_entries() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    let target = Moody::start(false).await?;
+    let target = FlakyTarget::start(false).await?;
     let mut nodes = three_on(&[], folder.path(), &http).await?;
     register(&http, &nodes[0].url, "target", &target).await?;
     let id = http.send(&nodes[0].url, "target", 0).await?;
@@ -242,7 +242,7 @@ async fn an_open_breaker_with_nothing_to_deliver_costs_no_entries() -> anyhow::R
     // The next message is the probe.
     target.well.store(true, Ordering::SeqCst);
     let id = http.send(&nodes[1].url, "target", 1).await?;
-    http.delivered(&nodes[2].url, &id).await?;
+    http.wait_delivered(&nodes[2].url, &id).await?;
     stop_all(&mut nodes).await;
     Ok(())
 }
@@ -251,14 +251,14 @@ async fn an_open_breaker_with_nothing_to_deliver_costs_no_entries() -> anyhow::R
 async fn without_a_majority_an_open_breaker_stays_open_and_the_node_tries_by_itself() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    let target = Moody::start(false).await?;
+    let target = FlakyTarget::start(false).await?;
     let url = postgres().await?;
-    let settings = [("postgres.url", url.as_str()), USUAL_TIMING];
+    let settings = [("postgres.url", url.as_str()), DEFAULT_RAFT_PROFILE];
     let mut nodes = three_on(&settings, folder.path(), &http).await?;
     register(&http, &nodes[0].url, "target", &target).await?;
     let mut ids = Vec::new();
     for node in &nodes {
-        known(&http, node, "target").await?;
+        wait_for_service(&http, node, "target").await?;
         for number in 0..4 {
             ids.push(http.send(&node.url, "target", number).await?);
         }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use hub_core::port::Clock;
-use hub_node::doctor::examine;
+use hub_node::doctor::diagnose;
 use hub_node_workers::clock::HubClock;
-use hub_test_servers::{Closed, Kind, Server};
+use hub_test_servers::{ClosedPort, Kind, Server};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-use crate::support::{Http, Receiver, TestNode, configuration, settings, stop_all, three_with, until};
-use crate::tls::{AUTHORITY, before};
+use crate::support::{Http, Receiver, TestNode, configuration, settings, stop_all, three_nodes_with, until};
+use crate::tls::{AUTHORITY, tls_proxy};
 
 /// So many permits that the one that comes back each second hardly matters.
 const BURST: usize = 60;
@@ -27,7 +27,7 @@ async fn cache_check(http: &Http, node: &TestNode) -> anyhow::Result<Value> {
 }
 
 /// Waits until the `cache` check has this status on every node.
-async fn caches(http: &Http, nodes: &[TestNode], wanted: &str) -> anyhow::Result<()> {
+async fn wait_for_cache_status(http: &Http, nodes: &[TestNode], wanted: &str) -> anyhow::Result<()> {
     until("cache", || async {
         for node in nodes {
             let check = cache_check(http, node).await?;
@@ -53,7 +53,12 @@ async fn send(http: &Http, node: &TestNode, target: &str) -> anyhow::Result<bool
 }
 
 /// How many of `tries` messages the nodes take in turn, and how long that took.
-async fn taken(http: &Http, nodes: &[TestNode], target: &str, tries: usize) -> anyhow::Result<(usize, u64)> {
+async fn count_accepted(
+    http: &Http,
+    nodes: &[TestNode],
+    target: &str,
+    tries: usize,
+) -> anyhow::Result<(usize, u64)> {
     let clock = HubClock::default();
     let mut taken = 0;
     let started = clock.instant();
@@ -64,7 +69,7 @@ async fn taken(http: &Http, nodes: &[TestNode], target: &str, tries: usize) -> a
 }
 
 /// Checks that `wanted` messages were taken, and at most as many more as permits came back meanwhile.
-fn about(wanted: usize, (found, seconds): (usize, u64), what: &str) -> anyhow::Result<()> {
+fn assert_accepted_about(wanted: usize, (found, seconds): (usize, u64), what: &str) -> anyhow::Result<()> {
     let most = wanted + usize::try_from(seconds)? + 3;
     ensure!((wanted..=most).contains(&found), "{what}: {found} taken in {seconds} s, expected {wanted}");
     Ok(())
@@ -85,26 +90,50 @@ async fn nodes_share_a_limit_and_divide_it_while_redis_is_away() -> anyhow::Resu
         ("limits.target_per_second", "1"),
         ("limits.target_burst", &burst),
     ];
-    let mut nodes = three_with(folder.path(), &http, &settings).await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &settings).await?;
     for target in ["shared", "divided", "emptied", "again"] {
         http.register(&nodes[0].url, target, &receiver).await?;
     }
-    caches(&http, &nodes, "ok").await?;
-    about(BURST, taken(&http, &nodes, "shared", 2 * BURST).await?, "three nodes together")?;
+    wait_for_cache_status(&http, &nodes, "ok").await?;
+    assert_accepted_about(
+        BURST,
+        count_accepted(&http, &nodes, "shared", 2 * BURST).await?,
+        "three nodes together",
+    )?;
 
-    about(BURST, taken(&http, &nodes[..1], "emptied", 2 * BURST).await?, "one node alone may have all")?;
+    assert_accepted_about(
+        BURST,
+        count_accepted(&http, &nodes[..1], "emptied", 2 * BURST).await?,
+        "one node alone may have all",
+    )?;
     server.redis(&["FLUSHALL"]).await?;
-    about(BURST, taken(&http, &nodes, "emptied", 2 * BURST).await?, "emptied: from the start")?;
-    caches(&http, &nodes, "ok").await?;
+    assert_accepted_about(
+        BURST,
+        count_accepted(&http, &nodes, "emptied", 2 * BURST).await?,
+        "emptied: from the start",
+    )?;
+    wait_for_cache_status(&http, &nodes, "ok").await?;
 
     server.kill().await?;
     ensure!(!server.is_ready().await, "it still runs");
-    caches(&http, &nodes, "degraded").await?;
-    about(BURST / 3, taken(&http, &nodes[..1], "divided", BURST).await?, "a third for each")?;
-    about(BURST / 3, taken(&http, &nodes[1..2], "divided", BURST).await?, "a third for each")?;
+    wait_for_cache_status(&http, &nodes, "degraded").await?;
+    assert_accepted_about(
+        BURST / 3,
+        count_accepted(&http, &nodes[..1], "divided", BURST).await?,
+        "a third for each",
+    )?;
+    assert_accepted_about(
+        BURST / 3,
+        count_accepted(&http, &nodes[1..2], "divided", BURST).await?,
+        "a third for each",
+    )?;
     server.start().await?;
-    caches(&http, &nodes, "ok").await?;
-    about(BURST, taken(&http, &nodes[..2], "again", 2 * BURST).await?, "together again")?;
+    wait_for_cache_status(&http, &nodes, "ok").await?;
+    assert_accepted_about(
+        BURST,
+        count_accepted(&http, &nodes[..2], "again", 2 * BURST).await?,
+        "together again",
+    )?;
     stop_all(&mut nodes).await;
     Ok(())
 }
@@ -122,9 +151,9 @@ async fn no_request_fails_for_redis() -> anyhow::Result<()> {
         ("limits.caller_per_second", "1000000"),
         ("limits.target_per_second", "1000000"),
     ];
-    let mut nodes = three_with(folder.path(), &http, &settings).await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &settings).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
-    caches(&http, &nodes, "ok").await?;
+    wait_for_cache_status(&http, &nodes, "ok").await?;
     let stop = AtomicBool::new(false);
     let sent = AtomicUsize::new(0);
     let load = |node: usize| {
@@ -145,15 +174,15 @@ async fn no_request_fails_for_redis() -> anyhow::Result<()> {
         let faults = async {
             server.redis(&["FLUSHALL"]).await?;
             server.kill().await?;
-            caches(&http, &nodes, "degraded").await?;
+            wait_for_cache_status(&http, &nodes, "degraded").await?;
             server.start().await?;
-            caches(&http, &nodes, "ok").await?;
+            wait_for_cache_status(&http, &nodes, "ok").await?;
             server.pause().await?;
-            caches(&http, &nodes, "degraded").await?;
+            wait_for_cache_status(&http, &nodes, "degraded").await?;
             server.unpause().await?;
-            caches(&http, &nodes, "ok").await?;
+            wait_for_cache_status(&http, &nodes, "ok").await?;
             server.restart().await?;
-            caches(&http, &nodes, "ok").await
+            wait_for_cache_status(&http, &nodes, "ok").await
         };
         let done = faults.await;
         stop.store(true, Ordering::SeqCst);
@@ -164,7 +193,7 @@ async fn no_request_fails_for_redis() -> anyhow::Result<()> {
     faults?;
     let sent = sent.load(Ordering::SeqCst);
     until("delivered", || async {
-        let delivered = receiver.seen().len();
+        let delivered = receiver.received().len();
         ensure!(delivered >= sent, "{delivered} of {sent}");
         Ok(())
     })
@@ -187,11 +216,11 @@ async fn an_ended_message_is_shown_alike_with_and_without_redis() -> anyhow::Res
     let server = Server::launch(Kind::Redis).await?;
     let url = server.url();
     let settings = [("redis.url", url.as_str()), ("redis.timeout", "2s")];
-    let mut nodes = three_with(folder.path(), &http, &settings).await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &settings).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
-    caches(&http, &nodes, "ok").await?;
+    wait_for_cache_status(&http, &nodes, "ok").await?;
     let id = http.send(&nodes[0].url, "target", 1).await?;
-    let shown = http.delivered(&nodes[0].url, &id).await?;
+    let shown = http.wait_delivered(&nodes[0].url, &id).await?;
     let keys = server.redis(&["KEYS", "message-hub:*:ended:*"]).await?;
     ensure!(keys.contains(&id), "not kept: {keys}");
     let again = async |node: &TestNode| http.get(&format!("{}/api/v1/messages/{id}", node.url)).await;
@@ -219,7 +248,7 @@ async fn a_redis_that_refuses_or_is_missing_stops_nobody() -> anyhow::Result<()>
     let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Redis).await?;
     let without = format!("redis://127.0.0.1:{}", server.port());
-    let closed = Closed::hold()?;
+    let closed = ClosedPort::reserve()?;
     let missing = format!("redis://{}", closed.address()?);
     for (name, url, said) in [("1", &without, "password"), ("2", &missing, "cannot be reached")] {
         let settings =
@@ -234,7 +263,11 @@ async fn a_redis_that_refuses_or_is_missing_stops_nobody() -> anyhow::Result<()>
             Ok(())
         })
         .await?;
-        about(9, taken(&http, std::slice::from_ref(&node), "target", 20).await?, "limited by itself")?;
+        assert_accepted_about(
+            9,
+            count_accepted(&http, std::slice::from_ref(&node), "target", 20).await?,
+            "limited by itself",
+        )?;
         node.stop().await;
     }
     Ok(())
@@ -246,7 +279,7 @@ async fn redis_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Resul
     let http = Http::new();
     let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Redis).await?;
-    let (port, _proxy) = before(server.port()).await?;
+    let (port, _proxy) = tls_proxy(server.port()).await?;
     // The password of `server.url()`, another database.
     let url = server.url().replace("redis://", "rediss://").replace("127.0.0.1", "localhost");
     let url = url.replace(&format!(":{}/0", server.port()), &format!(":{port}/3"));
@@ -259,7 +292,7 @@ async fn redis_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Resul
     ];
     let mut node = TestNode::start(&folder.path().join("1"), &trusting).await?;
     node.ready(&http).await?;
-    caches(&http, std::slice::from_ref(&node), "ok").await?;
+    wait_for_cache_status(&http, std::slice::from_ref(&node), "ok").await?;
     http.register(&node.url, "target", &receiver).await?;
     ensure!(send(&http, &node, "target").await?, "refused");
     node.stop().await;
@@ -285,13 +318,13 @@ async fn the_doctor_says_how_redis_is_and_what_it_lacks() -> anyhow::Result<()> 
     let server = Server::launch(Kind::Redis).await?;
     let found = async |url: &str| {
         let config = configuration(&folder.path().join("1"), &settings(&[("redis.url", url)]))?;
-        let found = examine(&config).await.into_iter().find(|line| line.part == "redis");
+        let found = diagnose(&config).await.into_iter().find(|line| line.part == "redis");
         found.context("nothing is said of redis")
     };
     let sound = found(&server.url()).await?;
     ensure!(sound.status == "ok" && sound.found.contains("Redis 8"), "{sound:?}");
     let wrong = server.url().replace(":message_hub@", ":hunter2@");
-    let closed = Closed::hold()?;
+    let closed = ClosedPort::reserve()?;
     let missing = format!("redis://{}", closed.address()?);
     for (url, said) in [(wrong, "password"), (missing, "cannot be reached")] {
         let ill = found(&url).await?;
@@ -310,8 +343,8 @@ async fn others_find_the_breakers_in_redis() -> anyhow::Result<()> {
     let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Redis).await?;
     let url = server.url();
-    let mut nodes = three_with(folder.path(), &http, &[("redis.url", url.as_str())]).await?;
-    caches(&http, &nodes, "ok").await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &[("redis.url", url.as_str())]).await?;
+    wait_for_cache_status(&http, &nodes, "ok").await?;
     let order = async |node: &TestNode, service: &str, what: &str| {
         let url = format!("{}/api/v1/circuit-breakers/{service}/{what}", node.url);
         let (status, answer) = http.post(&url, json!({"reason": "tidying up"})).await?;

@@ -5,13 +5,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use hub_node_workers::clock::SystemMachine;
+use hub_node_workers::clock::SystemTimeSource;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::support::{Http, Receiver, lone, until};
+use crate::support::{Http, Receiver, single_node, until};
 
 /// A user with their own home folder.
 struct User<'a> {
@@ -41,7 +41,7 @@ async fn a_file_is_sent_once_however_often_it_is_tried() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let send = "messages send --sender tester --type row.made --file rows.csv";
     let rows = "\u{feff}target;content.name;;\r\ntarget;Ada;;\r\ntraget;Bo;;\r\n;;;\r\ntarget;Ada;;\r\n";
@@ -59,7 +59,7 @@ async fn a_file_is_sent_once_however_often_it_is_tried() -> anyhow::Result<()> {
     ensure!(exit == Some(0), "{exit:?}: {told}");
     assert_eq!((&told["sent"], &told["sent_before"], &told["refused"]), (&json!(1), &json!(2), &json!(0)));
     until("delivered", || async {
-        ensure!(receiver.seen().len() == 3, "{:?}", receiver.seen());
+        ensure!(receiver.received().len() == 3, "{:?}", receiver.received());
         Ok(())
     })
     .await?;
@@ -88,7 +88,7 @@ async fn a_message_is_followed_and_sent_again() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let id = http.send(&node.url, "target", 7).await?;
     let watched = user.command(&format!("messages watch {id} --url {}", node.url)).output().await?;
@@ -104,7 +104,7 @@ async fn a_message_is_followed_and_sent_again() -> anyhow::Result<()> {
     let (exit, again) = user.run(&format!("messages resend {id}")).await?;
     let again = again["id"].as_str().context("no new id")?;
     ensure!(exit == Some(0) && again != id, "{exit:?}: {again}");
-    let delivered = http.delivered(&node.url, again).await?;
+    let delivered = http.wait_delivered(&node.url, again).await?;
     assert_eq!(
         (&delivered["metadata"]["resent_from"], &delivered["content"]),
         (&json!(id), &json!({"number": 7}))
@@ -132,7 +132,7 @@ async fn a_context_leads_to_its_cluster_and_the_shell_knows_its_names() -> anyho
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let added = user.command(&format!("context add here --url {}", node.url)).status().await?;
     ensure!(added.success(), "{added}");
@@ -168,7 +168,7 @@ async fn all_that_match_are_sent_again_after_a_question() -> anyhow::Result<()> 
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     ensure!(user.run("cluster upgrade --finish").await?.0 == Some(0), "not finished");
     let at = |path: &str| json!({"name": "target", "url": receiver.url, "delivery": {"path": path}});
@@ -190,7 +190,7 @@ async fn all_that_match_are_sent_again_after_a_question() -> anyhow::Result<()> 
     let (exit, job) = user.run(&format!("{replay} --yes --reason repaired")).await?;
     assert_eq!((exit, &job["done"], &job["status"]), (Some(0), &json!(30), &json!("finished")), "{job}");
     until("delivered", || async {
-        ensure!(receiver.seen().len() == 30, "{} were", receiver.seen().len());
+        ensure!(receiver.received().len() == 30, "{} were", receiver.received().len());
         Ok(())
     })
     .await?;
@@ -200,7 +200,7 @@ async fn all_that_match_are_sent_again_after_a_question() -> anyhow::Result<()> 
     let (exit, job) = user.run("messages resend --service target --since 1h --yes").await?;
     assert_eq!((exit, &job["done"]), (Some(0), &json!(30)), "{job}");
     until("delivered again", || async {
-        let seen = receiver.seen();
+        let seen = receiver.received();
         let again = seen.iter().filter(|message| message["metadata"]["resent_from"].is_string()).count();
         ensure!((seen.len(), again) == (60, 30), "{} and {again}", seen.len());
         Ok(())
@@ -216,7 +216,7 @@ async fn a_service_keeps_the_settings_for_which_there_is_no_option() -> anyhow::
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let body = json!({
         "name": "target", "url": receiver.url, "retry": {"cap_ms": 5000}, "metadata": {"team": "a"},
@@ -247,7 +247,7 @@ async fn a_measurement_leaves_only_services_whose_messages_wait() -> anyhow::Res
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let load = format!("--clients 2 --duration 200ms --warm-up 0s --url {}", node.url);
     let left = async |what: &str| {
@@ -267,7 +267,7 @@ async fn a_measurement_leaves_only_services_whose_messages_wait() -> anyhow::Res
 }
 
 /// Begins a measurement, and waits until it has registered a service.
-async fn measuring(user: &User<'_>, http: &Http, what: &str) -> anyhow::Result<Child> {
+async fn start_bench(user: &User<'_>, http: &Http, what: &str) -> anyhow::Result<Child> {
     let mut command = user.command(&format!("bench {what} --clients 1 --url {}", user.url));
     let child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
     until("registered", || async {
@@ -289,14 +289,14 @@ async fn a_stopped_measurement_removes_its_services() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     for (what, by) in [
         ("control --duration 600s", Signal::INT),
         ("messages --rate 50 --duration 600s", Signal::TERM),
         ("isolation --targets 2 --rate 50 --round 600s", Signal::INT),
     ] {
-        let child = measuring(&user, &http, what).await?;
+        let child = start_bench(&user, &http, what).await?;
         signal(&child, by)?;
         let output = child.wait_with_output().await?;
         assert_eq!(output.status.code(), Some(1), "{what}: {output:?}");
@@ -311,9 +311,9 @@ async fn a_second_signal_ends_a_measurement_at_once() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
-    let mut child = measuring(&user, &http, "messages --targets 1 --rate 10 --duration 600s").await?;
+    let mut child = start_bench(&user, &http, "messages --targets 1 --rate 10 --duration 600s").await?;
     // While this message waits for its time, its service cannot be removed.
     let later = json!({
         "sender_service": "tester", "target_service": "bench-0", "message_type": "t", "content": 1, "delay_seconds": 3600,

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::schema::with_components;
-use crate::support::{Http, Receiver, TestNode, stop_all, three, until};
+use crate::support::{Http, Receiver, TestNode, stop_all, three_nodes, until};
 
 /// The document, and which of its operations were called.
 struct Contract {
@@ -17,7 +17,7 @@ struct Contract {
     called: Mutex<BTreeSet<String>>,
 }
 
-fn fits(template: &str, path: &str) -> bool {
+fn matches_template(template: &str, path: &str) -> bool {
     let mut wanted = template.split('/');
     let mut found = path.split('/');
     let same = wanted.by_ref().zip(found.by_ref()).all(|(want, have)| want == have || want.starts_with('{'));
@@ -42,8 +42,10 @@ impl Contract {
     /// The operation behind a call; a path without parameters goes before one with.
     fn operation(&self, method: &Method, path: &str) -> anyhow::Result<&Value> {
         let lower = method.as_str().to_ascii_lowercase();
-        let mut fitting: Vec<_> =
-            self.operations().filter(|(template, verb, _)| *verb == lower && fits(template, path)).collect();
+        let mut fitting: Vec<_> = self
+            .operations()
+            .filter(|(template, verb, _)| *verb == lower && matches_template(template, path))
+            .collect();
         fitting.sort_by_key(|(template, ..)| template.matches('{').count());
         let (.., operation) =
             fitting.first().with_context(|| format!("{method} {path} is not in the document"))?;
@@ -67,7 +69,7 @@ impl Contract {
         let responses = &operation["responses"];
         let response = responses.get(status.as_str()).or_else(|| responses.get("default"));
         let response = response.with_context(|| format!("status is not in the document: {}", what()))?;
-        let response = self.resolved(response);
+        let response = self.resolve_ref(response);
         let Some(contents) = response.get("content").and_then(Value::as_object) else {
             ensure!(bytes.is_empty(), "a body that is not in the document: {}", what());
             return Ok((status, Value::Null));
@@ -90,7 +92,7 @@ impl Contract {
         Ok((status, value))
     }
 
-    fn resolved<'a>(&'a self, value: &'a Value) -> &'a Value {
+    fn resolve_ref<'a>(&'a self, value: &'a Value) -> &'a Value {
         match value.get("$ref").and_then(Value::as_str).and_then(|target| target.strip_prefix('#')) {
             Some(pointer) => self.document.pointer(pointer).unwrap_or(value),
             None => value,
@@ -98,7 +100,7 @@ impl Contract {
     }
 
     /// Makes a call that must be answered with this status.
-    async fn wants(
+    async fn expect_status(
         &self,
         wanted: u16,
         method: Method,
@@ -112,9 +114,10 @@ impl Contract {
     }
 
     /// Waits until the message is in a state.
-    async fn reaches(&self, url: &str, id: &str, state: &str) -> anyhow::Result<()> {
+    async fn wait_for_status(&self, url: &str, id: &str, state: &str) -> anyhow::Result<()> {
         until(state, || async {
-            let message = self.wants(200, Method::GET, url, &format!("/api/v1/messages/{id}"), None).await?;
+            let message =
+                self.expect_status(200, Method::GET, url, &format!("/api/v1/messages/{id}"), None).await?;
             ensure!(message["status"] == state, "{message}");
             Ok(())
         })
@@ -140,27 +143,29 @@ async fn services(api: &Contract, url: &str, name: &str, receiver: &Receiver) ->
         "metadata": {"team": "blue"}, "tags": ["contract"],
     });
     let register = "/api/v1/services/register";
-    api.wants(201, post.clone(), url, register, Some(full.clone())).await?;
-    api.wants(200, post.clone(), url, register, Some(full)).await?;
-    api.wants(422, post.clone(), url, register, Some(json!({"name": "Wrong Name", "unknown": 1}))).await?;
+    api.expect_status(201, post.clone(), url, register, Some(full.clone())).await?;
+    api.expect_status(200, post.clone(), url, register, Some(full)).await?;
+    api.expect_status(422, post.clone(), url, register, Some(json!({"name": "Wrong Name", "unknown": 1})))
+        .await?;
     for path in ["?tag=contract", "", "/health", &format!("/{name}"), &format!("/{name}/health")] {
-        api.wants(200, get.clone(), url, &format!("/api/v1/services{path}"), None).await?;
+        api.expect_status(200, get.clone(), url, &format!("/api/v1/services{path}"), None).await?;
     }
     for path in ["routes", "backlog"] {
-        api.wants(200, get.clone(), url, &format!("/api/v1/services/{name}/{path}"), None).await?;
+        api.expect_status(200, get.clone(), url, &format!("/api/v1/services/{name}/{path}"), None).await?;
     }
     for path in ["pause", "resume"] {
-        api.wants(200, put.clone(), url, &format!("/api/v1/services/{name}/{path}"), None).await?;
+        api.expect_status(200, put.clone(), url, &format!("/api/v1/services/{name}/{path}"), None).await?;
     }
     let instance = format!("/api/v1/services/{name}/instances/one");
     for on in [true, false] {
         let body = Some(json!({"maintenance": on}));
-        api.wants(200, put.clone(), url, &format!("{instance}/maintenance"), body).await?;
+        api.expect_status(200, put.clone(), url, &format!("{instance}/maintenance"), body).await?;
     }
-    api.wants(409, put, url, &format!("{instance}/heartbeat"), None).await?;
-    api.wants(200, get, url, "/api/v1/services/watch", None).await?;
-    api.wants(200, post.clone(), url, &format!("/api/v1/services/{name}/secret/rotate"), None).await?;
-    api.wants(200, post, url, &format!("/api/v1/services/{name}/test"), None).await?;
+    api.expect_status(409, put, url, &format!("{instance}/heartbeat"), None).await?;
+    api.expect_status(200, get, url, "/api/v1/services/watch", None).await?;
+    api.expect_status(200, post.clone(), url, &format!("/api/v1/services/{name}/secret/rotate"), None)
+        .await?;
+    api.expect_status(200, post, url, &format!("/api/v1/services/{name}/test"), None).await?;
     Ok(())
 }
 
@@ -169,19 +174,20 @@ async fn breakers(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     let put = Method::PUT;
     let post = Method::POST;
     for path in ["?state=closed&limit=5", "/watch", &format!("/{name}"), &format!("/{name}/events")] {
-        api.wants(200, get.clone(), url, &format!("/api/v1/circuit-breakers{path}"), None).await?;
+        api.expect_status(200, get.clone(), url, &format!("/api/v1/circuit-breakers{path}"), None).await?;
     }
     let of = |call: &str| format!("/api/v1/circuit-breakers/{name}/{call}");
     let why = || Some(json!({"reason": "contract"}));
-    api.wants(422, post.clone(), url, &of("force-open"), Some(json!({}))).await?;
+    api.expect_status(422, post.clone(), url, &of("force-open"), Some(json!({}))).await?;
     for call in ["force-open", "force-close", "observe", "auto", "reset"] {
-        api.wants(200, post.clone(), url, &of(call), why()).await?;
+        api.expect_status(200, post.clone(), url, &of(call), why()).await?;
     }
-    api.wants(422, put.clone(), url, &of("config"), Some(json!({"failure_rate": 2}))).await?;
-    api.wants(200, put, url, &of("config"), Some(json!({"failure_threshold": 50}))).await?;
+    api.expect_status(422, put.clone(), url, &of("config"), Some(json!({"failure_rate": 2}))).await?;
+    api.expect_status(200, put, url, &of("config"), Some(json!({"failure_threshold": 50}))).await?;
     // Each change is in the audit log once, whichever node was faster: this one or the leader.
     until("audit", || async {
-        let audit = api.wants(200, get.clone(), url, &format!("/api/v1/audit?target={name}"), None).await?;
+        let audit =
+            api.expect_status(200, get.clone(), url, &format!("/api/v1/audit?target={name}"), None).await?;
         let actions = audit["items"].as_array().into_iter().flatten().map(|item| item["action"].clone());
         let mut actions: Vec<Value> = actions
             .filter(|action| action.as_str().is_some_and(|text| text.starts_with("breaker.")))
@@ -199,21 +205,21 @@ async fn messages(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     let get = Method::GET;
     let post = Method::POST;
     let delete = Method::DELETE;
-    let sent = api.wants(202, post.clone(), url, "/api/v1/messages", Some(message(name))).await?;
+    let sent = api.expect_status(202, post.clone(), url, "/api/v1/messages", Some(message(name))).await?;
     let id = sent["id"].as_str().context("no id")?;
-    api.reaches(url, id, "delivered").await?;
-    api.wants(404, post.clone(), url, "/api/v1/messages", Some(message("nobody"))).await?;
-    api.wants(422, post.clone(), url, "/api/v1/messages", Some(json!({"target_service": 1}))).await?;
-    api.wants(400, get.clone(), url, "/api/v1/messages/no-id", None).await?;
-    api.wants(200, get, url, "/api/v1/messages?status=delivered&limit=2", None).await?;
+    api.wait_for_status(url, id, "delivered").await?;
+    api.expect_status(404, post.clone(), url, "/api/v1/messages", Some(message("nobody"))).await?;
+    api.expect_status(422, post.clone(), url, "/api/v1/messages", Some(json!({"target_service": 1}))).await?;
+    api.expect_status(400, get.clone(), url, "/api/v1/messages/no-id", None).await?;
+    api.expect_status(200, get, url, "/api/v1/messages?status=delivered&limit=2", None).await?;
     let mut later = message(name);
     later["delay_seconds"] = 3600.into();
-    let sent = api.wants(202, post.clone(), url, "/api/v1/messages", Some(later)).await?;
+    let sent = api.expect_status(202, post.clone(), url, "/api/v1/messages", Some(later)).await?;
     let path = format!("/api/v1/messages/{}", sent["id"].as_str().context("no id")?);
-    api.wants(200, delete.clone(), url, &path, None).await?;
-    api.wants(409, delete, url, &path, None).await?;
+    api.expect_status(200, delete.clone(), url, &path, None).await?;
+    api.expect_status(409, delete, url, &path, None).await?;
     let batch = json!({"messages": [message(name), {"target_service": "x"}, message("nobody")]});
-    let results = api.wants(200, post, url, "/api/v1/messages/batch", Some(batch)).await?;
+    let results = api.expect_status(200, post, url, "/api/v1/messages/batch", Some(batch)).await?;
     ensure!(results["results"].as_array().map(Vec::len) == Some(3), "{results}");
     Ok(())
 }
@@ -224,45 +230,49 @@ async fn transactions(api: &Contract, url: &str, name: &str) -> anyhow::Result<(
     let all = "/api/v1/transactions";
     let takes_part = || json!({"participants": [{"service": name}], "metadata": {"order": 7}});
     let begin = async || -> anyhow::Result<String> {
-        let begun = api.wants(201, post.clone(), url, all, Some(takes_part())).await?;
+        let begun = api.expect_status(201, post.clone(), url, all, Some(takes_part())).await?;
         Ok(format!("{all}/{}", begun["id"].as_str().context("no id")?))
     };
     let once = format!("{all}?mode=one_shot");
-    api.wants(200, post.clone(), url, &once, Some(takes_part())).await?;
-    api.wants(422, post.clone(), url, all, Some(json!({"participants": [{"service": "nobody"}]}))).await?;
+    api.expect_status(200, post.clone(), url, &once, Some(takes_part())).await?;
+    api.expect_status(422, post.clone(), url, all, Some(json!({"participants": [{"service": "nobody"}]})))
+        .await?;
     let one = begin().await?;
     let joins = Some(json!({"participants": [{"id": "again", "service": name}]}));
-    api.wants(200, post.clone(), url, &format!("{one}/participants"), joins).await?;
+    api.expect_status(200, post.clone(), url, &format!("{one}/participants"), joins).await?;
     let travels = Some(json!({"messages": [message(name)]}));
-    api.wants(202, post.clone(), url, &format!("{one}/messages"), travels).await?;
-    api.wants(200, post.clone(), url, &format!("{one}/renew"), Some(json!({"timeout_seconds": 90}))).await?;
+    api.expect_status(202, post.clone(), url, &format!("{one}/messages"), travels).await?;
+    api.expect_status(200, post.clone(), url, &format!("{one}/renew"), Some(json!({"timeout_seconds": 90})))
+        .await?;
     for call in ["prepare", "commit", "commit"] {
-        api.wants(200, post.clone(), url, &format!("{one}/{call}"), None).await?;
+        api.expect_status(200, post.clone(), url, &format!("{one}/{call}"), None).await?;
     }
-    api.wants(409, post.clone(), url, &format!("{one}/rollback"), None).await?;
+    api.expect_status(409, post.clone(), url, &format!("{one}/rollback"), None).await?;
     let other = begin().await?;
     for _ in 0..2 {
-        api.wants(200, post.clone(), url, &format!("{other}/rollback"), None).await?;
+        api.expect_status(200, post.clone(), url, &format!("{other}/rollback"), None).await?;
     }
-    api.wants(409, post.clone(), url, &format!("{other}/commit"), None).await?;
+    api.expect_status(409, post.clone(), url, &format!("{other}/commit"), None).await?;
     let settled = Some(json!({"note": "by hand"}));
-    api.wants(409, post.clone(), url, &format!("{other}/participants/{name}/resolve"), settled).await?;
+    api.expect_status(409, post.clone(), url, &format!("{other}/participants/{name}/resolve"), settled)
+        .await?;
     for path in [&one, &format!("{one}/outcome?wait=1"), &format!("{all}?status=aborted&participant={name}")]
     {
-        api.wants(200, get.clone(), url, path, None).await?;
+        api.expect_status(200, get.clone(), url, path, None).await?;
     }
-    api.wants(404, get, url, &format!("{all}/00000000-0000-8000-8000-000000000000"), None).await?;
+    api.expect_status(404, get, url, &format!("{all}/00000000-0000-8000-8000-000000000000"), None).await?;
     for call in ["pause", "resume"] {
-        api.wants(200, post.clone(), url, &format!("{all}/{call}"), None).await?;
+        api.expect_status(200, post.clone(), url, &format!("{all}/{call}"), None).await?;
     }
     for (word, state) in [("confirm", "delivered"), ("discard", "cancelled")] {
         let mut held = message(name);
         held["check"] = json!({"path": "/check"});
-        let sent = api.wants(202, post.clone(), url, "/api/v1/messages?hold=true", Some(held)).await?;
+        let sent =
+            api.expect_status(202, post.clone(), url, "/api/v1/messages?hold=true", Some(held)).await?;
         let id = sent["id"].as_str().context("no id")?;
-        api.wants(409, Method::DELETE, url, &format!("/api/v1/messages/{id}"), None).await?;
-        api.wants(200, post.clone(), url, &format!("/api/v1/messages/{id}/{word}"), None).await?;
-        api.reaches(url, id, state).await?;
+        api.expect_status(409, Method::DELETE, url, &format!("/api/v1/messages/{id}"), None).await?;
+        api.expect_status(200, post.clone(), url, &format!("/api/v1/messages/{id}/{word}"), None).await?;
+        api.wait_for_status(url, id, state).await?;
     }
     Ok(())
 }
@@ -272,20 +282,20 @@ async fn dead_letters(api: &Contract, url: &str, name: &str, receiver: &Receiver
     let post = Method::POST;
     let delete = Method::DELETE;
     let gone = json!({"name": name, "url": receiver.url, "delivery": {"path": "/refuse"}});
-    api.wants(201, post.clone(), url, "/api/v1/services/register", Some(gone)).await?;
-    let sent = api.wants(202, post.clone(), url, "/api/v1/messages", Some(message(name))).await?;
+    api.expect_status(201, post.clone(), url, "/api/v1/services/register", Some(gone)).await?;
+    let sent = api.expect_status(202, post.clone(), url, "/api/v1/messages", Some(message(name))).await?;
     let id = sent["id"].as_str().context("no id")?;
-    api.reaches(url, id, "dead_letter").await?;
+    api.wait_for_status(url, id, "dead_letter").await?;
     let path = format!("/api/v1/dead-letters/{id}");
-    api.wants(200, get.clone(), url, &path, None).await?;
+    api.expect_status(200, get.clone(), url, &path, None).await?;
     for list in ["dead-letters", "dead-letters/groups"] {
-        api.wants(200, get.clone(), url, &format!("/api/v1/{list}?service={name}"), None).await?;
+        api.expect_status(200, get.clone(), url, &format!("/api/v1/{list}?service={name}"), None).await?;
     }
-    api.wants(200, post.clone(), url, &format!("{path}/replay"), None).await?;
-    api.reaches(url, id, "dead_letter").await?;
-    api.wants(200, delete.clone(), url, &path, None).await?;
-    api.wants(409, delete, url, &path, None).await?;
-    api.wants(409, post, url, &format!("{path}/replay"), None).await?;
+    api.expect_status(200, post.clone(), url, &format!("{path}/replay"), None).await?;
+    api.wait_for_status(url, id, "dead_letter").await?;
+    api.expect_status(200, delete.clone(), url, &path, None).await?;
+    api.expect_status(409, delete, url, &path, None).await?;
+    api.expect_status(409, post, url, &format!("{path}/replay"), None).await?;
     Ok(())
 }
 
@@ -293,27 +303,27 @@ async fn cluster(api: &Contract, url: &str, node: u64) -> anyhow::Result<()> {
     let get = Method::GET;
     let post = Method::POST;
     for path in ["cluster", "overview", "session"] {
-        api.wants(200, get.clone(), url, &format!("/api/v1/{path}"), None).await?;
+        api.expect_status(200, get.clone(), url, &format!("/api/v1/{path}"), None).await?;
     }
-    api.wants(200, get.clone(), url, &format!("/api/v1/cluster/quorum?without={node}"), None).await?;
-    api.wants(404, get.clone(), url, "/api/v1/cluster/quorum?without=999999", None).await?;
+    api.expect_status(200, get.clone(), url, &format!("/api/v1/cluster/quorum?without={node}"), None).await?;
+    api.expect_status(404, get.clone(), url, "/api/v1/cluster/quorum?without=999999", None).await?;
     let transfer = Some(json!({"group": "messages"}));
-    api.wants(200, post.clone(), url, "/api/v1/cluster/transfer-leader", transfer).await?;
-    api.wants(404, Method::DELETE, url, "/api/v1/cluster/members/999999", None).await?;
+    api.expect_status(200, post.clone(), url, "/api/v1/cluster/transfer-leader", transfer).await?;
+    api.expect_status(404, Method::DELETE, url, "/api/v1/cluster/members/999999", None).await?;
     for path in ["drain", "undrain"] {
         let body = Some(json!({"node_id": node}));
-        api.wants(200, post.clone(), url, &format!("/api/v1/cluster/{path}"), body).await?;
+        api.expect_status(200, post.clone(), url, &format!("/api/v1/cluster/{path}"), body).await?;
     }
     for path in ["resume", "upgrade/finish"] {
-        api.wants(200, post.clone(), url, &format!("/api/v1/cluster/{path}"), None).await?;
+        api.expect_status(200, post.clone(), url, &format!("/api/v1/cluster/{path}"), None).await?;
     }
     for method in [post.clone(), Method::DELETE] {
-        api.wants(204, method, url, "/api/v1/session", None).await?;
+        api.expect_status(204, method, url, "/api/v1/session", None).await?;
     }
     for path in ["/api/v1/cluster/backup", "/livez", "/health", "/metrics"] {
-        api.wants(200, get.clone(), url, path, None).await?;
+        api.expect_status(200, get.clone(), url, path, None).await?;
     }
-    until("ready", || api.wants(200, Method::GET, url, "/readyz?verbose", None)).await?;
+    until("ready", || api.expect_status(200, Method::GET, url, "/readyz?verbose", None)).await?;
     Ok(())
 }
 
@@ -326,24 +336,26 @@ async fn jobs(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
         let path = format!("/api/v1/{folder}/jobs");
         let order =
             |dry_run| Some(json!({"action": action, "filter": {"service": name}, "dry_run": dry_run}));
-        api.wants(200, post.clone(), url, &path, order(true)).await?;
-        let begun = api.wants(202, post.clone(), url, &path, order(false)).await?;
-        api.wants(422, post.clone(), url, &path, Some(json!({"action": action}))).await?;
-        api.wants(200, get.clone(), url, &path, None).await?;
+        api.expect_status(200, post.clone(), url, &path, order(true)).await?;
+        let begun = api.expect_status(202, post.clone(), url, &path, order(false)).await?;
+        api.expect_status(422, post.clone(), url, &path, Some(json!({"action": action}))).await?;
+        api.expect_status(200, get.clone(), url, &path, None).await?;
         let one = format!("{path}/{}", begun["id"]);
-        api.wants(200, get.clone(), url, &one, None).await?;
-        api.wants(200, delete.clone(), url, &one, None).await?;
-        api.wants(404, get.clone(), url, &format!("{path}/999999"), None).await?;
+        api.expect_status(200, get.clone(), url, &one, None).await?;
+        api.expect_status(200, delete.clone(), url, &one, None).await?;
+        api.expect_status(404, get.clone(), url, &format!("{path}/999999"), None).await?;
     }
     Ok(())
 }
 
 async fn removal(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     let delete = Method::DELETE;
-    api.wants(204, delete.clone(), url, &format!("/api/v1/services/{name}/instances/one"), None).await?;
-    api.wants(404, delete.clone(), url, &format!("/api/v1/services/{name}/instances/one"), None).await?;
-    api.wants(204, delete, url, &format!("/api/v1/services/{name}"), None).await?;
-    api.wants(404, Method::GET, url, &format!("/api/v1/services/{name}"), None).await?;
+    api.expect_status(204, delete.clone(), url, &format!("/api/v1/services/{name}/instances/one"), None)
+        .await?;
+    api.expect_status(404, delete.clone(), url, &format!("/api/v1/services/{name}/instances/one"), None)
+        .await?;
+    api.expect_status(204, delete, url, &format!("/api/v1/services/{name}"), None).await?;
+    api.expect_status(404, Method::GET, url, &format!("/api/v1/services/{name}"), None).await?;
     Ok(())
 }
 
@@ -352,7 +364,7 @@ async fn every_operation_answers_as_documented_on_every_node() -> anyhow::Result
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut nodes = three(folder.path(), &http).await?;
+    let mut nodes = three_nodes(folder.path(), &http).await?;
     for (number, node) in nodes.iter().enumerate() {
         let api = Contract::read(&http, &node.url).await?;
         let name = format!("contract-{number}");

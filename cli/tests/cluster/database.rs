@@ -3,20 +3,20 @@
 
 use anyhow::{Context, ensure};
 use hub_core::error::code;
-use hub_node::coded::CodedError;
-use hub_node::doctor::{Finding, examine};
-use hub_test_servers::{Closed, Kind, Place, Server};
+use hub_node::doctor::{Finding, diagnose};
+use hub_node::error::CodedError;
+use hub_test_servers::{ClosedPort, Kind, Namespace, Server};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::support::{
-    DEADLINE, Http, Receiver, TestNode, USUAL_TIMING, configuration, refused, settings, stop_all, three_with,
-    until,
+    DEADLINE, DEFAULT_RAFT_PROFILE, Http, Receiver, TestNode, configuration, settings, start_expecting_error,
+    stop_all, three_nodes_with, until,
 };
 use crate::tls;
 
-async fn place() -> anyhow::Result<String> {
-    Ok(Place::on_shared(Kind::Postgres).await?.url().to_owned())
+async fn database_url() -> anyhow::Result<String> {
+    Ok(Namespace::on_shared(Kind::Postgres).await?.url().to_owned())
 }
 
 /// What `/readyz?verbose` says.
@@ -36,8 +36,8 @@ async fn every_node_takes_and_delivers() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let url = place().await?;
-    let mut nodes = three_with(folder.path(), &http, &[("postgres.url", &url)]).await?;
+    let url = database_url().await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &[("postgres.url", &url)]).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     let (_, cluster) = http.get(&format!("{}/api/v1/cluster", nodes[1].url)).await?;
     ensure!(cluster["groups"].get("messages").is_none(), "{cluster}");
@@ -55,7 +55,7 @@ async fn every_node_takes_and_delivers() -> anyhow::Result<()> {
         let id = http.send(&node.url, "target", number).await?;
         // Any node shows what another one has taken; the one that took it has delivered it.
         for other in &nodes {
-            let shown = http.delivered(&other.url, &id).await?;
+            let shown = http.wait_delivered(&other.url, &id).await?;
             ensure!(shown["attempts"][0]["node"] == node.id(), "{shown}");
         }
     }
@@ -72,9 +72,9 @@ async fn without_a_majority_the_last_node_takes_and_delivers_also_after_a_restar
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let url = place().await?;
-    let settings = [("postgres.url", url.as_str()), ("rest.request_timeout", "10s"), USUAL_TIMING];
-    let mut nodes = three_with(folder.path(), &http, &settings).await?;
+    let url = database_url().await?;
+    let settings = [("postgres.url", url.as_str()), ("rest.request_timeout", "10s"), DEFAULT_RAFT_PROFILE];
+    let mut nodes = three_nodes_with(folder.path(), &http, &settings).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     // The node that stays need not have led; it must have heard that the registration is committed.
     let mut last = nodes.pop().context("three nodes")?;
@@ -90,7 +90,7 @@ async fn without_a_majority_the_last_node_takes_and_delivers_also_after_a_restar
     }
     for round in 0..2 {
         let id = http.send(&last.url, "target", round).await?;
-        http.delivered(&last.url, &id).await?;
+        http.wait_delivered(&last.url, &id).await?;
         until("degraded", || async {
             let (status, text) = readiness(&http, &last).await?;
             ensure!(status == StatusCode::OK && text.starts_with("degraded"), "{status}: {text}");
@@ -109,7 +109,7 @@ async fn without_a_majority_the_last_node_takes_and_delivers_also_after_a_restar
         let batch = json!({"messages": [message("stranger"), message("target")]});
         let (_, answer) = http.post(&format!("{}/api/v1/messages/batch", last.url), batch).await?;
         let id = answer["results"][1]["id"].as_str().with_context(|| answer.to_string())?;
-        http.delivered(&last.url, id).await?;
+        http.wait_delivered(&last.url, id).await?;
         if round == 0 {
             last.fail().await;
             last.restart().await?;
@@ -124,8 +124,8 @@ async fn a_drained_node_delivers_nothing() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let url = place().await?;
-    let mut nodes = three_with(folder.path(), &http, &[("postgres.url", &url)]).await?;
+    let url = database_url().await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &[("postgres.url", &url)]).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     let drained = &nodes[1];
     let other = nodes[0].url.clone();
@@ -141,7 +141,7 @@ async fn a_drained_node_delivers_nothing() -> anyhow::Result<()> {
     // Others deliver what it still takes.
     for number in 0..10 {
         let id = http.send(&drained.url, "target", number).await?;
-        let shown = http.delivered(&drained.url, &id).await?;
+        let shown = http.wait_delivered(&drained.url, &id).await?;
         let attempts = shown["attempts"].as_array().cloned().unwrap_or_default();
         let delivered = attempts.iter().find(|attempt| attempt["outcome"] == "delivered");
         ensure!(delivered.is_some_and(|attempt| attempt["node"] != drained.id()), "{shown}");
@@ -173,7 +173,7 @@ async fn a_database_that_is_down_is_waited_for_and_missed() -> anyhow::Result<()
     server.start().await?;
     node.ready(&http).await?;
     let id = http.send(&node.url, "target", 1).await?;
-    http.delivered(&node.url, &id).await?;
+    http.wait_delivered(&node.url, &id).await?;
 
     server.stop().await?;
     until("the store is missed", || async {
@@ -186,7 +186,7 @@ async fn a_database_that_is_down_is_waited_for_and_missed() -> anyhow::Result<()
     server.start().await?;
     node.ready(&http).await?;
     let id = http.send(&node.url, "target", 2).await?;
-    http.delivered(&node.url, &id).await?;
+    http.wait_delivered(&node.url, &id).await?;
     node.stop().await;
     Ok(())
 }
@@ -194,28 +194,29 @@ async fn a_database_that_is_down_is_waited_for_and_missed() -> anyhow::Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_cannot_be_used_refuses_the_start() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let url = place().await?;
-    let with =
-        async |name: &str, url: &str| refused(&folder.path().join(name), &[("postgres.url", url)]).await;
+    let url = database_url().await?;
+    let with = async |name: &str, url: &str| {
+        start_expecting_error(&folder.path().join(name), &[("postgres.url", url)]).await
+    };
     let wrong = with("1", &url.replacen(":message_hub@", ":hunter2@", 1)).await?;
-    ensure!(wrong.code == code::DATABASE_LOGIN && !wrong.block().contains("hunter2"), "{}", wrong.block());
+    ensure!(wrong.code == code::DATABASE_LOGIN && !wrong.render().contains("hunter2"), "{}", wrong.render());
     let missing = with("2", &format!("{url}_nowhere")).await?;
-    ensure!(missing.code == code::DATABASE_LOGIN, "{}", missing.block());
+    ensure!(missing.code == code::DATABASE_LOGIN, "{}", missing.render());
 
     // One cluster, one store: neither the next start of a node nor a node that joins may have another one.
     let mut node = TestNode::start(&folder.path().join("3"), &[("postgres.url", &url)]).await?;
-    let embedded = refused(&folder.path().join("4"), &[("raft.join", &node.raft)]).await?;
-    ensure!(embedded.code == code::OTHER_STORE, "{}", embedded.block());
-    let elsewhere = [("raft.join", node.raft.as_str()), ("postgres.url", &place().await?)];
-    let elsewhere = refused(&folder.path().join("6"), &elsewhere).await?;
-    ensure!(elsewhere.code == code::OTHER_STORE, "{}", elsewhere.block());
+    let embedded = start_expecting_error(&folder.path().join("4"), &[("raft.join", &node.raft)]).await?;
+    ensure!(embedded.code == code::OTHER_STORE, "{}", embedded.render());
+    let elsewhere = [("raft.join", node.raft.as_str()), ("postgres.url", &database_url().await?)];
+    let elsewhere = start_expecting_error(&folder.path().join("6"), &elsewhere).await?;
+    ensure!(elsewhere.code == code::OTHER_STORE, "{}", elsewhere.render());
     node.stop().await;
-    let embedded = refused(&folder.path().join("3"), &[]).await?;
-    ensure!(embedded.code == code::OTHER_STORE, "{}", embedded.block());
+    let embedded = start_expecting_error(&folder.path().join("3"), &[]).await?;
+    ensure!(embedded.code == code::OTHER_STORE, "{}", embedded.render());
     let mut node = TestNode::start(&folder.path().join("5"), &[]).await?;
     node.stop().await;
     let moved = with("5", &url).await?;
-    ensure!(moved.code == code::OTHER_STORE, "{}", moved.block());
+    ensure!(moved.code == code::OTHER_STORE, "{}", moved.render());
     Ok(())
 }
 
@@ -223,16 +224,16 @@ async fn a_database_that_cannot_be_used_refuses_the_start() -> anyhow::Result<()
 async fn a_node_continues_with_another_database_only_if_an_operator_accepts_it() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    let before = place().await?;
+    let before = database_url().await?;
     let now = Server::launch(Kind::Postgres).await?;
     let mut node = TestNode::start(folder.path(), &[("postgres.url", &before)]).await?;
     node.stop().await;
 
     let url = now.url();
-    let empty = refused(folder.path(), &[("postgres.url", &url)]).await?;
-    ensure!(empty.code == code::DATABASE_REPLACED, "{}", empty.block());
+    let empty = start_expecting_error(folder.path(), &[("postgres.url", &url)]).await?;
+    ensure!(empty.code == code::DATABASE_REPLACED, "{}", empty.render());
     let id = now.sql("SELECT id FROM database_id").await?.trim().to_owned();
-    ensure!(empty.block().contains(&id), "{}", empty.block());
+    ensure!(empty.render().contains(&id), "{}", empty.render());
 
     // Once it was accepted, it is the node's database.
     for settings in
@@ -242,8 +243,8 @@ async fn a_node_continues_with_another_database_only_if_an_operator_accepts_it()
         node.ready(&http).await?;
         node.stop().await;
     }
-    let back = refused(folder.path(), &[("postgres.url", &before)]).await?;
-    ensure!(back.code == code::DATABASE_REPLACED, "{}", back.block());
+    let back = start_expecting_error(folder.path(), &[("postgres.url", &before)]).await?;
+    ensure!(back.code == code::DATABASE_REPLACED, "{}", back.render());
     Ok(())
 }
 
@@ -251,7 +252,7 @@ async fn a_node_continues_with_another_database_only_if_an_operator_accepts_it()
 #[tokio::test(flavor = "multi_thread")]
 async fn another_database_is_found_out_when_it_answers() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let url = place().await?;
+    let url = database_url().await?;
     let server = Server::launch(Kind::Postgres).await?;
     let mut node = TestNode::start(&folder.path().join("1"), &[("postgres.url", &url)]).await?;
     server.stop().await?;
@@ -260,7 +261,7 @@ async fn another_database_is_found_out_when_it_answers() -> anyhow::Result<()> {
     server.start().await?;
     let failure = tokio::time::timeout(DEADLINE, other.node.as_ref().context("it runs")?.failed()).await?;
     let found = failure.error.downcast_ref::<CodedError>().context("a code")?;
-    ensure!(found.code == code::OTHER_STORE, "{}", found.block());
+    ensure!(found.code == code::OTHER_STORE, "{}", found.render());
     other.fail().await;
     node.stop().await;
     Ok(())
@@ -269,10 +270,10 @@ async fn another_database_is_found_out_when_it_answers() -> anyhow::Result<()> {
 /// Its certificate comes from a private authority.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Result<()> {
-    let broker = Place::on_shared(Kind::RabbitMq).await?;
+    let broker = Namespace::on_shared(Kind::RabbitMq).await?;
     let folder = tempfile::tempdir()?;
-    let url = place().await?;
-    let (port, _proxy) = tls::before(broker.port()).await?;
+    let url = database_url().await?;
+    let (port, _proxy) = tls::tls_proxy(broker.port()).await?;
     let amqps = broker.url().replace("amqp://", "amqps://").replace("127.0.0.1", "localhost");
     let amqps = amqps.replace(&format!(":{}/", broker.port()), &format!(":{port}/"));
     let trusting =
@@ -280,7 +281,7 @@ async fn a_broker_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Re
     for (pairs, status, said) in
         [(&trusting[..], "ok", "has the rights"), (&trusting[..2], "failing", "certificate")]
     {
-        let found = examine(&configuration(&folder.path().join("1"), &settings(pairs))?).await;
+        let found = diagnose(&configuration(&folder.path().join("1"), &settings(pairs))?).await;
         let fits = |line: &Finding| line.part == "rabbitmq" && line.status == status;
         ensure!(found.iter().any(|line| fits(line) && line.found.contains(said)), "{said}: {found:?}");
     }
@@ -292,17 +293,17 @@ async fn a_broker_carries_what_the_database_keeps() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let url = place().await?;
+    let url = database_url().await?;
     let broker = Server::launch(Kind::RabbitMq).await?;
     let amqp = broker.url();
     let prefix = "shop";
     let settings =
         [("postgres.url", url.as_str()), ("rabbitmq.url", &amqp), ("rabbitmq.queue_prefix", prefix)];
-    let mut nodes = three_with(folder.path(), &http, &settings).await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &settings).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     for (number, node) in nodes.iter().cycle().take(30).enumerate() {
         let id = http.send(&node.url, "target", number).await?;
-        http.delivered(&node.url, &id).await?;
+        http.wait_delivered(&node.url, &id).await?;
     }
     let queues = broker.admin().queues().await?;
     ensure!(queues.iter().any(|queue| queue.name == "shop.target" && queue.kind == "quorum"), "{queues:?}");
@@ -317,24 +318,24 @@ async fn a_broker_carries_what_the_database_keeps() -> anyhow::Result<()> {
     .await?;
     let id = http.send(&nodes[0].url, "target", 31).await?;
     broker.start().await?;
-    http.delivered(&nodes[1].url, &id).await?;
+    http.wait_delivered(&nodes[1].url, &id).await?;
     stop_all(&mut nodes).await;
 
     let wrong = amqp.replacen(":message_hub@", ":hunter2@", 1);
     let settings = [("postgres.url", url.as_str()), ("rabbitmq.url", &wrong)];
-    let login = refused(&folder.path().join("9"), &settings).await?;
-    ensure!(login.code == code::BROKER_LOGIN && !login.block().contains("hunter2"), "{}", login.block());
+    let login = start_expecting_error(&folder.path().join("9"), &settings).await?;
+    ensure!(login.code == code::BROKER_LOGIN && !login.render().contains("hunter2"), "{}", login.render());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_finds_what_is_wrong() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let url = place().await?;
+    let url = database_url().await?;
     let lines = async |url: &str, pairs: &[(&str, &str)]| {
         let all = [&[("postgres.url", url)], pairs].concat();
         let config = configuration(&folder.path().join("1"), &settings(&all))?;
-        anyhow::Ok(examine(&config).await)
+        anyhow::Ok(diagnose(&config).await)
     };
     let fresh = lines(&url, &[]).await?;
     ensure!(fresh.iter().all(|line| !line.is_failing()), "{fresh:?}");
@@ -352,7 +353,7 @@ async fn the_doctor_finds_what_is_wrong() -> anyhow::Result<()> {
     node.stop().await;
 
     let wrong = url.replacen(":message_hub@", ":hunter2@", 1);
-    let closed = Closed::hold()?;
+    let closed = ClosedPort::reserve()?;
     let nobody = closed.address()?.to_string();
     let broker = format!("amqp://hub:hunter2@{nobody}/%2f");
     let ill = lines(&wrong, &[("rabbitmq.url", &broker), ("raft.join", &nobody)]).await?;
@@ -373,7 +374,7 @@ async fn others_find_the_breakers_in_the_database() -> anyhow::Result<()> {
     let http = Http::new();
     let receiver = Receiver::start().await?;
     let server = Server::launch(Kind::Postgres).await?;
-    let mut nodes = three_with(folder.path(), &http, &[("postgres.url", &server.url())]).await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &[("postgres.url", &server.url())]).await?;
     let order = async |node: &TestNode, service: &str, what: &str| {
         let url = format!("{}/api/v1/circuit-breakers/{service}/{what}", node.url);
         let (status, answer) = http.post(&url, json!({"reason": "tidying up"})).await?;

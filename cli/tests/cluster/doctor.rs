@@ -5,14 +5,14 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use anyhow::ensure;
-use hub_test_servers::Closed;
+use hub_test_servers::ClosedPort;
 use serde_json::Value;
 
 use crate::support::{Http, TestNode, until};
 
 const KEY: (&str, &str) = ("SECRET_KEY", "a secret key that is long enough for a test");
 
-const FREE: &str = "127.0.0.1:0";
+const ANY_PORT: &str = "127.0.0.1:0";
 
 /// The exit code, and the findings that are not `ok`, for a node that is to listen at `rest`.
 fn doctor(
@@ -22,7 +22,7 @@ fn doctor(
     env: &[(&str, &str)],
 ) -> anyhow::Result<(Option<i32>, Vec<Value>)> {
     let Output { status, stdout, stderr } = Command::new(env!("CARGO_BIN_EXE_message-hub"))
-        .args(["doctor", "--output", "json", "--rest", rest, "--raft", FREE])
+        .args(["doctor", "--output", "json", "--rest", rest, "--raft", ANY_PORT])
         // The machine's disk may be rather full.
         .args(["--set", "messages.min_free_percent=0", "--data"])
         .arg(data)
@@ -49,28 +49,28 @@ fn failing((exit, found): (Option<i32>, Vec<Value>)) -> anyhow::Result<(String, 
 fn it_finds_what_serve_would_refuse() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let data = folder.path().join("data");
-    let taken = TcpListener::bind(FREE)?;
+    let taken = TcpListener::bind(ANY_PORT)?;
     let address = taken.local_addr()?.to_string();
     let file = tempfile::NamedTempFile::new()?;
     let below = file.path().join("below");
-    let others = (Closed::hold()?, Closed::hold()?);
+    let others = (ClosedPort::reserve()?, ClosedPort::reserve()?);
     let peers = format!("{},{}", others.0.address()?, others.1.address()?);
     let forming = ["--expect", "2", "--peers", &peers];
     let holder = format!("(process {})", std::process::id());
     for (found, code, says) in [
-        (doctor(&data, FREE, &[], &[])?, "HUB-2002", "SECRET_KEY"),
+        (doctor(&data, ANY_PORT, &[], &[])?, "HUB-2002", "SECRET_KEY"),
         (doctor(&data, &address, &[], &[KEY])?, "HUB-2003", &holder),
-        (doctor(&below, FREE, &[], &[KEY])?, "HUB-2013", "cannot be made"),
-        (doctor(&data, FREE, &forming, &[KEY])?, "HUB-2001", "does not name this node"),
+        (doctor(&below, ANY_PORT, &[], &[KEY])?, "HUB-2013", "cannot be made"),
+        (doctor(&data, ANY_PORT, &forming, &[KEY])?, "HUB-2001", "does not name this node"),
     ] {
         let (found, told) = failing(found)?;
         ensure!(found == code && told.contains(says), "{found} instead of {code}: {told}");
     }
     // A name that long is not valid, so no resolver is asked for it.
     let nowhere = format!("rest.advertise=http://{}:8200", "x".repeat(64));
-    let (exit, found) = doctor(&data, FREE, &["--set", &nowhere], &[KEY])?;
+    let (exit, found) = doctor(&data, ANY_PORT, &["--set", &nowhere], &[KEY])?;
     ensure!(exit == Some(0) && found.len() == 1 && found[0]["part"] == "own address", "{found:?}");
-    ensure!(doctor(&data, FREE, &[], &[KEY])? == (Some(0), Vec::new()));
+    ensure!(doctor(&data, ANY_PORT, &[], &[KEY])? == (Some(0), Vec::new()));
     ensure!(!data.exists(), "it leaves something behind");
     Ok(())
 }
@@ -94,7 +94,7 @@ async fn a_node_of_another_folder_is_no_failure() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let secret = [KEY];
     let mut node = Command::new(env!("CARGO_BIN_EXE_message-hub"))
-        .args(["serve", "--rest", FREE, "--raft", FREE, "--data"])
+        .args(["serve", "--rest", ANY_PORT, "--raft", ANY_PORT, "--data"])
         .arg(folder.path().join("1"))
         .env_clear()
         .envs(secret)

@@ -13,10 +13,17 @@ use hyper::StatusCode;
 use message_hub_client::{Call, Client, Options};
 use serde_json::json;
 
-use crate::support::{Http, Receiver, TestNode, refused, settings, stop_all, three, until};
+use crate::support::{
+    Http, Receiver, TestNode, settings, start_expecting_error, stop_all, three_nodes, until,
+};
 
 /// Settings of `section` with a certificate that the authority in `folder` issues to `name`.
-fn certified(section: &str, mode: &str, folder: &Path, name: &str) -> anyhow::Result<Vec<(String, String)>> {
+fn tls_settings(
+    section: &str,
+    mode: &str,
+    folder: &Path,
+    name: &str,
+) -> anyhow::Result<Vec<(String, String)>> {
     let authority = Authority::open(folder)?;
     let node = authority.issue(&[name.to_owned()])?;
     let text = |path: &Path| path.to_string_lossy().into_owned();
@@ -60,7 +67,7 @@ async fn traffic(http: Http, urls: Vec<String>, stop: Arc<AtomicBool>) -> anyhow
 }
 
 /// Waits until every node sees all of them live, with this mode.
-async fn all_say(http: &Http, nodes: &[TestNode], mode: &str) -> anyhow::Result<()> {
+async fn wait_for_mode(http: &Http, nodes: &[TestNode], mode: &str) -> anyhow::Result<()> {
     for node in nodes {
         until("all nodes say how they encrypt", || async {
             let (_, cluster) = http.get(&format!("{}/api/v1/cluster", node.url)).await?;
@@ -80,9 +87,9 @@ async fn a_running_cluster_takes_up_encryption_and_loses_nothing() -> anyhow::Re
     let http = Http::new();
     let receiver = Receiver::start().await?;
     let certificates = folder.path().join("certs");
-    let mut nodes = three(folder.path(), &http).await?;
+    let mut nodes = three_nodes(folder.path(), &http).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
-    all_say(&http, &nodes, "off").await?;
+    wait_for_mode(&http, &nodes, "off").await?;
 
     let stop = Arc::new(AtomicBool::new(false));
     let urls = nodes.iter().map(|node| node.url.clone()).collect();
@@ -90,20 +97,20 @@ async fn a_running_cluster_takes_up_encryption_and_loses_nothing() -> anyhow::Re
     for mode in ["allow", "require"] {
         for (number, node) in nodes.iter_mut().enumerate() {
             // The name in the certificate has nothing to do with the address of the node.
-            node.set(&certified("raft.tls", mode, &certificates, &format!("node-{number}"))?);
+            node.set(&tls_settings("raft.tls", mode, &certificates, &format!("node-{number}"))?);
             node.restart().await?;
             node.ready(&http).await?;
         }
-        all_say(&http, &nodes, mode).await?;
+        wait_for_mode(&http, &nodes, mode).await?;
     }
     stop.store(true, Ordering::Relaxed);
     let ids = sending.join_all().await.into_iter().collect::<anyhow::Result<Vec<_>>>()?.concat();
     ensure!(ids.len() > 20, "only {} messages were accepted", ids.len());
     for id in &ids {
-        http.delivered(&nodes[0].url, id).await?;
+        http.wait_delivered(&nodes[0].url, id).await?;
     }
 
-    strangers_stay_out(folder.path(), &nodes[0].raft).await?;
+    assert_untrusted_peers_rejected(folder.path(), &nodes[0].raft).await?;
     refused_node_advises_no_recovery(folder.path(), &http, &mut nodes[0]).await?;
     stop_all(&mut nodes).await;
     Ok(())
@@ -115,7 +122,7 @@ async fn refused_node_advises_no_recovery(
     http: &Http,
     node: &mut TestNode,
 ) -> anyhow::Result<()> {
-    node.set(&certified("raft.tls", "require", &folder.join("other"), "member")?);
+    node.set(&tls_settings("raft.tls", "require", &folder.join("other"), "member")?);
     node.restart().await?;
     until("the certificates are blamed", || async {
         let checks = http.get(&format!("{}/readyz?verbose", node.url)).await?.1.to_string();
@@ -129,16 +136,17 @@ async fn refused_node_advises_no_recovery(
 }
 
 /// Neither a node without encryption nor one with a certificate of another authority can join at `raft`, and both are told why.
-async fn strangers_stay_out(folder: &Path, raft: &str) -> anyhow::Result<()> {
+async fn assert_untrusted_peers_rejected(folder: &Path, raft: &str) -> anyhow::Result<()> {
     let join = settings(&[("raft.join", raft), ("raft.join_timeout", "3s")]);
-    let error = refused(&folder.join("plain"), &borrowed(&join)).await?;
+    let error = start_expecting_error(&folder.join("plain"), &borrowed(&join)).await?;
     assert!(
         error.code == code::NOT_REACHABLE && error.detail.contains("only encrypted connections"),
         "{error}"
     );
     for mode in ["allow", "require"] {
-        let other = certified("raft.tls", mode, &folder.join("other"), "stranger")?;
-        let error = refused(&folder.join(mode), &borrowed(&[join.clone(), other].concat())).await?;
+        let other = tls_settings("raft.tls", mode, &folder.join("other"), "stranger")?;
+        let error =
+            start_expecting_error(&folder.join(mode), &borrowed(&[join.clone(), other].concat())).await?;
         assert_eq!(error.code, code::NOT_REACHABLE, "{error}");
         assert!(error.detail.contains("was not issued by an authority that this node trusts"), "{error}");
     }
@@ -155,7 +163,7 @@ async fn read(url: &str, folder: &Path, path: &str) -> anyhow::Result<String> {
 }
 
 /// Asks a node whether it is alive.
-async fn ask(url: &str, folder: &Path) -> anyhow::Result<()> {
+async fn check_alive(url: &str, folder: &Path) -> anyhow::Result<()> {
     read(url, folder, "/livez").await.map(drop)
 }
 
@@ -164,18 +172,18 @@ async fn clients_may_speak_both_or_must_encrypt() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let certificates = folder.path().join("certs");
-    let both = certified("rest.tls", "allow", &certificates, "127.0.0.1")?;
+    let both = tls_settings("rest.tls", "allow", &certificates, "127.0.0.1")?;
     let mut node = TestNode::start(&folder.path().join("1"), &borrowed(&both)).await?;
     node.ready(&http).await?;
     assert!(node.url.starts_with("http://"));
-    ask(&node.url, &certificates).await?;
-    ask(&node.url.replace("http://", "https://"), &certificates).await?;
+    check_alive(&node.url, &certificates).await?;
+    check_alive(&node.url.replace("http://", "https://"), &certificates).await?;
     node.stop().await;
 
-    let only = certified("rest.tls", "require", &certificates, "127.0.0.1")?;
+    let only = tls_settings("rest.tls", "require", &certificates, "127.0.0.1")?;
     let mut node = TestNode::start(&folder.path().join("2"), &borrowed(&only)).await?;
     assert!(node.url.starts_with("https://"), "{}", node.url);
-    ask(&node.url, &certificates).await?;
+    check_alive(&node.url, &certificates).await?;
     let (status, answer) = http.get(&node.url.replace("https://", "http://")).await?;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert!(answer["detail"].as_str().is_some_and(|detail| detail.contains("https://")), "{answer}");
@@ -188,10 +196,10 @@ async fn a_new_certificate_is_used_without_a_restart() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let old = folder.path().join("old");
     let new = folder.path().join("new");
-    let settings = certified("rest.tls", "require", &old, "127.0.0.1")?;
+    let settings = tls_settings("rest.tls", "require", &old, "127.0.0.1")?;
     let mut node = TestNode::start(&folder.path().join("1"), &borrowed(&settings)).await?;
-    ask(&node.url, &old).await?;
-    assert!(ask(&node.url, &new).await.is_err(), "the new certificate is used already");
+    check_alive(&node.url, &old).await?;
+    assert!(check_alive(&node.url, &new).await.is_err(), "the new certificate is used already");
     let renewed = Authority::open(&new)?.issue(&["127.0.0.1".to_owned()])?;
     let file =
         |setting| settings.iter().find(|(name, _)| name == setting).map(|(_, path)| path).context("no file");
@@ -203,8 +211,8 @@ async fn a_new_certificate_is_used_without_a_restart() -> anyhow::Result<()> {
     })
     .await?;
     std::fs::copy(renewed.key, file("rest.tls.key_file")?)?;
-    until("the new certificate", || ask(&node.url, &new)).await?;
-    assert!(ask(&node.url, &old).await.is_err(), "the old certificate is still used");
+    until("the new certificate", || check_alive(&node.url, &new)).await?;
+    assert!(check_alive(&node.url, &old).await.is_err(), "the old certificate is still used");
     node.stop().await;
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! deliveries.
 
 use anyhow::{Context, ensure};
-use hub_test_servers::Closed;
+use hub_test_servers::ClosedPort;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
@@ -11,7 +11,8 @@ use hub_core::registry::checker_of;
 use hyper::Method;
 
 use crate::support::{
-    Http, Receiver, TestNode, USUAL_TIMING, leader, stop_all, three, three_with, until, voters,
+    DEFAULT_RAFT_PROFILE, Http, Receiver, TestNode, leader, stop_all, three_nodes, three_nodes_with, until,
+    wait_for_voters,
 };
 use crate::tls;
 
@@ -24,7 +25,7 @@ async fn instance(http: &Http, node: &TestNode, id: &str) -> anyhow::Result<Valu
 }
 
 /// Waits until all nodes agree on who checks the instance and how it is, and show the last check.
-async fn checked(
+async fn wait_for_checker(
     http: &Http,
     nodes: &[TestNode],
     id: &str,
@@ -50,7 +51,7 @@ async fn every_node_names_the_checker_and_what_fails_gets_nothing() -> anyhow::R
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut nodes = three(folder.path(), &http).await?;
+    let mut nodes = three_nodes(folder.path(), &http).await?;
     // The second URL answers everything with 404: a delivery to it would fail.
     let body = json!({
         "name": "target",
@@ -61,15 +62,15 @@ async fn every_node_names_the_checker_and_what_fails_gets_nothing() -> anyhow::R
     });
     let (status, answer) = http.post(&format!("{}/api/v1/services/register", nodes[0].url), body).await?;
     assert_eq!(status, StatusCode::CREATED, "{answer}");
-    checked(&http, &nodes, "good", "passing", "answered 200").await?;
-    checked(&http, &nodes, "bad", "critical", "answered 404").await?;
+    wait_for_checker(&http, &nodes, "good", "passing", "answered 200").await?;
+    wait_for_checker(&http, &nodes, "bad", "critical", "answered 404").await?;
     for node in &nodes {
         let (_, routes) = http.get(&format!("{}/api/v1/services/target/routes", node.url)).await?;
         let found: Vec<&Value> = routes["instances"].as_array().into_iter().flatten().collect();
         assert!(found.len() == 1 && found[0]["id"] == "good", "{routes}");
         for number in 0..5 {
             let id = http.send(&node.url, "target", number).await?;
-            http.delivered(&node.url, &id).await?;
+            http.wait_delivered(&node.url, &id).await?;
         }
     }
     stop_all(&mut nodes).await;
@@ -77,7 +78,7 @@ async fn every_node_names_the_checker_and_what_fails_gets_nothing() -> anyhow::R
 }
 
 /// Waits until every node shows this health for the instance.
-async fn everywhere(http: &Http, nodes: &[TestNode], id: &str, health: &str) -> anyhow::Result<()> {
+async fn wait_for_health(http: &Http, nodes: &[TestNode], id: &str, health: &str) -> anyhow::Result<()> {
     until("known everywhere", || async {
         for node in nodes.iter().filter(|node| node.node.is_some()) {
             let seen = instance(http, node, id).await?;
@@ -88,7 +89,7 @@ async fn everywhere(http: &Http, nodes: &[TestNode], id: &str, health: &str) -> 
     .await
 }
 
-async fn beat(http: &Http, node: &TestNode, id: &str) -> anyhow::Result<StatusCode> {
+async fn heartbeat(http: &Http, node: &TestNode, id: &str) -> anyhow::Result<StatusCode> {
     let url = format!("{}/api/v1/services/target/instances/{id}/heartbeat", node.url);
     Ok(http.call(Method::PUT, &url, None).await?.0)
 }
@@ -97,8 +98,8 @@ async fn beat(http: &Http, node: &TestNode, id: &str) -> anyhow::Result<StatusCo
 async fn heartbeats_at_any_node_keep_an_instance_in_and_outlive_the_leader() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
-    let closed = Closed::hold()?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &[DEFAULT_RAFT_PROFILE]).await?;
+    let closed = ClosedPort::reserve()?;
     let url = format!("http://{}", closed.address()?);
     let body = json!({
         "name": "target",
@@ -115,7 +116,7 @@ async fn heartbeats_at_any_node_keep_an_instance_in_and_outlive_the_leader() -> 
         let http = &http;
         let nodes = &nodes;
         async move {
-            let status = beat(http, &nodes[turn % 3], "loud").await?;
+            let status = heartbeat(http, &nodes[turn % 3], "loud").await?;
             ensure!(status == StatusCode::NO_CONTENT, "{status}");
             for node in nodes {
                 let seen = instance(http, node, "quiet").await?;
@@ -125,12 +126,12 @@ async fn heartbeats_at_any_node_keep_an_instance_in_and_outlive_the_leader() -> 
         }
     })
     .await?;
-    everywhere(&http, &nodes, "loud", "passing").await?;
+    wait_for_health(&http, &nodes, "loud", "passing").await?;
     let watch = format!("{}/api/v1/services/watch", nodes[0].url);
     let (_, seen) = http.get(&watch).await?;
     let index = seen["index"].as_u64().context("no index")?;
     // A heartbeat leaves no trace but in the leader's memory.
-    assert_eq!(beat(&http, &nodes[1], "loud").await?, StatusCode::NO_CONTENT);
+    assert_eq!(heartbeat(&http, &nodes[1], "loud").await?, StatusCode::NO_CONTENT);
     let (_, unchanged) = http.get(&format!("{watch}?index={index}&wait=0")).await?;
     assert_eq!(unchanged["items"], seen["items"]);
 
@@ -140,18 +141,18 @@ async fn heartbeats_at_any_node_keep_an_instance_in_and_outlive_the_leader() -> 
     let left: Vec<&TestNode> = nodes.iter().filter(|node| node.node.is_some()).collect();
     // One heartbeat to a follower is enough, whichever node leads now, and the other instance is not forgotten.
     until("a heartbeat after the leader's death", || async {
-        let status = beat(&http, left[0], "quiet").await?;
+        let status = heartbeat(&http, left[0], "quiet").await?;
         ensure!(status == StatusCode::NO_CONTENT, "{status}");
-        let status = beat(&http, left[1], "loud").await?;
+        let status = heartbeat(&http, left[1], "loud").await?;
         ensure!(status == StatusCode::NO_CONTENT, "{status}");
         Ok(())
     })
     .await?;
-    everywhere(&http, &nodes, "quiet", "passing").await?;
-    everywhere(&http, &nodes, "loud", "passing").await?;
+    wait_for_health(&http, &nodes, "quiet", "passing").await?;
+    wait_for_health(&http, &nodes, "loud", "passing").await?;
     // Silence again, and the new leader says so.
-    everywhere(&http, &nodes, "loud", "critical").await?;
-    assert_eq!(beat(&http, left[0], "unknown").await?, StatusCode::NOT_FOUND);
+    wait_for_health(&http, &nodes, "loud", "critical").await?;
+    assert_eq!(heartbeat(&http, left[0], "unknown").await?, StatusCode::NOT_FOUND);
     drop(left);
     stop_all(&mut nodes).await;
     Ok(())
@@ -173,13 +174,13 @@ async fn a_node_that_alone_cannot_reach_an_instance_takes_it_not_out() -> anyhow
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let settings: &[(&str, &str)] = &[("delivery.ca_file", tls::AUTHORITY)];
-    let mut nodes = three_with(folder.path(), &http, settings).await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, settings).await?;
     // A fourth that does not trust the authority: for it alone the instance fails.
     let join = nodes[0].raft.clone();
     nodes.push(TestNode::start(&folder.path().join("4"), &[("raft.join", &join)]).await?);
     nodes[3].ready(&http).await?;
-    voters(&http, &nodes[0].url, 4).await?;
-    let (target, _task) = tls::silent().await?;
+    wait_for_voters(&http, &nodes[0].url, 4).await?;
+    let (target, _task) = tls::tls_target().await?;
     let ids: Vec<u64> = nodes.iter().map(TestNode::id).collect();
     let id = checked_by(ids[3], &ids)?;
     let body = json!({
@@ -200,7 +201,7 @@ async fn a_node_that_alone_cannot_reach_an_instance_takes_it_not_out() -> anyhow
         Ok(())
     })
     .await?;
-    everywhere(&http, &nodes, &id, "passing").await?;
+    wait_for_health(&http, &nodes, &id, "passing").await?;
     stop_all(&mut nodes).await;
     Ok(())
 }

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use hub_core::time::Timestamp;
-use hub_node_workers::clock::{Machine, SystemMachine};
+use hub_node_workers::clock::{SystemTimeSource, TimeSource};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-use crate::support::{Http, Receiver, TestNode, lone};
+use crate::support::{Http, Receiver, TestNode, single_node};
 
 /// An atomic batch may have 4 MiB, however many messages are in it, and not one byte more.
 async fn takes_large_batches(http: &Http, url: &str) -> anyhow::Result<()> {
@@ -36,16 +36,16 @@ async fn takes_delivers_and_keeps_messages_over_a_restart() -> anyhow::Result<()
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
-    let id = http.carry(&node.url, "target", 1).await?;
-    let seen = receiver.seen();
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
+    let id = http.send_and_await_delivery(&node.url, "target", 1).await?;
+    let seen = receiver.received();
     assert_eq!(seen.len(), 1);
     assert_eq!((&seen[0]["id"], &seen[0]["content"]["number"]), (&id.clone().into(), &1.into()));
 
     node.restart().await?;
     node.ready(&http).await?;
-    http.delivered(&node.url, &id).await?;
-    http.carry(&node.url, "target", 2).await?;
+    http.wait_delivered(&node.url, &id).await?;
+    http.send_and_await_delivery(&node.url, "target", 2).await?;
     takes_large_batches(&http, &node.url).await?;
     node.stop().await;
     Ok(())
@@ -53,20 +53,20 @@ async fn takes_delivers_and_keeps_messages_over_a_restart() -> anyhow::Result<()
 
 /// This machine, with a wall clock that a test sets wrong.
 #[derive(Clone, Default)]
-pub(crate) struct Jumping(pub(crate) Arc<AtomicI64>);
+pub(crate) struct SkewedClockMachine(pub(crate) Arc<AtomicI64>);
 
-impl Machine for Jumping {
+impl TimeSource for SkewedClockMachine {
     fn wall(&self) -> Timestamp {
-        let wall = SystemMachine.wall().as_millis();
+        let wall = SystemTimeSource.wall().as_millis();
         Timestamp::from_millis(wall + self.0.load(Ordering::SeqCst))
     }
 
     fn since_boot(&self) -> Duration {
-        SystemMachine.since_boot()
+        SystemTimeSource.since_boot()
     }
 
     fn instant(&self) -> Instant {
-        SystemMachine.instant()
+        SystemTimeSource.instant()
     }
 }
 
@@ -76,15 +76,15 @@ async fn a_clock_that_jumps_an_hour_disturbs_nothing_and_is_said() -> anyhow::Re
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let machine = Jumping::default();
-    let mut node = lone(machine.clone(), folder.path(), &http, &receiver).await?;
+    let machine = SkewedClockMachine::default();
+    let mut node = single_node(machine.clone(), folder.path(), &http, &receiver).await?;
     let mut last = Timestamp::EPOCH;
     for (number, jump) in [0, HOUR, -HOUR, 0].into_iter().enumerate() {
         machine.0.store(jump, Ordering::SeqCst);
         let id = http.send(&node.url, "target", number).await?;
-        let message = http.delivered(&node.url, &id).await?;
+        let message = http.wait_delivered(&node.url, &id).await?;
         let created: Timestamp = message["created_at"].as_str().unwrap_or_default().parse()?;
-        let real = SystemMachine.wall();
+        let real = SystemTimeSource.wall();
         assert!(created >= last, "time stepped back from {last} to {created}");
         assert!(
             created.since(real).max(real.since(created)) < Duration::from_secs(120),
@@ -114,16 +114,16 @@ async fn durations_last(http: &Http, url: &str) -> anyhow::Result<()> {
         Ok::<_, anyhow::Error>(answer["id"].as_str().context("no id")?.to_owned())
     };
     let lives = send(json!({"ttl_seconds": 3600})).await?;
-    http.delivered(url, &lives).await?;
-    let sent = SystemMachine.instant();
+    http.wait_delivered(url, &lives).await?;
+    let sent = SystemTimeSource.instant();
     let waits = send(json!({"delay_seconds": 2})).await?;
-    http.delivered(url, &waits).await?;
+    http.wait_delivered(url, &waits).await?;
     ensure!(sent.elapsed() >= Duration::from_millis(1_900), "it waited only {:?}", sent.elapsed());
-    let sent = SystemMachine.instant();
-    let date = SystemMachine.wall();
+    let sent = SystemTimeSource.instant();
+    let date = SystemTimeSource.wall();
     let after = |seconds| date.plus(Duration::from_secs(seconds)).to_string();
     let dated = send(json!({"deliver_at": after(2), "expires_at": after(3600)})).await?;
-    let message = http.delivered(url, &dated).await?;
+    let message = http.wait_delivered(url, &dated).await?;
     ensure!(
         sent.elapsed() >= Duration::from_millis(1_500),
         "it arrived after {:?}: {message}",
@@ -144,9 +144,9 @@ async fn a_clock_that_was_wrong_at_the_founding_spoils_no_duration() -> anyhow::
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let machine = Jumping::default();
+    let machine = SkewedClockMachine::default();
     machine.0.store(30 * DAY, Ordering::SeqCst);
-    let mut node = lone(machine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(machine, folder.path(), &http, &receiver).await?;
     // The clock is corrected, and the node starts again.
     node.restart().await?;
     node.ready(&http).await?;
@@ -172,8 +172,8 @@ async fn the_list_of_metrics_is_known() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
-    http.carry(&node.url, "target", 1).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
+    http.send_and_await_delivery(&node.url, "target", 1).await?;
     let metrics = format!("{}/metrics", node.url);
     let shown = async {
         loop {

@@ -1,6 +1,7 @@
 //! Clusters of real nodes in one process, on loopback ports.
 
 mod backup;
+mod breaker_windows;
 mod breakers;
 mod cache;
 mod commands;
@@ -9,18 +10,17 @@ mod database;
 mod doctor;
 mod encryption;
 mod health;
-mod keys;
+mod jwks;
 mod lone;
-mod majority;
-mod moving;
+mod quorum_loss;
 mod recovery;
-mod refusals;
 #[path = "../../../api/tests/interface/schema.rs"]
 mod schema;
 mod settings;
 mod sign_in;
+mod startup_errors;
+mod store_copy;
 mod support;
-mod three;
+mod three_nodes;
 mod tls;
 mod tracing;
-mod windows;

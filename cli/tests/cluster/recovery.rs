@@ -7,16 +7,16 @@ use anyhow::{Context, ensure};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::Group;
-use hub_node::coded::CodedError;
-use hub_node::recover::{Action, Found, recover};
-use hub_node_workers::clock::{Machine, SystemMachine};
+use hub_node::error::CodedError;
+use hub_node::recover::{Action, GroupOutcome, recover};
+use hub_node_workers::clock::{SystemTimeSource, TimeSource};
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use sqlx::{Connection, SqliteConnection};
 
 use crate::support::{
-    DEADLINE, Http, Receiver, TestNode, USUAL_TIMING, lone, refused, stop_all, three, three_with, until,
-    voters,
+    DEADLINE, DEFAULT_RAFT_PROFILE, Http, Receiver, TestNode, single_node, start_expecting_error, stop_all,
+    three_nodes, three_nodes_with, until, wait_for_voters,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -24,42 +24,42 @@ async fn the_survivor_of_a_lost_majority_goes_on_alone_and_the_others_stay_out()
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut nodes = three_with(folder.path(), &http, &[USUAL_TIMING]).await?;
+    let mut nodes = three_nodes_with(folder.path(), &http, &[DEFAULT_RAFT_PROFILE]).await?;
     http.register(&nodes[0].url, "target", &receiver).await?;
     let id = http.send(&nodes[1].url, "target", 1).await?;
     for node in &nodes {
-        http.delivered(&node.url, &id).await?;
+        http.wait_delivered(&node.url, &id).await?;
     }
     let survivor = nodes[2].folder.clone();
     nodes[2].stop().await;
     // The other two are still a majority, which a recovered node would end.
-    let answered = recover(&survivor, SystemMachine.wall(), Action::Recover).await;
+    let answered = recover(&survivor, SystemTimeSource.wall(), Action::Recover).await;
     assert_eq!(answered.err().context("recovered")?.code, code::OTHERS_ANSWER);
     stop_all(&mut nodes[..2]).await;
     // First, only report what is left.
-    let report = recover(&survivor, SystemMachine.wall(), Action::Look).await?;
+    let report = recover(&survivor, SystemTimeSource.wall(), Action::Inspect).await?;
     for (group, found) in &report.groups {
-        let Found::Kept(remains) = found else { anyhow::bail!("{group:?}: {found:?}") };
+        let GroupOutcome::Recovered(remains) = found else { anyhow::bail!("{group:?}: {found:?}") };
         ensure!(remains.voters.len() == 3 && remains.last_index > 3 && remains.lost.is_none(), "{remains:?}");
     }
     assert_eq!((report.groups.len(), report.generation), (2, 2));
-    recover(&survivor, SystemMachine.wall(), Action::Recover).await?;
+    recover(&survivor, SystemTimeSource.wall(), Action::Recover).await?;
 
     nodes[2].restart().await?;
     nodes[2].ready(&http).await?;
-    voters(&http, &nodes[2].url, 1).await?;
+    wait_for_voters(&http, &nodes[2].url, 1).await?;
     let (_, cluster) = http.get(&format!("{}/api/v1/cluster", nodes[2].url)).await?;
     assert_eq!(cluster["generation"], 2, "{cluster}");
     assert_eq!(cluster["nodes"].as_array().map(Vec::len), Some(1), "{cluster}");
-    http.delivered(&nodes[2].url, &id).await?;
-    let id = http.carry(&nodes[2].url, "target", 2).await?;
+    http.wait_delivered(&nodes[2].url, &id).await?;
+    let id = http.send_and_await_delivery(&nodes[2].url, "target", 2).await?;
     // A node that was left behind is told so, and a new one can join.
     let joins = nodes[2].raft.clone();
     let behind = nodes[1].folder.clone();
-    assert_eq!(refused(&behind, &[("raft.join", &joins)]).await?.code, code::REMOVED);
+    assert_eq!(start_expecting_error(&behind, &[("raft.join", &joins)]).await?.code, code::REMOVED);
     let mut fresh = TestNode::start(&folder.path().join("4"), &[("raft.join", &joins)]).await?;
     fresh.ready(&http).await?;
-    http.delivered(&fresh.url, &id).await?;
+    http.wait_delivered(&fresh.url, &id).await?;
     // The nodes that were left behind are a majority, and have not heard of the recovery. They end as soon as they do, perhaps
     // while they start.
     let started = nodes[0].restart().await;
@@ -71,7 +71,7 @@ async fn the_survivor_of_a_lost_majority_goes_on_alone_and_the_others_stay_out()
         }
         Err(error) => error.downcast()?,
     };
-    ensure!(ended.code == code::REMOVED && ended.detail.contains("recovered"), "{}", ended.block());
+    ensure!(ended.code == code::REMOVED && ended.detail.contains("recovered"), "{}", ended.render());
     nodes[0].fail().await;
     for node in nodes.iter_mut().chain([&mut fresh]) {
         node.stop().await;
@@ -80,7 +80,7 @@ async fn the_survivor_of_a_lost_majority_goes_on_alone_and_the_others_stay_out()
 }
 
 /// Cuts off the end of the newest file of a log.
-fn cut(log: &Path) -> anyhow::Result<()> {
+fn truncate_log(log: &Path) -> anyhow::Result<()> {
     let files = std::fs::read_dir(log)?.collect::<Result<Vec<_>, _>>()?;
     let newest = files
         .iter()
@@ -99,37 +99,38 @@ async fn a_lone_node_with_damaged_data_starts_again_when_the_loss_is_accepted() 
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
-    let id = http.carry(&node.url, "target", 1).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
+    let id = http.send_and_await_delivery(&node.url, "target", 1).await?;
     node.stop().await;
 
     // Damage the log: the state still has what was in it.
-    cut(&node.folder.join("messages/log"))?;
-    let report = recover(&node.folder, SystemMachine.wall(), Action::Look).await?;
+    truncate_log(&node.folder.join("messages/log"))?;
+    let report = recover(&node.folder, SystemTimeSource.wall(), Action::Inspect).await?;
     let lost = report.groups.iter().any(|(group, found)| {
-        *group == Group::Messages && matches!(found, Found::Kept(remains) if remains.lost.is_some())
+        *group == Group::Messages
+            && matches!(found, GroupOutcome::Recovered(remains) if remains.lost.is_some())
     });
     ensure!(lost, "{report:?}");
-    let again = recover(&node.folder, SystemMachine.wall(), Action::Look).await?;
+    let again = recover(&node.folder, SystemTimeSource.wall(), Action::Inspect).await?;
     assert_eq!(format!("{again:?}"), format!("{report:?}"), "the report has changed something");
-    recover(&node.folder, SystemMachine.wall(), Action::Recover).await?;
+    recover(&node.folder, SystemTimeSource.wall(), Action::Recover).await?;
     node.restart().await?;
     node.ready(&http).await?;
-    http.delivered(&node.url, &id).await?;
-    http.carry(&node.url, "target", 2).await?;
+    http.wait_delivered(&node.url, &id).await?;
+    http.send_and_await_delivery(&node.url, "target", 2).await?;
     node.stop().await;
 
     // Damage the snapshot of `control`: services are lost, and can be registered again.
     let snapshot = node.folder.join("control/snapshot/state.snapshot");
     std::fs::write(&snapshot, b"rubbish")?;
-    assert_eq!(refused(&node.folder, &[]).await?.code, code::DAMAGED);
-    let report = recover(&node.folder, SystemMachine.wall(), Action::Recover).await?;
+    assert_eq!(start_expecting_error(&node.folder, &[]).await?.code, code::DAMAGED);
+    let report = recover(&node.folder, SystemTimeSource.wall(), Action::Recover).await?;
     assert_eq!((report.node, report.generation), (NodeId(1), 3));
     node.restart().await?;
     node.ready(&http).await?;
     http.register(&node.url, "target", &receiver).await?;
-    http.carry(&node.url, "target", 3).await?;
-    http.delivered(&node.url, &id).await?;
+    http.send_and_await_delivery(&node.url, "target", 3).await?;
+    http.wait_delivered(&node.url, &id).await?;
     node.stop().await;
     Ok(())
 }
@@ -139,7 +140,7 @@ async fn a_lone_node_delivers_a_message_whose_record_was_damaged() -> anyhow::Re
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = lone(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     // It waits for a service that nobody has registered yet.
     let message = json!({
         "sender_service": "tester", "target_service": "later", "message_type": "test.made", "content": {"number": 1},
@@ -155,13 +156,13 @@ async fn a_lone_node_delivers_a_message_whose_record_was_damaged() -> anyhow::Re
     assert_eq!(damaged.rows_affected(), 1);
     database.close().await?;
 
-    let report = recover(&node.folder, SystemMachine.wall(), Action::Look).await?;
+    let report = recover(&node.folder, SystemTimeSource.wall(), Action::Inspect).await?;
     assert_eq!(report.renewed.iter().map(ToString::to_string).collect::<Vec<_>>(), [id.as_str()]);
-    recover(&node.folder, SystemMachine.wall(), Action::Recover).await?;
+    recover(&node.folder, SystemTimeSource.wall(), Action::Recover).await?;
     node.restart().await?;
     node.ready(&http).await?;
     http.register(&node.url, "later", &receiver).await?;
-    http.delivered(&node.url, &id).await?;
+    http.wait_delivered(&node.url, &id).await?;
     node.stop().await;
     Ok(())
 }
@@ -170,7 +171,7 @@ async fn a_lone_node_delivers_a_message_whose_record_was_damaged() -> anyhow::Re
 async fn a_removed_node_stops_and_does_not_come_back() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    let mut nodes = three(folder.path(), &http).await?;
+    let mut nodes = three_nodes(folder.path(), &http).await?;
     // Remove the leader: it hands over first.
     let leads = crate::support::leader(&http, &nodes[0].url, "control").await?;
     let at = nodes.iter().position(|node| node.id() == leads).context("no such node")?;
@@ -184,13 +185,13 @@ async fn a_removed_node_stops_and_does_not_come_back() -> anyhow::Result<()> {
     })
     .await?;
     for node in &nodes {
-        voters(&http, &node.url, 2).await?;
+        wait_for_voters(&http, &node.url, 2).await?;
     }
     let failure = tokio::time::timeout(DEADLINE, gone.node.as_ref().context("not running")?.failed()).await?;
     ensure!(failure.error.to_string().contains("removed"), "{failure:?}");
     gone.fail().await;
     let joins = nodes[0].raft.clone();
-    assert_eq!(refused(&gone.folder, &[("raft.join", &joins)]).await?.code, code::REMOVED);
+    assert_eq!(start_expecting_error(&gone.folder, &[("raft.join", &joins)]).await?.code, code::REMOVED);
     // One of the two that are left cannot go while the other is away.
     let other = nodes[1].id();
     nodes[1].stop().await;

@@ -19,15 +19,15 @@ async fn a_running_node_takes_them_over() -> anyhow::Result<()> {
     let receiver = Receiver::start().await?;
     let url = node.endpoints().rest_url.clone();
     http.register(&url, "target", &receiver).await?;
-    http.carry(&url, "target", 1).await?;
+    http.send_and_await_delivery(&url, "target", 1).await?;
 
     // The receiver's address is no longer allowed: no service may name it, and the open connection is not used either.
-    let changes = current.take_over(&read(&[
+    let changes = current.apply(&read(&[
         ("targets.allowed", "127.0.0.2/32"),
         ("breakers.threshold", "7"),
         ("messages.backlog_limit", "1"),
     ])?);
-    ensure!(changes.taken.len() == 3 && changes.awaiting.is_empty(), "{changes:?}");
+    ensure!(changes.applied.len() == 3 && changes.pending_restart.is_empty(), "{changes:?}");
     let service = json!({"name": "another", "url": receiver.url});
     let (status, answer) = http.post(&format!("{url}/api/v1/services/register"), service).await?;
     ensure!(status == StatusCode::UNPROCESSABLE_ENTITY, "{status}: {answer}");
@@ -47,8 +47,8 @@ async fn a_running_node_takes_them_over() -> anyhow::Result<()> {
     })
     .await?;
 
-    current.take_over(&read(&[])?);
-    http.delivered(&url, &waiting).await?;
+    current.apply(&read(&[])?);
+    http.wait_delivered(&url, &waiting).await?;
     node.stop(true).await;
     Ok(())
 }

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http_body_util::Full;
 use hub_node::config::{self, Inputs};
-use hub_node_workers::clock::{Machine, SystemMachine};
+use hub_node_workers::clock::{SystemTimeSource, TimeSource};
 use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -128,7 +128,7 @@ async fn check((heading, tokens): Tokens, key: &RsaKeyPair) -> anyhow::Result<()
     let mut node = TestNode::start(&folder.path().join("1"), &pairs).await?;
     node.ready(&http).await?;
 
-    let now = SystemMachine.wall();
+    let now = SystemTimeSource.wall();
     let signed = |audience: Value| {
         let mut claims = tokens(client.as_deref().unwrap_or("orders"));
         claims["iss"] = json!(issuer);

@@ -11,11 +11,11 @@ use axum::extract::State;
 use axum::routing::{get, post};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hub_node::coded::CodedError;
 use hub_node::config::{self, Config, Inputs, Raw, Setting as _};
+use hub_node::error::CodedError;
 use hub_node::settings::Settings;
 use hub_node::wiring::Node;
-use hub_node_workers::clock::{HubClock, Machine, SystemMachine};
+use hub_node_workers::clock::{HubClock, SystemTimeSource, TimeSource};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -68,7 +68,7 @@ pub(crate) fn configuration(folder: &Path, settings: &[(String, String)]) -> any
         ("rest.listen", "127.0.0.1:0".to_owned()),
         ("raft.listen", "127.0.0.1:0".to_owned()),
         ("raft.cluster_key", "a cluster key that is long enough for a test".to_owned()),
-        // Rare heartbeats leave the processors to other tests. See also `USUAL_TIMING`.
+        // Rare heartbeats leave the processors to other tests. See also `DEFAULT_RAFT_PROFILE`.
         ("raft.profile", "wan".to_owned()),
         ("auth.enabled", "false".to_owned()),
         // The machine's disk may be rather full.
@@ -82,7 +82,7 @@ pub(crate) fn configuration(folder: &Path, settings: &[(String, String)]) -> any
 }
 
 /// The setting for a test that depends on how soon nodes miss each other.
-pub(crate) const USUAL_TIMING: (&str, &str) = ("raft.profile", "default");
+pub(crate) const DEFAULT_RAFT_PROFILE: (&str, &str) = ("raft.profile", "default");
 
 /// `("raft.join", "…")` and so on.
 pub(crate) fn settings(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -90,7 +90,10 @@ pub(crate) fn settings(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 /// Starts a node that is expected to be refused.
-pub(crate) async fn refused(folder: &Path, pairs: &[(&str, &str)]) -> anyhow::Result<CodedError> {
+pub(crate) async fn start_expecting_error(
+    folder: &Path,
+    pairs: &[(&str, &str)],
+) -> anyhow::Result<CodedError> {
     match Node::start(Settings::new(configuration(folder, &settings(pairs))?)?).await {
         Ok(node) => {
             node.stop(false).await;
@@ -102,11 +105,11 @@ pub(crate) async fn refused(folder: &Path, pairs: &[(&str, &str)]) -> anyhow::Re
 
 impl TestNode {
     pub(crate) async fn start(folder: &Path, pairs: &[(&str, &str)]) -> anyhow::Result<Self> {
-        Self::start_on(SystemMachine, folder, pairs).await
+        Self::start_on(SystemTimeSource, folder, pairs).await
     }
 
     pub(crate) async fn start_on(
-        machine: impl Machine,
+        machine: impl TimeSource,
         folder: &Path,
         pairs: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
@@ -179,8 +182,8 @@ impl TestNode {
 }
 
 /// A node that is alone and ready, and knows the service `target` at the receiver.
-pub(crate) async fn lone(
-    machine: impl Machine,
+pub(crate) async fn single_node(
+    machine: impl TimeSource,
     base: &Path,
     http: &Http,
     receiver: &Receiver,
@@ -192,12 +195,12 @@ pub(crate) async fn lone(
 }
 
 /// A lone node and two that joined it, all of them voters.
-pub(crate) async fn three(base: &Path, http: &Http) -> anyhow::Result<Vec<TestNode>> {
-    three_with(base, http, &[]).await
+pub(crate) async fn three_nodes(base: &Path, http: &Http) -> anyhow::Result<Vec<TestNode>> {
+    three_nodes_with(base, http, &[]).await
 }
 
 /// The same, each with these settings.
-pub(crate) async fn three_with(
+pub(crate) async fn three_nodes_with(
     base: &Path,
     http: &Http,
     settings: &[(&str, &str)],
@@ -211,7 +214,7 @@ pub(crate) async fn three_with(
     }
     for node in &nodes {
         node.ready(http).await?;
-        voters(http, &node.url, 3).await?;
+        wait_for_voters(http, &node.url, 3).await?;
     }
     Ok(nodes)
 }
@@ -224,7 +227,7 @@ pub(crate) async fn stop_all(nodes: &mut [TestNode]) {
 }
 
 /// Waits until the node sees this many voters in every group.
-pub(crate) async fn voters(http: &Http, url: &str, count: usize) -> anyhow::Result<()> {
+pub(crate) async fn wait_for_voters(http: &Http, url: &str, count: usize) -> anyhow::Result<()> {
     until("voters", || async {
         let (status, cluster) = http.get(&format!("{url}/api/v1/cluster")).await?;
         ensure!(status == StatusCode::OK, "{status}: {cluster}");
@@ -342,14 +345,19 @@ impl Http {
     }
 
     /// Sends one message and waits until it is delivered; its id.
-    pub(crate) async fn carry(&self, url: &str, target: &str, number: usize) -> anyhow::Result<String> {
+    pub(crate) async fn send_and_await_delivery(
+        &self,
+        url: &str,
+        target: &str,
+        number: usize,
+    ) -> anyhow::Result<String> {
         let id = self.send(url, target, number).await?;
-        self.delivered(url, &id).await?;
+        self.wait_delivered(url, &id).await?;
         Ok(id)
     }
 
     /// Waits until the message is delivered, as the node at `url` says.
-    pub(crate) async fn delivered(&self, url: &str, id: &str) -> anyhow::Result<Value> {
+    pub(crate) async fn wait_delivered(&self, url: &str, id: &str) -> anyhow::Result<Value> {
         until("delivered", || async {
             let (status, message) = self.get(&format!("{url}/api/v1/messages/{id}")).await?;
             ensure!(status == StatusCode::OK && message["status"] == "delivered", "{status}: {message}");
@@ -360,7 +368,7 @@ impl Http {
 }
 
 /// Serves the routes on a free port until the task is dropped. Returns its URL.
-pub(crate) async fn serving(router: Router) -> anyhow::Result<(String, JoinSet<()>)> {
+pub(crate) async fn serve_router(router: Router) -> anyhow::Result<(String, JoinSet<()>)> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
     let mut task = JoinSet::new();
@@ -373,17 +381,17 @@ pub(crate) async fn serving(router: Router) -> anyhow::Result<(String, JoinSet<(
 /// Takes deliveries and remembers them.
 pub(crate) struct Receiver {
     pub(crate) url: String,
-    seen: Arc<Mutex<Vec<Value>>>,
+    received: Arc<Mutex<Vec<Value>>>,
     /// Ends with the receiver.
     _task: JoinSet<()>,
 }
 
 impl Receiver {
     pub(crate) async fn start() -> anyhow::Result<Self> {
-        let seen: Arc<Mutex<Vec<Value>>> = Arc::default();
-        let take = |State(seen): State<Arc<Mutex<Vec<Value>>>>, body: Bytes| async move {
+        let received: Arc<Mutex<Vec<Value>>> = Arc::default();
+        let take = |State(received): State<Arc<Mutex<Vec<Value>>>>, body: Bytes| async move {
             let Ok(message) = serde_json::from_slice(&body) else { return StatusCode::BAD_REQUEST };
-            seen.lock().push(message);
+            received.lock().push(message);
             StatusCode::OK
         };
         let router = Router::new()
@@ -391,13 +399,13 @@ impl Receiver {
             .route("/transactions/{call}", post(|| async { StatusCode::OK }))
             .route("/refuse", post(|| async { StatusCode::UNPROCESSABLE_ENTITY }))
             .route("/health", get(|| async { StatusCode::OK }))
-            .with_state(Arc::clone(&seen));
-        let (url, task) = serving(router).await?;
-        Ok(Self { url, seen, _task: task })
+            .with_state(Arc::clone(&received));
+        let (url, task) = serve_router(router).await?;
+        Ok(Self { url, received, _task: task })
     }
 
     /// What came so far.
-    pub(crate) fn seen(&self) -> Vec<Value> {
-        self.seen.lock().clone()
+    pub(crate) fn received(&self) -> Vec<Value> {
+        self.received.lock().clone()
     }
 }

@@ -75,7 +75,7 @@ impl Receiver {
 }
 
 /// Speaks TLS in front of a server on this port, with a certificate that a private authority signed.
-pub(crate) async fn before(port: u16) -> anyhow::Result<(u16, JoinSet<()>)> {
+pub(crate) async fn tls_proxy(port: u16) -> anyhow::Result<(u16, JoinSet<()>)> {
     let acceptor = acceptor(&[])?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let own = listener.local_addr()?.port();
@@ -95,7 +95,7 @@ pub(crate) async fn before(port: u16) -> anyhow::Result<(u16, JoinSet<()>)> {
 }
 
 /// A target that answers 200 to everything over TLS: its URL, and what keeps it alive.
-pub(crate) async fn silent() -> anyhow::Result<(String, JoinSet<()>)> {
+pub(crate) async fn tls_target() -> anyhow::Result<(String, JoinSet<()>)> {
     let Receiver { url, _task: task, .. } = Receiver::start(&["http/1.1"]).await?;
     Ok((url, task))
 }
@@ -128,7 +128,7 @@ async fn a_private_authority_is_trusted_when_it_is_named() -> anyhow::Result<()>
         register(&http, &node, name, &receiver).await?;
         for number in 0..3 {
             let id = http.send(&node.url, name, number).await?;
-            let message = http.delivered(&node.url, &id).await?;
+            let message = http.wait_delivered(&node.url, &id).await?;
             assert_eq!(message["attempts"].as_array().map(Vec::len), Some(1), "{message}");
         }
         assert_eq!(*receiver.seen.lock(), [version; 3], "{name}");

@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
-use super::support::{Http, TestNode, stop_all, three_with, until};
+use super::support::{Http, TestNode, stop_all, three_nodes_with, until};
 use super::tls::{AUTHORITY, acceptor};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -35,14 +35,14 @@ const STATE: &str = "rojo=00f067aa0ba902b7,congo=t61rcWkgMzE";
 
 /// A span, and the id of the node that it came from.
 #[derive(Clone, Debug)]
-struct Seen {
+struct ExportedSpan {
     node: String,
     span: Span,
 }
 
-impl Seen {
-    fn says(&self, key: &str) -> Option<String> {
-        said(&self.span.attributes, key)
+impl ExportedSpan {
+    fn attribute(&self, key: &str) -> Option<String> {
+        find_attribute(&self.span.attributes, key)
     }
 
     fn failed(&self) -> bool {
@@ -50,7 +50,7 @@ impl Seen {
     }
 }
 
-fn said(attributes: &[KeyValue], key: &str) -> Option<String> {
+fn find_attribute(attributes: &[KeyValue], key: &str) -> Option<String> {
     let found = attributes.iter().find(|one| one.key == key)?;
     match found.value.as_ref()?.value.as_ref()? {
         any_value::Value::StringValue(text) => Some(text.clone()),
@@ -65,7 +65,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Takes spans over gRPC, or over HTTP.
 #[derive(Clone, Default)]
-struct Collector(Arc<Mutex<Vec<Seen>>>);
+struct Collector(Arc<Mutex<Vec<ExportedSpan>>>);
 
 #[tonic::async_trait]
 impl TraceService for Collector {
@@ -76,18 +76,18 @@ impl TraceService for Collector {
         if request.metadata().get("authorization").is_none_or(|token| token != "Bearer collector") {
             return Err(tonic::Status::unauthenticated("who is it?"));
         }
-        self.take(request.into_inner());
+        self.record(request.into_inner());
         Ok(tonic::Response::new(ExportTraceServiceResponse::default()))
     }
 }
 
 impl Collector {
-    fn take(&self, request: ExportTraceServiceRequest) {
+    fn record(&self, request: ExportTraceServiceRequest) {
         for resource in request.resource_spans {
             let attributes = resource.resource.map(|resource| resource.attributes).unwrap_or_default();
-            let node = said(&attributes, "service.instance.id").unwrap_or_default();
+            let node = find_attribute(&attributes, "service.instance.id").unwrap_or_default();
             let spans = resource.scope_spans.into_iter().flat_map(|scope| scope.spans);
-            self.0.lock().extend(spans.map(|span| Seen { node: node.clone(), span }));
+            self.0.lock().extend(spans.map(|span| ExportedSpan { node: node.clone(), span }));
         }
     }
 
@@ -104,7 +104,7 @@ impl Collector {
     async fn over_http(&self, tasks: &mut JoinSet<()>) -> anyhow::Result<String> {
         let take = |State(collector): State<Self>, body: Bytes| async move {
             match ExportTraceServiceRequest::decode(body) {
-                Ok(request) => collector.take(request),
+                Ok(request) => collector.record(request),
                 Err(_) => return StatusCode::BAD_REQUEST,
             }
             StatusCode::OK
@@ -114,7 +114,7 @@ impl Collector {
     }
 
     /// Waits for the span of this name in this trace.
-    async fn find(&self, trace: &str, name: &str) -> anyhow::Result<Seen> {
+    async fn find(&self, trace: &str, name: &str) -> anyhow::Result<ExportedSpan> {
         until(name, || async {
             let seen = self.0.lock().clone();
             let found = seen.iter().find(|seen| seen.span.name == name && hex(&seen.span.trace_id) == trace);
@@ -138,7 +138,7 @@ async fn serve(router: Router, tasks: &mut JoinSet<()>) -> anyhow::Result<String
 }
 
 /// Puts TLS before a server: takes connections with a certificate of a private authority, and passes on what they say.
-async fn encrypted(url: &str, protocol: &str, tasks: &mut JoinSet<()>) -> anyhow::Result<String> {
+async fn tls_proxy(url: &str, protocol: &str, tasks: &mut JoinSet<()>) -> anyhow::Result<String> {
     let acceptor = acceptor(&[protocol])?;
     let behind = url.trim_start_matches("http://").to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -159,13 +159,15 @@ async fn encrypted(url: &str, protocol: &str, tasks: &mut JoinSet<()>) -> anyhow
 }
 
 /// The headers of what a service was sent.
-type Heard = Arc<Mutex<Vec<HeaderMap>>>;
+type ReceivedHeaders = Arc<Mutex<Vec<HeaderMap>>>;
 
 /// A service that takes messages and takes part in transactions.
-async fn service(heard: &Heard, tasks: &mut JoinSet<()>) -> anyhow::Result<String> {
-    let take = |State(heard): State<Heard>, headers: HeaderMap| async move { heard.lock().push(headers) };
+async fn service(received: &ReceivedHeaders, tasks: &mut JoinSet<()>) -> anyhow::Result<String> {
+    let take = |State(received): State<ReceivedHeaders>, headers: HeaderMap| async move {
+        received.lock().push(headers)
+    };
     let router = Router::new().route("/messages", post(take)).fallback(|| async {});
-    serve(router.with_state(Arc::clone(heard)), tasks).await
+    serve(router.with_state(Arc::clone(received)), tasks).await
 }
 
 /// Sends in a trace; `flags` say whether it is sampled.
@@ -185,8 +187,8 @@ fn message() -> Value {
 }
 
 /// The trace context that the newest delivery brought.
-async fn delivered(heard: &Heard) -> anyhow::Result<(String, String)> {
-    let headers = until("delivered", || async { heard.lock().pop().context("nothing came") }).await?;
+async fn delivered(received: &ReceivedHeaders) -> anyhow::Result<(String, String)> {
+    let headers = until("delivered", || async { received.lock().pop().context("nothing came") }).await?;
     let text = |name: &str| anyhow::Ok(headers.get(name).context("no header")?.to_str()?.to_owned());
     Ok((text("traceparent")?, text("tracestate")?))
 }
@@ -197,12 +199,12 @@ async fn spans_lead_from_the_sender_through_two_nodes_to_the_target() -> anyhow:
     let http = Http::new();
     let mut tasks = JoinSet::new();
     let collector = Collector::default();
-    let heard = Heard::default();
+    let received = ReceivedHeaders::default();
     let endpoint = collector.over_grpc(&mut tasks).await?;
     let settings =
         [("tracing.endpoint", endpoint.as_str()), ("tracing.headers", "authorization=Bearer%20collector")];
-    let mut nodes = three_with(folder.path(), &http, &settings).await?;
-    let target = json!({"name": "target", "url": service(&heard, &mut tasks).await?});
+    let mut nodes = three_nodes_with(folder.path(), &http, &settings).await?;
+    let target = json!({"name": "target", "url": service(&received, &mut tasks).await?});
     let (status, answer) = http.post(&format!("{}/api/v1/services/register", nodes[0].url), target).await?;
     ensure!(status.is_success(), "{status}: {answer}");
 
@@ -218,18 +220,18 @@ async fn spans_lead_from_the_sender_through_two_nodes_to_the_target() -> anyhow:
     assert_eq!(attempt.span.parent_span_id, accept.span.span_id);
     assert_eq!((accept.node, attempt.node.clone()), (follower.id().to_string(), leader.to_string()));
     for seen in [&commit, &attempt] {
-        assert_eq!(seen.says("messaging.message.id").as_deref(), sent["id"].as_str());
+        assert_eq!(seen.attribute("messaging.message.id").as_deref(), sent["id"].as_str());
         assert_eq!((seen.span.trace_state.as_str(), seen.failed()), (STATE, false));
     }
-    assert_eq!(attempt.says("http.response.status_code").as_deref(), Some("200"));
-    assert_eq!(attempt.says("hub.outcome").as_deref(), Some("delivered"));
-    let (parent, state) = delivered(&heard).await?;
+    assert_eq!(attempt.attribute("http.response.status_code").as_deref(), Some("200"));
+    assert_eq!(attempt.attribute("hub.outcome").as_deref(), Some("delivered"));
+    let (parent, state) = delivered(&received).await?;
     assert_eq!(parent, format!("00-{TRACE}-{}-01", hex(&attempt.span.span_id)));
     assert_eq!(state, STATE);
 
     // The context of a trace that is not sampled is passed on unchanged.
     send(&http, &format!("{}/api/v1/messages", follower.url), &message(), "00").await?;
-    assert_eq!(delivered(&heard).await?, (format!("00-{TRACE}-{SENDER}-00"), STATE.to_owned()));
+    assert_eq!(delivered(&received).await?, (format!("00-{TRACE}-{SENDER}-00"), STATE.to_owned()));
 
     calls_stand_in_the_trace_of_their_transaction(&http, &follower.url, &collector).await?;
     let attempts = collector.0.lock().iter().filter(|seen| seen.span.name == "deliver target").count();
@@ -254,7 +256,7 @@ async fn calls_stand_in_the_trace_of_their_transaction(
     for name in ["prepare target", "commit target"] {
         let call = collector.find(&id, name).await?;
         assert_eq!(call.span.parent_span_id, first.span.span_id, "{name}");
-        assert_eq!(call.says("http.response.status_code").as_deref(), Some("200"), "{name}");
+        assert_eq!(call.attribute("http.response.status_code").as_deref(), Some("200"), "{name}");
     }
     Ok(())
 }
@@ -265,16 +267,16 @@ async fn the_last_spans_are_sent_before_a_node_ends() -> anyhow::Result<()> {
     let http = Http::new();
     let mut tasks = JoinSet::new();
     let collector = Collector::default();
-    let heard = Heard::default();
+    let received = ReceivedHeaders::default();
     let endpoint = collector.over_http(&mut tasks).await?;
     let settings = [("tracing.endpoint", endpoint.as_str()), ("tracing.protocol", "http/protobuf")];
     let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
     node.ready(&http).await?;
-    let target = json!({"name": "target", "url": service(&heard, &mut tasks).await?});
+    let target = json!({"name": "target", "url": service(&received, &mut tasks).await?});
     let (status, answer) = http.post(&format!("{}/api/v1/services/register", node.url), target).await?;
     ensure!(status.is_success(), "{status}: {answer}");
     send(&http, &format!("{}/api/v1/messages", node.url), &message(), "01").await?;
-    delivered(&heard).await?;
+    delivered(&received).await?;
     node.stop().await;
     let names: Vec<_> = collector.0.lock().iter().map(|seen| seen.span.name.clone()).collect();
     for name in ["POST /api/v1/messages", "commit", "deliver target"] {
@@ -294,7 +296,7 @@ async fn spans_reach_a_collector_with_a_certificate_of_a_private_authority() -> 
             "grpc" => collector.over_grpc(&mut tasks).await?,
             _ => collector.over_http(&mut tasks).await?,
         };
-        let endpoint = encrypted(&plain, alpn, &mut tasks).await?;
+        let endpoint = tls_proxy(&plain, alpn, &mut tasks).await?;
         let settings = [
             ("tracing.endpoint", endpoint.as_str()),
             ("tracing.protocol", protocol),
@@ -303,7 +305,8 @@ async fn spans_reach_a_collector_with_a_certificate_of_a_private_authority() -> 
         ];
         let mut node = TestNode::start(&folder.path().join(alpn.replace('/', "-")), &settings).await?;
         node.ready(&http).await?;
-        let target = json!({"name": "target", "url": service(&Heard::default(), &mut tasks).await?});
+        let target =
+            json!({"name": "target", "url": service(&ReceivedHeaders::default(), &mut tasks).await?});
         http.post(&format!("{}/api/v1/services/register", node.url), target).await?;
         send(&http, &format!("{}/api/v1/messages", node.url), &message(), "01").await?;
         collector.find(TRACE, "POST /api/v1/messages").await?;

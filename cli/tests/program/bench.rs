@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use hub_test_servers::{Kind, Place};
+use hub_test_servers::{Kind, Namespace};
 use serde_json::Value;
 
 /// The exit code, and the one object it prints.
@@ -106,7 +106,7 @@ fn listing_is_timed_while_messages_pile_up() -> anyhow::Result<()> {
 /// With the messages in a database, there is no group `messages`: the leader of `control` is killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_in_a_database_are_watched_while_the_leader_of_control_dies() -> anyhow::Result<()> {
-    let place = Place::on_shared(Kind::Postgres).await?;
+    let place = Namespace::on_shared(Kind::Postgres).await?;
     let (exit, report) =
         report(&["failover", "--group", "messages", "--kills", "1", "--database-url", place.url()])?;
     assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{report}");
@@ -126,7 +126,7 @@ fn a_leader_that_hangs_is_replaced_only_after_a_timeout() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_comparison_leaves_the_database_server_as_it_was() -> anyhow::Result<()> {
-    let place = Place::on_shared(Kind::Postgres).await?;
+    let place = Namespace::on_shared(Kind::Postgres).await?;
     let chosen = ["--only", "old snapshot", "--only", "read back", "--database-url", place.url()];
     let (exit, report) =
         report(&[&["compare", "--rounds", "1", "--duration", "500ms"], &chosen[..]].concat())?;

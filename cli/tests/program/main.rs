@@ -6,9 +6,9 @@
 mod bench;
 mod dependencies;
 mod dev;
-mod direction;
+mod docs;
 mod house;
-mod pages;
+mod layering;
 mod participant;
 mod probes;
 mod process;

@@ -14,7 +14,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use hub_devtools::participant_check::{Duty, Hub, Options, Restart, examine};
+use hub_devtools::participant_check::{Coordinator, Duty, Options, Restart, run_checks};
 use hyper::{Method, Request};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
@@ -108,19 +108,19 @@ fn a_vote_of_the_example_outlasts_its_process() -> anyhow::Result<()> {
 }
 
 /// A participant without a disk, which neglects one duty.
-struct Wrong {
+struct FaultyParticipant {
     neglects: Option<Duty>,
     rows: Mutex<HashMap<String, (&'static str, u64)>>,
     restarted: PathBuf,
 }
 
-type Answer = (StatusCode, Json<Value>);
+type Reply = (StatusCode, Json<Value>);
 
-fn said(state: &str) -> Answer {
+fn state_reply(state: &str) -> Reply {
     (StatusCode::OK, Json(json!({ "state": state })))
 }
 
-fn refused(reason: &str) -> Answer {
+fn rejection(reason: &str) -> Reply {
     (StatusCode::CONFLICT, Json(json!({ "reason": reason })))
 }
 
@@ -128,7 +128,7 @@ fn header(headers: &HeaderMap, name: &str) -> String {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
 }
 
-impl Wrong {
+impl FaultyParticipant {
     fn rows(&self) -> MutexGuard<'_, HashMap<String, (&'static str, u64)>> {
         self.rows.lock()
     }
@@ -137,24 +137,24 @@ impl Wrong {
         self.neglects == Some(duty)
     }
 
-    fn prepare(&self, key: &str, epoch: u64) -> Answer {
+    fn prepare(&self, key: &str, epoch: u64) -> Reply {
         let mut rows = self.rows();
         let known = rows.get(key).copied();
         match known {
-            Some((_, last)) if last > epoch && !self.neglects(Duty::StaleEpoch) => refused("stale_epoch"),
-            Some(("aborted", _)) if !self.neglects(Duty::LatePrepare) => refused("rolled back"),
+            Some((_, last)) if last > epoch && !self.neglects(Duty::StaleEpoch) => rejection("stale_epoch"),
+            Some(("aborted", _)) if !self.neglects(Duty::LatePrepare) => rejection("rolled back"),
             Some((state @ ("prepared" | "committed"), last)) => {
                 rows.insert(key.to_owned(), (state, last.max(epoch)));
-                said("prepared")
+                state_reply("prepared")
             }
             _ => {
                 rows.insert(key.to_owned(), ("prepared", epoch));
-                said("prepared")
+                state_reply("prepared")
             }
         }
     }
 
-    fn end(&self, key: &str, epoch: u64, end: &'static str) -> Answer {
+    fn end(&self, key: &str, epoch: u64, end: &'static str) -> Reply {
         let mut rows = self.rows();
         let careless = match end {
             "committed" => self.neglects(Duty::CommitAfterAbort),
@@ -162,57 +162,57 @@ impl Wrong {
         };
         match rows.get(key).copied() {
             Some((_, last)) if last > epoch && !self.neglects(Duty::StaleEpoch) => {
-                return refused("stale_epoch");
+                return rejection("stale_epoch");
             }
             Some((state, _)) if state == end && self.neglects(Duty::Repeat) => {
-                return refused("done already");
+                return rejection("done already");
             }
             Some((state, _)) if state == end || state == "prepared" || careless => {}
-            Some((state, _)) => return refused(state),
+            Some((state, _)) => return rejection(state),
             None if end == "aborted" || self.neglects(Duty::UnknownCommit) => {}
             None => return (StatusCode::NOT_FOUND, Json(Value::Null)),
         }
         rows.insert(key.to_owned(), (end, epoch));
-        said(end)
+        state_reply(end)
     }
 
-    fn status(&self, key: &str) -> Answer {
+    fn status(&self, key: &str) -> Reply {
         if std::fs::remove_file(&self.restarted).is_ok() {
             self.rows().clear();
         }
         match self.rows().get(key) {
-            Some(_) if self.neglects(Duty::Status) => said("fine"),
-            Some((state, _)) => said(state),
+            Some(_) if self.neglects(Duty::Status) => state_reply("fine"),
+            Some((state, _)) => state_reply(state),
             None => (StatusCode::NOT_FOUND, Json(Value::Null)),
         }
     }
 }
 
 async fn call(
-    State(wrong): State<Arc<Wrong>>,
+    State(faulty): State<Arc<FaultyParticipant>>,
     Segment(phase): Segment<String>,
     headers: HeaderMap,
-) -> Answer {
+) -> Reply {
     let key = header(&headers, "hub-tx-id") + &header(&headers, "hub-tx-branch");
     let epoch = header(&headers, "hub-tx-epoch").parse().unwrap_or_default();
     assert_eq!(header(&headers, "hub-tx-phase"), phase);
     assert!(header(&headers, "webhook-signature").starts_with("v1,"), "a call is not signed");
     match &*phase {
-        "prepare" if wrong.neglects(Duty::Vote) => refused("never"),
-        "prepare" if wrong.neglects(Duty::Overtaken) => {
-            let known = wrong.rows().contains_key(&key);
+        "prepare" if faulty.neglects(Duty::Vote) => rejection("never"),
+        "prepare" if faulty.neglects(Duty::Overtaken) => {
+            let known = faulty.rows().contains_key(&key);
             // Reads first and writes later: the abort may come in between.
             tokio::time::sleep(Duration::from_millis(50)).await;
             if known {
-                return wrong.prepare(&key, epoch);
+                return faulty.prepare(&key, epoch);
             }
-            wrong.rows().insert(key, ("prepared", epoch));
-            said("prepared")
+            faulty.rows().insert(key, ("prepared", epoch));
+            state_reply("prepared")
         }
-        "prepare" => wrong.prepare(&key, epoch),
-        "commit" => wrong.end(&key, epoch, "committed"),
-        "abort" => wrong.end(&key, epoch, "aborted"),
-        _ => wrong.status(&key),
+        "prepare" => faulty.prepare(&key, epoch),
+        "commit" => faulty.end(&key, epoch, "committed"),
+        "abort" => faulty.end(&key, epoch, "aborted"),
+        _ => faulty.status(&key),
     }
 }
 
@@ -228,13 +228,13 @@ fn options(listener: &tokio::net::TcpListener, secret: Option<&str>) -> anyhow::
 }
 
 /// What the check finds first about a service that gives every call this answer.
-async fn found_about(answer: StatusCode) -> anyhow::Result<String> {
+async fn first_finding(answer: StatusCode) -> anyhow::Result<String> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let hub = Hub::new(&options(&listener, None)?)?;
+    let hub = Coordinator::new(&options(&listener, None)?)?;
     let routes = Router::new().fallback(move || async move { answer });
     let findings = tokio::select! {
         served = axum::serve(listener, routes).into_future() => anyhow::bail!("{served:?}"),
-        findings = examine(&hub, None) => findings?,
+        findings = run_checks(&hub, None) => findings?,
     };
     let first = findings.into_iter().next().context("no findings")?;
     assert_eq!((first.duty, first.passed), (Duty::Vote, false));
@@ -243,17 +243,17 @@ async fn found_about(answer: StatusCode) -> anyhow::Result<String> {
 
 #[tokio::test]
 async fn a_service_that_says_yes_to_everything_is_no_participant() -> anyhow::Result<()> {
-    let found = found_about(StatusCode::OK).await?;
+    let found = first_finding(StatusCode::OK).await?;
     assert!(found.contains(r#"answer {"state": "prepared"}"#), "{found}");
     Ok(())
 }
 
 #[tokio::test]
 async fn a_participant_that_refuses_unsigned_calls_may_want_a_secret() -> anyhow::Result<()> {
-    let found = found_about(StatusCode::UNAUTHORIZED).await?;
+    let found = first_finding(StatusCode::UNAUTHORIZED).await?;
     assert!(found.contains("--secret") && !found.contains("--metadata"), "{found}");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let hub = Hub::new(&options(&listener, None)?)?;
+    let hub = Coordinator::new(&options(&listener, None)?)?;
     let hangs_up = async {
         while let Ok((mut call, _)) = listener.accept().await {
             let _asked = call.read(&mut [0; 4096]).await;
@@ -261,43 +261,43 @@ async fn a_participant_that_refuses_unsigned_calls_may_want_a_secret() -> anyhow
     };
     let error = tokio::select! {
         () = hangs_up => anyhow::bail!("nobody can call"),
-        findings = examine(&hub, None) => findings.err().context("it was examined")?.to_string(),
+        findings = run_checks(&hub, None) => findings.err().context("it was examined")?.to_string(),
     };
     assert!(error.contains("--secret"), "{error}");
     Ok(())
 }
 
 /// The duties that the check finds neglected by a participant that neglects this one.
-async fn found(neglects: Option<Duty>) -> anyhow::Result<Vec<Duty>> {
+async fn neglected_duties(neglects: Option<Duty>) -> anyhow::Result<Vec<Duty>> {
     let folder = tempfile::tempdir()?;
     let restarted = folder.path().join("restarted");
     let command = match neglects {
         Some(Duty::Restart) => format!("touch '{}'", restarted.display()),
         _ => "true".to_owned(),
     };
-    let wrong = Arc::new(Wrong { neglects, rows: Mutex::default(), restarted });
-    let routes = Router::new().route("/tx/{phase}", get(call).post(call)).with_state(wrong);
+    let faulty = Arc::new(FaultyParticipant { neglects, rows: Mutex::default(), restarted });
+    let routes = Router::new().route("/tx/{phase}", get(call).post(call)).with_state(faulty);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let options = options(&listener, Some("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))?;
-    let hub = Hub::new(&options)?;
+    let hub = Coordinator::new(&options)?;
     let restart = Restart::Command(command);
     let findings = tokio::select! {
         served = axum::serve(listener, routes).into_future() => anyhow::bail!("{served:?}"),
-        findings = examine(&hub, Some(&restart)) => findings?,
+        findings = run_checks(&hub, Some(&restart)) => findings?,
     };
     Ok(findings.into_iter().filter(|finding| !finding.passed).map(|finding| finding.duty).collect())
 }
 
 #[tokio::test]
 async fn a_participant_that_does_all_its_duties_passes() -> anyhow::Result<()> {
-    assert_eq!(found(None).await?, []);
+    assert_eq!(neglected_duties(None).await?, []);
     Ok(())
 }
 
 #[tokio::test]
 async fn each_neglected_duty_is_found() -> anyhow::Result<()> {
     for duty in Duty::ALL {
-        let found = found(Some(duty)).await?;
+        let found = neglected_duties(Some(duty)).await?;
         // Without votes or status nothing else can be seen either; a late prepare is one that was overtaken.
         let others: &[Duty] = match duty {
             Duty::Vote | Duty::Status => &Duty::ALL,
@@ -311,7 +311,7 @@ async fn each_neglected_duty_is_found() -> anyhow::Result<()> {
 }
 
 /// One request; the status and what the body says.
-async fn ask(
+async fn send_request(
     method: Method,
     url: String,
     headers: &[(&str, &str)],
@@ -345,10 +345,11 @@ async fn the_example_asks_the_hub_once_the_deadline_has_passed() -> anyhow::Resu
             ("hub-tx-deadline", "2026-01-01T00:00:00.000Z"),
         ];
         let order = json!({"metadata": {"to": {"account": "bob", "amount": 5}}});
-        let (status, _) = ask(Method::POST, format!("{url}/transactions/prepare"), &headers, &order).await?;
+        let (status, _) =
+            send_request(Method::POST, format!("{url}/transactions/prepare"), &headers, &order).await?;
         ensure!(status == StatusCode::OK, "{status}");
         loop {
-            let (_, books) = ask(Method::GET, format!("{url}/books"), &[], &Value::Null).await?;
+            let (_, books) = send_request(Method::GET, format!("{url}/books"), &[], &Value::Null).await?;
             if books["branches"] == json!([["t", "to", "committed"]]) {
                 return anyhow::Ok(books);
             }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use hub_core::access::Scope;
 use hub_devtools::token::Claims;
-use hub_test_servers::Closed;
+use hub_test_servers::ClosedPort;
 use rustix::process::{Pid, Signal, kill_process};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
@@ -37,7 +37,7 @@ fn serve_at(folder: &Path, rest: &str, raft: &str) -> Command {
     command
 }
 
-fn refused(command: &mut Command, code: &str, exit: i32) -> anyhow::Result<()> {
+fn assert_start_fails(command: &mut Command, code: &str, exit: i32) -> anyhow::Result<()> {
     let Output { status, stderr, .. } = command.output()?;
     let text = String::from_utf8(stderr)?;
     ensure!(text.contains(code), "{code} is missing: {text}");
@@ -49,21 +49,25 @@ fn refused(command: &mut Command, code: &str, exit: i32) -> anyhow::Result<()> {
 fn refused_starts_say_why_with_a_code() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let data = folder.path().join("data");
-    refused(&mut serve(&data), "HUB-2002", 2)?;
-    refused(serve(&data).env("SECRET_KEY", "short"), "HUB-2002", 2)?;
-    refused(serve(&data).env("SECRET_KEY", KEY).args(["--set", "rest.lissten=1"]), "HUB-2001", 2)?;
-    refused(serve(&data).env("SECRET_KEY", KEY).env("DATABASE_URL", "mysql://x"), "HUB-2001", 2)?;
-    refused(serve(&data).env("SECRET_KEY", KEY).env("TRANSACTION_TIMEOUT", "0s"), "HUB-2001", 2)?;
-    refused(serve(&data).env("SECRET_KEY", KEY).env("MESSAGE_HUB_RAFT__TLS__MODE", "allow"), "HUB-2001", 2)?;
-    refused(serve_at(&data, "127.0.0.1:0", "0.0.0.0:0").env("SECRET_KEY", KEY), "HUB-2010", 3)?;
+    assert_start_fails(&mut serve(&data), "HUB-2002", 2)?;
+    assert_start_fails(serve(&data).env("SECRET_KEY", "short"), "HUB-2002", 2)?;
+    assert_start_fails(serve(&data).env("SECRET_KEY", KEY).args(["--set", "rest.lissten=1"]), "HUB-2001", 2)?;
+    assert_start_fails(serve(&data).env("SECRET_KEY", KEY).env("DATABASE_URL", "mysql://x"), "HUB-2001", 2)?;
+    assert_start_fails(serve(&data).env("SECRET_KEY", KEY).env("TRANSACTION_TIMEOUT", "0s"), "HUB-2001", 2)?;
+    assert_start_fails(
+        serve(&data).env("SECRET_KEY", KEY).env("MESSAGE_HUB_RAFT__TLS__MODE", "allow"),
+        "HUB-2001",
+        2,
+    )?;
+    assert_start_fails(serve_at(&data, "127.0.0.1:0", "0.0.0.0:0").env("SECRET_KEY", KEY), "HUB-2010", 3)?;
     let taken = TcpListener::bind("127.0.0.1:0")?;
     let address = taken.local_addr()?.to_string();
-    refused(serve_at(&data, &address, "127.0.0.1:0").env("SECRET_KEY", KEY), "HUB-2003", 3)?;
+    assert_start_fails(serve_at(&data, &address, "127.0.0.1:0").env("SECRET_KEY", KEY), "HUB-2003", 3)?;
     let file = tempfile::NamedTempFile::new()?;
-    refused(serve(&file.path().join("below")).env("SECRET_KEY", KEY), "HUB-2013", 1)?;
-    refused(serve(file.path()).env("SECRET_KEY", KEY), "HUB-2013", 1)?;
-    refused(serve(file.path()).env("SECRET_KEY", KEY), "not a directory", 1)?;
-    refused(serve(file.path()).env("SECRET_KEY", KEY), "Correct the path", 1)?;
+    assert_start_fails(serve(&file.path().join("below")).env("SECRET_KEY", KEY), "HUB-2013", 1)?;
+    assert_start_fails(serve(file.path()).env("SECRET_KEY", KEY), "HUB-2013", 1)?;
+    assert_start_fails(serve(file.path()).env("SECRET_KEY", KEY), "not a directory", 1)?;
+    assert_start_fails(serve(file.path()).env("SECRET_KEY", KEY), "Correct the path", 1)?;
     Ok(())
 }
 
@@ -120,12 +124,12 @@ fn the_exit_code_stays_if_nobody_reads_the_output() -> anyhow::Result<()> {
 }
 
 /// Answers a request in place of a hub.
-fn answer_once(hub: &TcpListener, body: &str) -> anyhow::Result<()> {
-    answer_as(hub, "200 OK", body).map(drop)
+fn respond_once(hub: &TcpListener, body: &str) -> anyhow::Result<()> {
+    respond_with(hub, "200 OK", body).map(drop)
 }
 
 /// The same with this status. Returns the request.
-fn answer_as(hub: &TcpListener, status: &str, body: &str) -> anyhow::Result<String> {
+fn respond_with(hub: &TcpListener, status: &str, body: &str) -> anyhow::Result<String> {
     let (mut call, _) = hub.accept()?;
     let mut request = [0; 4096];
     let size = call.read(&mut request)?;
@@ -137,15 +141,15 @@ fn answer_as(hub: &TcpListener, status: &str, body: &str) -> anyhow::Result<Stri
 }
 
 /// A hub that gives these answers, one after another, and returns the requests.
-fn hub(answers: Vec<(&'static str, &'static str)>) -> anyhow::Result<(String, Requests)> {
+fn mock_hub(answers: Vec<(&'static str, &'static str)>) -> anyhow::Result<(String, Requests)> {
     let hub = TcpListener::bind("127.0.0.1:0")?;
     let address = hub.local_addr()?.to_string();
-    let answer = move || answers.iter().map(|(status, body)| answer_as(&hub, status, body)).collect();
+    let answer = move || answers.iter().map(|(status, body)| respond_with(&hub, status, body)).collect();
     Ok((address, Requests(std::thread::spawn(answer))))
 }
 
 /// Runs a command that asks the hub at `url`.
-fn ask(words: &str, url: &str) -> anyhow::Result<(Option<i32>, String)> {
+fn run_cli(words: &str, url: &str) -> anyhow::Result<(Option<i32>, String)> {
     run(&words.split(' ').chain(["--url", url]).collect::<Vec<_>>(), &[])
 }
 
@@ -160,7 +164,7 @@ impl Requests {
 #[test]
 fn a_context_on_the_command_line_gets_no_token_of_another_cluster() -> anyhow::Result<()> {
     let home = tempfile::tempdir()?;
-    let (url, requests) = hub(vec![("200 OK", r#"{"items":[]}"#); 2])?;
+    let (url, requests) = mock_hub(vec![("200 OK", r#"{"items":[]}"#); 2])?;
     let env = [
         ("HOME", home.path().as_os_str()),
         ("OWN_TOKEN", OsStr::new("own")),
@@ -188,16 +192,16 @@ fn a_context_on_the_command_line_gets_no_token_of_another_cluster() -> anyhow::R
 
 #[test]
 fn a_node_that_is_down_does_not_hide_the_cluster() -> anyhow::Result<()> {
-    let down = Closed::hold()?;
+    let down = ClosedPort::reserve()?;
     let cluster = ("200 OK", r#"{"node_id":7,"groups":{}}"#);
-    let (url, requests) = hub(vec![
+    let (url, requests) = mock_hub(vec![
         cluster,
         cluster,
         ("200 OK", r#"{"safe":true,"reason":"3 voters, 2 live without node 7"}"#),
     ])?;
     let urls = format!("{},{url}", down.address()?);
     for words in ["cluster status", "cluster quorum"] {
-        let (exit, text) = ask(words, &urls)?;
+        let (exit, text) = run_cli(words, &urls)?;
         ensure!(exit == Some(0), "{words}: {exit:?}: {text}");
     }
     let last = requests.all()?.pop().context("no request")?;
@@ -214,8 +218,8 @@ fn the_address_of_another_program_is_not_taken_for_a_hub() -> anyhow::Result<()>
         ("services list", "200 OK", "<!doctype html>", "did not answer like a Message Hub"),
         ("services list", "404 Not Found", r#"{"detail":"Not Found"}"#, "the answer is not from the hub"),
     ] {
-        let (url, _requests) = hub(vec![(status, body)])?;
-        let (exit, text) = ask(words, &url)?;
+        let (url, _requests) = mock_hub(vec![(status, body)])?;
+        let (exit, text) = run_cli(words, &url)?;
         let wanted = if status == "200 OK" { 1 } else { 3 };
         ensure!(exit == Some(wanted) && text.contains(said), "{words}: {exit:?}: {text}");
         ensure!(text.contains("check the URL"), "{words}: {text}");
@@ -231,12 +235,12 @@ fn whoever_misspells_the_service_of_a_list_is_told() -> anyhow::Result<()> {
         "transactions list --participant traget",
         "messages cancel --service traget --yes",
     ] {
-        let (url, _requests) = hub(vec![
+        let (url, _requests) = mock_hub(vec![
             ("200 OK", r#"{"items":[],"matched":0,"more":false,"newest":[]}"#),
             ("404 Not Found", r#"{"code":"HUB-1301","title":"No such service"}"#),
             ("200 OK", r#"{"items":[{"name":"target"}]}"#),
         ])?;
-        let (exit, text) = ask(words, &url)?;
+        let (exit, text) = run_cli(words, &url)?;
         let said = "no service traget is registered; did you mean target?";
         ensure!(exit == Some(0) && text.contains(said), "{words}: {exit:?}: {text}");
     }
@@ -246,10 +250,11 @@ fn whoever_misspells_the_service_of_a_list_is_told() -> anyhow::Result<()> {
 #[test]
 fn people_read_why_a_node_is_degraded() -> anyhow::Result<()> {
     let checks = r#"{"checks":{"disk":{"status":"ok","detail":"-"},"store":{"status":"degraded","detail":"is slow"}}}"#;
-    let (url, _requests) = hub(vec![("200 OK", "degraded"), ("200 OK", checks), ("200 OK", "degraded")])?;
-    let (exit, text) = ask("health", &url)?;
+    let (url, _requests) =
+        mock_hub(vec![("200 OK", "degraded"), ("200 OK", checks), ("200 OK", "degraded")])?;
+    let (exit, text) = run_cli("health", &url)?;
     ensure!(exit == Some(0) && text.trim() == "degraded: store: is slow", "{exit:?}: {text}");
-    let (exit, text) = ask("health --output json", &url)?;
+    let (exit, text) = run_cli("health --output json", &url)?;
     let document: Value = serde_json::from_str(&text)?;
     ensure!(exit == Some(0) && document == serde_json::json!({ "status": "degraded" }), "{text}");
     Ok(())
@@ -279,7 +284,7 @@ fn scripts_find_on_standard_output_what_has_changed() -> anyhow::Result<()> {
         ),
     ];
     let _answers =
-        std::thread::spawn(move || cases.iter().try_for_each(|(_, body, _)| answer_once(&hub, body)));
+        std::thread::spawn(move || cases.iter().try_for_each(|(_, body, _)| respond_once(&hub, body)));
     for (words, _, wanted) in cases {
         let mut command = Command::new(env!("CARGO_BIN_EXE_message-hub"));
         let output = command.args(words.split(' ')).args(["--url", &url]).env_clear().output()?;
@@ -298,7 +303,7 @@ fn a_message_is_followed_to_its_end_though_nobody_reads_the_output() -> anyhow::
     let _answers = std::thread::spawn(move || {
         for status in ["pending", "delivered"] {
             let sent = r#""target_service":"stock","message_type":"t","created_at":"2026-01-01T00:00:00Z""#;
-            answer_once(&hub, &format!(r#"{{"id":"{ID}","status":"{status}",{sent}}}"#))?;
+            respond_once(&hub, &format!(r#"{{"id":"{ID}","status":"{status}",{sent}}}"#))?;
         }
         anyhow::Ok(())
     });
@@ -362,7 +367,7 @@ fn a_key_in_quotes_is_the_same_key() -> anyhow::Result<()> {
     let data = folder.path().join("data");
     let quoted = format!("'{KEY}'");
     let mut child = serve(&data).env("SECRET_KEY", &quoted).args(["--set", "node.drain_delay=0s"]).spawn()?;
-    up(&mut child, &data)?;
+    wait_until_up(&mut child, &data)?;
     // As an earlier version signed it, and as this one does.
     let mut written = Claims::new(&"reader".parse()?, &[Scope::ServicesRead], Duration::from_secs(60));
     written.iss = Some("earlier".to_owned());
@@ -390,7 +395,7 @@ fn a_key_in_quotes_is_the_same_key() -> anyhow::Result<()> {
 }
 
 /// Waits until the node has written its addresses.
-fn up(child: &mut Child, folder: &Path) -> anyhow::Result<()> {
+fn wait_until_up(child: &mut Child, folder: &Path) -> anyhow::Result<()> {
     for _ in 0..600 {
         if folder.join("endpoints.json").exists() {
             return Ok(());
@@ -427,7 +432,7 @@ fn a_signal_ends_it_in_good_order_and_a_second_at_once() -> anyhow::Result<()> {
             .env("SECRET_KEY", KEY)
             .args(["--set", &format!("node.drain_delay={drain_delay}"), "--set", "node.drain_limit=120s"])
             .spawn()?;
-        up(&mut child, &data)?;
+        wait_until_up(&mut child, &data)?;
         let pid = Pid::from_child(&child);
         kill_process(pid, Signal::TERM)?;
         if signals == 2 {
@@ -452,7 +457,7 @@ fn a_hangup_has_the_settings_read_again() -> anyhow::Result<()> {
     let mut start = serve(&data);
     start.args(["--no-auth", "--set", "node.drain_delay=0s", "--config"]).arg(&file);
     let mut child = start.spawn()?;
-    up(&mut child, &data)?;
+    wait_until_up(&mut child, &data)?;
     let pid = Pid::from_child(&child);
     let address = rest_address(&data)?;
     let message =
@@ -485,7 +490,7 @@ fn a_hangup_has_the_settings_read_again() -> anyhow::Result<()> {
     sent(" 404 ")?;
     reload(&format!("{good}[raft]\ncluster_name = \"other\"\n"), r#"raft.cluster_name = \"other\""#)?;
     ensure!(
-        answer(&address, "/metrics")?.contains("\nhub_settings_awaiting_restart 1\n"),
+        http_get(&address, "/metrics")?.contains("\nhub_settings_awaiting_restart 1\n"),
         "it is not counted"
     );
     assert_eq!(get(&address, "/livez")?, "200");
@@ -497,11 +502,11 @@ fn a_hangup_has_the_settings_read_again() -> anyhow::Result<()> {
 }
 
 /// A folder and everything in it.
-fn everything(path: &Path, found: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+fn list_recursively(path: &Path, found: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     found.push(path.to_owned());
     if path.is_dir() {
         for entry in std::fs::read_dir(path)? {
-            everything(&entry?.path(), found)?;
+            list_recursively(&entry?.path(), found)?;
         }
     }
     Ok(())
@@ -513,9 +518,9 @@ fn what_a_node_writes_is_for_its_user_alone() -> anyhow::Result<()> {
     let data = folder.path().join("data");
     for start in ["new", "made by an earlier version"] {
         let mut child = serve(&data).args(["--no-auth", "--set", "node.drain_delay=0s"]).spawn()?;
-        up(&mut child, &data)?;
+        wait_until_up(&mut child, &data)?;
         let mut found = Vec::new();
-        everything(&data, &mut found)?;
+        list_recursively(&data, &mut found)?;
         for name in ["identity.json", "messages/db", "control/log"] {
             ensure!(found.contains(&data.join(name)), "{name} is missing: {found:?}");
         }
@@ -527,7 +532,7 @@ fn what_a_node_writes_is_for_its_user_alone() -> anyhow::Result<()> {
         kill_process(Pid::from_child(&child), Signal::TERM)?;
         ensure!(child.wait()?.success(), "it did not end well");
         found.clear();
-        everything(&data, &mut found)?;
+        list_recursively(&data, &mut found)?;
         for path in found {
             let mode = if path.is_dir() { 0o755 } else { 0o644 };
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode))?;
@@ -541,7 +546,7 @@ fn an_unknown_node_is_not_taken_for_one_that_must_not_stop() -> anyhow::Result<(
     let folder = tempfile::tempdir()?;
     let data = folder.path().join("data");
     let mut child = serve(&data).args(["--no-auth", "--set", "node.drain_delay=0s"]).spawn()?;
-    up(&mut child, &data)?;
+    wait_until_up(&mut child, &data)?;
     let address = rest_address(&data)?;
     // Right after its start it does not know itself yet.
     let is_ready = (0..600).any(|_| {
@@ -617,7 +622,7 @@ fn a_disk_that_fails_ends_it_at_once_with_a_code() -> anyhow::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()?;
-    up(&mut child, &data)?;
+    wait_until_up(&mut child, &data)?;
     let address = rest_address(&data)?;
     let mut stderr = child.stderr.take().context("no stderr")?;
     let reader = std::thread::spawn(move || {
@@ -675,7 +680,7 @@ fn a_trace_collector_that_takes_nothing_is_told_once() -> anyhow::Result<()> {
         .args(["--no-auth", "--set", "node.drain_delay=0s", "--set", "messages.min_free_percent=0"])
         .env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)
         .spawn()?;
-    up(&mut child, &data)?;
+    wait_until_up(&mut child, &data)?;
     let address = rest_address(&data)?;
     let body = r#"{"sender_service":"t","target_service":"none","message_type":"t.made","content":1}"#;
     let send = || post(&address, "/api/v1/messages?allow_unregistered=true", body);
@@ -713,7 +718,7 @@ fn wait_for_line(child: &mut Child, wanted: &str) -> anyhow::Result<()> {
 }
 
 /// The whole answer to one GET.
-fn answer(address: &str, path: &str) -> anyhow::Result<String> {
+fn http_get(address: &str, path: &str) -> anyhow::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     write!(stream, "GET {path} HTTP/1.1\r\nhost: hub\r\nconnection: close\r\n\r\n")?;
     let mut text = String::new();
@@ -723,7 +728,7 @@ fn answer(address: &str, path: &str) -> anyhow::Result<String> {
 
 /// The status of one GET.
 fn get(address: &str, path: &str) -> anyhow::Result<String> {
-    Ok(answer(address, path)?.split(' ').nth(1).context("no status")?.to_owned())
+    Ok(http_get(address, path)?.split(' ').nth(1).context("no status")?.to_owned())
 }
 
 #[test]
@@ -734,7 +739,7 @@ fn requests_have_their_line_when_that_is_wanted() -> anyhow::Result<()> {
         [("false", vec!["/nowhere 404"]), ("true", vec!["/openapi.json 200", "/nowhere 404"])]
     {
         let mut child = serve(&data).args(["--no-auth"]).env("LOG_REQUESTS", wanted).spawn()?;
-        up(&mut child, &data)?;
+        wait_until_up(&mut child, &data)?;
         let address = rest_address(&data)?;
         for (path, status) in [("/livez", "200"), ("/openapi.json", "200"), ("/nowhere", "404")] {
             assert_eq!(get(&address, path)?, status, "{path}");

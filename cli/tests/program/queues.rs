@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 
 use anyhow::ensure;
-use hub_test_servers::{Closed, Kind, Place};
+use hub_test_servers::{ClosedPort, Kind, Namespace};
 use serde_json::{Value, json};
 
 fn queues(url: &str, arguments: &[&str]) -> anyhow::Result<Output> {
@@ -21,13 +21,13 @@ fn queues(url: &str, arguments: &[&str]) -> anyhow::Result<Output> {
     Ok(command.output()?)
 }
 
-fn done(url: &str, arguments: &[&str]) -> anyhow::Result<Value> {
+fn run_ok(url: &str, arguments: &[&str]) -> anyhow::Result<Value> {
     let output = queues(url, arguments)?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-fn refused(url: &str, arguments: &[&str]) -> anyhow::Result<String> {
+fn run_failing(url: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = queues(url, arguments)?;
     ensure!(output.status.code() == Some(3), "{output:?}");
     Ok(String::from_utf8(output.stderr)?)
@@ -35,9 +35,9 @@ fn refused(url: &str, arguments: &[&str]) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queues_are_made_shown_and_emptied() -> anyhow::Result<()> {
-    let url = Place::on_shared(Kind::RabbitMq).await?.url().to_owned();
-    assert_eq!(done(&url, &["list", "orders"])?[0]["messages"], Value::Null);
-    let made = done(&url, &["setup", "orders", "dlq.orders"])?;
+    let url = Namespace::on_shared(Kind::RabbitMq).await?.url().to_owned();
+    assert_eq!(run_ok(&url, &["list", "orders"])?[0]["messages"], Value::Null);
+    let made = run_ok(&url, &["setup", "orders", "dlq.orders"])?;
     let names: Vec<&str> = made
         .as_array()
         .into_iter()
@@ -46,22 +46,22 @@ async fn queues_are_made_shown_and_emptied() -> anyhow::Result<()> {
         .filter_map(Value::as_str)
         .collect();
     assert_eq!(names, ["shop.orders", "shop.dlq.orders", "shop.=dlq.orders", "shop.dlq.dlq.orders"]);
-    assert_eq!(done(&url, &["list", "orders"])?[0]["messages"], json!(0));
+    assert_eq!(run_ok(&url, &["list", "orders"])?[0]["messages"], json!(0));
 
-    let said = refused(&url, &["purge", "orders"])?;
+    let said = run_failing(&url, &["purge", "orders"])?;
     assert!(said.contains("nothing was changed") && said.contains("--yes"), "{said}");
-    let purged = done(&url, &["purge", "orders", "--yes"])?;
+    let purged = run_ok(&url, &["purge", "orders", "--yes"])?;
     assert_eq!(purged, json!({ "queue": "shop.orders", "messages": 0, "purged": true }));
-    let said = refused(&url, &["purge", "another", "--dead-letters", "--yes"])?;
+    let said = run_failing(&url, &["purge", "another", "--dead-letters", "--yes"])?;
     assert!(said.contains("shop.dlq.another: there is no such queue"), "{said}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_has_a_code_and_shows_no_password() -> anyhow::Result<()> {
-    let url = Place::on_shared(Kind::RabbitMq).await?.url().to_owned();
+    let url = Namespace::on_shared(Kind::RabbitMq).await?.url().to_owned();
     let wrong = url.replace("message_hub:message_hub@", "message_hub:no-such-word@");
-    let closed = Closed::hold()?;
+    let closed = ClosedPort::reserve()?;
     for (url, code) in [
         (wrong.as_str(), "HUB-2024"),
         (&format!("{url}_not_there"), "HUB-2024"),

@@ -12,31 +12,31 @@ use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, MessageStore, Replicator, Retries, Scheduled, StoreError, Submitted, Surplus,
-    SweepReport,
+    DeadLetterOutcome, MessageStore, Replicator, RetentionCutoff, RetryScope, Scheduled, StoreError,
+    Submitted, SweepReport,
 };
 use hub_raft::{
-    Card, ClusterKey, ControlGroup, Group, GroupOptions, Joiner, KeeperOptions, MemoryOptions, Transport,
-    TransportOptions,
+    ClusterKey, ControlGroup, Group, GroupOptions, JoinClient, JoinRequest, MemoryOptions, ReconcilerOptions,
+    Transport, TransportOptions,
 };
 use hub_storage::sqlite::{DiskLimit, Feed, Options, SqliteMachine, Store, StoreOptions};
-use hub_storage::suite::{self, BACKLOG, Case, ManualClock, Stage, TestSlots, store_ports};
+use hub_storage::suite::{self, BACKLOG, Case, Harness, ManualClock, TestSlots, store_ports};
 use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-const LONG: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const CLUSTER: u128 = 5;
 
-struct World {
+struct TestEnv {
     clock: Arc<ManualClock>,
     slots: Arc<TestSlots>,
 }
 
 struct Node {
-    card: Card,
+    card: JoinRequest,
     transport: Transport,
     control: ControlGroup,
     messages: Group<SqliteMachine>,
@@ -59,7 +59,7 @@ async fn until<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut ask: impl FnMut() -> F,
 ) -> T {
-    let deadline = clock.instant() + LONG;
+    let deadline = clock.instant() + TIMEOUT;
     loop {
         if let Some(answer) = ask().await {
             return answer;
@@ -69,9 +69,9 @@ async fn until<T, F: Future<Output = Option<T>>>(
     }
 }
 
-async fn new_card(incarnation: u128) -> (Card, TcpListener) {
+async fn new_join_request(incarnation: u128) -> (JoinRequest, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let card = Card {
+    let join_request = JoinRequest {
         node: None,
         cluster: Some(CLUSTER),
         generation: 1,
@@ -82,13 +82,13 @@ async fn new_card(incarnation: u128) -> (Card, TcpListener) {
         database: false,
         database_id: None,
     };
-    (card, listener)
+    (join_request, listener)
 }
 
 impl Node {
-    async fn open(world: &World, card: Card, listener: TcpListener, dir: &Path) -> Self {
-        let node = card.node.unwrap();
-        let boot = card.incarnation;
+    async fn open(env: &TestEnv, join_request: JoinRequest, listener: TcpListener, dir: &Path) -> Self {
+        let node = join_request.node.unwrap();
+        let boot = join_request.incarnation;
         let version = "0.1.0".into();
         let options = TransportOptions {
             key: key(),
@@ -101,13 +101,13 @@ impl Node {
             address: "".into(),
             tls: Arc::default(),
         };
-        let transport = options.build(listener, world.clock.clone());
+        let transport = options.build(listener, env.clock.clone());
         let registry = Registry::new();
         let memory = MemoryOptions { dir: dir.join("control-state") };
         let (machine, view) = memory.build::<Machine>().unwrap();
         let options = GroupOptions::new("control", dir.join("control"));
         let control = Group::open(options, machine, &transport, None, &registry).await.unwrap();
-        let feed = Feed::new(node, world.slots.clone());
+        let feed = Feed::new(node, env.slots.clone());
         let options = Options { folder: dir.join("db"), readers: 2 };
         let machine = options.open(feed.clone()).await.unwrap();
         let reader = machine.reader();
@@ -117,44 +117,49 @@ impl Node {
         let mut options = StoreOptions::new(dir.to_owned());
         options.backlog = BACKLOG.into();
         options.disk_limit = DiskLimit { bytes: 0, percent: 0 }.into();
-        let ports = store_ports(Arc::new(messages.clone()), reader, feed, world.clock.clone());
+        let ports = store_ports(Arc::new(messages.clone()), reader, feed, env.clock.clone());
         let (service, store) = options.build(ports);
         let stop = CancellationToken::new();
-        let keeper =
-            KeeperOptions::default().build(&transport, &control, Some(&messages), &view, view.follow());
+        let keeper = ReconcilerOptions::default().build(
+            &transport,
+            &control,
+            Some(&messages),
+            &view,
+            view.subscribe(),
+        );
         let tasks = vec![spawn(service.run(stop.clone())), spawn(keeper.run())];
-        Self { card, transport, control, messages, store, tasks, stop }
+        Self { card: join_request, transport, control, messages, store, tasks, stop }
     }
 
-    async fn found(world: &World, dir: &Path) -> Self {
-        let (mut card, listener) = new_card(1).await;
-        card.node = Some(NodeId(1));
-        let node = Self::open(world, card, listener, dir).await;
+    async fn bootstrap(env: &TestEnv, dir: &Path) -> Self {
+        let (mut join_request, listener) = new_join_request(1).await;
+        join_request.node = Some(NodeId(1));
+        let node = Self::open(env, join_request, listener, dir).await;
         let address = node.card.raft_addr.as_str();
         node.control.initialize(address).await.unwrap();
         node.messages.initialize(address).await.unwrap();
-        let card = &node.card;
+        let join_request = &node.card;
         let admit = Command::Admit {
-            node: card.node,
-            incarnation: card.incarnation,
-            raft_addr: card.raft_addr.as_str().into(),
-            rest_url: card.rest_url.as_str().into(),
-            version: card.version.as_str().into(),
+            node: join_request.node,
+            incarnation: join_request.incarnation,
+            raft_addr: join_request.raft_addr.as_str().into(),
+            rest_url: join_request.rest_url.as_str().into(),
+            version: join_request.version.as_str().into(),
         };
         for command in [Command::Found { cluster: CLUSTER }, admit] {
             let proposal = Submitted { request: RequestId(Uuid::nil()), command };
-            node.control.propose(proposal, world.clock.instant() + LONG).await.unwrap();
+            node.control.propose(proposal, env.clock.instant() + TIMEOUT).await.unwrap();
         }
         node
     }
 
-    async fn join(world: &World, dir: &Path, incarnation: u128, peer: &str) -> Self {
-        let (mut card, listener) = new_card(incarnation).await;
-        let joiner = Joiner { key: key(), tls: Arc::default(), boot: incarnation };
-        let ask = || async { joiner.join(peer, &card, Duration::from_secs(10)).await.ok() };
-        let joined = until(&world.clock, "joining", ask).await;
-        card.node = Some(joined.node);
-        Self::open(world, card, listener, dir).await
+    async fn join(env: &TestEnv, dir: &Path, incarnation: u128, peer: &str) -> Self {
+        let (mut join_request, listener) = new_join_request(incarnation).await;
+        let joiner = JoinClient { key: key(), tls: Arc::default(), boot: incarnation };
+        let ask = || async { joiner.join(peer, &join_request, Duration::from_secs(10)).await.ok() };
+        let joined = until(&env.clock, "joining", ask).await;
+        join_request.node = Some(joined.node);
+        Self::open(env, join_request, listener, dir).await
     }
 
     async fn shutdown(self) {
@@ -170,13 +175,13 @@ impl Node {
 }
 
 /// Calls that any node can answer go to one that does not lead. Lists and counters may lag there, so they go to the leader.
-struct Through {
+struct ViaFollower {
     other: Store,
     leader: Store,
 }
 
 #[async_trait]
-impl MessageStore for Through {
+impl MessageStore for ViaFollower {
     async fn accept(
         &self,
         messages: Vec<NewMessage>,
@@ -186,8 +191,12 @@ impl MessageStore for Through {
         self.other.accept(messages, mode, deadline).await
     }
 
-    async fn repeats(&self, keys: &[IdempotencyKey], deadline: Instant) -> Result<Vec<bool>, StoreError> {
-        self.other.repeats(keys, deadline).await
+    async fn find_repeats(
+        &self,
+        keys: &[IdempotencyKey],
+        deadline: Instant,
+    ) -> Result<Vec<bool>, StoreError> {
+        self.other.find_repeats(keys, deadline).await
     }
 
     async fn get(
@@ -224,14 +233,14 @@ impl MessageStore for Through {
         self.other.discard(id, deadline).await
     }
 
-    async fn hasten(
+    async fn expedite_retries(
         &self,
         target: &ServiceName,
-        retries: Retries,
+        retries: RetryScope,
         limit: u32,
         deadline: Instant,
     ) -> Result<u32, StoreError> {
-        self.other.hasten(target, retries, limit, deadline).await
+        self.other.expedite_retries(target, retries, limit, deadline).await
     }
 
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError> {
@@ -246,8 +255,8 @@ impl MessageStore for Through {
         self.leader.backlogs().await
     }
 
-    async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
-        self.leader.waits().await
+    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
+        self.leader.head_wait_times().await
     }
 
     async fn sweep(
@@ -271,7 +280,7 @@ impl MessageStore for Through {
 
     async fn drop_dead_letters(
         &self,
-        surplus: Surplus,
+        surplus: RetentionCutoff,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
@@ -280,7 +289,7 @@ impl MessageStore for Through {
 }
 
 #[async_trait]
-impl AuditLog for Through {
+impl AuditLog for ViaFollower {
     async fn write(&self, records: Vec<audit::Record>, deadline: Instant) -> Result<(), StoreError> {
         self.other.write(records, deadline).await
     }
@@ -294,40 +303,40 @@ impl AuditLog for Through {
         self.leader.page(filter, after, limit).await
     }
 
-    async fn forget(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError> {
-        self.leader.forget(retention, limit, deadline).await
+    async fn prune(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError> {
+        self.leader.prune(retention, limit, deadline).await
     }
 }
 
 /// Runs a case on a fresh cluster; `None` if the leader changed meanwhile, so that the result says nothing about the store.
-async fn once(case: &Case, count: usize) -> Option<suite::Verdict> {
+async fn run_case(case: &Case, count: usize) -> Option<suite::CaseResult> {
     let folder = tempfile::tempdir().unwrap();
-    let world = World { clock: Arc::default(), slots: Arc::default() };
-    let mut nodes = vec![Node::found(&world, &folder.path().join("1")).await];
+    let env = TestEnv { clock: Arc::default(), slots: Arc::default() };
+    let mut nodes = vec![Node::bootstrap(&env, &folder.path().join("1")).await];
     let peer = nodes[0].card.raft_addr.clone();
     for number in 1..count {
         let dir = folder.path().join((number + 1).to_string());
-        nodes.push(Node::join(&world, &dir, number as u128 + 1, &peer).await);
+        nodes.push(Node::join(&env, &dir, number as u128 + 1, &peer).await);
     }
     for node in &nodes {
         let all = || async { (node.messages.status().voters.len() == count).then_some(()) };
-        until(&world.clock, "all voting", all).await;
+        until(&env.clock, "all voting", all).await;
     }
     let ready = || async { nodes.iter().position(|node| node.messages.leadership().ready) };
-    let leader = until(&world.clock, "a leader", ready).await;
+    let leader = until(&env.clock, "a leader", ready).await;
     let before = nodes[leader].messages.leadership();
     let other = (leader + 1) % count;
     let through =
-        Arc::new(Through { other: nodes[other].store.clone(), leader: nodes[leader].store.clone() });
+        Arc::new(ViaFollower { other: nodes[other].store.clone(), leader: nodes[leader].store.clone() });
     let queue = Arc::new(nodes[leader].store.clone());
-    let stage = Stage {
+    let stage = Harness {
         store: through.clone(),
         transactions: queue.clone(),
         audit: through,
         queue,
-        clock: world.clock.clone(),
-        slots: world.slots.clone(),
-        moved: None,
+        clock: env.clock.clone(),
+        slots: env.slots.clone(),
+        clock_hook: None,
         has_broker: false,
     };
     let verdict = (case.run)(&stage).await;
@@ -338,12 +347,12 @@ async fn once(case: &Case, count: usize) -> Option<suite::Verdict> {
     (!moved).then_some(verdict)
 }
 
-async fn every_case(count: usize) {
+async fn run_all_cases(count: usize) {
     let cases = suite::cases();
     for case in &cases {
         let mut verdict = None;
         for _ in 0..5 {
-            verdict = once(case, count).await;
+            verdict = run_case(case, count).await;
             if verdict.is_some() {
                 break;
             }
@@ -359,10 +368,10 @@ async fn every_case(count: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_of_one_passes_every_case() {
-    every_case(1).await;
+    run_all_cases(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_pass_every_case() {
-    every_case(3).await;
+    run_all_cases(3).await;
 }

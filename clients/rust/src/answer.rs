@@ -29,7 +29,7 @@ impl Answer {
     }
 
     /// The answer itself, unless it is a web page. No call of the hub has one as its answer, so another program sent it.
-    pub(super) fn unless_page(self) -> Result<Self, Error> {
+    pub(super) fn reject_html(self) -> Result<Self, Error> {
         if self.header(CONTENT_TYPE.as_str()).is_some_and(|kind| kind.starts_with("text/html")) {
             self.json::<IgnoredAny>()?;
         }

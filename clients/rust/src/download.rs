@@ -12,13 +12,13 @@ use url::Url;
 use super::{Call, Client, Error, Problem};
 
 /// Largest problem document that is read.
-const MAX_PROBLEM: usize = 1 << 20;
+const MAX_PROBLEM_BYTES: usize = 1 << 20;
 
 /// A long 2xx answer.
 pub struct Download {
     url: Url,
     body: Incoming,
-    patience: Duration,
+    chunk_timeout: Duration,
 }
 
 impl Client {
@@ -48,10 +48,11 @@ impl Client {
                 };
                 let (head, body) = response.into_parts();
                 if head.status.is_success() {
-                    return Ok(Download { url: url.clone(), body, patience: self.timeout() });
+                    return Ok(Download { url: url.clone(), body, chunk_timeout: self.timeout() });
                 }
                 let text =
-                    tokio::time::timeout(self.timeout(), Limited::new(body, MAX_PROBLEM).collect()).await;
+                    tokio::time::timeout(self.timeout(), Limited::new(body, MAX_PROBLEM_BYTES).collect())
+                        .await;
                 let text = text.ok().and_then(Result::ok).map(|text| text.to_bytes()).unwrap_or_default();
                 let problem = Box::new(Problem::parse(head.status.as_u16(), &text));
                 if !problem.is_passing() {
@@ -77,12 +78,12 @@ impl Download {
             tried: 0,
         };
         loop {
-            let frame = match tokio::time::timeout(self.patience, self.body.frame()).await {
+            let frame = match tokio::time::timeout(self.chunk_timeout, self.body.frame()).await {
                 Ok(Some(Ok(frame))) => frame,
                 Ok(Some(Err(error))) => return Err(broken(chain(&error))),
                 Ok(None) => return Ok(None),
                 Err(_) => {
-                    return Err(broken(format!("no data for {:.1} s", self.patience.as_secs_f64())));
+                    return Err(broken(format!("no data for {:.1} s", self.chunk_timeout.as_secs_f64())));
                 }
             };
             // Trailers are ignored.

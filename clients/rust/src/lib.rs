@@ -2,10 +2,10 @@
 
 mod answer;
 mod call;
+mod client;
 mod cluster;
 mod download;
 mod error;
-mod hub;
 mod options;
 mod problem;
 pub mod source;
@@ -13,10 +13,10 @@ mod transaction;
 
 pub use answer::Answer;
 pub use call::{Call, push_query, segment};
+pub use client::Client;
 pub use cluster::{ClusterView, GroupView, NodeView, StandstillView, UpgradeView};
 pub use download::Download;
 pub use error::Error;
-pub use hub::Client;
 pub use options::Options;
 pub use problem::{FieldProblem, Problem, VoteProblem};
 pub use transaction::{NewParticipant, NewTransaction, TRANSACTIONS};

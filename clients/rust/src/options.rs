@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hub_core::written;
+use hub_core::parse;
 use hyper::header::HeaderValue;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -15,7 +15,7 @@ use url::Url;
 use super::{Client, Error};
 
 /// How long an unused connection is kept. The pool may open a spare one, on which a node answers 408 after ten seconds.
-const IDLE: Duration = Duration::from_secs(5);
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Which nodes to call, and with which token.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ impl Options {
                 return Err(Error::Address { url: url.to_string(), reason });
             }
         }
-        let token = self.token.as_ref().map(|token| written::token(token.expose_secret()));
+        let token = self.token.as_ref().map(|token| parse::token(token.expose_secret()));
         let authorization = match token.transpose().map_err(Error::Token)?.filter(|token| !token.is_empty()) {
             Some(token) => {
                 let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
@@ -68,7 +68,7 @@ impl Options {
             .enable_http1()
             .wrap_connector(http);
         let connector = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(IDLE)
+            .pool_idle_timeout(POOL_IDLE_TIMEOUT)
             .build(https);
         Ok(Client::new(self.urls, authorization, self.timeout, connector))
     }

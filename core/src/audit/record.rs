@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::breaker::{Mode, Transition, Who, Why};
+use crate::breaker::{Initiator, Mode, Transition, TransitionReason};
 use crate::hash::StableHash;
 use crate::id::ServiceName;
 use crate::time::Timestamp;
@@ -31,21 +31,22 @@ impl Record {
     /// The record of a breaker's transition, if an operator made it. The same transition gives the same record on every node:
     /// epochs are never reused, even if the service name is.
     #[must_use]
-    pub fn of_breaker(service: &ServiceName, moved: &Transition) -> Option<Self> {
-        let Who::Operator { actor, reason } = &moved.who else { return None };
-        let action = match moved.why {
-            Why::ModeSet { mode: Mode::Auto } => "breaker.auto",
-            Why::ModeSet { mode: Mode::ForcedOpen } => "breaker.force_open",
-            Why::ModeSet { mode: Mode::ForcedClosed } => "breaker.force_close",
-            Why::ModeSet { mode: Mode::Observe } => "breaker.observe",
-            Why::Reset => "breaker.reset",
-            Why::Configured => "breaker.config",
+    pub fn from_breaker_transition(service: &ServiceName, transition: &Transition) -> Option<Self> {
+        let Initiator::Operator { actor, reason } = &transition.who else { return None };
+        let action = match transition.why {
+            TransitionReason::ModeSet { mode: Mode::Auto } => "breaker.auto",
+            TransitionReason::ModeSet { mode: Mode::ForcedOpen } => "breaker.force_open",
+            TransitionReason::ModeSet { mode: Mode::ForcedClosed } => "breaker.force_close",
+            TransitionReason::ModeSet { mode: Mode::Observe } => "breaker.observe",
+            TransitionReason::Reset => "breaker.reset",
+            TransitionReason::Configured => "breaker.config",
             _ => return None,
         };
-        let hash = StableHash::default().text("breaker").text(service.as_str()).number(moved.epoch).finish();
+        let hash =
+            StableHash::default().text("breaker").text(service.as_str()).number(transition.epoch).finish();
         Some(Self {
-            id: id(moved.at, hash),
-            at: moved.at,
+            id: id(transition.at, hash),
+            at: transition.at,
             actor: actor.clone(),
             action: action.into(),
             target: service.as_str().into(),
@@ -90,7 +91,7 @@ pub struct Page {
 impl Page {
     /// Makes a page from up to `limit` + 1 records, newest first.
     #[must_use]
-    pub fn cut(mut items: Vec<Record>, limit: u32) -> Self {
+    pub fn from_overfetch(mut items: Vec<Record>, limit: u32) -> Self {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let more = items.len() > limit;
         items.truncate(limit);
@@ -107,7 +108,7 @@ mod tests {
     #[test]
     fn a_move_has_one_record_wherever_it_is_made() {
         let service: ServiceName = "stock".parse().unwrap();
-        let moved = |millis, epoch, why, who| Transition {
+        let transition = |millis, epoch, why, who| Transition {
             at: Timestamp::from_millis(millis),
             epoch,
             from: State::Closed,
@@ -115,17 +116,39 @@ mod tests {
             why,
             who,
         };
-        let operator = || Who::Operator { actor: "ops".into(), reason: Some("x".into()) };
-        let one = Record::of_breaker(&service, &moved(1_000, 7, Why::Reset, operator())).unwrap();
+        let operator = || Initiator::Operator { actor: "ops".into(), reason: Some("x".into()) };
+        let one = Record::from_breaker_transition(
+            &service,
+            &transition(1_000, 7, TransitionReason::Reset, operator()),
+        )
+        .unwrap();
         assert_eq!(
-            Record::of_breaker(&service, &moved(1_000, 7, Why::Reset, operator())).as_ref(),
+            Record::from_breaker_transition(
+                &service,
+                &transition(1_000, 7, TransitionReason::Reset, operator())
+            )
+            .as_ref(),
             Some(&one)
         );
         assert_eq!((&*one.action, &*one.target, &*one.actor), ("breaker.reset", "stock", "ops"));
-        let next = Record::of_breaker(&service, &moved(1_000, 8, Why::Configured, operator())).unwrap();
+        let next = Record::from_breaker_transition(
+            &service,
+            &transition(1_000, 8, TransitionReason::Configured, operator()),
+        )
+        .unwrap();
         assert_ne!(one.id, next.id);
-        let later = Record::of_breaker(&service, &moved(1_001, 9, Why::Reset, operator())).unwrap();
+        let later = Record::from_breaker_transition(
+            &service,
+            &transition(1_001, 9, TransitionReason::Reset, operator()),
+        )
+        .unwrap();
         assert!(later.id > one.id && later.id > next.id);
-        assert_eq!(Record::of_breaker(&service, &moved(1, 2, Why::ProbeFailed, Who::Cluster)), None);
+        assert_eq!(
+            Record::from_breaker_transition(
+                &service,
+                &transition(1, 2, TransitionReason::ProbeFailed, Initiator::Cluster)
+            ),
+            None
+        );
     }
 }

@@ -4,25 +4,28 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Call, Config, Context, Local, Mode, Pass, Phase, Probe, Record, Refused, Who, Why, open_time};
+use super::{
+    CallPermit, CallSample, Config, Context, Initiator, LocalBreaker, Mode, Phase, Probe, Record, Refused,
+    TransitionReason, open_duration,
+};
 use crate::delivery::Evidence;
 use crate::id::{NodeId, ServiceName};
 use crate::time::{LeaderClock, Timestamp};
 
 /// How long after getting the lease its holder may begin a delivery.
-const BEGIN: Duration = Duration::from_secs(3);
+const BEGIN_WINDOW: Duration = Duration::from_secs(3);
 /// How long the lease outlasts a delivery that began at the last moment. The clocks of the holder and of a later leader may
 /// differ by this much without two probes overlapping.
-const SKEW: Duration = LeaderClock::TOLERANCE;
+const MAX_CLOCK_SKEW: Duration = LeaderClock::TOLERANCE;
 
 /// How long after the next probe is due the message of a failed probe is held back, so that another message, if there is one,
 /// becomes the next probe. A node that did not use its lease also waits this long before it asks again, so that others can go
 /// first.
-const OTHERS_FIRST: Duration = Duration::from_secs(1);
+const FAILED_PROBE_DELAY: Duration = Duration::from_secs(1);
 
 /// The outcome of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Outcome {
+pub enum ProbeOutcome {
     /// The target is alive.
     Succeeded,
     /// It failed.
@@ -39,13 +42,13 @@ pub enum Outcome {
     Unused,
 }
 
-impl Outcome {
+impl ProbeOutcome {
     /// The outcome of a call; `None` if the call says nothing about the target: the lease then continues.
     ///
     /// `after_success`: the previous probe succeeded. An ambiguous failure then counts as the message's. Otherwise, a service
     /// whose backlog holds bad messages and a single good one would never close its breaker.
     #[must_use]
-    pub const fn of(evidence: Evidence, after_success: bool) -> Option<Self> {
+    pub const fn from_evidence(evidence: Evidence, after_success: bool) -> Option<Self> {
         match evidence {
             Evidence::Success | Evidence::Throttle => Some(Self::Succeeded),
             Evidence::Ambiguous | Evidence::Repeated if after_success => Some(Self::Succeeded),
@@ -60,39 +63,42 @@ impl Outcome {
 impl Probe {
     /// When a delivery under this lease must have ended, by the holder's clock.
     #[must_use]
-    pub fn end_by(&self) -> Timestamp {
-        self.lease_until.minus(SKEW)
+    pub fn deadline(&self) -> Timestamp {
+        self.lease_until.minus(MAX_CLOCK_SKEW)
     }
 }
 
-impl Local {
+impl LocalBreaker {
     /// When the message of a failed probe or trial may be tried again. The next probe or trial takes another message,
     /// whatever the priority and due time of this one. `None` for other deliveries, and for those that did not fail.
     #[must_use]
-    pub fn others_first(
+    pub fn failed_probe_retry_at(
         &self,
-        pass: Pass,
-        call: &Call,
+        permit: CallPermit,
+        call: &CallSample,
         (service, record): (&ServiceName, Option<&Record>),
         defaults: &Config,
         now: Timestamp,
     ) -> Option<Timestamp> {
-        let after_success = matches!(pass, Pass::Probe { .. }) && self.is_recovering;
-        if !matches!(Outcome::of(call.evidence, after_success), Some(Outcome::Failed { .. })) {
+        let after_success = matches!(permit, CallPermit::Probe { .. }) && self.is_recovering;
+        if !matches!(
+            ProbeOutcome::from_evidence(call.evidence, after_success),
+            Some(ProbeOutcome::Failed { .. })
+        ) {
             return None;
         }
-        let next = match pass {
-            Pass::Plain => None,
-            Pass::Trial => self.trial_at,
-            Pass::Probe { .. } => record.map(|record| {
+        let next = match permit {
+            CallPermit::Normal => None,
+            CallPermit::Trial => self.trial_at,
+            CallPermit::Probe { .. } => record.map(|record| {
                 // Work out the open time that the cluster is about to set.
                 let config = record.settings(defaults);
                 let epoch = record.epoch.saturating_add(1);
                 let trips = record.trip_count.saturating_add(1);
-                now.plus(open_time(service, epoch, trips, &config))
+                now.plus(open_duration(service, epoch, trips, &config))
             }),
         };
-        next.map(|at| at.plus(OTHERS_FIRST))
+        next.map(|at| at.plus(FAILED_PROBE_DELAY))
     }
 
     /// Gives this node's lease back once it is too late to begin a delivery under it; [`Self::untold`] then reports that. Returns
@@ -103,21 +109,21 @@ impl Local {
     pub fn return_lease(&mut self, record: &Record, me: NodeId, now: Timestamp) -> Option<Timestamp> {
         let Phase::HalfOpen { probe, .. } = &record.phase else { return None };
         let is_own = probe.node == me && self.granted.is_some_and(|epoch| epoch <= record.epoch);
-        let has_outcome = self.probed.is_some_and(|(epoch, _)| epoch == record.epoch);
-        if !is_own || has_outcome || self.trying || self.cut_off {
+        let has_outcome = self.probe_outcome.is_some_and(|(epoch, _)| epoch == record.epoch);
+        if !is_own || has_outcome || self.probe_in_flight || self.probe_cancelled {
             return None;
         }
         if probe.begin_before <= now {
-            self.probed = Some((record.epoch, Outcome::Unused));
-            self.ask_again = Some((record.epoch.saturating_add(1), now.plus(OTHERS_FIRST)));
+            self.probe_outcome = Some((record.epoch, ProbeOutcome::Unused));
+            self.next_probe_request = Some((record.epoch.saturating_add(1), now.plus(FAILED_PROBE_DELAY)));
         }
         Some(probe.begin_before)
     }
 }
 
-fn lease(cx: &Context<'_>, node: NodeId) -> Probe {
-    let begin_before = cx.clock.plus(BEGIN);
-    let lease_until = begin_before.plus(cx.delivery_timeout).plus(SKEW);
+fn new_lease(cx: &Context<'_>, node: NodeId) -> Probe {
+    let begin_before = cx.clock.plus(BEGIN_WINDOW);
+    let lease_until = begin_before.plus(cx.delivery_timeout).plus(MAX_CLOCK_SKEW);
     Probe { node, granted_at: cx.clock, begin_before, lease_until }
 }
 
@@ -127,13 +133,13 @@ impl Record {
     /// # Errors
     /// [`Refused`] if the node asked at another epoch, if an operator controls the breaker, or if the breaker is not open,
     /// the probe is not due yet or another node has it.
-    pub fn ask_probe(&mut self, cx: &Context<'_>, node: NodeId, epoch: u64) -> Result<(), Refused> {
+    pub fn request_probe(&mut self, cx: &Context<'_>, node: NodeId, epoch: u64) -> Result<(), Refused> {
         // Asking after a lease has run out also ends that lease, which changes the epoch: the node need not ask again.
-        self.expect(epoch)?;
+        self.check_epoch(epoch)?;
         let ended = matches!(&self.phase, Phase::HalfOpen { probe, .. } if probe.lease_until <= cx.clock);
-        self.touch(cx);
+        self.tick(cx);
         if !ended {
-            self.expect(epoch)?;
+            self.check_epoch(epoch)?;
         }
         if self.mode != Mode::Auto {
             return Err(Refused::Mode { mode: self.mode });
@@ -147,8 +153,8 @@ impl Record {
                 Err(Refused::NotDue { retry_at: *retry_at })
             }
             Phase::Open { opened_at, .. } => {
-                let phase = Phase::HalfOpen { opened_at: *opened_at, probe: lease(cx, node) };
-                self.go(cx, phase, Why::ProbeGranted, Who::Node { node });
+                let phase = Phase::HalfOpen { opened_at: *opened_at, probe: new_lease(cx, node) };
+                self.transition_to(cx, phase, TransitionReason::ProbeGranted, Initiator::Node { node });
                 Ok(())
             }
         }
@@ -159,37 +165,37 @@ impl Record {
     ///
     /// # Errors
     /// [`Refused`] if the lease has another epoch or another holder.
-    pub fn probe_done(
+    pub fn complete_probe(
         &mut self,
         cx: &Context<'_>,
         node: NodeId,
         epoch: u64,
-        outcome: Outcome,
+        outcome: ProbeOutcome,
     ) -> Result<(), Refused> {
-        self.expect(epoch)?;
-        self.touch(cx);
-        self.expect(epoch)?;
+        self.check_epoch(epoch)?;
+        self.tick(cx);
+        self.check_epoch(epoch)?;
         let Phase::HalfOpen { opened_at, probe } = self.phase else { return Err(Refused::NotOpen) };
         if probe.node != node {
             return Err(Refused::NotHolder);
         }
         let (retry_after_ms, why) = match outcome {
-            Outcome::Succeeded => {
+            ProbeOutcome::Succeeded => {
                 self.last_success = self.last_success.max(Some(cx.clock));
                 self.successes = self.successes.saturating_add(1);
                 if self.successes >= self.settings(cx.defaults).success_threshold {
-                    self.close(cx, Why::ProbesSucceeded, Who::Node { node });
+                    self.close(cx, TransitionReason::ProbesSucceeded, Initiator::Node { node });
                 } else {
                     self.epoch = self.epoch.saturating_add(1);
-                    self.phase = Phase::HalfOpen { opened_at, probe: lease(cx, node) };
+                    self.phase = Phase::HalfOpen { opened_at, probe: new_lease(cx, node) };
                 }
                 return Ok(());
             }
-            Outcome::Failed { retry_after_ms } => (retry_after_ms, Why::ProbeFailed),
-            Outcome::Throttled { retry_after_ms } => (retry_after_ms, Why::ProbeThrottled),
-            Outcome::Unused => {
+            ProbeOutcome::Failed { retry_after_ms } => (retry_after_ms, TransitionReason::ProbeFailed),
+            ProbeOutcome::Throttled { retry_after_ms } => (retry_after_ms, TransitionReason::ProbeThrottled),
+            ProbeOutcome::Unused => {
                 let phase = Phase::Open { opened_at, retry_at: cx.clock, asked_until: None };
-                self.go(cx, phase, Why::LeaseEnded, Who::Node { node });
+                self.transition_to(cx, phase, TransitionReason::LeaseEnded, Initiator::Node { node });
                 return Ok(());
             }
         };
@@ -197,20 +203,20 @@ impl Record {
         (self.successes, self.failure_count) = (0, 1);
         self.trip_count = self.trip_count.saturating_add(1);
         let asked = retry_after_ms.map(|wait| cx.clock.plus(Duration::from_millis(wait)));
-        self.open(cx, asked, why, Who::Node { node });
+        self.open(cx, asked, why, Initiator::Node { node });
         Ok(())
     }
 
     /// Whether it is open, in mode auto, until after `clock`.
     #[must_use]
-    pub fn waits_past(&self, clock: Timestamp) -> bool {
+    pub fn is_open_past(&self, clock: Timestamp) -> bool {
         self.mode == Mode::Auto && matches!(&self.phase, Phase::Open { retry_at, .. } if *retry_at > clock)
     }
 
     /// Allows the next probe because the target looks healthy: at once, but not sooner than `spacing` after the last one failed,
     /// nor before the time that the target itself asked for. Never closes a breaker.
-    pub fn looks_healthy(&mut self, clock: Timestamp, spacing: Duration) {
-        if !self.waits_past(clock) {
+    pub fn expedite_probe(&mut self, clock: Timestamp, spacing: Duration) {
+        if !self.is_open_past(clock) {
             return;
         }
         let spaced = self.transitions.back().map(|last| last.at.plus(spacing));

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
-use super::transition::healthy_terms;
-use super::{Config, Counts, Stand, Transition, Who, Why};
+use super::transition::healthy_periods;
+use super::{BreakerVote, Config, Counts, Initiator, Transition, TransitionReason};
 use crate::id::NodeId;
 use crate::time::Timestamp;
 
@@ -74,7 +74,7 @@ pub struct Vote {
     /// When it was reported.
     pub at: Timestamp,
     /// For or against opening.
-    pub stand: Stand<Timestamp>,
+    pub stand: BreakerVote<Timestamp>,
     /// The calls it rests on.
     pub counts: Counts,
     /// The end of the wait that the target asked for.
@@ -185,7 +185,7 @@ impl Default for Record {
 
 impl Record {
     /// Transitions to keep.
-    pub const TRANSITIONS: usize = 100;
+    pub const MAX_TRANSITIONS: usize = 100;
 
     /// The state.
     #[must_use]
@@ -242,23 +242,27 @@ impl Record {
 
     /// Whether the current state follows from an operator's order: since then, neither the nodes nor time have changed it.
     #[must_use]
-    pub fn is_ordered(&self) -> bool {
-        let sets_state = |why: &Why| matches!(why, Why::Reset | Why::ModeSet { .. });
+    pub fn is_overridden(&self) -> bool {
+        let sets_state = |why: &TransitionReason| {
+            matches!(why, TransitionReason::Reset | TransitionReason::ModeSet { .. })
+        };
         let mut since = self.transitions.iter().rev().take_while(|move_| !sets_state(&move_.why));
-        self.mode != Mode::Auto || since.all(|move_| matches!(move_.who, Who::Operator { .. }))
+        self.mode != Mode::Auto || since.all(|move_| matches!(move_.who, Initiator::Operator { .. }))
     }
 
     /// An operator's newest order that resumes deliveries at once: a reset, or forcing the breaker closed.
     #[must_use]
-    pub fn let_go(&self) -> Option<&Transition> {
-        let lets_go = |why: &Why| matches!(why, Why::Reset | Why::ModeSet { mode: Mode::ForcedClosed });
+    pub fn manual_close(&self) -> Option<&Transition> {
+        let lets_go = |why: &TransitionReason| {
+            matches!(why, TransitionReason::Reset | TransitionReason::ModeSet { mode: Mode::ForcedClosed })
+        };
         self.transitions.iter().rev().find(|move_| lets_go(&move_.why))
     }
 
-    /// The epoch of [`Self::let_go`]; 0 if there is none.
+    /// The epoch of [`Self::manual_close`]; 0 if there is none.
     #[must_use]
-    pub fn let_go_at(&self) -> u64 {
-        self.let_go().map_or(0, |move_| move_.epoch)
+    pub fn manual_close_epoch(&self) -> u64 {
+        self.manual_close().map_or(0, |move_| move_.epoch)
     }
 
     /// What `trip_count` has fallen to at `now`.
@@ -267,6 +271,6 @@ impl Record {
         let Phase::Closed(closed) = &self.phase else { return self.trip_count };
         let config = self.settings(defaults);
         let since = closed.healthy_from(&config, now);
-        self.trip_count.saturating_sub(since.map_or(0, |since| healthy_terms(&config, since, now)))
+        self.trip_count.saturating_sub(since.map_or(0, |since| healthy_periods(&config, since, now)))
     }
 }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Closed, Config, Counts, Local, Mode, Phase, Record, Vote};
+use super::{Cause, Closed, Config, Counts, LocalBreaker, Mode, Phase, Record, Vote};
 use crate::id::{NodeId, ServiceName};
 use crate::time::Timestamp;
 
 /// For or against opening. `T` is an age in milliseconds in a report, since nodes' clocks may differ, and a moment in a
 /// vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Stand<T> {
+pub enum BreakerVote<T> {
     /// The target is unhealthy.
     Unhealthy {
         /// Why.
@@ -34,7 +34,7 @@ pub struct Report {
     /// The record's epoch that the node knows.
     pub epoch: u64,
     /// Its opinion, with ages in milliseconds.
-    pub stand: Stand<u64>,
+    pub stand: BreakerVote<u64>,
     /// The calls it rests on.
     pub counts: Counts,
     /// Age of the newest success, in milliseconds.
@@ -47,22 +47,22 @@ pub struct Report {
 
 /// The next report of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Reporting {
+pub enum NextReport {
     /// Nothing to report until the node sees more calls or the record changes.
     Nothing,
     /// Nothing yet: ask again at this time.
     At(Timestamp),
-    /// Send this at once, then call [`Local::reported`].
+    /// Send this at once, then call [`LocalBreaker::on_reported`].
     Due(Report),
 }
 
 /// Shortest time between two reports on one service.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// An objection is held back until this long before the votes are counted. By then, a node that is about to see the same
 /// failures has seen them and reports them instead.
-const OBJECT_BEFORE: Duration = Duration::from_millis(125);
+const OBJECTION_LEAD_TIME: Duration = Duration::from_millis(125);
 
-impl Local {
+impl LocalBreaker {
     /// The next report of this node about `service`, if it would change the record. The record shows which reports have arrived,
     /// so none is repeated, and a lost one is sent again.
     #[must_use]
@@ -73,83 +73,86 @@ impl Local {
         me: NodeId,
         defaults: &Config,
         now: Timestamp,
-    ) -> Reporting {
+    ) -> NextReport {
         let blank = Record::default();
         let record = record.unwrap_or(&blank);
-        let Phase::Closed(closed) = &record.phase else { return Reporting::Nothing };
-        if record.mode.is_forced() || mode_over(record, now) {
-            return Reporting::Nothing;
+        let Phase::Closed(closed) = &record.phase else { return NextReport::Nothing };
+        if record.mode.is_forced() || is_mode_expired(record, now) {
+            return NextReport::Nothing;
         }
         let config = record.settings(defaults);
-        let Some((stand, not_before)) = self.stand(record, closed, me, &config, now) else {
-            return Reporting::Nothing;
+        let Some((stand, not_before)) = self.pending_vote(record, closed, me, &config, now) else {
+            return NextReport::Nothing;
         };
         let answered =
-            self.objected_to.is_some() && self.objected_to == self.accused.map(|accused| accused.at);
-        let objects = matches!(stand, Stand::Healthy { .. }) && !closed.is_accused_by(me);
+            self.objected_to.is_some() && self.objected_to == self.failure_report.map(|accused| accused.at);
+        let objects = matches!(stand, BreakerVote::Healthy { .. }) && !closed.has_failure_report_from(me);
         // An objection answers an accusation and would be too late a second later, so each accusation gets one at once.
         let spaced = self.reported_at.filter(|_| !objects || answered);
-        let soonest = spaced.map_or(not_before, |last| not_before.max(last.plus(REPORT_EVERY)));
+        let soonest = spaced.map_or(not_before, |last| not_before.max(last.plus(MIN_REPORT_INTERVAL)));
         if soonest > now {
-            return Reporting::At(soonest);
+            return NextReport::At(soonest);
         }
-        Reporting::Due(self.written(service, record, stand, &config, now))
+        NextReport::Due(self.build_report(service, record, stand, &config, now))
     }
 
     /// Notes that a report was sent.
-    pub fn reported(&mut self, now: Timestamp) {
+    pub fn on_reported(&mut self, now: Timestamp) {
         self.reported_at = Some(now);
-        self.objected_to = self.accused.map(|accused| accused.at);
+        self.objected_to = self.failure_report.map(|accused| accused.at);
     }
 
     /// The opinion that would change the votes, and the earliest time to report it.
-    fn stand(
+    fn pending_vote(
         &self,
         record: &Record,
         closed: &Closed,
         me: NodeId,
         config: &Config,
         now: Timestamp,
-    ) -> Option<(Stand<u64>, Timestamp)> {
+    ) -> Option<(BreakerVote<u64>, Timestamp)> {
         let age = |moment: Timestamp| u64::try_from(now.since(moment).as_millis()).unwrap_or(u64::MAX);
-        let here = |moment: Timestamp| self.accused.map_or(moment, |accused| accused.here(moment));
+        let here =
+            |moment: Timestamp| self.failure_report.map_or(moment, |accused| accused.to_local_time(moment));
         let is_over = |vote: &Vote| now.since(here(vote.at)) > config.window();
         let mine = closed.votes.get(&me).filter(|vote| !is_over(vote));
-        let said = mine.is_some_and(Vote::accuses);
+        let said = mine.is_some_and(Vote::is_unhealthy);
         if let Some((cause, latch)) = self.verdict(record, config) {
             // Repeat a lapsed accusation only for recent failures: others may have had successes in the meantime, and their
             // votes lapse too.
-            let fresh = self.window.sight(config, now).last_failure;
+            let fresh = self.window.snapshot(config, now).last_failure;
             let fresh = fresh.is_some_and(|seen| now.since(seen) <= config.window());
             let accuses = !said && fresh;
             let not_before = self.confirm_until.unwrap_or(now);
-            return accuses.then_some((Stand::Unhealthy { cause, since: age(latch.since) }, not_before));
+            return accuses
+                .then_some((BreakerVote::Unhealthy { cause, since: age(latch.since) }, not_before));
         }
-        let sight = self.window.sight(config, now);
+        let sight = self.window.snapshot(config, now);
         let success = sight.last_success.map(age);
         if said {
-            return Some((Stand::Healthy { success }, now));
+            return Some((BreakerVote::Healthy { success }, now));
         }
         let decide_at = closed.decide_at?;
         let saw = sight.last_success.filter(|saw| now.since(*saw) <= config.window())?;
-        let (newest, all_contradicted) = closed.accusations(&sight.counts, config, is_over)?;
-        let objected = mine
-            .is_some_and(|vote| matches!(vote.stand, Stand::Healthy { success: Some(at) } if at >= newest));
+        let (newest, all_contradicted) = closed.failure_reports(&sight.counts, config, is_over)?;
+        let objected = mine.is_some_and(
+            |vote| matches!(vote.stand, BreakerVote::Healthy { success: Some(at) } if at >= newest),
+        );
         let objects = !objected && all_contradicted && saw >= here(newest);
-        objects.then(|| (Stand::Healthy { success }, here(decide_at).minus(OBJECT_BEFORE)))
+        objects.then(|| (BreakerVote::Healthy { success }, here(decide_at).minus(OBJECTION_LEAD_TIME)))
     }
 
-    fn written(
+    fn build_report(
         &self,
         service: &ServiceName,
         record: &Record,
-        stand: Stand<u64>,
+        stand: BreakerVote<u64>,
         config: &Config,
         now: Timestamp,
     ) -> Report {
         let age = |moment: Timestamp| u64::try_from(now.since(moment).as_millis()).unwrap_or(u64::MAX);
-        let sight = self.window.sight(config, now);
-        let asked = self.asked_until.filter(|until| *until > now);
+        let sight = self.window.snapshot(config, now);
+        let asked = self.retry_after_until.filter(|until| *until > now);
         Report {
             service: service.clone(),
             epoch: record.epoch,
@@ -164,27 +167,27 @@ impl Local {
 }
 
 /// Whether the mode has ended, even if the log entry that ends it has not arrived yet.
-fn mode_over(record: &Record, now: Timestamp) -> bool {
+fn is_mode_expired(record: &Record, now: Timestamp) -> bool {
     record.mode != Mode::Auto && record.mode_until.is_none_or(|until| until <= now)
 }
 
 impl Closed {
     /// The accusations that have not lapsed: the latest time at which their failures began, and whether `counts` contradict
     /// all their causes. `None` if there are no such votes.
-    pub(super) fn accusations(
+    pub(super) fn failure_reports(
         &self,
         counts: &Counts,
         config: &Config,
         is_over: impl Fn(&Vote) -> bool,
     ) -> Option<(Timestamp, bool)> {
         let accused = self.votes.values().filter(|vote| !is_over(vote)).filter_map(|vote| match vote.stand {
-            Stand::Unhealthy { cause, since } => Some((since, cause.is_contradicted(counts, config))),
-            Stand::Healthy { .. } => None,
+            BreakerVote::Unhealthy { cause, since } => Some((since, cause.is_contradicted(counts, config))),
+            BreakerVote::Healthy { .. } => None,
         });
         accused.reduce(|one, other| (one.0.max(other.0), one.1 && other.1))
     }
 
-    fn is_accused_by(&self, node: NodeId) -> bool {
-        self.votes.get(&node).is_some_and(Vote::accuses)
+    fn has_failure_report_from(&self, node: NodeId) -> bool {
+        self.votes.get(&node).is_some_and(Vote::is_unhealthy)
     }
 }

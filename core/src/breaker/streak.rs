@@ -13,7 +13,7 @@ const MAX_SUBJECTS: usize = 1_000;
 
 /// What a call was about: a message, or a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Subject {
+pub struct CallSubject {
     /// Its id.
     pub id: Uuid,
     /// When it was created.
@@ -24,7 +24,7 @@ pub struct Subject {
 
 /// The failures of one target since its last success.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Streak {
+pub(super) struct FailureStreak {
     /// The subjects whose ambiguous failures it has counted.
     subjects: BTreeSet<Uuid>,
     /// Whether it includes a failure that no message can cause.
@@ -32,7 +32,7 @@ pub(super) struct Streak {
     last_success: Option<Timestamp>,
 }
 
-impl Streak {
+impl FailureStreak {
     /// An empty streak after a success at this time.
     pub(super) fn after(last_success: Option<Timestamp>) -> Self {
         Self { last_success, ..Self::default() }
@@ -43,7 +43,7 @@ impl Streak {
     }
 
     /// Records an ambiguous failure of `subject`, and says how it relates to the calls before it.
-    pub(super) fn record(&mut self, subject: &Subject) -> Recurrence {
+    pub(super) fn record(&mut self, subject: &CallSubject) -> Recurrence {
         if subject.is_repeat && self.last_success > Some(subject.created_at) {
             let is_isolated = self.subjects.is_empty() && !self.has_certain_failure;
             return Recurrence::AfterSuccess { is_isolated };

@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 
 /// The reason for a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Why {
+pub enum TransitionReason {
     /// The votes were counted, and it opened.
     Votes {
         /// Nodes that called the target unhealthy.
@@ -55,7 +55,7 @@ pub enum Why {
 
 /// Who caused a transition.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Who {
+pub enum Initiator {
     /// The nodes together.
     Cluster,
     /// One node.
@@ -84,9 +84,9 @@ pub struct Transition {
     /// The new state.
     pub to: State,
     /// Why.
-    pub why: Why,
+    pub why: TransitionReason,
     /// By whom.
-    pub who: Who,
+    pub who: Initiator,
 }
 
 /// Why a breaker refused a command.
@@ -153,7 +153,7 @@ pub struct Context<'a> {
 /// How long a breaker stays open after it has opened `trips` times: doubled each time up to the maximum, plus up to 20 % of
 /// jitter. The jitter depends on service and epoch, so that targets that failed together do not all come back together.
 #[must_use]
-pub fn open_time(service: &ServiceName, epoch: u64, trips: u32, config: &Config) -> Duration {
+pub fn open_duration(service: &ServiceName, epoch: u64, trips: u32, config: &Config) -> Duration {
     let most = config.max_open().as_millis();
     let doubled = config.reset_timeout().as_millis() << trips.saturating_sub(1).min(32);
     let base = u64::try_from(doubled.min(most)).unwrap_or(u64::MAX);
@@ -164,7 +164,7 @@ pub fn open_time(service: &ServiceName, epoch: u64, trips: u32, config: &Config)
 impl Vote {
     /// Whether it is older than the window and no longer counts.
     #[must_use]
-    pub fn has_lapsed(&self, config: &Config, now: Timestamp) -> bool {
+    pub fn is_expired(&self, config: &Config, now: Timestamp) -> bool {
         now.since(self.at) > config.window()
     }
 }
@@ -172,7 +172,7 @@ impl Vote {
 impl Record {
     /// Refuses a command that was decided at another epoch. Changes nothing. A node that does not know the record yet sends
     /// 0, which fits a record without transitions.
-    pub(super) fn expect(&self, epoch: u64) -> Result<(), Refused> {
+    pub(super) fn check_epoch(&self, epoch: u64) -> Result<(), Refused> {
         if self.epoch == epoch || (epoch == 0 && self.transitions.is_empty()) {
             return Ok(());
         }
@@ -180,49 +180,61 @@ impl Record {
     }
 
     /// Moves to `phase` at a new epoch, and records the transition.
-    pub(super) fn go(&mut self, cx: &Context<'_>, phase: Phase, why: Why, who: Who) {
+    pub(super) fn transition_to(
+        &mut self,
+        cx: &Context<'_>,
+        phase: Phase,
+        why: TransitionReason,
+        who: Initiator,
+    ) {
         let from = self.state();
         self.epoch = self.epoch.saturating_add(1);
         self.phase = phase;
         let to = self.state();
         self.transitions.push_back(Transition { at: cx.clock, epoch: self.epoch, from, to, why, who });
-        while self.transitions.len() > Self::TRANSITIONS {
+        while self.transitions.len() > Self::MAX_TRANSITIONS {
             self.transitions.pop_front();
         }
     }
 
     /// Opens for a time that grows with `trip_count`, which the caller increments first. A wait that the target asked for can
     /// only make it longer, up to the maximum.
-    pub(super) fn open(&mut self, cx: &Context<'_>, asked_until: Option<Timestamp>, why: Why, who: Who) {
+    pub(super) fn open(
+        &mut self,
+        cx: &Context<'_>,
+        asked_until: Option<Timestamp>,
+        why: TransitionReason,
+        who: Initiator,
+    ) {
         let config = self.settings(cx.defaults);
         let opened_at = match &self.phase {
             Phase::Closed(_) => cx.clock,
             Phase::Open { opened_at, .. } | Phase::HalfOpen { opened_at, .. } => *opened_at,
         };
         let own =
-            cx.clock.plus(open_time(cx.service, self.epoch.saturating_add(1), self.trip_count, &config));
+            cx.clock.plus(open_duration(cx.service, self.epoch.saturating_add(1), self.trip_count, &config));
         let asked_until = asked_until.map(|until| until.min(cx.clock.plus(config.max_open())));
         let retry_at = asked_until.map_or(own, |until| until.max(own));
-        self.go(cx, Phase::Open { opened_at, retry_at, asked_until }, why, who);
+        self.transition_to(cx, Phase::Open { opened_at, retry_at, asked_until }, why, who);
     }
 
     /// Closes the breaker. Nodes then forget earlier calls.
-    pub(super) fn close(&mut self, cx: &Context<'_>, why: Why, who: Who) {
+    pub(super) fn close(&mut self, cx: &Context<'_>, why: TransitionReason, who: Initiator) {
         let closed = Closed { healthy_since: Some(cx.clock), ..Closed::default() };
         (self.successes, self.failure_count) = (0, 0);
         self.closed_epoch = self.epoch.saturating_add(1);
-        self.go(cx, Phase::Closed(closed), why, who);
+        self.transition_to(cx, Phase::Closed(closed), why, who);
     }
 
     /// Applies the changes that depend on time alone.
-    pub(super) fn touch(&mut self, cx: &Context<'_>) {
-        self.settle(cx);
+    pub(super) fn tick(&mut self, cx: &Context<'_>) {
+        self.decay(cx);
         self.end_mode(cx);
         if let Phase::HalfOpen { opened_at, probe } = self.phase
             && probe.lease_until <= cx.clock
         {
             let phase = Phase::Open { opened_at, retry_at: probe.lease_until, asked_until: None };
-            self.go(cx, phase, Why::LeaseEnded, Who::Node { node: probe.node });
+            self.transition_to(cx, phase, TransitionReason::LeaseEnded, Initiator::Node { node: probe.node });
         }
     }
 
@@ -237,25 +249,25 @@ impl Record {
             Phase::Closed(closed) => Phase::Closed(closed.without_votes(cx.clock)),
             other => other.clone(),
         };
-        self.go(cx, phase, Why::ModeEnded { mode }, Who::Cluster);
+        self.transition_to(cx, phase, TransitionReason::ModeEnded { mode }, Initiator::Cluster);
     }
 
     /// While closed: drops votes that have lapsed, and lets `trip_count` fall.
-    fn settle(&mut self, cx: &Context<'_>) {
+    fn decay(&mut self, cx: &Context<'_>) {
         let config = self.settings(cx.defaults);
         self.trip_count = self.trips_at(cx.defaults, cx.clock);
         let Phase::Closed(closed) = &mut self.phase else { return };
         if let Some(since) = closed.healthy_from(&config, cx.clock) {
-            let terms = healthy_terms(&config, since, cx.clock);
+            let terms = healthy_periods(&config, since, cx.clock);
             closed.healthy_since = Some(since.plus(config.reset_timeout().saturating_mul(terms)));
         }
-        closed.votes.retain(|_, vote| !vote.has_lapsed(&config, cx.clock));
-        closed.mark_health(cx.clock);
+        closed.votes.retain(|_, vote| !vote.is_expired(&config, cx.clock));
+        closed.sync_timers(cx.clock);
     }
 }
 
 /// Whole reset timeouts since `since`.
-pub(super) fn healthy_terms(config: &Config, since: Timestamp, now: Timestamp) -> u32 {
+pub(super) fn healthy_periods(config: &Config, since: Timestamp, now: Timestamp) -> u32 {
     let term = config.reset_timeout().as_millis().max(1);
     u32::try_from(now.since(since).as_millis() / term).unwrap_or(u32::MAX)
 }
@@ -266,8 +278,8 @@ impl Closed {
         if self.healthy_since.is_some() {
             return self.healthy_since;
         }
-        let accusing = || self.votes.values().filter(|vote| vote.accuses());
-        if accusing().any(|vote| !vote.has_lapsed(config, now)) {
+        let accusing = || self.votes.values().filter(|vote| vote.is_unhealthy());
+        if accusing().any(|vote| !vote.is_expired(config, now)) {
             return None;
         }
         accusing().map(|vote| vote.at.plus(config.window())).max()
@@ -279,8 +291,8 @@ impl Closed {
     }
 
     /// Keeps `healthy_since` and `decide_at` in step with the votes.
-    pub(super) fn mark_health(&mut self, clock: Timestamp) {
-        if self.is_accused() {
+    pub(super) fn sync_timers(&mut self, clock: Timestamp) {
+        if self.has_failure_reports() {
             self.healthy_since = None;
         } else {
             self.decide_at = None;
@@ -288,7 +300,7 @@ impl Closed {
         }
     }
 
-    pub(super) fn is_accused(&self) -> bool {
-        self.votes.values().any(Vote::accuses)
+    pub(super) fn has_failure_reports(&self) -> bool {
+        self.votes.values().any(Vote::is_unhealthy)
     }
 }

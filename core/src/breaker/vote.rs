@@ -2,20 +2,23 @@
 
 use std::time::Duration;
 
-use super::{Cause, Closed, Config, Context, Mode, Phase, Record, Refused, Report, Stand, Vote, Who, Why};
+use super::{
+    BreakerVote, Cause, Closed, Config, Context, Initiator, Mode, Phase, Record, Refused, Report,
+    TransitionReason, Vote,
+};
 use crate::id::NodeId;
 use crate::time::Timestamp;
 
 /// How long other nodes may object to an accusation.
 const OBJECTION_WINDOW: Duration = Duration::from_millis(250);
 /// The longest that votes are gathered: each further accusation allows time for objections, up to this limit.
-const MOST_GATHERING: Duration = Duration::from_millis(500);
+const MAX_VOTING_WINDOW: Duration = Duration::from_millis(500);
 
 impl Vote {
     /// Whether it is for opening.
     #[must_use]
-    pub const fn accuses(&self) -> bool {
-        matches!(self.stand, Stand::Unhealthy { .. })
+    pub const fn is_unhealthy(&self) -> bool {
+        matches!(self.stand, BreakerVote::Unhealthy { .. })
     }
 }
 
@@ -26,33 +29,33 @@ impl Record {
     /// [`Refused`] if it was made at another epoch, if votes do not count at the moment, or if its own numbers do not support
     /// it. A refused report applies only the changes that depend on time.
     pub fn report(&mut self, cx: &Context<'_>, node: NodeId, report: &Report) -> Result<bool, Refused> {
-        self.expect(report.epoch)?;
-        self.touch(cx);
-        self.expect(report.epoch)?;
+        self.check_epoch(report.epoch)?;
+        self.tick(cx);
+        self.check_epoch(report.epoch)?;
         if self.mode.is_forced() {
             return Err(Refused::Mode { mode: self.mode });
         }
         let config = self.settings(cx.defaults);
         let Phase::Closed(closed) = &mut self.phase else { return Err(Refused::NotClosed) };
-        let vote = read(report, &config, cx.clock)?;
-        let changed = match (closed.votes.get(&node).map(Vote::accuses), vote.accuses()) {
+        let vote = vote_from_report(report, &config, cx.clock)?;
+        let changed = match (closed.votes.get(&node).map(Vote::is_unhealthy), vote.is_unhealthy()) {
             (Some(true), true) => false,
             (_, true) => {
                 closed.votes.insert(node, vote);
-                closed.gather(cx.clock);
+                closed.extend_voting(cx.clock);
                 true
             }
-            (before, false) => closed.objects(node, vote, before == Some(true), &config, cx.clock),
+            (before, false) => closed.record_objection(node, vote, before == Some(true), &config, cx.clock),
         };
         if !changed {
             return Ok(false);
         }
-        closed.mark_health(cx.clock);
+        closed.sync_timers(cx.clock);
         let aged = |age: Option<u64>| age.map(|age| cx.clock.minus(Duration::from_millis(age)));
         self.last_failure = self.last_failure.max(aged(report.failure_age_ms));
         self.last_success = self.last_success.max(aged(report.success_age_ms));
         let enough = if self.yields_to_one_objection(cx) { cx.nodes } else { cx.nodes / 2 + 1 };
-        if self.accusers() >= enough {
+        if self.unhealthy_votes() >= enough {
             self.decide(cx);
         }
         Ok(true)
@@ -61,10 +64,10 @@ impl Record {
     /// Applies everything that is due, when the leader's timer fires. Returns whether anything changed; at another epoch nothing
     /// does.
     pub fn advance(&mut self, cx: &Context<'_>, epoch: u64) -> bool {
-        if self.expect(epoch).is_err() || self.due_at().is_none_or(|due| due > cx.clock) {
+        if self.check_epoch(epoch).is_err() || self.due_at().is_none_or(|due| due > cx.clock) {
             return false;
         }
-        self.touch(cx);
+        self.tick(cx);
         if matches!(&self.phase, Phase::Closed(Closed { decide_at: Some(at), .. }) if *at <= cx.clock) {
             self.decide(cx);
         }
@@ -72,11 +75,11 @@ impl Record {
     }
 
     /// Drops the vote of a removed node. A lease that it holds ends by itself.
-    pub fn forget_node(&mut self, clock: Timestamp, node: NodeId) {
+    pub fn remove_vote(&mut self, clock: Timestamp, node: NodeId) {
         if let Phase::Closed(closed) = &mut self.phase
             && closed.votes.remove(&node).is_some()
         {
-            closed.mark_health(clock);
+            closed.sync_timers(clock);
         }
     }
 
@@ -86,9 +89,9 @@ impl Record {
         matches!(&self.phase, Phase::Closed(closed) if closed.votes.contains_key(&node))
     }
 
-    fn accusers(&self) -> usize {
+    fn unhealthy_votes(&self) -> usize {
         match &self.phase {
-            Phase::Closed(closed) => closed.votes.values().filter(|vote| vote.accuses()).count(),
+            Phase::Closed(closed) => closed.votes.values().filter(|vote| vote.is_unhealthy()).count(),
             _ => 0,
         }
     }
@@ -97,8 +100,8 @@ impl Record {
     fn yields_to_one_objection(&self, cx: &Context<'_>) -> bool {
         let Phase::Closed(closed) = &self.phase else { return false };
         let is_ambiguous = |vote: &Vote| match vote.stand {
-            Stand::Unhealthy { cause, .. } => cause.is_ambiguous(&vote.counts),
-            Stand::Healthy { .. } => true,
+            BreakerVote::Unhealthy { cause, .. } => cause.is_ambiguous(&vote.counts),
+            BreakerVote::Healthy { .. } => true,
         };
         cx.discounts_ambiguous && closed.votes.values().all(is_ambiguous)
     }
@@ -110,7 +113,7 @@ impl Record {
         let config = self.settings(cx.defaults);
         let Phase::Closed(closed) = &mut self.phase else { return };
         closed.decide_at = None;
-        let accused = || closed.votes.values().filter(|vote| vote.accuses());
+        let accused = || closed.votes.values().filter(|vote| vote.is_unhealthy());
         let unhealthy = u32::try_from(accused().count()).unwrap_or(u32::MAX);
         let objections = u32::try_from(closed.objections(&config, cx.clock)).unwrap_or(u32::MAX);
         if unhealthy <= objections || (yields && objections > 0) {
@@ -123,31 +126,36 @@ impl Record {
         self.failure_count = failures;
         if self.mode == Mode::Observe {
             // Takes a new epoch, because watchers detect changes by epoch.
-            self.go(cx, self.phase.clone(), Why::WouldOpen { unhealthy, objections }, Who::Cluster);
+            self.transition_to(
+                cx,
+                self.phase.clone(),
+                TransitionReason::WouldOpen { unhealthy, objections },
+                Initiator::Cluster,
+            );
             return;
         }
         self.trip_count = self.trip_count.saturating_add(1);
         self.successes = 0;
-        self.open(cx, asked_until, Why::Votes { unhealthy, objections }, Who::Cluster);
+        self.open(cx, asked_until, TransitionReason::Votes { unhealthy, objections }, Initiator::Cluster);
     }
 }
 
 impl Closed {
     /// Takes a vote against opening. It withdraws the node's earlier accusation. While votes are being gathered, it also
     /// counts as an objection if it is fresher than the failures they rest on.
-    fn objects(
+    fn record_objection(
         &mut self,
         node: NodeId,
         vote: Vote,
-        takes_back: bool,
+        withdraws: bool,
         config: &Config,
         clock: Timestamp,
     ) -> bool {
-        if takes_back {
+        if withdraws {
             self.votes.remove(&node);
         }
         if self.decide_at.is_none() || !self.is_objection(&vote, config, clock) {
-            return takes_back;
+            return withdraws;
         }
         let newer = self.votes.get(&node).is_none_or(|before| before.stand != vote.stand);
         if newer {
@@ -157,45 +165,45 @@ impl Closed {
     }
 
     /// Allows time for objections to a new accusation.
-    fn gather(&mut self, clock: Timestamp) {
+    fn extend_voting(&mut self, clock: Timestamp) {
         let Some(before) = self.decide_at else {
             self.decide_at = Some(clock.plus(OBJECTION_WINDOW));
             return;
         };
-        let earliest = before.minus(MOST_GATHERING);
-        let gathered = self.votes.values().filter(|vote| vote.accuses() && vote.at >= earliest);
+        let earliest = before.minus(MAX_VOTING_WINDOW);
+        let gathered = self.votes.values().filter(|vote| vote.is_unhealthy() && vote.at >= earliest);
         let first = gathered.map(|vote| vote.at).min().unwrap_or(clock);
-        let latest = first.plus(MOST_GATHERING);
+        let latest = first.plus(MAX_VOTING_WINDOW);
         self.decide_at = Some(clock.plus(OBJECTION_WINDOW).min(latest).max(before));
     }
 
     /// Votes against opening that are fresher than every accusation.
     fn objections(&self, config: &Config, now: Timestamp) -> usize {
-        let fresh = self.votes.values().filter(|vote| !vote.has_lapsed(config, now));
+        let fresh = self.votes.values().filter(|vote| !vote.is_expired(config, now));
         fresh.filter(|vote| self.is_objection(vote, config, now)).count()
     }
 
     /// Whether the vote rests on a success within its window that is no older than the failures that others saw, and its counts
     /// contradict those failures.
     fn is_objection(&self, vote: &Vote, config: &Config, now: Timestamp) -> bool {
-        let Stand::Healthy { success: Some(saw) } = vote.stand else { return false };
-        let accused = self.accusations(&vote.counts, config, |vote| vote.has_lapsed(config, now));
+        let BreakerVote::Healthy { success: Some(saw) } = vote.stand else { return false };
+        let accused = self.failure_reports(&vote.counts, config, |vote| vote.is_expired(config, now));
         vote.at.since(saw) <= config.window() && accused.is_some_and(|(newest, all)| all && saw >= newest)
     }
 }
 
 /// Converts a report to a vote: turns ages into times, and checks the numbers.
-fn read(report: &Report, config: &Config, clock: Timestamp) -> Result<Vote, Refused> {
+fn vote_from_report(report: &Report, config: &Config, clock: Timestamp) -> Result<Vote, Refused> {
     let ago = |age: u64| clock.minus(Duration::from_millis(age));
     let counts = report.counts;
     let stand = match report.stand {
-        Stand::Unhealthy { cause, since } => {
-            if Cause::of(&counts, config) != Some(cause) {
+        BreakerVote::Unhealthy { cause, since } => {
+            if Cause::from_counts(&counts, config) != Some(cause) {
                 return Err(Refused::NoEvidence);
             }
-            Stand::Unhealthy { cause, since: ago(since) }
+            BreakerVote::Unhealthy { cause, since: ago(since) }
         }
-        Stand::Healthy { success } => Stand::Healthy { success: success.map(ago) },
+        BreakerVote::Healthy { success } => BreakerVote::Healthy { success: success.map(ago) },
     };
     let asked_until = report.retry_after_ms.map(|wait| clock.plus(Duration::from_millis(wait)));
     Ok(Vote { at: clock, stand, counts, asked_until })

@@ -35,11 +35,11 @@ pub struct Window {
 
 impl Window {
     /// Counts a call that ended at `now`. One that says nothing about the target is not counted.
-    pub fn count(&mut self, call: &Call, config: &Config, now: Timestamp) {
+    pub fn record(&mut self, call: &CallSample, config: &Config, now: Timestamp) {
         if call.evidence == Evidence::NotCounted {
             return;
         }
-        self.turn(config, now);
+        self.rotate(config, now);
         let failed = call.evidence == Evidence::Failure;
         let slow = config.is_slow(call.took);
         if let Some(bucket) = self.bucket(self.newest) {
@@ -66,19 +66,19 @@ impl Window {
 
     /// What the node knows at `now`.
     #[must_use]
-    pub fn sight(&self, config: &Config, now: Timestamp) -> Sight {
+    pub fn snapshot(&self, config: &Config, now: Timestamp) -> WindowSnapshot {
         self.sum(config, now, |bucket| bucket.failures)
     }
 
     /// The same for display: its `failures` are all calls that did not succeed, whether or not they count towards a verdict.
     #[must_use]
-    pub fn summary(&self, config: &Config, now: Timestamp) -> Sight {
+    pub fn summary(&self, config: &Config, now: Timestamp) -> WindowSnapshot {
         self.sum(config, now, |bucket| bucket.unsuccessful)
     }
 
-    fn sum(&self, config: &Config, now: Timestamp, failures: impl Fn(&Bucket) -> u32) -> Sight {
+    fn sum(&self, config: &Config, now: Timestamp, failures: impl Fn(&Bucket) -> u32) -> WindowSnapshot {
         let mut turned = self.clone();
-        turned.turn(config, now);
+        turned.rotate(config, now);
         let mut counts = Counts { consecutive: turned.consecutive, ..Counts::default() };
         let mut bad_since = None;
         for age in (0..BUCKETS as i64).rev() {
@@ -92,7 +92,7 @@ impl Window {
                 bad_since = bad_since.or(Some(began));
             }
         }
-        Sight {
+        WindowSnapshot {
             counts,
             streak_began: turned.streak_began,
             bad_since,
@@ -125,7 +125,7 @@ impl Window {
 
     /// Empties the buckets whose time has passed. If the clock was set back, calls still count in the newest bucket. If the
     /// window's length has changed, all counted calls are treated as if they had ended now.
-    fn turn(&mut self, config: &Config, now: Timestamp) {
+    fn rotate(&mut self, config: &Config, now: Timestamp) {
         let width = i64::from(config.window_s.max(1)) * 100;
         let number = now.as_millis().div_euclid(width);
         if width != self.width {
@@ -153,7 +153,7 @@ impl Window {
 
 /// One finished call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Call {
+pub struct CallSample {
     /// What its answer says about the target.
     pub evidence: Evidence,
     /// How long it took.
@@ -162,13 +162,13 @@ pub struct Call {
     pub retry_after: Option<Duration>,
 }
 
-impl Call {
+impl CallSample {
     /// A call whose answer asked for a pause of `asked`. The pause counts only if the target throttles, and only up to
-    /// [`RetryPolicy::patience`].
+    /// [`RetryPolicy::max_retry_after`].
     #[must_use]
     pub fn new(evidence: Evidence, took: Duration, asked: Option<Duration>, policy: &RetryPolicy) -> Self {
         let asked = asked.filter(|_| evidence == Evidence::Throttle);
-        Self { evidence, took, retry_after: asked.map(|wait| wait.min(policy.patience())) }
+        Self { evidence, took, retry_after: asked.map(|wait| wait.min(policy.max_retry_after())) }
     }
 }
 
@@ -187,7 +187,7 @@ pub struct Counts {
 
 /// What a node knows about a target at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Sight {
+pub struct WindowSnapshot {
     /// The calls.
     pub counts: Counts,
     /// First failure since the last success.
@@ -215,17 +215,17 @@ pub enum Cause {
 impl Cause {
     /// The verdict on the counts: `None` means healthy.
     #[must_use]
-    pub const fn of(counts: &Counts, config: &Config) -> Option<Self> {
+    pub const fn from_counts(counts: &Counts, config: &Config) -> Option<Self> {
         if counts.consecutive >= config.failure_threshold {
             return Some(Self::Consecutive);
         }
         if counts.calls < config.min_calls || counts.calls == 0 {
             return None;
         }
-        if reaches(counts.failures, counts.calls, config.failure_permille) {
+        if reaches_rate(counts.failures, counts.calls, config.failure_permille) {
             return Some(Self::FailureRate);
         }
-        if config.slow_ms.is_some() && reaches(counts.slow, counts.calls, config.slow_permille) {
+        if config.slow_ms.is_some() && reaches_rate(counts.slow, counts.calls, config.slow_permille) {
             return Some(Self::SlowRate);
         }
         None
@@ -241,19 +241,19 @@ impl Cause {
     /// about a rate: that takes a third of `min_calls`, with both rates below their limits.
     #[must_use]
     pub fn is_contradicted(self, counts: &Counts, config: &Config) -> bool {
-        if Self::of(counts, config).is_some() {
+        if Self::from_counts(counts, config).is_some() {
             return false;
         }
         if self == Self::Consecutive {
             return true;
         }
         let enough = counts.calls.saturating_mul(3) >= config.min_calls && counts.calls > 0;
-        let slow = config.slow_ms.is_some() && reaches(counts.slow, counts.calls, config.slow_permille);
-        enough && !slow && !reaches(counts.failures, counts.calls, config.failure_permille)
+        let slow = config.slow_ms.is_some() && reaches_rate(counts.slow, counts.calls, config.slow_permille);
+        enough && !slow && !reaches_rate(counts.failures, counts.calls, config.failure_permille)
     }
 }
 
-const fn reaches(part: u32, whole: u32, permille: u16) -> bool {
+const fn reaches_rate(part: u32, whole: u32, permille: u16) -> bool {
     part as u64 * 1_000 >= whole as u64 * permille as u64
 }
 
@@ -265,8 +265,8 @@ mod tests {
     fn only_a_target_that_throttles_gets_a_pause_and_never_more_than_the_policy_allows() {
         let hour = Some(Duration::from_secs(3_600));
         let policy = RetryPolicy::default();
-        let pause = |evidence| Call::new(evidence, Duration::ZERO, hour, &policy).retry_after;
-        assert_eq!(pause(Evidence::Throttle), Some(policy.patience()));
+        let pause = |evidence| CallSample::new(evidence, Duration::ZERO, hour, &policy).retry_after;
+        assert_eq!(pause(Evidence::Throttle), Some(policy.max_retry_after()));
         for evidence in [Evidence::Success, Evidence::Failure, Evidence::NotCounted] {
             assert_eq!(pause(evidence), None, "{evidence:?}");
         }

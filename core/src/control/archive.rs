@@ -7,7 +7,7 @@ use crate::transaction::{Transaction, TransactionId};
 /// A row of the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveRow {
-    /// The transaction's id, or [the one made from its key](TransactionId::of_key).
+    /// The transaction's id, or [the one made from its key](TransactionId::from_key).
     pub id: TransactionId,
     /// When the transaction ended. Both of its rows are kept for the same time from then on.
     pub ended_at: Timestamp,
@@ -20,7 +20,7 @@ impl ArchiveRow {
     /// begun with an idempotency key, a second row leads from the key to the first. It is a transaction, too, so that earlier
     /// versions can read it, but without the parts that can be large.
     #[must_use]
-    pub fn all_of(transaction: &Transaction) -> Vec<Self> {
+    pub fn for_transaction(transaction: &Transaction) -> Vec<Self> {
         let Some(ended_at) = transaction.ended_at() else { return Vec::new() };
         let row = |id, of: &Transaction| Self { id, ended_at, record: transaction_to_bytes(of) };
         let mut rows = vec![row(transaction.id, transaction)];
@@ -31,7 +31,7 @@ impl ArchiveRow {
                 messages: Vec::new(),
                 ..transaction.clone()
             };
-            rows.push(row(TransactionId::of_key(&transaction.owner, key), &brief));
+            rows.push(row(TransactionId::from_key(&transaction.owner, key), &brief));
         }
         rows
     }
@@ -70,12 +70,12 @@ mod tests {
     #[test]
     fn a_short_second_row_leads_from_the_key_to_the_transaction() {
         let whole = ended();
-        let rows = ArchiveRow::all_of(&whole);
+        let rows = ArchiveRow::for_transaction(&whole);
         let read = |row: &ArchiveRow| transaction_from_bytes(&row.record).unwrap();
         assert_eq!((rows.len(), rows[0].id, read(&rows[0])), (2, whole.id, whole.clone()));
         assert_eq!(
             (rows[1].id, rows[1].ended_at),
-            (TransactionId::of_key("shop", "order-7"), rows[0].ended_at)
+            (TransactionId::from_key("shop", "order-7"), rows[0].ended_at)
         );
         let brief = read(&rows[1]);
         assert_eq!((brief.id, &brief.owner, &brief.key), (whole.id, &whole.owner, &whole.key));
@@ -85,8 +85,8 @@ mod tests {
     #[test]
     fn without_a_key_there_is_one_row_and_before_the_end_none() {
         let whole = Transaction { key: None, ..ended() };
-        assert_eq!(ArchiveRow::all_of(&whole).len(), 1);
+        assert_eq!(ArchiveRow::for_transaction(&whole).len(), 1);
         let open = Transaction { phase: Phase::Active { until: whole.created_at }, ..ended() };
-        assert!(ArchiveRow::all_of(&open).is_empty());
+        assert!(ArchiveRow::for_transaction(&open).is_empty());
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::breaker::{Config, Mode, Order, Outcome, Report};
+use crate::breaker::{BreakerOverride, Config, Mode, ProbeOutcome, Report};
 use crate::id::{NodeId, ServiceName};
 use crate::time::Timestamp;
 
@@ -54,14 +54,14 @@ pub enum BreakerCommand {
         /// The lease's epoch.
         epoch: u64,
         /// The outcome of the probe.
-        outcome: Outcome,
+        outcome: ProbeOutcome,
     },
     /// An operator changes a breaker. Replies with `Breaker`.
     Order {
         /// The service that the breaker belongs to.
         service: ServiceName,
         /// By whom, why, and at which epoch.
-        order: Order,
+        order: BreakerOverride,
         /// The change.
         change: BreakerChange,
     },

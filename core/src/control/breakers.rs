@@ -3,32 +3,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::requests::Told;
+use super::requests::CachedReply;
 use super::{BreakerChange, BreakerCommand, Formats, Refusal, State};
-use crate::breaker::{Config, Context, Denied, Order, Outcome, Record, Report};
+use crate::breaker::{BreakerOverride, Config, Context, OverrideError, ProbeOutcome, Record, Report};
 use crate::error::FieldError;
 use crate::id::{NodeId, ServiceName};
 use crate::time::Timestamp;
 
 /// Most reports or due breakers in one command.
-const MAX_AT_ONCE: usize = 10_000;
+const MAX_BATCH_SIZE: usize = 10_000;
 /// A service that comes and goes is not probed more often than this.
-const PROBE_SPACING: Duration = Duration::from_secs(5);
+const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-fn refuse(error: FieldError) -> Refusal {
+fn invalid(error: FieldError) -> Refusal {
     Refusal::Invalid { field: error.pointer.into(), problem: error.detail.into() }
 }
 
 fn check_count(count: usize) -> Result<(), Refusal> {
-    if count <= MAX_AT_ONCE {
+    if count <= MAX_BATCH_SIZE {
         return Ok(());
     }
-    Err(refuse(FieldError::invalid("/breakers", format!("must have at most {MAX_AT_ONCE} entries"))))
+    Err(invalid(FieldError::invalid("/breakers", format!("must have at most {MAX_BATCH_SIZE} entries"))))
 }
 
 /// Changes one record and stores the result, even if `change` refuses, since time alone may have changed the record. A
 /// service without a record gets one only if something changed.
-fn with<T>(
+fn update_record<T>(
     state: &mut State,
     service: &ServiceName,
     change: impl FnOnce(&mut Record, &Context<'_>) -> T,
@@ -39,7 +39,7 @@ fn with<T>(
         clock: state.clock,
         nodes: state.members.len(),
         delivery_timeout: Duration::from_millis(registered.delivery.timeout_ms.into()),
-        defaults: state.breaker_base(service),
+        defaults: state.base_breaker_config(service),
         discounts_ambiguous: state.formats >= Formats::V0_3,
     };
     // Its epochs are higher than those of any earlier record of this name.
@@ -59,92 +59,98 @@ fn check_member(state: &State, node: NodeId) -> Result<(), Refusal> {
 }
 
 /// Performs any breaker command.
-pub(super) fn perform(state: &mut State, command: &BreakerCommand) -> Result<Told, Refusal> {
+pub(super) fn apply(state: &mut State, command: &BreakerCommand) -> Result<CachedReply, Refusal> {
     match command {
-        BreakerCommand::Reports { node, reports: all } => reports(state, *node, all),
+        BreakerCommand::Reports { node, reports: all } => apply_reports(state, *node, all),
         BreakerCommand::Advance(due) => advance(state, due),
-        BreakerCommand::AskProbe { service, node, epoch } => ask_probe(state, service, *node, *epoch),
+        BreakerCommand::AskProbe { service, node, epoch } => request_probe(state, service, *node, *epoch),
         BreakerCommand::ProbeDone { service, node, epoch, outcome } => {
-            probe_done(state, service, *node, *epoch, *outcome)
+            complete_probe(state, service, *node, *epoch, *outcome)
         }
-        BreakerCommand::Order { service, order: by, change } => order(state, service, by, change),
+        BreakerCommand::Order { service, order: by, change } => apply_override(state, service, by, change),
         BreakerCommand::Defaults(config) => set_defaults(state, config),
     }
 }
 
 /// `Reports`: stale reports and repeats are not counted.
-fn reports(state: &mut State, node: NodeId, reports: &[Report]) -> Result<Told, Refusal> {
+fn apply_reports(state: &mut State, node: NodeId, reports: &[Report]) -> Result<CachedReply, Refusal> {
     check_count(reports.len())?;
     check_member(state, node)?;
     let mut count: u32 = 0;
     for report in reports {
-        let took = with(state, &report.service, |record, cx| record.report(cx, node, report));
+        let took = update_record(state, &report.service, |record, cx| record.report(cx, node, report));
         count = count.saturating_add(u32::from(matches!(took, Ok(Ok(true)))));
     }
-    Ok(Told::Changed(count))
+    Ok(CachedReply::Changed(count))
 }
 
 /// `Advance`.
-fn advance(state: &mut State, due: &[(ServiceName, u64)]) -> Result<Told, Refusal> {
+fn advance(state: &mut State, due: &[(ServiceName, u64)]) -> Result<CachedReply, Refusal> {
     check_count(due.len())?;
     let mut count: u32 = 0;
     for (service, epoch) in due {
-        let moved = with(state, service, |record, cx| record.advance(cx, *epoch));
+        let moved = update_record(state, service, |record, cx| record.advance(cx, *epoch));
         count = count.saturating_add(u32::from(moved == Ok(true)));
     }
-    Ok(Told::Changed(count))
+    Ok(CachedReply::Changed(count))
 }
 
 /// `AskProbe`.
-fn ask_probe(state: &mut State, service: &ServiceName, node: NodeId, epoch: u64) -> Result<Told, Refusal> {
-    check_member(state, node)?;
-    with(state, service, |record, cx| record.ask_probe(cx, node, epoch))?.map_err(Refusal::Breaker)?;
-    Ok(Told::Breaker(service.clone()))
-}
-
-/// `ProbeDone`.
-fn probe_done(
+fn request_probe(
     state: &mut State,
     service: &ServiceName,
     node: NodeId,
     epoch: u64,
-    outcome: Outcome,
-) -> Result<Told, Refusal> {
-    with(state, service, |record, cx| record.probe_done(cx, node, epoch, outcome))?
+) -> Result<CachedReply, Refusal> {
+    check_member(state, node)?;
+    update_record(state, service, |record, cx| record.request_probe(cx, node, epoch))?
         .map_err(Refusal::Breaker)?;
-    Ok(Told::Breaker(service.clone()))
+    Ok(CachedReply::Breaker(service.clone()))
+}
+
+/// `ProbeDone`.
+fn complete_probe(
+    state: &mut State,
+    service: &ServiceName,
+    node: NodeId,
+    epoch: u64,
+    outcome: ProbeOutcome,
+) -> Result<CachedReply, Refusal> {
+    update_record(state, service, |record, cx| record.complete_probe(cx, node, epoch, outcome))?
+        .map_err(Refusal::Breaker)?;
+    Ok(CachedReply::Breaker(service.clone()))
 }
 
 /// `Order`.
-fn order(
+fn apply_override(
     state: &mut State,
     service: &ServiceName,
-    order: &Order,
+    request: &BreakerOverride,
     change: &BreakerChange,
-) -> Result<Told, Refusal> {
-    let done = with(state, service, |record, cx| match change {
-        BreakerChange::Mode { mode, until } => record.set_mode(cx, order, *mode, *until),
-        BreakerChange::Reset => record.reset(cx, order),
-        BreakerChange::Configure(config) => record.configure(cx, order, *config),
+) -> Result<CachedReply, Refusal> {
+    let done = update_record(state, service, |record, cx| match change {
+        BreakerChange::Mode { mode, until } => record.set_mode(cx, request, *mode, *until),
+        BreakerChange::Reset => record.reset(cx, request),
+        BreakerChange::Configure(config) => record.configure(cx, request, *config),
     })?;
     done.map_err(|denied| match denied {
-        Denied::Refused(refused) => Refusal::Breaker(refused),
-        Denied::Field(error) => refuse(error),
+        OverrideError::Rejected(refused) => Refusal::Breaker(refused),
+        OverrideError::Invalid(error) => invalid(error),
     })?;
-    Ok(Told::Breaker(service.clone()))
+    Ok(CachedReply::Breaker(service.clone()))
 }
 
 /// `Defaults`, for all services without settings of their own. Nodes judge by them from now on; earlier decisions remain.
-fn set_defaults(state: &mut State, config: &Config) -> Result<Told, Refusal> {
+fn set_defaults(state: &mut State, config: &Config) -> Result<CachedReply, Refusal> {
     if let Some(error) = config.check().into_iter().next() {
-        return Err(refuse(error));
+        return Err(invalid(error));
     }
     state.breaker_defaults = *config;
-    Ok(Told::Done)
+    Ok(CachedReply::Done)
 }
 
 /// Drops the votes of a removed node.
-pub(super) fn forget_node(state: &mut State, node: NodeId) {
+pub(super) fn remove_votes(state: &mut State, node: NodeId) {
     let voted: Vec<ServiceName> = state
         .breakers
         .iter()
@@ -154,18 +160,18 @@ pub(super) fn forget_node(state: &mut State, node: NodeId) {
     let clock = state.clock;
     for service in voted {
         if let Some(record) = state.breakers.get_mut(&service) {
-            Arc::make_mut(record).forget_node(clock, node);
+            Arc::make_mut(record).remove_vote(clock, node);
         }
     }
 }
 
 /// Allows the next probe because the service looks healthy. Versions before 0.2 leave no time between two probes.
-pub(super) fn looks_healthy(state: &mut State, service: &ServiceName) {
+pub(super) fn expedite_probe(state: &mut State, service: &ServiceName) {
     let clock: Timestamp = state.clock;
-    let spacing = if state.formats < Formats::V0_2 { Duration::ZERO } else { PROBE_SPACING };
+    let spacing = if state.formats < Formats::V0_2 { Duration::ZERO } else { MIN_PROBE_INTERVAL };
     if let Some(record) = state.breakers.get_mut(service)
-        && record.waits_past(clock)
+        && record.is_open_past(clock)
     {
-        Arc::make_mut(record).looks_healthy(clock, spacing);
+        Arc::make_mut(record).expedite_probe(clock, spacing);
     }
 }

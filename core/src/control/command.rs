@@ -8,7 +8,7 @@ use super::{BreakerCommand, Formats, JobCommand, TransactionCommand};
 use crate::breaker;
 use crate::delivery::RetryPolicy;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
-use crate::registry::{DeliverySettings, Health, HealthCheck, KeyForm};
+use crate::registry::{DeliverySettings, Health, HealthCheck, KeyFormat};
 use crate::time::Timestamp;
 
 /// What a service registers with. The API checks it, and `apply` checks it again.
@@ -52,7 +52,7 @@ impl Registration {
     #[must_use]
     pub fn needs_v0_2(&self) -> Option<&'static str> {
         let needs = [
-            (self.delivery.idempotency_key != KeyForm::default(), "/delivery/idempotency_key"),
+            (self.delivery.idempotency_key != KeyFormat::default(), "/delivery/idempotency_key"),
             (!self.retry.never_on.is_empty(), "/retry/never_on"),
             (self.health_check.headers.is_some(), "/health_check/headers"),
         ];
@@ -97,7 +97,7 @@ pub struct HealthChange {
 
 /// An instance that has been critical for too long.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Expired {
+pub struct ExpiredInstance {
     /// The service.
     pub service: ServiceName,
     /// The instance.
@@ -156,7 +156,7 @@ pub enum ServiceChange {
 impl ServiceChange {
     /// The command that makes this change whatever the service's revision is.
     #[must_use]
-    pub fn of(self, service: ServiceName) -> Command {
+    pub fn into_command(self, service: ServiceName) -> Command {
         match self {
             Self::SetPaused { paused } => Command::SetPaused { service, paused },
             Self::Pause { by, comment } => Command::Pause { service, by, comment },
@@ -269,7 +269,7 @@ pub enum Command {
     /// Removes instances that have been critical for longer than `deregister_after_s`; at most 10,000 at once. Replies with
     /// `Changed`. An instance stays if its health has changed since, or if it is under maintenance. All stay while the service is
     /// protected.
-    RemoveExpired(Vec<Expired>),
+    RemoveExpired(Vec<ExpiredInstance>),
     /// Adds a new signing secret. The old ones go on signing for 24 hours. Replies with `Service` and the secret.
     RotateSecret {
         /// The service.

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use super::requests::Told;
-use super::services::{self, shown};
-use super::{Decisions, Formats, Refusal, ServiceChange, State, pauses};
+use super::requests::CachedReply;
+use super::services::{self, service_reply};
+use super::{Formats, OperatorDecisions, Refusal, ServiceChange, State, pauses};
 use crate::breaker::{Mode, Record};
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{Pause, PauseCause, Service};
@@ -40,10 +40,10 @@ impl State {
 }
 
 /// Changes the decisions about a service. The table holds no empty entry.
-fn update<T>(state: &mut State, name: &ServiceName, change: impl FnOnce(&mut Decisions) -> T) -> T {
+fn update<T>(state: &mut State, name: &ServiceName, change: impl FnOnce(&mut OperatorDecisions) -> T) -> T {
     let mut decisions = state.decisions.remove(name).unwrap_or_default();
     let result = change(&mut decisions);
-    if decisions != Decisions::default() {
+    if decisions != OperatorDecisions::default() {
         state.decisions.insert(name.clone(), decisions);
     }
     result
@@ -56,20 +56,20 @@ pub(super) fn own_change(
     name: &ServiceName,
     revisions: Option<&[u64]>,
     change: &ServiceChange,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     services::check_formats(state, Formats::V0_3)?;
     if let Some(revisions) = revisions {
         services::check_revision(state, name, revisions)?;
     }
     let is_paused = state.operator_pause(name).is_some();
-    let unchanged = Ok(shown(name.clone(), false, None));
+    let unchanged = Ok(service_reply(name.clone(), false, None));
     let by: Arc<str> = name.as_str().into();
     match change {
         ServiceChange::SetPaused { paused: false } if is_paused => Err(Refusal::OperatorDecision),
-        ServiceChange::SetPaused { paused: false } => pauses::set(state, index, name, false),
+        ServiceChange::SetPaused { paused: false } => pauses::set_paused(state, index, name, false),
         ServiceChange::SetPaused { .. } | ServiceChange::Pause { .. } if is_paused => unchanged,
-        ServiceChange::SetPaused { .. } => pauses::ask(state, index, name, &by, None),
-        ServiceChange::Pause { comment, .. } => pauses::ask(state, index, name, &by, comment.as_ref()),
+        ServiceChange::SetPaused { .. } => pauses::pause(state, index, name, &by, None),
+        ServiceChange::Pause { comment, .. } => pauses::pause(state, index, name, &by, comment.as_ref()),
         ServiceChange::SetMaintenance { instance, maintenance } => {
             if !maintenance && state.has_operator_maintenance(name, instance) {
                 return Err(Refusal::OperatorDecision);
@@ -89,7 +89,7 @@ pub(super) fn own_deregister(
     name: &ServiceName,
     force: bool,
     revision: Option<u64>,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     services::check_formats(state, Formats::V0_3)?;
     if let Some(revision) = revision {
         services::check_revision(state, name, &[revision])?;
@@ -105,12 +105,12 @@ pub(super) fn own_deregister(
 }
 
 /// `Deregister`: ends all decisions, also those about a service that has removed itself.
-pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> Result<Told, Refusal> {
+pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> Result<CachedReply, Refusal> {
     if state.services.contains_key(name) || !state.decisions.contains_key(name) {
         services::deregister(state, name, force)?;
     }
     state.decisions.remove(name);
-    Ok(Told::Done)
+    Ok(CachedReply::Done)
 }
 
 /// `DeregisterAt`.
@@ -119,7 +119,7 @@ pub(super) fn deregister_at(
     name: &ServiceName,
     force: bool,
     revision: u64,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     services::check_revision(state, name, &[revision])?;
     deregister(state, name, force)
 }
@@ -130,10 +130,10 @@ pub(super) fn deregister_instance(
     index: u64,
     name: &ServiceName,
     instance: &InstanceId,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     let had_maintenance = update(state, name, |decisions| decisions.maintenance.remove(instance));
     match services::deregister_instance(state, index, name, instance) {
-        Err(Refusal::NoService | Refusal::NoInstance) if had_maintenance => Ok(Told::Done),
+        Err(Refusal::NoService | Refusal::NoInstance) if had_maintenance => Ok(CachedReply::Done),
         result => result,
     }
 }
@@ -145,7 +145,7 @@ pub(super) fn set_maintenance(
     name: &ServiceName,
     instance: &InstanceId,
     maintenance: bool,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     let told = services::set_maintenance(state, index, name, instance, maintenance)?;
     if !maintenance {
         update(state, name, |decisions| decisions.maintenance.remove(instance));

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::requests::Told;
+use super::requests::CachedReply;
 use super::{Member, Refusal, State};
 use crate::id::NodeId;
 
@@ -27,7 +27,7 @@ impl Formats {
 
     /// The first version of the hub that can read them.
     #[must_use]
-    pub const fn since(self) -> &'static str {
+    pub const fn min_version(self) -> &'static str {
         match self {
             Self::V0_1 => "0.1.0",
             Self::V0_2 => "0.2.0",
@@ -37,15 +37,15 @@ impl Formats {
 
     /// The newest formats that a version of the hub can read. Anything that is not a version counts as the first.
     #[must_use]
-    pub fn read_by(version: &str) -> Self {
-        let can = |formats: &Self| release(version) >= release(formats.since());
+    pub fn supported_by(version: &str) -> Self {
+        let can = |formats: &Self| major_minor(version) >= major_minor(formats.min_version());
         Self::ALL.into_iter().rev().find(can).unwrap_or_default()
     }
 
     /// The refusal of a request that needs these formats before they are written.
     #[must_use]
-    pub fn needed(self) -> String {
-        let since = self.since();
+    pub fn upgrade_required_message(self) -> String {
+        let since = self.min_version();
         format!("needs every node to run {since} or newer, for good: `message-hub cluster upgrade --finish`")
     }
 
@@ -59,7 +59,7 @@ impl Formats {
 }
 
 /// The major and minor version. Patch releases change no format.
-fn release(version: &str) -> [Option<u32>; 2] {
+fn major_minor(version: &str) -> [Option<u32>; 2] {
     let mut parts = version.splitn(3, '.').map(|part| part.parse().ok());
     [parts.next().flatten(), parts.next().flatten()]
 }
@@ -67,15 +67,15 @@ fn release(version: &str) -> [Option<u32>; 2] {
 impl State {
     /// The nodes whose version cannot read these formats.
     pub fn too_old_for(&self, formats: Formats) -> impl Iterator<Item = &Member> {
-        self.members.values().filter(move |member| Formats::read_by(&member.version) < formats)
+        self.members.values().filter(move |member| Formats::supported_by(&member.version) < formats)
     }
 }
 
 /// `FinishUpgrade`. Formats are never taken back.
-pub(super) fn finish(state: &mut State, formats: Formats) -> Result<Told, Refusal> {
+pub(super) fn finish_upgrade(state: &mut State, formats: Formats) -> Result<CachedReply, Refusal> {
     let old: Vec<NodeId> = state.too_old_for(formats).map(|member| member.id).collect();
     if formats <= state.formats {
-        return Ok(Told::Done);
+        return Ok(CachedReply::Done);
     }
     if old.is_empty() {
         // Dead letters get their grace period once, when the cluster begins to delete them.
@@ -83,10 +83,10 @@ pub(super) fn finish(state: &mut State, formats: Formats) -> Result<Told, Refusa
             state.upgraded_at = Some(state.clock);
         }
         state.formats = formats;
-        return Ok(Told::Done);
+        return Ok(CachedReply::Done);
     }
     let nodes = old.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let since = formats.since();
+    let since = formats.min_version();
     Err(Refusal::Invalid {
         field: "/formats".into(),
         problem: format!("cannot be read by nodes that run a version before {since}: {nodes}").into(),
@@ -110,11 +110,11 @@ mod tests {
             ("", Formats::V0_1),
             ("main", Formats::V0_1),
         ] {
-            assert_eq!(Formats::read_by(version), formats, "{version:?}");
+            assert_eq!(Formats::supported_by(version), formats, "{version:?}");
         }
         assert!(Formats::ALL.is_sorted() && Formats::ALL.last() == Some(&Formats::NEWEST));
         for formats in Formats::ALL {
-            assert_eq!(Formats::read_by(formats.since()), formats);
+            assert_eq!(Formats::supported_by(formats.min_version()), formats);
             assert_eq!(Formats::from_number(formats.number()), Some(formats));
         }
         assert_eq!((Formats::from_number(0), Formats::from_number(99)), (None, None));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 
 use super::State;
-use crate::breaker::{Record, State as BreakerState, Who};
+use crate::breaker::{Initiator, Record, State as BreakerState};
 use crate::id::ServiceName;
 use crate::registry::Service;
 
@@ -36,27 +36,29 @@ pub enum Incident {
 #[must_use]
 pub fn incidents<'a>(before: &'a State, now: &'a State) -> Vec<(&'a ServiceName, Incident)> {
     let breakers = before.breakers.diff(&now.breakers).filter_map(|change| match change {
-        DiffItem::Add(name, record) => Some((name, of_breaker(None, record)?)),
+        DiffItem::Add(name, record) => Some((name, breaker_incident(None, record)?)),
         DiffItem::Update { old: (_, old), new: (name, record) } => {
-            Some((name, of_breaker(Some(old), record)?))
+            Some((name, breaker_incident(Some(old), record)?))
         }
         DiffItem::Remove(..) => None,
     });
     let services = before.services.diff(&now.services).filter_map(|change| match change {
-        DiffItem::Update { old: (_, old), new: (name, service) } => Some((name, of_service(old, service)?)),
+        DiffItem::Update { old: (_, old), new: (name, service) } => {
+            Some((name, service_incident(old, service)?))
+        }
         DiffItem::Add(..) | DiffItem::Remove(..) => None,
     });
     breakers.chain(services).collect()
 }
 
-fn of_breaker(before: Option<&Arc<Record>>, now: &Record) -> Option<Incident> {
+fn breaker_incident(before: Option<&Arc<Record>>, now: &Record) -> Option<Incident> {
     let was_closed = before.is_none_or(|record| record.state() == BreakerState::Closed);
     match (was_closed, now.state()) {
         (true, BreakerState::Open | BreakerState::HalfOpen) => {
             // The record itself names whoever set its mode, perhaps long ago.
             let opened = now.transitions.iter().rev().find(|step| step.from == BreakerState::Closed);
             let (by, reason) = match opened.map(|step| &step.who) {
-                Some(Who::Operator { actor, reason }) => (Some(Arc::clone(actor)), reason.clone()),
+                Some(Initiator::Operator { actor, reason }) => (Some(Arc::clone(actor)), reason.clone()),
                 _ => (None, None),
             };
             Some(Incident::Opened { failures: now.failure_count, by, reason })
@@ -66,7 +68,7 @@ fn of_breaker(before: Option<&Arc<Record>>, now: &Record) -> Option<Incident> {
     }
 }
 
-fn of_service(before: &Service, now: &Service) -> Option<Incident> {
+fn service_incident(before: &Service, now: &Service) -> Option<Incident> {
     let can_take = |service: &Service| service.deliverable().next().is_some();
     match (can_take(before), can_take(now)) {
         (true, false) => Some(Incident::LostInstances { registered: now.instances.len() }),
@@ -78,7 +80,7 @@ fn of_service(before: &Service, now: &Service) -> Option<Incident> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::breaker::{Closed, Mode, Phase, Transition, Why};
+    use crate::breaker::{Closed, Mode, Phase, Transition, TransitionReason};
     use crate::time::Timestamp;
 
     fn with_breaker(phase: Phase) -> State {
@@ -122,13 +124,16 @@ mod tests {
                 transitions: std::iter::once(Transition { at, epoch: 2, from, to, why, who }).collect(),
                 ..Record::default()
             };
-            match of_breaker(None, &record) {
+            match breaker_incident(None, &record) {
                 Some(Incident::Opened { by, .. }) => by,
                 other => panic!("{other:?}"),
             }
         };
-        assert_eq!(opened_by(Why::Votes { unhealthy: 2, objections: 0 }, Who::Cluster), None);
-        let operator = Who::Operator { actor: "ops".into(), reason: None };
-        assert_eq!(opened_by(Why::ModeSet { mode: Mode::ForcedOpen }, operator), ops);
+        assert_eq!(
+            opened_by(TransitionReason::Votes { unhealthy: 2, objections: 0 }, Initiator::Cluster),
+            None
+        );
+        let operator = Initiator::Operator { actor: "ops".into(), reason: None };
+        assert_eq!(opened_by(TransitionReason::ModeSet { mode: Mode::ForcedOpen }, operator), ops);
     }
 }

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::job::{JobId, Order, Turn};
+use crate::job::{JobId, JobProgress, JobSpec};
 use crate::time::Timestamp;
 
 /// A command about jobs. Those of an operator reply with `Job`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobCommand {
     /// Begins a job.
-    Begin(Box<Order>),
+    Begin(Box<JobSpec>),
     /// The leader reports the results of a page, and sets the next page. Replies with `Changed`.
-    Turn(Box<Turn>),
+    Turn(Box<JobProgress>),
     /// Stops a job. One that has ended stays as it is.
     Stop {
         /// The job.

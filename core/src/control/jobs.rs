@@ -1,32 +1,32 @@
 //! Commands about bulk jobs.
 
-use super::requests::Told;
-use super::services::{check_formats, refuse};
+use super::requests::CachedReply;
+use super::services::{check_formats, invalid};
 use super::{Formats, JobCommand, Refusal, State};
-use crate::breaker::is_remark;
+use crate::breaker::is_valid_remark;
 use crate::error::FieldError;
 use crate::job::Job;
 
 /// Performs any job command.
-pub(super) fn perform(state: &mut State, command: &JobCommand) -> Result<Told, Refusal> {
+pub(super) fn apply(state: &mut State, command: &JobCommand) -> Result<CachedReply, Refusal> {
     match command {
         JobCommand::Begin(order) => {
             check_formats(state, Formats::V0_2)?;
-            order.check().map_err(refuse)?;
-            state.jobs.begin((**order).clone()).map(Told::Job).ok_or(Refusal::TooManyJobs)
+            order.check().map_err(invalid)?;
+            state.jobs.begin((**order).clone()).map(CachedReply::Job).ok_or(Refusal::TooManyJobs)
         }
         JobCommand::Turn(turn) => {
             if !turn.deferred.is_empty() {
                 check_formats(state, Formats::V0_3)?;
             }
-            Ok(Told::Changed(state.jobs.take(turn).into()))
+            Ok(CachedReply::Changed(state.jobs.apply_progress(turn).into()))
         }
         JobCommand::Stop { job, by, at } => {
-            if !is_remark(by) {
+            if !is_valid_remark(by) {
                 let detail = "must be 1 to 200 bytes without control characters";
-                return Err(refuse(FieldError::invalid("/by", detail)));
+                return Err(invalid(FieldError::invalid("/by", detail)));
             }
-            state.jobs.stop(*job, by, *at).map(|()| Told::Job(*job)).ok_or(Refusal::NoJob)
+            state.jobs.stop(*job, by, *at).map(|()| CachedReply::Job(*job)).ok_or(Refusal::NoJob)
         }
     }
 }

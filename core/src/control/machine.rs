@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::requests::{Remembered, RequestTable, Told, fingerprint};
+use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
     Command, Formats, Refusal, Reply, State, breakers, decisions, formats, jobs, members, pauses, services,
@@ -33,7 +33,7 @@ impl Machine {
 
     /// How many requests are remembered now, and how many can be.
     #[must_use]
-    pub fn remembered(&self) -> (usize, usize) {
+    pub fn request_table_usage(&self) -> (usize, usize) {
         (self.requests.len(), self.requests.capacity())
     }
 
@@ -44,36 +44,36 @@ impl Machine {
     }
 
     /// Applies one command, unless its request was answered already. The nil request id is never remembered.
-    fn answer(&mut self, cx: Context, submitted: &Submitted<Command>) -> Told {
+    fn apply_once(&mut self, cx: Context, submitted: &Submitted<Command>) -> CachedReply {
         let Submitted { request, command } = submitted;
         if *request == RequestId(Uuid::nil()) {
-            return self.perform(cx, *request, command);
+            return self.execute(cx, *request, command);
         }
         let fingerprint = fingerprint(command);
         match self.requests.get(request) {
-            Some(known) if known.fingerprint == fingerprint => return known.told.clone(),
-            Some(_) => return Told::Refused(Refusal::RequestReused),
-            None if self.requests.is_full() => return Told::Refused(Refusal::RequestTableFull),
+            Some(known) if known.fingerprint == fingerprint => return known.reply.clone(),
+            Some(_) => return CachedReply::Refused(Refusal::RequestReused),
+            None if self.requests.is_full() => return CachedReply::Refused(Refusal::RequestTableFull),
             None => {}
         }
-        let told = self.perform(cx, *request, command);
+        let reply = self.execute(cx, *request, command);
         // Forget a temporary refusal, so that the same request can succeed later. Versions before 0.2 remember it, and all nodes
         // must agree.
         if self.state.formats >= Formats::V0_2
-            && matches!(&told, Told::Refused(refusal) if refusal.is_temporary())
+            && matches!(&reply, CachedReply::Refused(refusal) if refusal.is_temporary())
         {
-            return told;
+            return reply;
         }
-        let expires_at = self.state.clock.plus(RequestTable::KEPT);
-        self.requests.push(*request, Remembered { fingerprint, expires_at, told: told.clone() });
-        told
+        let expires_at = self.state.clock.plus(RequestTable::RETENTION);
+        self.requests.push(*request, RequestEntry { fingerprint, expires_at, reply: reply.clone() });
+        reply
     }
 
-    fn perform(&mut self, cx: Context, request: RequestId, command: &Command) -> Told {
+    fn execute(&mut self, cx: Context, request: RequestId, command: &Command) -> CachedReply {
         let state = &mut self.state;
         let index = cx.index;
         let result = match command {
-            Command::Found { cluster } => Ok(Told::Cluster(*state.cluster.get_or_insert(*cluster))),
+            Command::Found { cluster } => Ok(CachedReply::Cluster(*state.cluster.get_or_insert(*cluster))),
             Command::Admit { .. } => members::admit(state, index, command),
             Command::Remove { node } => members::remove(state, *node),
             Command::SetDraining { node, draining } => members::set_draining(state, *node, *draining),
@@ -85,12 +85,14 @@ impl Machine {
             Command::DeregisterInstance { service, instance } => {
                 decisions::deregister_instance(state, index, service, instance)
             }
-            Command::SetPaused { service, paused } => pauses::set(state, index, service, *paused),
+            Command::SetPaused { service, paused } => pauses::set_paused(state, index, service, *paused),
             Command::Pause { service, by, comment } => {
-                pauses::ask(state, index, service, by, comment.as_ref())
+                pauses::pause(state, index, service, by, comment.as_ref())
             }
-            Command::Gone(gone) => Ok(pauses::gone(state, index, gone, None)),
-            Command::GoneForMessage(gone, message) => Ok(pauses::gone(state, index, gone, Some(*message))),
+            Command::Gone(gone) => Ok(pauses::pause_gone(state, index, gone, None)),
+            Command::GoneForMessage(gone, message) => {
+                Ok(pauses::pause_gone(state, index, gone, Some(*message)))
+            }
             Command::SetMaintenance { service, instance, maintenance } => {
                 decisions::set_maintenance(state, index, service, instance, *maintenance)
             }
@@ -101,7 +103,7 @@ impl Machine {
             }
             Command::ChangeAt { service, revisions, change } => {
                 services::check_revision(state, service, revisions)
-                    .map(|()| self.perform(cx, request, &change.clone().of(service.clone())))
+                    .map(|()| self.execute(cx, request, &change.clone().into_command(service.clone())))
             }
             Command::OwnChange { service, revisions, change } => {
                 decisions::own_change(state, index, service, revisions.as_deref(), change)
@@ -109,18 +111,18 @@ impl Machine {
             Command::OwnDeregister { service, force, revision } => {
                 decisions::own_deregister(state, service, *force, *revision)
             }
-            Command::Breaker(command) => breakers::perform(state, command),
-            Command::Transaction(command) => transactions::perform(state, cx, request, command),
-            Command::Job(command) => jobs::perform(state, command),
-            Command::FinishUpgrade(formats) => formats::finish(state, *formats),
+            Command::Breaker(command) => breakers::apply(state, command),
+            Command::Transaction(command) => transactions::apply(state, cx, request, command),
+            Command::Job(command) => jobs::apply(state, command),
+            Command::FinishUpgrade(formats) => formats::finish_upgrade(state, *formats),
             Command::Resume => {
                 if state.standstill.take().is_some() {
-                    transactions::give_back(state, Timestamp::EPOCH);
+                    transactions::extend_deadlines(state, Timestamp::EPOCH);
                 }
-                Ok(Told::Done)
+                Ok(CachedReply::Done)
             }
         };
-        result.unwrap_or_else(Told::Refused)
+        result.unwrap_or_else(CachedReply::Refused)
     }
 }
 
@@ -135,13 +137,14 @@ impl MemoryMachine for Machine {
         self.state.revision = self.state.revision.max(entry.index);
         self.requests.expire(self.state.clock);
         let cx = Context { clock: self.state.clock, index: entry.index, term: entry.term };
-        let told: Vec<Told> = entry.commands.iter().map(|submitted| self.answer(cx, submitted)).collect();
+        let reply: Vec<CachedReply> =
+            entry.commands.iter().map(|submitted| self.apply_once(cx, submitted)).collect();
         debug_assert_eq!(
             before.map_or(Ok(()), |before| control_step(&before, &self.state)),
             Ok(()),
             "an entry broke the control state"
         );
-        told.iter().map(|told| told.reply(&self.state)).collect()
+        reply.iter().map(|reply| reply.to_reply(&self.state)).collect()
     }
 
     fn view(&self) -> State {
@@ -186,7 +189,7 @@ mod tests {
         assert_eq!(apply(&mut machine, 1, 0, &[1]), [GONE]);
         // The second entry of the table is a second younger.
         assert_eq!(apply(&mut machine, 2, 1_000, &[2, 3]), [GONE, FULL]);
-        assert_eq!(machine.remembered(), (2, 2));
+        assert_eq!(machine.request_table_usage(), (2, 2));
         // A refused request is not remembered, a repeat is still answered, and the nil request needs no room.
         assert_eq!(apply(&mut machine, 3, 59_999, &[3, 1, 2, 0]), [FULL, GONE, GONE, GONE]);
         let reused = Submitted {
@@ -205,15 +208,15 @@ mod tests {
         );
         // A minute of state time after the first request, its place is free: for one other.
         assert_eq!(apply(&mut machine, 5, 60_000, &[3, 4]), [GONE, FULL]);
-        assert_eq!(machine.remembered(), (2, 2));
+        assert_eq!(machine.request_table_usage(), (2, 2));
         // A leader whose clock is behind does not turn the state's time back.
         assert_eq!(apply(&mut machine, 6, 0, &[4]), [FULL]);
         assert_eq!(apply(&mut machine, 7, 61_000, &[4]), [GONE]);
-        assert_eq!(machine.remembered(), (2, 2));
+        assert_eq!(machine.request_table_usage(), (2, 2));
         assert!(machine.requests_consistent());
         // After a pause, all are forgotten, and a forgotten id counts as new.
         assert_eq!(machine.apply(&entry(8, 300_000, vec![reused])), [GONE]);
-        assert_eq!(machine.remembered(), (1, 2));
+        assert_eq!(machine.request_table_usage(), (1, 2));
     }
 
     #[test]

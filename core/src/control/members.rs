@@ -1,6 +1,6 @@
 //! Commands about nodes.
 
-use super::requests::Told;
+use super::requests::CachedReply;
 use super::{Command, Formats, Member, Refusal, State, breakers};
 use crate::id::NodeId;
 use crate::registry::{TargetUrl, is_short_text};
@@ -14,7 +14,7 @@ fn invalid(field: &str, problem: &str) -> Refusal {
 
 /// The refusal of one node too many. Nodes of the first version would answer with the limit of the registry, and all have to give
 /// the same answer.
-fn full(state: &State) -> Refusal {
+fn too_many_members(state: &State) -> Refusal {
     if state.formats < Formats::V0_2 {
         return Refusal::RegistryFull;
     }
@@ -42,13 +42,13 @@ fn check_address(raft_addr: &str, rest_url: &str, version: &str) -> Result<(), R
 
 /// `Admit`. A node that sends no id but has a known incarnation gets its old id. An id that a node sends must be that of a member
 /// with the same incarnation; only the first node of the cluster brings its own id.
-pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<Told, Refusal> {
+pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<CachedReply, Refusal> {
     let Command::Admit { node, incarnation, raft_addr, rest_url, version } = command else {
-        return Ok(Told::Done);
+        return Ok(CachedReply::Done);
     };
     check_address(raft_addr, rest_url, version)?;
-    if Formats::read_by(version) < state.formats {
-        let since = state.formats.since();
+    if Formats::supported_by(version) < state.formats {
+        let since = state.formats.min_version();
         return Err(invalid(
             "/version",
             &format!("{version} cannot join: the cluster needs {since} or newer"),
@@ -69,7 +69,7 @@ pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<
     };
     let (draining, joined_at) = match &old {
         Some(member) => (member.draining, member.joined_at),
-        None if state.members.len() >= MAX_MEMBERS => return Err(full(state)),
+        None if state.members.len() >= MAX_MEMBERS => return Err(too_many_members(state)),
         None => (false, state.clock),
     };
     let member = Member {
@@ -83,25 +83,25 @@ pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<
     };
     if state.last_node == NodeId(0) {
         // A new cluster has no older nodes to wait for.
-        state.formats = Formats::read_by(version);
+        state.formats = Formats::supported_by(version);
     }
     state.members.insert(id, member);
     state.last_node = state.last_node.max(id);
-    Ok(Told::Admitted(id))
+    Ok(CachedReply::Admitted(id))
 }
 
 /// `Remove`.
-pub(super) fn remove(state: &mut State, node: NodeId) -> Result<Told, Refusal> {
+pub(super) fn remove(state: &mut State, node: NodeId) -> Result<CachedReply, Refusal> {
     state.members.remove(&node).ok_or(Refusal::NoNode)?;
-    breakers::forget_node(state, node);
-    Ok(Told::Done)
+    breakers::remove_votes(state, node);
+    Ok(CachedReply::Done)
 }
 
 /// `SetDraining`.
-pub(super) fn set_draining(state: &mut State, node: NodeId, draining: bool) -> Result<Told, Refusal> {
+pub(super) fn set_draining(state: &mut State, node: NodeId, draining: bool) -> Result<CachedReply, Refusal> {
     let member = state.members.get_mut(&node).ok_or(Refusal::NoNode)?;
     member.draining = draining;
-    Ok(Told::Done)
+    Ok(CachedReply::Done)
 }
 
 #[cfg(test)]

@@ -11,14 +11,14 @@ use super::{Command, JobCommand, Refusal, Reply, ServiceChange, State};
 use crate::codec::Command as _;
 use crate::hash::StableHash;
 use crate::id::{NodeId, RequestId, ServiceName};
-use crate::job::{JobId, Order};
+use crate::job::{JobId, JobSpec};
 use crate::time::Timestamp;
 use crate::transaction::{self, TransactionId};
 
 /// The reply to a command, kept small: it names a service instead of copying it, and shows the service as it is when the
 /// reply is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum CachedReply {
     Done,
     Cluster(u128),
     Admitted(NodeId),
@@ -30,11 +30,11 @@ pub(super) enum Told {
     Job(JobId),
 }
 
-impl Told {
+impl CachedReply {
     /// The reply, from the current state. Replies are made after the whole entry has been applied, so that one revision of a
     /// service never has two contents. If the service no longer exists by then, it is reported as missing. A secret that no
     /// longer signs is not shown.
-    pub(super) fn reply(&self, state: &State) -> Reply {
+    pub(super) fn to_reply(&self, state: &State) -> Reply {
         match self {
             Self::Done => Reply::Done,
             Self::Cluster(cluster) => Reply::Cluster(*cluster),
@@ -67,10 +67,10 @@ impl Told {
 
 /// One request that was answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Remembered {
+pub(super) struct RequestEntry {
     pub(super) fingerprint: u64,
     pub(super) expires_at: Timestamp,
-    pub(super) told: Told,
+    pub(super) reply: CachedReply,
 }
 
 /// A request id as a number, which is quicker to compare.
@@ -86,7 +86,7 @@ impl From<&RequestId> for Key {
 /// Requests of the last minute of state time. An entry is never dropped sooner: a full table refuses new requests instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestTable {
-    by_id: OrdMap<Key, Remembered>,
+    by_id: OrdMap<Key, RequestEntry>,
     /// Oldest first. State time never steps back, so this is the order of expiry too.
     order: Vector<RequestId>,
     capacity: usize,
@@ -102,7 +102,7 @@ impl RequestTable {
     /// Enough for 10,000 requests a second. It is the same on every node, because replies depend on it.
     pub(super) const CAPACITY: usize = 600_000;
     /// How long a request is remembered, in state time.
-    pub(super) const KEPT: Duration = Duration::from_secs(60);
+    pub(super) const RETENTION: Duration = Duration::from_secs(60);
 
     #[cfg(test)]
     pub(super) const fn set_capacity(&mut self, capacity: usize) {
@@ -121,20 +121,20 @@ impl RequestTable {
         self.by_id.len() >= self.capacity
     }
 
-    pub(super) fn get(&self, request: &RequestId) -> Option<&Remembered> {
+    pub(super) fn get(&self, request: &RequestId) -> Option<&RequestEntry> {
         self.by_id.get(&Key::from(request))
     }
 
     /// Oldest first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&RequestId, &Remembered)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&RequestId, &RequestEntry)> {
         self.order.iter().filter_map(|request| Some((request, self.get(request)?)))
     }
 
     /// Appends a request; one that is already there stays as is.
-    pub(super) fn push(&mut self, request: RequestId, remembered: Remembered) {
+    pub(super) fn push(&mut self, request: RequestId, entry: RequestEntry) {
         // Repeats are rare, and `entry` would search the map three times for every request.
         let key = Key::from(&request);
-        match self.by_id.insert(key, remembered) {
+        match self.by_id.insert(key, entry) {
             Some(first) => drop(self.by_id.insert(key, first)),
             None => self.order.push_back(request),
         }
@@ -142,7 +142,7 @@ impl RequestTable {
 
     pub(super) fn expire(&mut self, clock: Timestamp) {
         while let Some(oldest) = self.order.front() {
-            if self.get(oldest).is_some_and(|remembered| remembered.expires_at > clock) {
+            if self.get(oldest).is_some_and(|entry| entry.expires_at > clock) {
                 return;
             }
             self.by_id.remove(&Key::from(oldest));
@@ -179,7 +179,7 @@ pub(super) fn fingerprint(command: &Command) -> u64 {
             Command::OwnChange { service: service.clone(), revisions: revisions.clone(), change }.encode()
         }
         Command::Job(JobCommand::Begin(order)) => {
-            let order = Order { given_at: Timestamp::EPOCH, ..(**order).clone() };
+            let order = JobSpec { given_at: Timestamp::EPOCH, ..(**order).clone() };
             Command::Job(JobCommand::Begin(Box::new(order))).encode()
         }
         Command::Job(JobCommand::Stop { job, by, .. }) => {

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 
-use super::requests::Told;
+use super::requests::CachedReply;
 use super::{
-    Expired, Formats, HealthChange, Refusal, Registration, State, breakers, decisions, pauses, revivals,
+    ExpiredInstance, Formats, HealthChange, Refusal, Registration, State, breakers, decisions, pauses,
+    recovery,
 };
 use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
@@ -25,14 +26,14 @@ const MAX_SECRETS: usize = 5;
 /// Most changes in one command.
 const MAX_HEALTH_CHANGES: usize = 10_000;
 
-pub(super) fn refuse(error: FieldError) -> Refusal {
+pub(super) fn invalid(error: FieldError) -> Refusal {
     Refusal::Invalid { field: error.pointer.into(), problem: error.detail.into() }
 }
 
 /// Refuses a command that needs later formats than the cluster writes.
 pub(super) fn check_formats(state: &State, formats: Formats) -> Result<(), Refusal> {
     if state.formats < formats {
-        return Err(refuse(FieldError::invalid("", formats.needed())));
+        return Err(invalid(FieldError::invalid("", formats.upgrade_required_message())));
     }
     Ok(())
 }
@@ -50,17 +51,21 @@ pub(super) fn put(state: &mut State, index: u64, old: &Service, mut new: Service
     }
 }
 
-pub(super) const fn shown(name: ServiceName, created: bool, secret: Option<Arc<str>>) -> Told {
-    Told::Service { name, created, secret }
+pub(super) const fn service_reply(name: ServiceName, created: bool, secret: Option<Arc<str>>) -> CachedReply {
+    CachedReply::Service { name, created, secret }
 }
 
 /// `Register`: adds or updates a service. Registering the same again changes nothing, not even the revision.
-pub(super) fn register(state: &mut State, index: u64, registration: &Registration) -> Result<Told, Refusal> {
+pub(super) fn register(
+    state: &mut State,
+    index: u64,
+    registration: &Registration,
+) -> Result<CachedReply, Refusal> {
     if let Some(error) = check_registration(registration).into_iter().next() {
-        return Err(refuse(error));
+        return Err(invalid(error));
     }
     if let Some(field) = registration.needs_v0_2().filter(|_| state.formats < Formats::V0_2) {
-        return Err(refuse(FieldError::invalid(field, Formats::V0_2.needed())));
+        return Err(invalid(FieldError::invalid(field, Formats::V0_2.upgrade_required_message())));
     }
     let name = &registration.name;
     let old = state.services.get(name).cloned();
@@ -74,25 +79,25 @@ pub(super) fn register(state: &mut State, index: u64, registration: &Registratio
         return Err(Refusal::Revision { current });
     }
     if let Some(old) = old {
-        let mut new = updated(&old, registration, state.clock)?;
+        let mut new = updated_service(&old, registration, state.clock)?;
         decisions::reapply(state, &mut new);
         put(state, index, &old, new);
-        revivals::revive(state, name);
-        return Ok(shown(name.clone(), false, None));
+        recovery::recover(state, name);
+        return Ok(service_reply(name.clone(), false, None));
     }
     if state.services.len() >= MAX_SERVICES {
         return Err(Refusal::RegistryFull);
     }
-    let mut service = updated(&empty(registration, state.clock), registration, state.clock)?;
+    let mut service = updated_service(&new_service(registration, state.clock), registration, state.clock)?;
     service.revision = index;
     decisions::reapply(state, &mut service);
     let secret = registration.fresh_secret.clone();
     state.services.insert(name.clone(), Arc::new(service));
-    revivals::revive(state, name);
-    Ok(shown(name.clone(), true, Some(secret)))
+    recovery::recover(state, name);
+    Ok(service_reply(name.clone(), true, Some(secret)))
 }
 
-fn empty(registration: &Registration, clock: Timestamp) -> Service {
+fn new_service(registration: &Registration, clock: Timestamp) -> Service {
     let secret = Secret { value: registration.fresh_secret.clone(), created_at: clock, valid_until: None };
     Service {
         name: registration.name.clone(),
@@ -115,7 +120,7 @@ fn empty(registration: &Registration, clock: Timestamp) -> Service {
     }
 }
 
-fn updated(old: &Service, registration: &Registration, clock: Timestamp) -> Result<Service, Refusal> {
+fn updated_service(old: &Service, registration: &Registration, clock: Timestamp) -> Result<Service, Refusal> {
     let mut service = Service {
         version: registration.version.clone(),
         delivery: registration.delivery.clone(),
@@ -128,16 +133,18 @@ fn updated(old: &Service, registration: &Registration, clock: Timestamp) -> Resu
         tags: registration.tags.clone(),
         ..old.clone()
     };
-    pauses::come_back(&mut service);
+    pauses::resume_if_gone(&mut service);
     for (id, url, weight) in &registration.instances {
         let url = url
             .parse::<TargetUrl>()
-            .map_err(|error| refuse(FieldError::invalid("/instances", error.to_string())))?
+            .map_err(|error| invalid(FieldError::invalid("/instances", error.to_string())))?
             .to_string();
         let old = service.instances.get(id);
         let instance = match old.filter(|old| *old.url == *url) {
-            Some(old) => Instance { weight: *weight, ..again(old, &service.health_check, clock) },
-            None => placed(old, id, url.into(), *weight, clock),
+            Some(old) => {
+                Instance { weight: *weight, ..reregistered_instance(old, &service.health_check, clock) }
+            }
+            None => new_instance(old, id, url.into(), *weight, clock),
         };
         if service.instances.get(id) != Some(&instance) {
             service.instances.insert(id.clone(), instance);
@@ -148,7 +155,7 @@ fn updated(old: &Service, registration: &Registration, clock: Timestamp) -> Resu
     }
     if service.health_check.kind == CheckKind::None {
         // Without checks, no instance could ever recover.
-        forget_health(&mut service, clock);
+        reset_health(&mut service, clock);
     }
     Ok(service)
 }
@@ -156,7 +163,13 @@ fn updated(old: &Service, registration: &Registration, clock: Timestamp) -> Resu
 /// A new instance, or one that moved, starts as passing, even if it has checks: a wrong guess costs a retry, while waiting for
 /// the first good checks would hold back every message of a service that has just started. Maintenance stays, because an operator
 /// set it.
-fn placed(old: Option<&Instance>, id: &InstanceId, url: Arc<str>, weight: u16, clock: Timestamp) -> Instance {
+fn new_instance(
+    old: Option<&Instance>,
+    id: &InstanceId,
+    url: Arc<str>,
+    weight: u16,
+    clock: Timestamp,
+) -> Instance {
     match old {
         Some(old) => Instance { url, weight, health: Health::Passing, health_since: clock, ..old.clone() },
         None => Instance {
@@ -173,7 +186,7 @@ fn placed(old: Option<&Instance>, id: &InstanceId, url: Arc<str>, weight: u16, c
 
 /// The same instance registers again. If it is critical, this counts as a heartbeat, and restarts the time after which it is
 /// removed.
-fn again(old: &Instance, check: &HealthCheck, clock: Timestamp) -> Instance {
+fn reregistered_instance(old: &Instance, check: &HealthCheck, clock: Timestamp) -> Instance {
     let mut instance = old.clone();
     if instance.health != Health::Critical {
         return instance;
@@ -187,7 +200,7 @@ fn again(old: &Instance, check: &HealthCheck, clock: Timestamp) -> Instance {
     instance
 }
 
-fn forget_health(service: &mut Service, clock: Timestamp) {
+fn reset_health(service: &mut Service, clock: Timestamp) {
     let unwell: Vec<InstanceId> = service
         .instances
         .values()
@@ -203,14 +216,14 @@ fn forget_health(service: &mut Service, clock: Timestamp) {
 }
 
 /// Removes a service with its breaker.
-pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> Result<Told, Refusal> {
+pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> Result<CachedReply, Refusal> {
     let open = if force { 0 } else { state.transactions.open_branches(name) };
     if open > 0 && state.services.contains_key(name) {
         return Err(Refusal::Transaction(transaction::Refused::BranchesOpen { open }));
     }
     state.breakers.remove(name);
-    state.revivals.forget(name);
-    state.services.remove(name).map(|_| Told::Done).ok_or(Refusal::NoService)
+    state.revivals.remove(name);
+    state.services.remove(name).map(|_| CachedReply::Done).ok_or(Refusal::NoService)
 }
 
 /// `ChangeAt`: refuses the change if the service is at another revision.
@@ -225,12 +238,12 @@ pub(super) fn deregister_instance(
     index: u64,
     name: &ServiceName,
     instance: &InstanceId,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     let old = find(state, name)?;
     let mut new = (*old).clone();
     new.instances.remove(instance).ok_or(Refusal::NoInstance)?;
     put(state, index, &old, new);
-    Ok(Told::Done)
+    Ok(CachedReply::Done)
 }
 
 /// Puts an instance into maintenance, or takes it out.
@@ -240,23 +253,27 @@ pub(super) fn set_maintenance(
     name: &ServiceName,
     id: &InstanceId,
     maintenance: bool,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     let old = find(state, name)?;
     let mut new = (*old).clone();
     let instance = new.instances.get_mut(id).ok_or(Refusal::NoInstance)?;
     let is_back = std::mem::replace(&mut instance.maintenance, maintenance) && !maintenance;
     put(state, index, &old, new);
     if is_back {
-        revivals::revive(state, name);
+        recovery::recover(state, name);
     }
-    Ok(shown(name.clone(), false, None))
+    Ok(service_reply(name.clone(), false, None))
 }
 
 /// `SetHealth`: a change counts only if the instance still has the URL that was checked, and still has a health check.
-pub(super) fn set_health(state: &mut State, index: u64, changes: &[HealthChange]) -> Result<Told, Refusal> {
+pub(super) fn set_health(
+    state: &mut State,
+    index: u64,
+    changes: &[HealthChange],
+) -> Result<CachedReply, Refusal> {
     if changes.len() > MAX_HEALTH_CHANGES {
         let detail = format!("must have at most {MAX_HEALTH_CHANGES} entries");
-        return Err(refuse(FieldError::invalid("/changes", detail)));
+        return Err(invalid(FieldError::invalid("/changes", detail)));
     }
     let mut count: u32 = 0;
     for change in changes {
@@ -278,28 +295,32 @@ pub(super) fn set_health(state: &mut State, index: u64, changes: &[HealthChange]
             count = count.saturating_add(1);
         }
         if change.health == Health::Passing {
-            breakers::looks_healthy(state, &change.service);
-            revivals::note(state, &change.service);
+            breakers::expedite_probe(state, &change.service);
+            recovery::record_recovery(state, &change.service);
         }
     }
-    Ok(Told::Changed(count))
+    Ok(CachedReply::Changed(count))
 }
 
 /// `RemoveExpired`: removes only instances that have been critical for long enough, since the given moment, and that
-/// [`Service::spared_for`] does not protect. Versions before 0.2 protect none, so this begins once all nodes can do it.
-pub(super) fn remove_expired(state: &mut State, index: u64, expired: &[Expired]) -> Result<Told, Refusal> {
+/// [`Service::deregister_grace`] does not protect. Versions before 0.2 protect none, so this begins once all nodes can do it.
+pub(super) fn remove_expired(
+    state: &mut State,
+    index: u64,
+    expired: &[ExpiredInstance],
+) -> Result<CachedReply, Refusal> {
     if expired.len() > MAX_HEALTH_CHANGES {
         let detail = format!("must have at most {MAX_HEALTH_CHANGES} entries");
-        return Err(refuse(FieldError::invalid("/expired", detail)));
+        return Err(invalid(FieldError::invalid("/expired", detail)));
     }
     let spares = state.formats >= Formats::V0_2;
     let mut count: u32 = 0;
-    for Expired { service, instance, since } in expired {
+    for ExpiredInstance { service, instance, since } in expired {
         let Some(old) = state.services.get(service).cloned() else { continue };
         let Some(after) = old.health_check.deregister_after_s else { continue };
         let due = since.plus(Duration::from_secs(after.into())) <= state.clock;
         let applies = due
-            && (!spares || state.clock.since(*since) >= old.spared_for())
+            && (!spares || state.clock.since(*since) >= old.deregister_grace())
             && old.instances.get(instance).is_some_and(|found| {
                 found.health == Health::Critical && found.health_since == *since && !found.maintenance
             });
@@ -310,7 +331,7 @@ pub(super) fn remove_expired(state: &mut State, index: u64, expired: &[Expired])
             count = count.saturating_add(1);
         }
     }
-    Ok(Told::Changed(count))
+    Ok(CachedReply::Changed(count))
 }
 
 /// `RotateSecret`: the new one signs from now on, the ones before it for another day.
@@ -319,9 +340,9 @@ pub(super) fn rotate_secret(
     index: u64,
     name: &ServiceName,
     secret: &Arc<str>,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     if let Some(error) = check_secret(secret) {
-        return Err(refuse(error));
+        return Err(invalid(error));
     }
     let old = find(state, name)?;
     let mut new = (*old).clone();
@@ -333,11 +354,11 @@ pub(super) fn rotate_secret(
     if new.secrets.len() >= MAX_SECRETS {
         let detail =
             format!("was rotated too often: {MAX_SECRETS} secrets are valid; the oldest ends within a day");
-        return Err(refuse(FieldError::invalid("/secret", detail)));
+        return Err(invalid(FieldError::invalid("/secret", detail)));
     }
     new.secrets.insert(0, Secret { value: secret.clone(), created_at: state.clock, valid_until: None });
     put(state, index, &old, new);
-    Ok(shown(name.clone(), false, Some(secret.clone())))
+    Ok(service_reply(name.clone(), false, Some(secret.clone())))
 }
 
 #[cfg(test)]
@@ -350,12 +371,12 @@ mod tests {
 
     const T: i64 = 1_800_000_000_000;
 
-    struct Stage {
+    struct Fixture {
         machine: Machine,
         index: u64,
     }
 
-    impl Stage {
+    impl Fixture {
         fn new(kind: CheckKind) -> Self {
             let mut stage = Self { machine: Machine::default(), index: 0 };
             stage.register(0, kind);
@@ -398,7 +419,7 @@ mod tests {
         fn expire(&mut self, second: i64, since: i64) -> u32 {
             let since = Timestamp::from_millis(T + since * 1_000);
             let expired =
-                Expired { service: "combat".parse().unwrap(), instance: "i".parse().unwrap(), since };
+                ExpiredInstance { service: "combat".parse().unwrap(), instance: "i".parse().unwrap(), since };
             match self.apply(second, Command::RemoveExpired(vec![expired])) {
                 crate::control::Reply::Changed(count) => count,
                 other => panic!("{other:?}"),
@@ -413,7 +434,7 @@ mod tests {
     #[test]
     fn what_is_critical_long_enough_is_removed() {
         for kind in [CheckKind::Http, CheckKind::Tcp, CheckKind::Ttl] {
-            let mut stage = Stage::new(kind);
+            let mut stage = Fixture::new(kind);
             assert_eq!(stage.expire(100, 0), 0, "it passes");
             stage.critical(100);
             assert_eq!(stage.expire(159, 100), 0, "too soon");
@@ -426,7 +447,7 @@ mod tests {
 
     #[test]
     fn an_outage_of_all_instances_removes_none_once_every_node_spares_them() {
-        let mut stage = Stage::new(CheckKind::Http);
+        let mut stage = Fixture::new(CheckKind::Http);
         stage.apply(0, Command::FinishUpgrade(Formats::V0_2));
         stage.critical(100);
         assert_eq!(stage.expire(161, 100), 0);
@@ -436,7 +457,7 @@ mod tests {
     #[test]
     fn an_instance_that_registers_again_is_not_removed() {
         for (kind, health) in [(CheckKind::Ttl, Health::Passing), (CheckKind::Http, Health::Critical)] {
-            let mut stage = Stage::new(kind);
+            let mut stage = Fixture::new(kind);
             stage.critical(100);
             stage.register(170, kind);
             assert_eq!(stage.instance().map(|instance| instance.health), Some(health));
@@ -448,7 +469,7 @@ mod tests {
 
     #[test]
     fn a_guarded_removal_spares_what_has_changed() {
-        let mut stage = Stage::new(CheckKind::Http);
+        let mut stage = Fixture::new(CheckKind::Http);
         let service: ServiceName = "combat".parse().unwrap();
         let remove = |revision| Command::DeregisterAt { service: service.clone(), force: false, revision };
         let refused = crate::control::Reply::Refused(Refusal::Revision { current: 1 });
@@ -460,7 +481,7 @@ mod tests {
     #[test]
     fn a_change_for_one_revision_is_made_once_and_answers_each_repeat() {
         use crate::control::Reply;
-        let mut stage = Stage::new(CheckKind::Http);
+        let mut stage = Fixture::new(CheckKind::Http);
         let rotate = |secret: u8| Command::ChangeAt {
             service: "combat".parse().unwrap(),
             revisions: vec![77, 1],
@@ -486,7 +507,7 @@ mod tests {
             ServiceChange::DeregisterInstance { instance },
             ServiceChange::RotateSecret { secret: format!("whsec_{:032}", 2).into() },
         ] {
-            let mut stage = Stage::new(CheckKind::Http);
+            let mut stage = Fixture::new(CheckKind::Http);
             let mut at = |revision| {
                 let service = service.clone();
                 let change = change.clone();
@@ -501,7 +522,7 @@ mod tests {
 
     #[test]
     fn an_instance_under_maintenance_is_not_removed() {
-        let mut stage = Stage::new(CheckKind::Http);
+        let mut stage = Fixture::new(CheckKind::Http);
         stage.critical(100);
         let service = "combat".parse().unwrap();
         let instance = "i".parse().unwrap();

@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
-use super::{Formats, Member, Revivals, Standstill};
+use super::{Formats, Member, RestoreHold, ServiceRecoveries};
 use crate::breaker::{Config, Record};
 use crate::id::{InstanceId, NodeId, ServiceName};
 use crate::job::Jobs;
@@ -36,7 +36,7 @@ pub struct State {
     pub breaker_defaults: Config,
     /// Operators' decisions that services cannot undo.
     #[serde(default)]
-    pub decisions: OrdMap<ServiceName, Decisions>,
+    pub decisions: OrdMap<ServiceName, OperatorDecisions>,
     /// The transactions that are open, and those that ended recently.
     pub transactions: Transactions,
     /// The bulk jobs that run, and the last ones that ended.
@@ -50,15 +50,15 @@ pub struct State {
     /// The clusters whose state this one was restored from, the oldest first: it answers for their transactions.
     pub origins: Arc<[u128]>,
     /// Set when a cluster is restored; an operator ends it.
-    pub standstill: Option<Standstill>,
+    pub standstill: Option<RestoreHold>,
     /// Services that came back after an outage.
     #[serde(skip)]
-    pub revivals: Revivals,
+    pub revivals: ServiceRecoveries,
 }
 
 /// The decisions about one service that its registration does not show. Recorded from [`Formats::V0_3`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decisions {
+pub struct OperatorDecisions {
     /// The instances that an operator put into maintenance, registered or not.
     pub maintenance: BTreeSet<InstanceId>,
     /// An operator's pause, while the service is not registered.
@@ -70,7 +70,7 @@ pub struct Decisions {
 impl State {
     /// Whether transactions are paused: an operator paused them, or the whole cluster is at a standstill.
     #[must_use]
-    pub const fn rests_transactions(&self) -> bool {
+    pub const fn transactions_paused(&self) -> bool {
         self.transactions.pause.is_some() || self.standstill.is_some()
     }
 
@@ -108,7 +108,7 @@ impl State {
 
     /// The settings of a service's breaker unless an operator has set others: those it registered with, or the defaults.
     #[must_use]
-    pub fn breaker_base(&self, service: &ServiceName) -> &Config {
+    pub fn base_breaker_config(&self, service: &ServiceName) -> &Config {
         let registered = self.services.get(service).and_then(|service| service.breaker.as_ref());
         registered.unwrap_or(&self.breaker_defaults)
     }

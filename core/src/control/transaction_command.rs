@@ -5,11 +5,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{BranchId, MessageId};
-use crate::transaction::{Asked, Begin, End, Participant, TransactionId, Vote};
+use crate::transaction::{Begin, BranchEnd, Participant, RequestedPhase, TransactionId, Vote};
 
 /// One step that the leader's driver reports. Each step checks its own precondition: one that comes too late has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Step {
+pub enum DriverStep {
     /// The votes of all participants, or a single no.
     Voted {
         /// The transaction.
@@ -24,7 +24,7 @@ pub enum Step {
         /// The transaction.
         id: TransactionId,
         /// Branch by branch.
-        ends: Vec<(BranchId, End)>,
+        ends: Vec<(BranchId, BranchEnd)>,
     },
     /// Its messages were released, or dropped.
     Settled(TransactionId),
@@ -51,7 +51,7 @@ pub enum TransactionCommand {
         /// The messages.
         messages: Vec<MessageId>,
         /// Set if nothing else will join.
-        asked: Option<Asked>,
+        asked: Option<RequestedPhase>,
     },
     /// Restarts its timeout.
     Renew {
@@ -66,7 +66,7 @@ pub enum TransactionCommand {
         /// The transaction.
         id: TransactionId,
         /// The request of its owner.
-        asked: Asked,
+        asked: RequestedPhase,
         /// If set, has an effect only at this version.
         if_version: Option<u64>,
     },
@@ -94,7 +94,7 @@ pub enum TransactionCommand {
         /// The term in which the sender leads.
         term: u64,
         /// The steps.
-        steps: Vec<Step>,
+        steps: Vec<DriverStep>,
     },
     /// Pauses all transactions. Until they are resumed, undecided ones do not time out, and no participant is called. Replies
     /// with `Done`.

@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use super::requests::Told;
-use super::{Formats, Refusal, State, Step, TransactionCommand, revivals};
+use super::requests::CachedReply;
+use super::{DriverStep, Formats, Refusal, State, TransactionCommand, recovery};
 use crate::error::FieldError;
 use crate::hash::StableHash;
 use crate::id::{BranchId, RequestId};
 use crate::json;
 use crate::time::Timestamp;
 use crate::transaction::{
-    Begin, Branch, Context, End, MAX_BRANCHES, MAX_CALL_TIMEOUT_MS, MAX_MESSAGES, MAX_METADATA_BYTES,
+    Begin, Branch, BranchEnd, Context, MAX_BRANCHES, MAX_CALL_TIMEOUT_MS, MAX_MESSAGES, MAX_METADATA_BYTES,
     MAX_OWN_METADATA_BYTES, MAX_OWN_METADATA_TOTAL, MAX_TEXT_BYTES, MAX_TIMEOUT_S, MAX_TRANSACTIONS,
     MIN_CALL_TIMEOUT_MS, Participant, Pause, Refused, Transaction, TransactionId,
 };
@@ -19,7 +19,7 @@ use crate::transaction::{
 /// Maximum steps per command.
 const MAX_STEPS: usize = 10_000;
 
-fn refuse(pointer: &str, detail: impl Into<String>) -> Refusal {
+fn invalid(pointer: &str, detail: impl Into<String>) -> Refusal {
     let FieldError { pointer, detail, .. } = FieldError::invalid(pointer, detail);
     Refusal::Invalid { field: pointer.into(), problem: detail.into() }
 }
@@ -30,12 +30,12 @@ impl From<Refused> for Refusal {
     }
 }
 
-pub(super) fn perform(
+pub(super) fn apply(
     state: &mut State,
     cx: Context,
     request: RequestId,
     command: &TransactionCommand,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     use TransactionCommand as C;
     match command {
         C::Begin(begin) => self::begin(state, cx, request, begin),
@@ -44,35 +44,35 @@ pub(super) fn perform(
             // A repeat succeeds even if a service is gone by now.
             if !state.transactions.get(*id).is_some_and(|known| known.has_all(participants)) {
                 check_participants(state, participants)?;
-                check_room(state, participants)?;
+                check_metadata_capacity(state, participants)?;
             }
-            steer(state, cx, *id, |transaction| {
+            update_as_owner(state, cx, *id, |transaction| {
                 transaction.enlist(participants, cx)?;
                 check_count("/participants", transaction.branches.len(), MAX_BRANCHES)
             })
         }
         C::Attach { id, messages, asked } => {
             check_count("/messages", messages.len(), MAX_MESSAGES)?;
-            steer(state, cx, *id, |transaction| {
+            update_as_owner(state, cx, *id, |transaction| {
                 transaction.attach(messages, cx)?;
                 check_count("/messages", transaction.messages.len(), MAX_MESSAGES)?;
-                asked.map_or(Ok(()), |asked| Ok(transaction.ask(asked, None, cx)?))
+                asked.map_or(Ok(()), |asked| Ok(transaction.request_phase(asked, None, cx)?))
             })
         }
         C::Renew { id, timeout_s } => {
             timeout_s.map_or(Ok(()), check_timeout)?;
-            steer(state, cx, *id, |transaction| Ok(transaction.renew(*timeout_s, cx)?))
+            update_as_owner(state, cx, *id, |transaction| Ok(transaction.renew(*timeout_s, cx)?))
         }
-        C::Ask { id, asked, if_version } => {
-            steer(state, cx, *id, |transaction| Ok(transaction.ask(*asked, *if_version, cx)?))
-        }
+        C::Ask { id, asked, if_version } => update_as_owner(state, cx, *id, |transaction| {
+            Ok(transaction.request_phase(*asked, *if_version, cx)?)
+        }),
         C::RollBack { id, by } => roll_back(state, cx, *id, by),
         C::Resolve { id, branch, by, note } => {
             check_note(note)?;
             // Versions before 0.2 refuse this, and all nodes must agree.
             let can_be_late = state.formats >= Formats::V0_2;
-            with(state, *id, |transaction| {
-                let is_late = |branch: &Branch| matches!(branch.end, End::Heuristic { .. });
+            update(state, *id, |transaction| {
+                let is_late = |branch: &Branch| matches!(branch.end, BranchEnd::Heuristic { .. });
                 if !can_be_late && transaction.branch(branch).is_some_and(is_late) {
                     return Err(Refused::NotOpen.into());
                 }
@@ -82,20 +82,20 @@ pub(super) fn perform(
         C::Drive { term, steps } => drive(state, cx, *term, steps),
         C::Pause { by } => {
             state.transactions.pause.get_or_insert_with(|| Pause { by: Arc::clone(by), since: cx.clock });
-            Ok(Told::Done)
+            Ok(CachedReply::Done)
         }
         C::Resume => {
             if let Some(pause) = state.transactions.pause.take() {
-                give_back(state, pause.since);
+                extend_deadlines(state, pause.since);
             }
-            Ok(Told::Done)
+            Ok(CachedReply::Done)
         }
     }
 }
 
 /// Gives open transactions back the time since then, in which none could go on. Versions before 0.2 do not do this, and all nodes
 /// must agree.
-pub(super) fn give_back(state: &mut State, since: Timestamp) {
+pub(super) fn extend_deadlines(state: &mut State, since: Timestamp) {
     if state.formats < Formats::V0_2 {
         return;
     }
@@ -103,7 +103,7 @@ pub(super) fn give_back(state: &mut State, since: Timestamp) {
         state.transactions.all().values().filter(|one| one.expires_at().is_some()).cloned().collect();
     for transaction in open {
         let mut transaction = (*transaction).clone();
-        if transaction.give_back(since, state.clock) {
+        if transaction.extend_deadline(since, state.clock) {
             state.transactions.put(transaction);
         }
     }
@@ -122,15 +122,15 @@ impl State {
 /// Changes one transaction as its owner wants it. While it may be decided, the change makes no decision, which could contradict
 /// the lost one: the owner is told that there is none yet, and asks again. The old term stays, so that the next leader, too, asks
 /// the participants.
-fn steer(
+fn update_as_owner(
     state: &mut State,
     cx: Context,
     id: TransactionId,
     change: impl FnOnce(&mut Transaction) -> Result<(), Refusal>,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     let known = state.transactions.get(id);
     let may_be_decided = known.is_some_and(|known| state.may_be_decided(known, cx.term));
-    with(state, id, |transaction| {
+    update(state, id, |transaction| {
         if !may_be_decided {
             return change(transaction);
         }
@@ -146,37 +146,42 @@ fn steer(
 }
 
 /// `RollBack`. An operator may decide even if a participant does not say whether it has committed.
-fn roll_back(state: &mut State, cx: Context, id: TransactionId, by: &Arc<str>) -> Result<Told, Refusal> {
+fn roll_back(
+    state: &mut State,
+    cx: Context,
+    id: TransactionId,
+    by: &Arc<str>,
+) -> Result<CachedReply, Refusal> {
     let change = |transaction: &mut Transaction| {
         transaction.roll_back(by, cx);
         Ok(())
     };
     let is_owner = state.transactions.get(id).is_some_and(|known| known.owner == *by);
-    if is_owner { steer(state, cx, id, change) } else { with(state, id, change) }
+    if is_owner { update_as_owner(state, cx, id, change) } else { update(state, id, change) }
 }
 
 /// Changes one transaction. A refused command changes nothing.
-fn with(
+fn update(
     state: &mut State,
     id: TransactionId,
     change: impl FnOnce(&mut Transaction) -> Result<(), Refusal>,
-) -> Result<Told, Refusal> {
+) -> Result<CachedReply, Refusal> {
     let before = state.transactions.get(id).ok_or(Refused::Missing)?;
     let mut transaction = (**before).clone();
     change(&mut transaction)?;
     if transaction != **before {
         state.transactions.put(transaction);
     }
-    Ok(Told::Transaction(id))
+    Ok(CachedReply::Transaction(id))
 }
 
 /// `Begin`.
-fn begin(state: &mut State, cx: Context, request: RequestId, begin: &Begin) -> Result<Told, Refusal> {
+fn begin(state: &mut State, cx: Context, request: RequestId, begin: &Begin) -> Result<CachedReply, Refusal> {
     if let Some((key, fingerprint)) = &begin.key
-        && let Some(known) = state.transactions.of_key(&begin.owner, key)
+        && let Some(known) = state.transactions.get_by_key(&begin.owner, key)
     {
         let same = known.key.as_ref().is_some_and(|(_, before)| before == fingerprint);
-        return if same { Ok(Told::Transaction(known.id)) } else { Err(Refused::KeyReused.into()) };
+        return if same { Ok(CachedReply::Transaction(known.id)) } else { Err(Refused::KeyReused.into()) };
     }
     check_begin(begin)?;
     check_participants(state, &begin.participants)?;
@@ -188,14 +193,14 @@ fn begin(state: &mut State, cx: Context, request: RequestId, begin: &Begin) -> R
     if here >= MAX_TRANSACTIONS {
         return Err(Refused::TooMany { open: here }.into());
     }
-    check_room(state, &begin.participants)?;
-    let id = issue(state, cx, request);
+    check_metadata_capacity(state, &begin.participants)?;
+    let id = issue_id(state, cx, request);
     state.transactions.put(Transaction::begin(id, begin, cx)?);
-    Ok(Told::Transaction(id))
+    Ok(CachedReply::Transaction(id))
 }
 
 /// An id that no transaction of this cluster has had.
-fn issue(state: &State, cx: Context, request: RequestId) -> TransactionId {
+fn issue_id(state: &State, cx: Context, request: RequestId) -> TransactionId {
     let seed = StableHash::default().bytes(request.0.as_bytes()).number(cx.term).finish();
     let cluster = state.cluster.unwrap_or_default();
     // Two transactions that begin in one entry may have the same `chance`.
@@ -209,8 +214,8 @@ fn issue(state: &State, cx: Context, request: RequestId) -> TransactionId {
     }
 }
 
-fn check_count(pointer: &str, count: usize, most: usize) -> Result<(), Refusal> {
-    if count <= most { Ok(()) } else { Err(refuse(pointer, format!("must have at most {most} entries"))) }
+fn check_count(pointer: &str, count: usize, max: usize) -> Result<(), Refusal> {
+    if count <= max { Ok(()) } else { Err(invalid(pointer, format!("must have at most {max} entries"))) }
 }
 
 fn check_note(note: &str) -> Result<(), Refusal> {
@@ -218,14 +223,14 @@ fn check_note(note: &str) -> Result<(), Refusal> {
     if fits {
         return Ok(());
     }
-    Err(refuse("/note", format!("must be 1 to {MAX_TEXT_BYTES} bytes without control characters")))
+    Err(invalid("/note", format!("must be 1 to {MAX_TEXT_BYTES} bytes without control characters")))
 }
 
 fn check_timeout(timeout_s: u32) -> Result<(), Refusal> {
     if (1..=MAX_TIMEOUT_S).contains(&timeout_s) {
         return Ok(());
     }
-    Err(refuse("/timeout_seconds", format!("must be 1 to {MAX_TIMEOUT_S}")))
+    Err(invalid("/timeout_seconds", format!("must be 1 to {MAX_TIMEOUT_S}")))
 }
 
 fn check_begin(begin: &Begin) -> Result<(), Refusal> {
@@ -234,16 +239,16 @@ fn check_begin(begin: &Begin) -> Result<(), Refusal> {
     check_metadata("/metadata", begin.metadata.as_deref(), MAX_METADATA_BYTES)
 }
 
-fn check_metadata(pointer: &str, metadata: Option<&str>, most: usize) -> Result<(), Refusal> {
-    let is_object = |text: &str| json::scan(text, 32).is_ok_and(|shape| shape.top == json::Top::Object);
-    if metadata.is_none_or(|text| text.len() <= most && is_object(text)) {
+fn check_metadata(pointer: &str, metadata: Option<&str>, max: usize) -> Result<(), Refusal> {
+    let is_object = |text: &str| json::scan(text, 32).is_ok_and(|shape| shape.root == json::RootKind::Object);
+    if metadata.is_none_or(|text| text.len() <= max && is_object(text)) {
         return Ok(());
     }
-    Err(refuse(pointer, format!("must be an object of at most {most} bytes")))
+    Err(invalid(pointer, format!("must be an object of at most {max} bytes")))
 }
 
 /// Limits the participants' own metadata, because every node keeps it in memory.
-fn check_room(state: &State, participants: &[Participant]) -> Result<(), Refusal> {
+fn check_metadata_capacity(state: &State, participants: &[Participant]) -> Result<(), Refusal> {
     let more: usize = participants.iter().map(Participant::own_bytes).sum();
     if more == 0 || state.transactions.own_metadata() + more as u64 <= MAX_OWN_METADATA_TOTAL {
         return Ok(());
@@ -260,45 +265,45 @@ fn check_participants(state: &State, participants: &[Participant]) -> Result<(),
         let range = MIN_CALL_TIMEOUT_MS..=MAX_CALL_TIMEOUT_MS;
         if participant.timeout_ms.is_some_and(|timeout| !range.contains(&timeout)) {
             let detail = format!("must be {MIN_CALL_TIMEOUT_MS} to {MAX_CALL_TIMEOUT_MS}");
-            return Err(refuse(&field("timeout_ms"), detail));
+            return Err(invalid(&field("timeout_ms"), detail));
         }
         if participant.path.as_deref().is_some_and(|path| !crate::registry::is_path(path)) {
-            return Err(refuse(&field("path"), "must be a path that begins with '/'"));
+            return Err(invalid(&field("path"), "must be a path that begins with '/'"));
         }
         let metadata = participant.metadata.as_deref();
         check_metadata(&field("metadata"), metadata, MAX_OWN_METADATA_BYTES)?;
         if metadata.is_some() && state.formats < Formats::V0_2 {
-            return Err(refuse(&field("metadata"), Formats::V0_2.needed()));
+            return Err(invalid(&field("metadata"), Formats::V0_2.upgrade_required_message()));
         }
     }
     Ok(())
 }
 
 /// `Drive`: ignored if its sender no longer leads.
-fn drive(state: &mut State, cx: Context, term: u64, steps: &[Step]) -> Result<Told, Refusal> {
+fn drive(state: &mut State, cx: Context, term: u64, steps: &[DriverStep]) -> Result<CachedReply, Refusal> {
     check_count("/steps", steps.len(), MAX_STEPS)?;
     if term != cx.term {
-        return Ok(Told::Changed(0));
+        return Ok(CachedReply::Changed(0));
     }
     let mut count: u32 = 0;
     for step in steps {
         count = count.saturating_add(u32::from(apply_step(state, cx, step)));
     }
-    Ok(Told::Changed(count))
+    Ok(CachedReply::Changed(count))
 }
 
 /// Returns whether the step had an effect.
-fn apply_step(state: &mut State, cx: Context, step: &Step) -> bool {
+fn apply_step(state: &mut State, cx: Context, step: &DriverStep) -> bool {
     let (id, change): (_, &dyn Fn(&mut Transaction) -> bool) = match step {
-        Step::Voted { id, votes } => (id, &|transaction| transaction.vote(votes, cx)),
+        DriverStep::Voted { id, votes } => (id, &|transaction| transaction.vote(votes, cx)),
         // Proposed before the pause, applied during it: no effect.
-        Step::Expired(_) if state.rests_transactions() => return false,
-        Step::Expired(id) => (id, &|transaction| transaction.expire(cx)),
-        Step::Acknowledged { id, ends } => (id, &|transaction| {
+        DriverStep::Expired(_) if state.transactions_paused() => return false,
+        DriverStep::Expired(id) => (id, &|transaction| transaction.expire(cx)),
+        DriverStep::Acknowledged { id, ends } => (id, &|transaction| {
             ends.iter().fold(false, |news, (branch, end)| transaction.acknowledge(branch, end, cx) || news)
         }),
-        Step::Settled(id) => (id, &|transaction| transaction.settle(cx)),
-        Step::Forget(id) => return state.transactions.forget(*id, cx.clock),
+        DriverStep::Settled(id) => (id, &|transaction| transaction.settle(cx)),
+        DriverStep::Forget(id) => return state.transactions.evict(*id, cx.clock),
     };
     let Some(before) = state.transactions.get(*id) else { return false };
     let mut transaction = (**before).clone();
@@ -307,10 +312,10 @@ fn apply_step(state: &mut State, cx: Context, step: &Step) -> bool {
         // Participants hear a decision only after its entry is committed. If it was made in this very entry, nobody was called:
         // the transaction was refused because a participant is out of reach.
         let were_called = transaction.decision().is_some_and(|decision| decision.index < cx.index);
-        if let Step::Acknowledged { ends, .. } = step
+        if let DriverStep::Acknowledged { ends, .. } = step
             && were_called
         {
-            revive(state, &transaction, ends);
+            record_recoveries(state, &transaction, ends);
         }
         state.transactions.put(transaction);
     }
@@ -318,12 +323,12 @@ fn apply_step(state: &mut State, cx: Context, step: &Step) -> bool {
 }
 
 /// A participant that has followed the decision works again, so its breaker may be probed at once.
-fn revive(state: &mut State, transaction: &Transaction, ends: &[(BranchId, End)]) {
-    let done = ends.iter().filter(|(_, end)| *end == End::Done);
+fn record_recoveries(state: &mut State, transaction: &Transaction, ends: &[(BranchId, BranchEnd)]) {
+    let done = ends.iter().filter(|(_, end)| *end == BranchEnd::Done);
     for branch in done.filter_map(|(id, _)| transaction.branch(id)) {
         let service = &branch.participant.service;
         if state.breakers.get(service).is_some_and(|record| record.is_tripped()) {
-            revivals::revive(state, service);
+            recovery::recover(state, service);
         }
     }
 }
@@ -339,12 +344,12 @@ mod tests {
     use crate::control::{Command, Machine, Registration, Reply};
     use crate::id::{MessageId, ServiceName};
     use crate::port::{Entry, MemoryMachine as _, Submitted};
-    use crate::transaction::{Asked, RECOVERY_TERMS, Status, Vote};
+    use crate::transaction::{RECOVERY_TERMS, RequestedPhase, Status, Vote};
 
     /// A machine with one service, at second 0.
-    struct Bench(Machine, u64);
+    struct Fixture(Machine, u64);
 
-    impl Bench {
+    impl Fixture {
         fn new() -> Self {
             let registration = Registration::named("bank");
             let mut bench = Self(Machine::default(), 0);
@@ -369,7 +374,7 @@ mod tests {
             self.at(second, Command::Transaction(command))
         }
 
-        fn begin(&mut self, metadata: Option<&str>, asked: Option<Asked>) -> Reply {
+        fn begin(&mut self, metadata: Option<&str>, asked: Option<RequestedPhase>) -> Reply {
             let begin = Begin {
                 owner: "shop".into(),
                 key: None,
@@ -407,7 +412,7 @@ mod tests {
 
     #[test]
     fn own_metadata_waits_for_the_end_of_an_upgrade() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         let Reply::Refused(Refusal::Invalid { field, problem }) = bench.begin(Some("{}"), None) else {
             panic!("accepted too early")
         };
@@ -425,7 +430,7 @@ mod tests {
 
     #[test]
     fn a_participant_that_has_followed_its_decision_may_be_probed_at_once() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         bench.at(0, Command::FinishUpgrade(Formats::V0_2));
         let id = id_of(bench.begin(None, None));
         let mut state = bench.0.state().clone();
@@ -434,15 +439,17 @@ mod tests {
         let phase = Phase::Open { opened_at: state.clock, retry_at: later, asked_until: None };
         state.breakers.insert(service.clone(), Arc::new(Record { phase, ..Record::default() }));
         let transaction = Arc::clone(state.transactions.get(id).unwrap());
-        for (end, retry_at) in [(End::Stuck { reason: "busy".into() }, later), (End::Done, state.clock)] {
-            revive(&mut state, &transaction, &[(BranchId::from(&service), end)]);
+        for (end, retry_at) in
+            [(BranchEnd::Stuck { reason: "busy".into() }, later), (BranchEnd::Done, state.clock)]
+        {
+            record_recoveries(&mut state, &transaction, &[(BranchId::from(&service), end)]);
             assert_eq!(state.breakers[&service].retry_at(), Some(retry_at));
         }
     }
 
     #[test]
     fn only_an_answer_to_the_decision_shows_that_a_participant_works() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         bench.at(0, Command::FinishUpgrade(Formats::V0_2));
         let branch: BranchId = "bank".parse().unwrap();
         let service = participant(None).service;
@@ -452,11 +459,11 @@ mod tests {
         let record = Arc::new(Record { phase, ..Record::default() });
         bench.0.state.breakers.insert(service.clone(), record);
         for was_called in [false, true] {
-            let id = id_of(bench.begin(None, Some(Asked::Commit)));
+            let id = id_of(bench.begin(None, Some(RequestedPhase::Commit)));
             let votes = vec![(branch.clone(), Vote::No { reason: "its breaker is open".into() })];
-            let ends = vec![(branch.clone(), End::Done)];
-            let voted = Step::Voted { id, votes };
-            let ended = Step::Acknowledged { id, ends };
+            let ends = vec![(branch.clone(), BranchEnd::Done)];
+            let voted = DriverStep::Voted { id, votes };
+            let ended = DriverStep::Acknowledged { id, ends };
             // A refusal is one entry. An answer comes after the entry with the decision.
             let entries = if was_called { vec![vec![voted], vec![ended]] } else { vec![vec![voted, ended]] };
             for steps in entries {
@@ -475,7 +482,7 @@ mod tests {
     fn own_metadata_has_a_limit_of_its_own() {
         let participant = participant(Some(&"x".repeat(MAX_OWN_METADATA_BYTES)));
         let fitting = (MAX_OWN_METADATA_TOTAL / MAX_OWN_METADATA_BYTES as u64) as usize;
-        let check = |count| check_room(&State::default(), &vec![participant.clone(); count]);
+        let check = |count| check_metadata_capacity(&State::default(), &vec![participant.clone(); count]);
         assert_eq!(check(fitting), Ok(()));
         assert_eq!(check(fitting + 1), Err(Refused::MetadataFull.into()));
     }
@@ -483,7 +490,7 @@ mod tests {
     #[test]
     fn time_stands_still_while_transactions_are_paused() {
         for (formats, left) in [(Formats::V0_1, 0), (Formats::V0_2, 40)] {
-            let mut bench = Bench::new();
+            let mut bench = Fixture::new();
             bench.at(0, Command::FinishUpgrade(formats));
             let id = id_of(bench.begin(None, None));
             bench.tell(20, TransactionCommand::Pause { by: "ops".into() });
@@ -494,16 +501,16 @@ mod tests {
 
     #[test]
     fn what_begins_in_a_pause_has_all_of_its_time_after_it() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         bench.at(0, Command::FinishUpgrade(Formats::V0_2));
         bench.tell(0, TransactionCommand::Pause { by: "ops".into() });
-        let id = id_of(bench.begin(None, Some(Asked::Commit)));
+        let id = id_of(bench.begin(None, Some(RequestedPhase::Commit)));
         bench.tell(100, TransactionCommand::Resume);
-        assert_eq!(bench.expires_in(id), crate::transaction::PREPARE);
+        assert_eq!(bench.expires_in(id), crate::transaction::PREPARE_TIMEOUT);
     }
 
     /// Applies a command about a transaction after a recovery, and returns its status then.
-    fn recovered(bench: &mut Bench, id: TransactionId, command: TransactionCommand) -> Status {
+    fn recovered(bench: &mut Fixture, id: TransactionId, command: TransactionCommand) -> Status {
         bench.in_term(RECOVERY_TERMS, 10, Command::Transaction(command));
         bench.0.state().transactions.get(id).unwrap().status()
     }
@@ -511,13 +518,15 @@ mod tests {
     #[test]
     fn after_a_recovery_an_owner_decides_nothing_before_the_participants_were_asked() {
         for formats in [Formats::V0_1, Formats::V0_2] {
-            let mut bench = Bench::new();
+            let mut bench = Fixture::new();
             bench.at(0, Command::FinishUpgrade(formats));
-            let id = id_of(bench.begin(None, Some(Asked::Prepare)));
-            let voted =
-                |term, votes| TransactionCommand::Drive { term, steps: vec![Step::Voted { id, votes }] };
+            let id = id_of(bench.begin(None, Some(RequestedPhase::Prepare)));
+            let voted = |term, votes| TransactionCommand::Drive {
+                term,
+                steps: vec![DriverStep::Voted { id, votes }],
+            };
             bench.tell(1, voted(1, vec![("bank".parse().unwrap(), Vote::Prepared)]));
-            let commit = || TransactionCommand::Ask { id, asked: Asked::Commit, if_version: None };
+            let commit = || TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None };
             if formats == Formats::V0_1 {
                 assert_eq!(recovered(&mut bench, id, commit()), Status::Committing);
                 continue;
@@ -527,21 +536,25 @@ mod tests {
                 assert_eq!(recovered(&mut bench, id, command), Status::Prepared);
             }
             assert_eq!(recovered(&mut bench, id, voted(RECOVERY_TERMS, Vec::new())), Status::Prepared);
-            assert_eq!(bench.expires_in(id), crate::transaction::HOLD, "it has all of its time again");
+            assert_eq!(
+                bench.expires_in(id),
+                crate::transaction::PREPARED_TIMEOUT,
+                "it has all of its time again"
+            );
             assert_eq!(recovered(&mut bench, id, commit()), Status::Committing);
         }
     }
 
     #[test]
     fn whatever_its_owner_does_a_transaction_from_before_a_recovery_is_known_as_such() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         bench.at(0, Command::FinishUpgrade(Formats::V0_2));
         let id = id_of(bench.begin(None, None));
         let messages = vec![MessageId(Uuid::from_u128(1))];
         for command in [
             TransactionCommand::Renew { id, timeout_s: None },
             TransactionCommand::Attach { id, messages, asked: None },
-            TransactionCommand::Ask { id, asked: Asked::Commit, if_version: None },
+            TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None },
         ] {
             recovered(&mut bench, id, command);
             let state = bench.0.state();
@@ -555,15 +568,15 @@ mod tests {
     #[test]
     fn a_split_is_settled_by_hand_once_all_nodes_can() {
         for formats in [Formats::V0_1, Formats::V0_2] {
-            let mut bench = Bench::new();
+            let mut bench = Fixture::new();
             bench.at(0, Command::FinishUpgrade(formats));
-            let id = id_of(bench.begin(None, Some(Asked::Commit)));
+            let id = id_of(bench.begin(None, Some(RequestedPhase::Commit)));
             let branch: BranchId = "bank".parse().unwrap();
             let steps = vec![
-                Step::Voted { id, votes: vec![(branch.clone(), Vote::Prepared)] },
-                Step::Acknowledged {
+                DriverStep::Voted { id, votes: vec![(branch.clone(), Vote::Prepared)] },
+                DriverStep::Acknowledged {
                     id,
-                    ends: vec![(branch.clone(), End::Heuristic { note: "gone".into() })],
+                    ends: vec![(branch.clone(), BranchEnd::Heuristic { note: "gone".into() })],
                 },
             ];
             assert_eq!(bench.tell(1, TransactionCommand::Drive { term: 1, steps }), Reply::Changed(2));

@@ -1,6 +1,6 @@
 //! Whether a target may be called now. Nothing else decides this.
 
-use crate::control::Standstill;
+use crate::control::RestoreHold;
 use crate::registry::Service;
 use crate::time::Timestamp;
 
@@ -8,9 +8,9 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// Call it.
-    Yes,
+    Allowed,
     /// The cluster was restored, and calls no target until an operator resumes it.
-    Standstill,
+    RestoreHold,
     /// The service is not registered.
     NoTarget,
     /// An operator paused its deliveries.
@@ -18,19 +18,19 @@ pub enum Admission {
     /// No instance may receive deliveries.
     NoInstance,
     /// The target asked callers to wait until then.
-    SlowedUntil(Timestamp),
+    ThrottledUntil(Timestamp),
 }
 
 /// Decides from the replicated registry and the target's own requests to this node. Pure.
 #[must_use]
 pub fn may_call(
-    standstill: Option<&Standstill>,
+    restore_hold: Option<&RestoreHold>,
     service: Option<&Service>,
-    slowed_until: Option<Timestamp>,
+    throttled_until: Option<Timestamp>,
     now: Timestamp,
 ) -> Admission {
-    if standstill.is_some() {
-        return Admission::Standstill;
+    if restore_hold.is_some() {
+        return Admission::RestoreHold;
     }
     let Some(service) = service else { return Admission::NoTarget };
     if service.paused {
@@ -39,8 +39,8 @@ pub fn may_call(
     if service.deliverable().next().is_none() {
         return Admission::NoInstance;
     }
-    match slowed_until {
-        Some(until) if until > now => Admission::SlowedUntil(until),
-        _ => Admission::Yes,
+    match throttled_until {
+        Some(until) if until > now => Admission::ThrottledUntil(until),
+        _ => Admission::Allowed,
     }
 }

@@ -8,7 +8,7 @@ mod retry;
 pub use admission::{Admission, may_call};
 pub use attempt::{Claim, SettleOutcome, Settlement};
 pub use outcome::{
-    AttemptOutcome, CertificateFault, DeadReason, Evidence, Outcome, Reaction, Recurrence, TargetAnswer,
-    TransportError, UnknownReason, answered,
+    AttemptOutcome, AttemptResult, CertificateFault, DeadReason, Evidence, Outcome, Recurrence,
+    TargetResponse, TransportError, UnknownReason, status_error_message,
 };
 pub use retry::RetryPolicy;

@@ -61,13 +61,13 @@ pub enum CertificateFault {
     /// Its authority is not trusted.
     UnknownIssuer,
     /// It is for another host.
-    OtherName,
+    NameMismatch,
     /// It has expired.
     Expired,
     /// It is not valid yet.
     NotYetValid,
     /// It is damaged, revoked, or not for servers.
-    Unfit,
+    Invalid,
 }
 
 /// Why no answer came.
@@ -88,7 +88,7 @@ pub enum TransportError {
     /// No answer in time after the request had started to leave.
     Timeout,
     /// The hub's own fault: the guard refuses the address.
-    Guarded,
+    Blocked,
     /// The hub's own fault: the name server is down, no file descriptors are left, or the hub is shutting down.
     Local,
 }
@@ -104,7 +104,7 @@ impl TransportError {
             Self::Tls | Self::Certificate(_) => "tls",
             Self::Broken => "broken",
             Self::Timeout => "timeout",
-            Self::Guarded => "guarded",
+            Self::Blocked => "guarded",
             Self::Local => "local",
         }
     }
@@ -121,16 +121,16 @@ impl TransportError {
                 CertificateFault::UnknownIssuer => {
                     "the hub does not trust the authority of the target's certificate (see delivery.ca_file)"
                 }
-                CertificateFault::OtherName => "the target's certificate is for another host name",
+                CertificateFault::NameMismatch => "the target's certificate is for another host name",
                 CertificateFault::Expired => "the target's certificate has expired",
                 CertificateFault::NotYetValid => {
                     "the target's certificate is not valid yet; compare the clocks"
                 }
-                CertificateFault::Unfit => "the target's certificate cannot be used for a server",
+                CertificateFault::Invalid => "the target's certificate cannot be used for a server",
             },
             Self::Broken => "the connection broke before the target answered",
             Self::Timeout => "the target did not answer in time",
-            Self::Guarded => "the target's address is not allowed (see ALLOWED_TARGETS)",
+            Self::Blocked => "the target's address is not allowed (see ALLOWED_TARGETS)",
             Self::Local => "the hub could not make the request",
         }
     }
@@ -138,7 +138,7 @@ impl TransportError {
 
 /// What came back.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TargetAnswer {
+pub enum TargetResponse {
     /// An HTTP answer.
     Http {
         /// Its status code.
@@ -181,8 +181,8 @@ impl Evidence {
 
     /// What an answer, or its absence, proves about the target.
     #[must_use]
-    pub fn of(answer: &TargetAnswer) -> Self {
-        classify(answer, &RetryPolicy::default()).evidence
+    pub fn from_response(response: &TargetResponse) -> Self {
+        classify(response, &RetryPolicy::default()).evidence
     }
 }
 
@@ -278,7 +278,7 @@ pub enum Outcome {
 
 /// All that follows from one answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reaction {
+pub struct AttemptResult {
     /// For the message.
     pub outcome: Outcome,
     /// For the attempt's row.
@@ -296,33 +296,40 @@ pub struct Reaction {
     is_unauthorized: bool,
 }
 
-impl Reaction {
+impl AttemptResult {
     /// Reads the answer to an attempt. `retries_done` counts the retries so far, `max_retries` how many may be made; `below`
     /// returns a random number below its argument, for the jitter.
-    pub fn to(
-        answer: &TargetAnswer,
+    pub fn from_response(
+        response: &TargetResponse,
         policy: &RetryPolicy,
         retries_done: u32,
         max_retries: u32,
         now: Timestamp,
-        below: impl FnOnce(u64) -> u64,
+        random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
-        let class = classify(answer, policy);
-        Self::after(class, describe(answer), policy, (retries_done, max_retries), now, below)
+        let class = classify(response, policy);
+        Self::from_class(class, describe(response), policy, (retries_done, max_retries), now, random_below)
     }
 
     /// Reads a 202 with the header `Hub-Defer`. The target asks for time to finish its work, and will then confirm the message.
     /// This version takes no such confirmation, so the message is tried again. If it counted as delivered, it would be lost when
-    /// the work fails. The arguments are those of [`Self::to`].
-    pub fn to_deferral(
+    /// the work fails. The arguments are those of [`Self::from_response`].
+    pub fn from_deferral(
         policy: &RetryPolicy,
         retries_done: u32,
         max_retries: u32,
         now: Timestamp,
-        below: impl FnOnce(u64) -> u64,
+        random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
-        let class = Class::retry(AttemptOutcome::Failed, Evidence::Success, None);
-        Self::after(class, Some(DEFERRED.into()), policy, (retries_done, max_retries), now, below)
+        let class = ResponseClass::retry(AttemptOutcome::Failed, Evidence::Success, None);
+        Self::from_class(
+            class,
+            Some(DEFERRAL_UNSUPPORTED.into()),
+            policy,
+            (retries_done, max_retries),
+            now,
+            random_below,
+        )
     }
 
     /// Takes into account how an ambiguous failure relates to earlier calls.
@@ -330,7 +337,7 @@ impl Reaction {
     /// A 401 is the service's failure, unless the service takes other messages. So its repeats count against the service, and the
     /// message keeps its retries and waits until `backoff_end`.
     #[must_use]
-    pub fn given(self, recurrence: Recurrence, backoff_end: impl FnOnce() -> Timestamp) -> Self {
+    pub fn with_recurrence(self, recurrence: Recurrence, backoff_end: impl FnOnce() -> Timestamp) -> Self {
         if !self.is_unauthorized || recurrence == (Recurrence::AfterSuccess { is_isolated: true }) {
             return Self { evidence: recurrence.evidence(), ..self };
         }
@@ -339,23 +346,24 @@ impl Reaction {
         Self { evidence, outcome: Outcome::RetryAt { at: backoff_end(), counted: false }, ..self }
     }
 
-    fn after(
-        class: Class,
+    fn from_class(
+        class: ResponseClass,
         error: Option<Arc<str>>,
         policy: &RetryPolicy,
         (retries_done, max_retries): (u32, u32),
         now: Timestamp,
-        below: impl FnOnce(u64) -> u64,
+        random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
-        let Class { attempt, evidence, end, asked, is_unauthorized } = class;
-        let retry_after = asked.map(|wait| wait.min(policy.patience()));
+        let ResponseClass { attempt, evidence, final_outcome, retry_after: asked, is_unauthorized } = class;
+        let retry_after = asked.map(|wait| wait.min(policy.max_retry_after()));
         let counted = attempt != AttemptOutcome::HubFault;
-        let outcome = match end {
-            Some(end) => end,
+        let outcome = match final_outcome {
+            Some(final_outcome) => final_outcome,
             None if counted && retries_done >= max_retries => Outcome::DeadLetter(DeadReason::Exhausted),
-            None => {
-                Outcome::RetryAt { at: now.plus(policy.delay(retries_done, retry_after, below)), counted }
-            }
+            None => Outcome::RetryAt {
+                at: now.plus(policy.backoff(retries_done, retry_after, random_below)),
+                counted,
+            },
         };
         // A target that throttles without a time gets no calls for one base step.
         let base = Duration::from_millis(u64::from(policy.base_ms));
@@ -368,81 +376,90 @@ impl Reaction {
 }
 
 /// The error message of an attempt whose target wants to confirm the message later.
-const DEFERRED: &str = "the target answered 202 with `Hub-Defer`, which this version does not support: answer 200 once the \
+const DEFERRAL_UNSUPPORTED: &str = "the target answered 202 with `Hub-Defer`, which this version does not support: answer 200 once the \
                         message is stored or the work is done";
 
 /// What an answer means, whatever was tried before.
-struct Class {
+struct ResponseClass {
     attempt: AttemptOutcome,
     evidence: Evidence,
     /// What becomes of the message, unless it is tried again.
-    end: Option<Outcome>,
+    final_outcome: Option<Outcome>,
     /// How long the target asked to be left alone.
-    asked: Option<Duration>,
+    retry_after: Option<Duration>,
     is_unauthorized: bool,
 }
 
-impl Class {
-    const fn retry(attempt: AttemptOutcome, evidence: Evidence, asked: Option<Duration>) -> Self {
-        Self { attempt, evidence, end: None, asked, is_unauthorized: false }
+impl ResponseClass {
+    const fn retry(attempt: AttemptOutcome, evidence: Evidence, retry_after: Option<Duration>) -> Self {
+        Self { attempt, evidence, final_outcome: None, retry_after, is_unauthorized: false }
     }
 
     /// The target is alive, and another try would not help.
-    const fn last(outcome: Outcome) -> Self {
-        Self { end: Some(outcome), ..Self::retry(AttemptOutcome::Rejected, Evidence::Success, None) }
+    const fn terminal(outcome: Outcome) -> Self {
+        Self {
+            final_outcome: Some(outcome),
+            ..Self::retry(AttemptOutcome::Rejected, Evidence::Success, None)
+        }
     }
 }
 
-fn classify(answer: &TargetAnswer, policy: &RetryPolicy) -> Class {
+fn classify(response: &TargetResponse, policy: &RetryPolicy) -> ResponseClass {
     use AttemptOutcome as A;
-    let (status, retry_after) = match answer {
-        TargetAnswer::Http { status, retry_after } => (*status, *retry_after),
-        TargetAnswer::Failed(TransportError::Broken | TransportError::Timeout) => {
-            return Class::retry(A::NoAnswer, Evidence::Ambiguous, None);
+    let (status, retry_after) = match response {
+        TargetResponse::Http { status, retry_after } => (*status, *retry_after),
+        TargetResponse::Failed(TransportError::Broken | TransportError::Timeout) => {
+            return ResponseClass::retry(A::NoAnswer, Evidence::Ambiguous, None);
         }
-        TargetAnswer::Failed(TransportError::Guarded | TransportError::Local) => {
-            return Class::retry(A::HubFault, Evidence::NotCounted, None);
+        TargetResponse::Failed(TransportError::Blocked | TransportError::Local) => {
+            return ResponseClass::retry(A::HubFault, Evidence::NotCounted, None);
         }
-        TargetAnswer::Failed(_) => return Class::retry(A::NotSent, Evidence::Failure, None),
+        TargetResponse::Failed(_) => return ResponseClass::retry(A::NotSent, Evidence::Failure, None),
     };
     let is_listed = policy.retry_on.contains(&status);
     let class = match status {
         200..=299 => {
-            let end = Some(Outcome::Delivered);
-            return Class { end, ..Class::retry(A::Delivered, Evidence::Success, None) };
+            let final_outcome = Some(Outcome::Delivered);
+            return ResponseClass {
+                final_outcome,
+                ..ResponseClass::retry(A::Delivered, Evidence::Success, None)
+            };
         }
-        429 => Class::retry(A::Failed, Evidence::Throttle, retry_after),
-        503 if retry_after.is_some() => Class::retry(A::Failed, Evidence::Throttle, retry_after),
-        410 if !is_listed => Class::last(Outcome::Gone),
+        429 => ResponseClass::retry(A::Failed, Evidence::Throttle, retry_after),
+        503 if retry_after.is_some() => ResponseClass::retry(A::Failed, Evidence::Throttle, retry_after),
+        410 if !is_listed => ResponseClass::terminal(Outcome::Gone),
         // The target has refused the content, and a retry would send the same content again.
-        400 | 413 | 415 | 422 if !is_listed => Class::last(Outcome::DeadLetter(DeadReason::Rejected)),
-        401 if !policy.never_on.contains(&status) => {
-            Class { is_unauthorized: true, ..Class::retry(A::Failed, Evidence::Ambiguous, retry_after) }
+        400 | 413 | 415 | 422 if !is_listed => {
+            ResponseClass::terminal(Outcome::DeadLetter(DeadReason::Rejected))
         }
+        401 if !policy.never_on.contains(&status) => ResponseClass {
+            is_unauthorized: true,
+            ..ResponseClass::retry(A::Failed, Evidence::Ambiguous, retry_after)
+        },
         // The target is alive. It may answer like this for a moment during a deployment.
-        300..=407 | 409..=499 => Class::retry(A::Failed, Evidence::Success, retry_after),
-        502..=504 => Class::retry(A::Failed, Evidence::Failure, retry_after),
+        300..=407 | 409..=499 => ResponseClass::retry(A::Failed, Evidence::Success, retry_after),
+        502..=504 => ResponseClass::retry(A::Failed, Evidence::Failure, retry_after),
         // 408, the other 5xx, and invalid status codes.
-        _ => Class::retry(A::Failed, Evidence::Ambiguous, retry_after),
+        _ => ResponseClass::retry(A::Failed, Evidence::Ambiguous, retry_after),
     };
     if !policy.never_on.contains(&status) {
         return class;
     }
     let reason = if status == 410 { DeadReason::Gone } else { DeadReason::Rejected };
-    Class { attempt: A::Rejected, end: Some(Outcome::DeadLetter(reason)), ..class }
+    ResponseClass { attempt: A::Rejected, final_outcome: Some(Outcome::DeadLetter(reason)), ..class }
 }
 
 /// The error message of an attempt that the target answered with this status.
 #[must_use]
-pub fn answered(status: u16) -> String {
+pub fn status_error_message(status: u16) -> String {
     format!("target answered {status}")
 }
 
-fn describe(answer: &TargetAnswer) -> Option<Arc<str>> {
-    match answer {
-        TargetAnswer::Http { status: 200..=299, .. } => None,
-        TargetAnswer::Http { status, .. } => Some(answered(*status).into()),
-        TargetAnswer::Failed(error) => Some(error.describe().into()),
+fn describe(response: &TargetResponse) -> Option<Arc<str>> {
+    match response {
+        TargetResponse::Http { status: 200..=299, .. } => None,
+        TargetResponse::Http { status, .. } => Some(status_error_message(*status).into()),
+        TargetResponse::Failed(error) => Some(error.describe().into()),
     }
 }
 
@@ -453,7 +470,9 @@ mod tests {
     #[test]
     fn work_that_a_target_puts_off_is_not_delivered() {
         let to = |retries| {
-            Reaction::to_deferral(&RetryPolicy::default(), retries, 3, Timestamp::EPOCH, |bound| bound - 1)
+            AttemptResult::from_deferral(&RetryPolicy::default(), retries, 3, Timestamp::EPOCH, |bound| {
+                bound - 1
+            })
         };
         let first = to(0);
         let at = Timestamp::from_millis(1_000);

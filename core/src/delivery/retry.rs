@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct RetryPolicy {
     /// First step; default 1 s. Milliseconds.
     pub base_ms: u32,
-    /// Longest step; default 1 h. Milliseconds. See [`Self::patience`].
+    /// Longest step; default 1 h. Milliseconds. See [`Self::max_retry_after`].
     pub cap_ms: u32,
     /// Retries after the first attempt, 0 to 100; the hub's `MAX_RETRIES` (12) if `None`.
     pub max_retries: Option<u8>,
@@ -20,37 +20,49 @@ pub struct RetryPolicy {
 }
 
 /// The longest step, unless a service says otherwise.
-const CAP_MS: u32 = 3_600_000;
+const DEFAULT_CAP_MS: u32 = 3_600_000;
 /// The longest pause that a target may ask for, unless its service allows longer steps.
-const PATIENCE_MS: u32 = 300_000;
+const MAX_RETRY_AFTER_MS: u32 = 300_000;
 
 impl Default for RetryPolicy {
     fn default() -> Self {
-        Self { base_ms: 1_000, cap_ms: CAP_MS, max_retries: None, retry_on: Vec::new(), never_on: Vec::new() }
+        Self {
+            base_ms: 1_000,
+            cap_ms: DEFAULT_CAP_MS,
+            max_retries: None,
+            retry_on: Vec::new(),
+            never_on: Vec::new(),
+        }
     }
 }
 
 impl RetryPolicy {
     /// The widest wait before retry `n` (0 for the first): `min(cap, base * 2^n)`.
     #[must_use]
-    pub fn ceiling(&self, n: u32) -> Duration {
+    pub fn max_backoff(&self, n: u32) -> Duration {
         let step = u64::from(self.base_ms).saturating_mul(1_u64.checked_shl(n).unwrap_or(u64::MAX).max(1));
         Duration::from_millis(step.min(u64::from(self.cap_ms)))
     }
 
     /// The longest `Retry-After` that is honoured: five minutes, or `cap_ms` if it is shorter than that, or longer than an hour.
     #[must_use]
-    pub fn patience(&self) -> Duration {
-        let most = if self.cap_ms > CAP_MS { self.cap_ms } else { self.cap_ms.min(PATIENCE_MS) };
+    pub fn max_retry_after(&self) -> Duration {
+        let most =
+            if self.cap_ms > DEFAULT_CAP_MS { self.cap_ms } else { self.cap_ms.min(MAX_RETRY_AFTER_MS) };
         Duration::from_millis(u64::from(most))
     }
 
-    /// The wait before retry `n`: random, up to [`Self::ceiling`], but at least the target's own `retry_after`, which is honoured
-    /// up to [`Self::patience`]. `below` returns a random number below its argument.
-    pub fn delay(&self, n: u32, retry_after: Option<Duration>, below: impl FnOnce(u64) -> u64) -> Duration {
-        let ceiling = u64::try_from(self.ceiling(n).as_millis()).unwrap_or(u64::MAX);
-        let jittered = Duration::from_millis(below(ceiling.saturating_add(1)));
-        let asked = retry_after.unwrap_or_default().min(self.patience());
+    /// The wait before retry `n`: random, up to [`Self::max_backoff`], but at least the target's own `retry_after`, which is honoured
+    /// up to [`Self::max_retry_after`]. `below` returns a random number below its argument.
+    pub fn backoff(
+        &self,
+        n: u32,
+        retry_after: Option<Duration>,
+        random_below: impl FnOnce(u64) -> u64,
+    ) -> Duration {
+        let ceiling = u64::try_from(self.max_backoff(n).as_millis()).unwrap_or(u64::MAX);
+        let jittered = Duration::from_millis(random_below(ceiling.saturating_add(1)));
+        let asked = retry_after.unwrap_or_default().min(self.max_retry_after());
         jittered.max(asked)
     }
 }

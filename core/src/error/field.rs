@@ -43,13 +43,13 @@ impl FieldError {
 
     /// The same error, of a part of a larger body: `prefix` is the part's JSON pointer.
     #[must_use]
-    pub fn under(mut self, prefix: &str) -> Self {
+    pub fn with_prefix(mut self, prefix: &str) -> Self {
         self.pointer.insert_str(0, prefix);
         self
     }
 
     /// A field that this version does not support yet.
-    pub fn not_built(pointer: impl Into<String>) -> Self {
+    pub fn unsupported(pointer: impl Into<String>) -> Self {
         Self {
             pointer: pointer.into(),
             code: code::NOT_BUILT,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::ensure::ensure;
-use crate::breaker::{Closed, Mode, Phase, Record, Stand, State, Vote, Why};
+use crate::breaker::{BreakerVote, Closed, Mode, Phase, Record, State, TransitionReason, Vote};
 use crate::time::Timestamp;
 
 /// The longest that a breaker stays open on its own: a day plus a fifth.
@@ -12,7 +12,7 @@ const MAX_OPEN: Duration = Duration::from_secs(86_400 * 6 / 5);
 /// Checks that a record is sound at the state's time `clock`.
 pub fn breaker(record: &Record, clock: Timestamp) -> Result<(), String> {
     match &record.phase {
-        Phase::Closed(closed) => closed_is_sound(closed, clock)?,
+        Phase::Closed(closed) => check_closed(closed, clock)?,
         Phase::Open { opened_at, retry_at, .. } => {
             ensure(*opened_at <= clock, || "opened in the future".into())?;
             let latest = clock.plus(MAX_OPEN).max(record.mode_until.unwrap_or(clock));
@@ -38,7 +38,7 @@ pub fn breaker(record: &Record, clock: Timestamp) -> Result<(), String> {
     let seen = record.last_failure.max(record.last_success);
     ensure(seen.is_none_or(|seen| seen <= clock), || "evidence from the future".into())?;
     ensure(record.closed_epoch <= record.epoch, || "closed at a future epoch".into())?;
-    ensure(record.transitions.len() <= Record::TRANSITIONS, || "too many transitions".into())?;
+    ensure(record.transitions.len() <= Record::MAX_TRANSITIONS, || "too many transitions".into())?;
     let mut last = 0;
     for transition in &record.transitions {
         ensure(last <= transition.epoch && transition.epoch <= record.epoch, || {
@@ -49,14 +49,14 @@ pub fn breaker(record: &Record, clock: Timestamp) -> Result<(), String> {
     Ok(())
 }
 
-fn closed_is_sound(closed: &Closed, clock: Timestamp) -> Result<(), String> {
-    let accused = closed.votes.values().any(Vote::accuses);
+fn check_closed(closed: &Closed, clock: Timestamp) -> Result<(), String> {
+    let accused = closed.votes.values().any(Vote::is_unhealthy);
     ensure(closed.decide_at.is_none() || accused, || "a decision without an accusation".into())?;
     ensure(closed.healthy_since.is_none() || !accused, || "accused, and healthy".into())?;
     for (node, vote) in &closed.votes {
         let saw = match vote.stand {
-            Stand::Unhealthy { since, .. } => Some(since),
-            Stand::Healthy { success } => success,
+            BreakerVote::Unhealthy { since, .. } => Some(since),
+            BreakerVote::Healthy { success } => success,
         };
         ensure(vote.at <= clock && saw.is_none_or(|saw| saw <= vote.at), || {
             format!("node {node} reported a time in the future")
@@ -88,11 +88,11 @@ pub fn breaker_step(before: &Record, after: &Record, clock: Timestamp) -> Result
     ensure(closings.all(|one| may_close(one.from, &one.why)), || "closed without a delivery".into())
 }
 
-const fn may_close(from: State, why: &Why) -> bool {
+const fn may_close(from: State, why: &TransitionReason) -> bool {
     match why {
-        Why::ProbesSucceeded => matches!(from, State::HalfOpen),
-        Why::Reset => true,
-        Why::ModeSet { mode } => matches!(mode, Mode::ForcedClosed | Mode::Observe),
+        TransitionReason::ProbesSucceeded => matches!(from, State::HalfOpen),
+        TransitionReason::Reset => true,
+        TransitionReason::ModeSet { mode } => matches!(mode, Mode::ForcedClosed | Mode::Observe),
         _ => false,
     }
 }

@@ -2,13 +2,13 @@
 
 use super::ensure::ensure;
 use super::{breaker, transactions};
-use crate::control::{Decisions, Machine, State};
+use crate::control::{Machine, OperatorDecisions, State};
 use crate::registry::{CheckKind, Health, MAX_INSTANCES, MAX_SERVICES, Service, TargetUrl};
 
 /// Checks the whole state and the request table. Goes through everything.
 pub fn control(machine: &Machine) -> Result<(), String> {
     let state = machine.state();
-    let (remembered, most) = machine.remembered();
+    let (remembered, most) = machine.request_table_usage();
     ensure(remembered <= most, || format!("{remembered} requests are remembered, at most {most} may be"))?;
     ensure(machine.requests_consistent(), || "request table and its queue differ".into())?;
     for (id, member) in &state.members {
@@ -37,8 +37,8 @@ pub fn control(machine: &Machine) -> Result<(), String> {
     transactions(&state.transactions, |id| state.has_issued(id), state.clock)
 }
 
-fn decisions(service: Option<&Service>, decisions: &Decisions) -> Result<(), String> {
-    ensure(*decisions != Decisions::default(), || "has an entry without a decision".into())?;
+fn decisions(service: Option<&Service>, decisions: &OperatorDecisions) -> Result<(), String> {
+    ensure(*decisions != OperatorDecisions::default(), || "has an entry without a decision".into())?;
     let Some(service) = service else { return Ok(()) };
     ensure(decisions.pause.is_none() && decisions.breaker.is_none(), || {
         "is registered, but a decision waits for its registration".into()

@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 
 /// The parts of a stored message that say what happened to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredMessage {
     /// Its id.
     pub id: MessageId,
     /// The target service.
@@ -42,8 +42,8 @@ pub struct Stored {
 }
 
 /// Checks that one message is sound.
-pub fn message(stored: &Stored) -> Result<(), String> {
-    let Stored { id, status, attempt, .. } = stored;
+pub fn message(stored: &StoredMessage) -> Result<(), String> {
+    let StoredMessage { id, status, attempt, .. } = stored;
     let holds =
         |holds: bool, what: &str| ensure(holds, || format!("{id} ({status}, attempt {attempt}): {what}"));
     holds(
@@ -66,8 +66,8 @@ pub fn message(stored: &Stored) -> Result<(), String> {
 }
 
 /// Checks one message before and after a command: the store keeps its promises about it.
-pub fn message_step(before: &Stored, after: &Stored) -> Result<(), String> {
-    let Stored { id, status, .. } = before;
+pub fn message_step(before: &StoredMessage, after: &StoredMessage) -> Result<(), String> {
+    let StoredMessage { id, status, .. } = before;
     let holds =
         |holds: bool, what: &str| ensure(holds, || format!("{id}: {status} became {}: {what}", after.status));
     let same =
@@ -96,7 +96,7 @@ pub fn backlog(backlog: &Backlog) -> Result<(), String> {
 }
 
 /// Checks that the counters match the messages. Goes through all messages; delivered ones may have been pruned.
-pub fn backlogs(messages: &[Stored], counters: &BTreeMap<ServiceName, Backlog>) -> Result<(), String> {
+pub fn backlogs(messages: &[StoredMessage], counters: &BTreeMap<ServiceName, Backlog>) -> Result<(), String> {
     let mut counted: BTreeMap<&ServiceName, Backlog> = BTreeMap::new();
     for stored in messages {
         let count = counted.entry(&stored.target).or_default();
@@ -134,11 +134,11 @@ mod tests {
 
     use super::*;
 
-    type Mistake = fn(&mut Stored);
+    type Mistake = fn(&mut StoredMessage);
 
-    fn stored(status: Status) -> Stored {
+    fn stored(status: Status) -> StoredMessage {
         let dead = matches!(status, Status::DeadLetter | Status::Discarded);
-        Stored {
+        StoredMessage {
             id: MessageId(Uuid::from_u128(1)),
             target: "target".parse().unwrap(),
             created_at: Timestamp::EPOCH,
@@ -180,9 +180,9 @@ mod tests {
 
     #[test]
     fn every_broken_promise_is_named() {
-        let retrying = Stored { retry_count: 1, may_have_arrived: true, ..stored(Status::Retrying) };
+        let retrying = StoredMessage { retry_count: 1, may_have_arrived: true, ..stored(Status::Retrying) };
         assert_eq!(
-            message_step(&retrying, &Stored { may_have_arrived: true, ..stored(Status::Delivered) }),
+            message_step(&retrying, &StoredMessage { may_have_arrived: true, ..stored(Status::Delivered) }),
             Err(format!("{}: retrying became delivered: its retries went back", retrying.id))
         );
         let mistakes: [Mistake; 5] = [
@@ -198,8 +198,9 @@ mod tests {
             mistake(&mut after);
             assert!(message_step(&retrying, &after).is_err(), "mistake {number}");
         }
-        let planned = Stored { due: Some(Timestamp::MAX), retry_count: 2, ..retrying };
-        let early = |retry_count| Stored { due: Some(Timestamp::EPOCH), retry_count, ..planned.clone() };
+        let planned = StoredMessage { due: Some(Timestamp::MAX), retry_count: 2, ..retrying };
+        let early =
+            |retry_count| StoredMessage { due: Some(Timestamp::EPOCH), retry_count, ..planned.clone() };
         assert_eq!(message_step(&planned, &early(1)), Ok(()));
         assert!(message_step(&planned, &early(0)).is_err(), "only one retry is given back");
         for status in [Status::Delivered, Status::Cancelled, Status::Expired, Status::Discarded] {

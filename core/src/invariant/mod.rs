@@ -10,5 +10,5 @@ mod transaction;
 pub use breaker::{breaker, breaker_step};
 pub use control::control;
 pub use control_step::control_step;
-pub use message::{Stored, backlog, backlogs, message, message_step};
+pub use message::{StoredMessage, backlog, backlogs, message, message_step};
 pub use transaction::{transaction, transaction_step, transactions, transactions_step};

@@ -7,8 +7,8 @@ use imbl::ordmap::DiffItem;
 use super::ensure::ensure;
 use crate::time::Timestamp;
 use crate::transaction::{
-    Branch, Decision, End, KEPT, MAX_BRANCHES, MAX_MESSAGES, MAX_TIMEOUT_S, MAX_TRANSACTIONS, Outcome, Phase,
-    Reason, Status, Transaction, TransactionId, Transactions, Vote,
+    Branch, BranchEnd, Decision, MAX_BRANCHES, MAX_MESSAGES, MAX_TIMEOUT_S, MAX_TRANSACTIONS, Outcome, Phase,
+    RETENTION, Reason, Status, Transaction, TransactionId, Transactions, Vote,
 };
 
 /// Checks that a transaction is sound at the state's time `clock`.
@@ -24,7 +24,7 @@ pub fn transaction(record: &Transaction, clock: Timestamp) -> Result<(), String>
     })?;
     ensure((1..=MAX_TIMEOUT_S).contains(&record.timeout_s), || "the timeout is out of range".into())?;
     ensure(record.version > 0, || "has no version".into())?;
-    moments(record, clock)?;
+    check_timestamps(record, clock)?;
     let expected = match record.phase {
         Phase::Active { .. } => (false, false),
         Phase::Preparing { .. } => (true, false),
@@ -40,15 +40,15 @@ pub fn transaction(record: &Transaction, clock: Timestamp) -> Result<(), String>
                 "has votes before all have voted".into()
             })?;
         }
-        Phase::Prepared { .. } => ensure(agreed(record), || "prepared, but not all voted yes".into())?,
-        Phase::Decided { decision, settled, .. } => decided(record, decision, *settled)?,
+        Phase::Prepared { .. } => ensure(all_voted_yes(record), || "prepared, but not all voted yes".into())?,
+        Phase::Decided { decision, settled, .. } => check_decision(record, decision, *settled)?,
     }
-    let untold = branches.iter().all(|branch| branch.end == End::Open);
+    let untold = branches.iter().all(|branch| branch.end == BranchEnd::Open);
     ensure(record.decision().is_some() || untold, || "a branch has ended, but nothing is decided".into())
 }
 
 /// All times are in the past, and in order.
-fn moments(record: &Transaction, clock: Timestamp) -> Result<(), String> {
+fn check_timestamps(record: &Transaction, clock: Timestamp) -> Result<(), String> {
     let decided = record.decision().map(|decision| decision.at);
     let times = [Some(record.created_at), record.frozen_at, record.prepared_at, decided, record.ended_at()];
     let times: Vec<Timestamp> = times.into_iter().flatten().chain([clock]).collect();
@@ -56,16 +56,16 @@ fn moments(record: &Transaction, clock: Timestamp) -> Result<(), String> {
 }
 
 /// All participants voted yes, or only read.
-fn agreed(record: &Transaction) -> bool {
+fn all_voted_yes(record: &Transaction) -> bool {
     let yes = |branch: &Branch| matches!(branch.vote, Some(Vote::Prepared | Vote::ReadOnly));
     record.prepared_at.is_some() && record.branches.iter().all(yes)
 }
 
-fn decided(record: &Transaction, decision: &Decision, settled: bool) -> Result<(), String> {
+fn check_decision(record: &Transaction, decision: &Decision, settled: bool) -> Result<(), String> {
     let refused = |branch: &Branch| matches!(branch.vote, Some(Vote::No { .. }));
     match (decision.outcome, &decision.reason) {
         (Outcome::Committed, Reason::AllAgreed) => {
-            ensure(agreed(record), || "commits, but not all voted yes".into())?;
+            ensure(all_voted_yes(record), || "commits, but not all voted yes".into())?;
         }
         (Outcome::Aborted, Reason::VotedNo { branch }) => {
             ensure(record.branch(branch).is_some_and(refused), || format!("{branch} did not vote no"))?;
@@ -76,7 +76,7 @@ fn decided(record: &Transaction, decision: &Decision, settled: bool) -> Result<(
         (outcome, reason) => return Err(format!("{} because of {reason:?}", outcome.as_str())),
     }
     let read = |branch: &&Branch| branch.vote == Some(Vote::ReadOnly);
-    ensure(record.branches.iter().filter(read).all(|branch| branch.end == End::Open), || {
+    ensure(record.branches.iter().filter(read).all(|branch| branch.end == BranchEnd::Open), || {
         "a branch that only read was told the decision".into()
     })?;
     ensure(settled || !record.messages.is_empty(), || "waits for messages, but has none".into())?;
@@ -113,21 +113,21 @@ pub fn transaction_step(before: &Transaction, after: &Transaction) -> Result<(),
         && kept(before.prepared_at, after.prepared_at)
         && kept(before.ended_at(), after.ended_at());
     holds(times, "a time changed")?;
-    joins(before, after, &holds)?;
+    check_enlistment(before, after, &holds)?;
     for (old, new) in before.branches.iter().zip(&after.branches) {
         holds(old.vote.is_none() || old.vote == new.vote, "a vote changed")?;
         // A split can also be settled by hand.
-        let settled = old.needs_operator() && matches!(new.end, End::Resolved { .. });
-        let open = matches!(old.end, End::Open | End::Stuck { .. });
+        let settled = old.needs_operator() && matches!(new.end, BranchEnd::Resolved { .. });
+        let open = matches!(old.end, BranchEnd::Open | BranchEnd::Stuck { .. });
         holds(old.end == new.end || open || settled, "an end changed")?;
-        holds(old.end == new.end || new.end != End::Open, "an end was forgotten")?;
+        holds(old.end == new.end || new.end != BranchEnd::Open, "an end was forgotten")?;
     }
     let settled = |record: &Transaction| matches!(record.phase, Phase::Decided { settled: true, .. });
     holds(settled(after) || !settled(before), "its messages are open again")
 }
 
 /// Participants join only while it is active, and never leave. Each one that joins makes a new version.
-fn joins(
+fn check_enlistment(
     before: &Transaction,
     after: &Transaction,
     holds: &impl Fn(bool, &str) -> Result<(), String>,
@@ -166,7 +166,7 @@ pub fn transactions_step(
                 transaction_step(old, new).and_then(|()| transaction(new, clock))
             }
             DiffItem::Remove(_, old) => {
-                let over = old.ended_at().is_some_and(|ended| ended.plus(KEPT) <= clock);
+                let over = old.ended_at().is_some_and(|ended| ended.plus(RETENTION) <= clock);
                 ensure(over, || "forgotten too soon".into())
             }
         };
@@ -201,7 +201,7 @@ mod tests {
 
     use super::*;
     use crate::id::MessageId;
-    use crate::transaction::{Asked, Begin, Context, Participant, TransactionId};
+    use crate::transaction::{Begin, Context, Participant, RequestedPhase, TransactionId};
 
     type Mistake = fn(&mut Transaction);
 
@@ -240,18 +240,22 @@ mod tests {
         record.attach(&[MessageId(Uuid::from_u128(1))], cx(0)).unwrap();
         let ids = ["a", "b"].map(|id| id.parse().unwrap());
         if rank(status) > 0 && !matches!(status, Status::Aborting | Status::Aborted) {
-            record.ask(Asked::Prepare, None, cx(1)).unwrap();
+            record.request_phase(RequestedPhase::Prepare, None, cx(1)).unwrap();
         }
         if rank(status) > 1 && record.frozen_at.is_some() {
             assert!(record.vote(&ids.clone().map(|id| (id, Vote::Prepared)), cx(2)));
         }
         match status {
-            Status::Committing | Status::Committed => record.ask(Asked::Commit, None, cx(3)).unwrap(),
+            Status::Committing | Status::Committed => {
+                record.request_phase(RequestedPhase::Commit, None, cx(3)).unwrap()
+            }
             Status::Aborting | Status::Aborted => record.roll_back(&"o".into(), cx(3)),
             _ => {}
         }
         if status.is_final() {
-            assert!(record.settle(cx(4)) && ids.iter().all(|id| record.acknowledge(id, &End::Done, cx(5))));
+            assert!(
+                record.settle(cx(4)) && ids.iter().all(|id| record.acknowledge(id, &BranchEnd::Done, cx(5)))
+            );
         }
         assert_eq!(record.status(), status);
         record
@@ -276,16 +280,16 @@ mod tests {
             (S::Active, |one| one.timeout_s = 0),
             (S::Active, |one| one.version = 0),
             (S::Active, |one| one.frozen_at = Some(one.created_at)),
-            (S::Active, |one| one.branches[0].end = End::Done),
+            (S::Active, |one| one.branches[0].end = BranchEnd::Done),
             (S::Preparing, |one| one.branches[0].vote = Some(Vote::Prepared)),
             (S::Preparing, |one| one.frozen_at = None),
             (S::Preparing, |one| one.frozen_at = Some(Timestamp::EPOCH)),
             (S::Prepared, |one| one.branches[0].vote = None),
-            (S::Prepared, |one| one.branches[0].end = End::Done),
+            (S::Prepared, |one| one.branches[0].end = BranchEnd::Done),
             (S::Committing, |one| one.branches[1].vote = None),
             (S::Committing, |one| decision(one).outcome = Outcome::Aborted),
             (S::Committing, |one| one.messages.clear()),
-            (S::Committed, |one| one.branches[0].end = End::Stuck { reason: "?".into() }),
+            (S::Committed, |one| one.branches[0].end = BranchEnd::Stuck { reason: "?".into() }),
             (S::Committed, |one| one.branches[0].vote = Some(Vote::ReadOnly)),
             (S::Committed, |one| {
                 if let Phase::Decided { ended_at, .. } = &mut one.phase {
@@ -339,8 +343,8 @@ mod tests {
             (S::Preparing, |one| one.messages.push(MessageId(Uuid::nil()))),
             (S::Prepared, |one| one.branches[0].vote = Some(Vote::ReadOnly)),
             (S::Committing, |one| decision(one).index += 1),
-            (S::Committed, |one| one.branches[0].end = End::Heuristic { note: "half".into() }),
-            (S::Committed, |one| one.branches[0].end = End::Open),
+            (S::Committed, |one| one.branches[0].end = BranchEnd::Heuristic { note: "half".into() }),
+            (S::Committed, |one| one.branches[0].end = BranchEnd::Open),
         ];
         for (number, (status, mistake)) in mistakes.into_iter().enumerate() {
             let before = so_far(status);

@@ -5,16 +5,16 @@
 //! an old one. The node that leads the control group does the work. It notes each page in the control state before it touches the
 //! page's messages, and the result after that, so the next leader neither repeats nor miscounts anything.
 
-mod again;
-mod fate;
-mod find;
-mod order;
+mod outcome;
 mod record;
+mod resend;
+mod scan;
+mod spec;
 mod table;
 
-pub use again::again;
-pub use fate::{Verdict, settled};
-pub use find::{Found, find};
-pub use order::{Action, Choice, MAX_IDS, MAX_PER_SECOND, Order};
-pub use record::{Deferred, Item, Job, Place, Status, Tally, Turn};
-pub use table::{JobId, Jobs, KEPT, MAX_RUNNING};
+pub use outcome::{ItemOutcome, prior_outcome};
+pub use record::{DeferredTargets, Job, JobCounts, JobCursor, JobItem, JobProgress, Status};
+pub use resend::resend_message;
+pub use scan::{ScanPage, scan};
+pub use spec::{Action, JobSpec, MAX_IDS, MAX_PER_SECOND, Selector};
+pub use table::{JobId, Jobs, MAX_RETAINED, MAX_RUNNING};

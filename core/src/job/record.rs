@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobId, Order};
+use super::{JobId, JobSpec};
 use crate::id::{MessageId, ServiceName};
 use crate::message::Record;
 use crate::time::Timestamp;
@@ -41,7 +41,7 @@ impl Status {
 
 /// How its messages ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tally {
+pub struct JobCounts {
     /// Done.
     pub done: u64,
     /// Not done, because the message had changed or expired.
@@ -50,7 +50,7 @@ pub struct Tally {
     pub failed: u64,
 }
 
-impl Tally {
+impl JobCounts {
     /// All of them.
     #[must_use]
     pub const fn total(self) -> u64 {
@@ -68,24 +68,24 @@ impl Tally {
 
 /// One message of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Item {
+pub struct JobItem {
     /// The message.
     pub id: MessageId,
     /// When it died, or was accepted: a letter that has died again since has another time.
     pub at: Timestamp,
 }
 
-impl Item {
+impl JobItem {
     /// A message as it was found.
     #[must_use]
-    pub fn of(order: &Order, record: &Record) -> Self {
-        Self { id: record.message.id, at: Order::time_of(order.action, record) }
+    pub fn new(spec: &JobSpec, record: &Record) -> Self {
+        Self { id: record.message.id, at: JobSpec::time_of(spec.action, record) }
     }
 }
 
 /// Where the next page begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct JobCursor {
     /// The position of the state that it is at, among the states that the job goes through.
     pub list: u8,
     /// The page begins below this id, or at the newest message if `None`.
@@ -94,7 +94,7 @@ pub struct Place {
 
 /// The targets that a job has passed over because their backlogs had no room, each with its own place, or `None` once it is
 /// done. The job's common place skips the messages of all of them.
-pub type Deferred = BTreeMap<ServiceName, Option<Place>>;
+pub type DeferredTargets = BTreeMap<ServiceName, Option<JobCursor>>;
 
 /// A job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,19 +102,19 @@ pub struct Job {
     /// Its number: later jobs have higher ones.
     pub id: JobId,
     /// What was ordered.
-    pub order: Order,
+    pub order: JobSpec,
     /// Reports taken so far.
     pub turn: u64,
     /// How many messages there were at the start; `None` until they are counted.
     pub matched: Option<u64>,
     /// How the messages that it has gone through ended.
-    pub tally: Tally,
+    pub tally: JobCounts,
     /// The messages that are being worked on.
-    pub page: Arc<[Item]>,
+    pub page: Arc<[JobItem]>,
     /// Where the next page begins; `None` if only deferred targets can have messages after `page`.
-    pub place: Option<Place>,
+    pub place: Option<JobCursor>,
     /// The targets that have their own places. Empty before [`Formats::V0_3`](crate::control::Formats::V0_3).
-    pub deferred: Deferred,
+    pub deferred: DeferredTargets,
     /// The target whose backlog it waits for.
     pub waits_for: Option<ServiceName>,
     /// Who stopped it.
@@ -125,7 +125,7 @@ pub struct Job {
 
 /// What the leader reports about a job: how the noted page went, and which page is next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Turn {
+pub struct JobProgress {
     /// The job.
     pub job: JobId,
     /// The job's turn when the page was noted. A report about another turn has no effect, so it is safe to repeat one.
@@ -135,15 +135,15 @@ pub struct Turn {
     /// How many messages there are, once they are counted.
     pub matched: Option<u64>,
     /// How the messages of the noted page ended.
-    pub tally: Tally,
+    pub tally: JobCounts,
     /// Those of them that have to be tried again.
-    pub left: Vec<Item>,
+    pub left: Vec<JobItem>,
     /// The next page.
-    pub next: Vec<Item>,
+    pub next: Vec<JobItem>,
     /// Where the page after that begins; `None` if only deferred targets can have one.
-    pub place: Option<Place>,
+    pub place: Option<JobCursor>,
     /// The same for the deferred targets.
-    pub deferred: Deferred,
+    pub deferred: DeferredTargets,
     /// The target whose backlog the job waits for.
     pub waits_for: Option<ServiceName>,
 }
@@ -151,16 +151,16 @@ pub struct Turn {
 impl Job {
     /// A job that has done nothing yet.
     #[must_use]
-    pub fn new(id: JobId, order: Order) -> Self {
+    pub fn new(id: JobId, spec: JobSpec) -> Self {
         Self {
             id,
-            order,
+            order: spec,
             turn: 0,
             matched: None,
-            tally: Tally::default(),
+            tally: JobCounts::default(),
             page: Arc::default(),
-            place: Some(Place::default()),
-            deferred: Deferred::new(),
+            place: Some(JobCursor::default()),
+            deferred: DeferredTargets::new(),
             waits_for: None,
             stopped_by: None,
             ended_at: None,
@@ -186,7 +186,7 @@ impl Job {
     }
 
     /// Takes a report; `false` if it is about another turn, or contradicts the page.
-    pub(super) fn take(&mut self, turn: &Turn) -> bool {
+    pub(super) fn apply_progress(&mut self, turn: &JobProgress) -> bool {
         let told = turn.tally.total().saturating_add(turn.left.len() as u64);
         if self.ended_at.is_some() || turn.turn != self.turn || told != self.page.len() as u64 {
             return false;
@@ -234,7 +234,7 @@ impl Job {
 pub(super) mod tests {
     use uuid::Uuid;
 
-    use super::super::{Action, Choice};
+    use super::super::{Action, Selector};
     use super::*;
     use crate::message::{Message, Status as MessageStatus};
 
@@ -266,10 +266,10 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::job) fn order(action: Action) -> Order {
-        Order {
+    pub(in crate::job) fn order(action: Action) -> JobSpec {
+        JobSpec {
             action,
-            choice: Choice { target: Some("stock".parse().unwrap()), ..Choice::default() },
+            choice: Selector { target: Some("stock".parse().unwrap()), ..Selector::default() },
             per_second: 100,
             by: "ops".into(),
             reason: None,
@@ -277,16 +277,16 @@ pub(super) mod tests {
         }
     }
 
-    fn item(number: u128) -> Item {
-        Item { id: MessageId(Uuid::from_u128(number)), at: Timestamp::EPOCH }
+    fn item(number: u128) -> JobItem {
+        JobItem { id: MessageId(Uuid::from_u128(number)), at: Timestamp::EPOCH }
     }
 
-    fn turn(job: &Job) -> Turn {
-        let tally = Tally { done: job.page.len() as u64, ..Tally::default() };
+    fn turn(job: &Job) -> JobProgress {
+        let tally = JobCounts { done: job.page.len() as u64, ..JobCounts::default() };
         let (job, turn, at) = (job.id, job.turn, Timestamp::from_millis(20_000));
         let left = Vec::new();
         let next = Vec::new();
-        Turn {
+        JobProgress {
             job,
             turn,
             at,
@@ -295,27 +295,27 @@ pub(super) mod tests {
             left,
             next,
             place: None,
-            deferred: Deferred::new(),
+            deferred: DeferredTargets::new(),
             waits_for: None,
         }
     }
 
     fn running() -> Job {
         let mut job = Job::new(JobId(1), order(Action::Replay));
-        let first = Turn { matched: Some(5), place: job.place, ..turn(&job) };
-        assert!(job.take(&first));
-        let page = Turn { next: vec![item(9), item(8)], place: job.place, ..turn(&job) };
-        assert!(job.take(&page));
+        let first = JobProgress { matched: Some(5), place: job.place, ..turn(&job) };
+        assert!(job.apply_progress(&first));
+        let page = JobProgress { next: vec![item(9), item(8)], place: job.place, ..turn(&job) };
+        assert!(job.apply_progress(&page));
         job
     }
 
     #[test]
     fn a_report_counts_once() {
         let mut job = running();
-        let next = Turn { next: vec![item(7)], place: job.place, ..turn(&job) };
-        assert!(job.take(&next));
+        let next = JobProgress { next: vec![item(7)], place: job.place, ..turn(&job) };
+        assert!(job.apply_progress(&next));
         let before = job.clone();
-        assert!(!job.take(&next), "a repeat after a lost answer");
+        assert!(!job.apply_progress(&next), "a repeat after a lost answer");
         assert_eq!(job, before);
         assert_eq!((job.tally.done, job.remaining(), job.status()), (2, Some(3), Status::Running));
     }
@@ -323,24 +323,26 @@ pub(super) mod tests {
     #[test]
     fn a_report_must_account_for_the_whole_page() {
         let mut job = running();
-        let short = Turn { tally: Tally { done: 1, ..Tally::default() }, ..turn(&job) };
-        assert!(!job.take(&short));
-        assert!(job.take(&Turn { left: vec![item(8)], ..short }));
+        let short = JobProgress { tally: JobCounts { done: 1, ..JobCounts::default() }, ..turn(&job) };
+        assert!(!job.apply_progress(&short));
+        assert!(job.apply_progress(&JobProgress { left: vec![item(8)], ..short }));
         assert_eq!((job.page.as_ref(), job.status()), ([item(8)].as_slice(), Status::Running));
         let last = turn(&job);
-        assert!(job.take(&last));
+        assert!(job.apply_progress(&last));
         // The other three were gone when their page came.
-        assert_eq!(job.tally, Tally { done: 2, skipped: 3, failed: 0 });
+        assert_eq!(job.tally, JobCounts { done: 2, skipped: 3, failed: 0 });
         assert_eq!((job.remaining(), job.status()), (Some(0), Status::Finished));
     }
 
     #[test]
     fn a_job_does_not_end_before_its_deferred_targets() {
         let mut job = running();
-        let deferred = |place| Deferred::from([("stock".parse().unwrap(), place)]);
-        assert!(job.take(&Turn { deferred: deferred(Some(Place::default())), ..turn(&job) }));
+        let deferred = |place| DeferredTargets::from([("stock".parse().unwrap(), place)]);
+        assert!(
+            job.apply_progress(&JobProgress { deferred: deferred(Some(JobCursor::default())), ..turn(&job) })
+        );
         assert_eq!((job.status(), job.remaining()), (Status::Running, Some(3)));
-        assert!(job.take(&Turn { deferred: deferred(None), ..turn(&job) }));
+        assert!(job.apply_progress(&JobProgress { deferred: deferred(None), ..turn(&job) }));
         assert_eq!(job.status(), Status::Finished);
     }
 
@@ -349,9 +351,9 @@ pub(super) mod tests {
         let mut job = running();
         job.stop(&"ops".into(), Timestamp::from_millis(15_000));
         assert_eq!(job.status(), Status::Stopping);
-        let next = Turn { next: vec![item(7)], place: job.place, ..turn(&job) };
-        assert!(job.take(&next));
+        let next = JobProgress { next: vec![item(7)], place: job.place, ..turn(&job) };
+        assert!(job.apply_progress(&next));
         assert_eq!((job.status(), job.page.len(), job.remaining()), (Status::Stopped, 0, Some(3)));
-        assert!(!job.take(&Turn { turn: job.turn, ..next }), "the job has ended");
+        assert!(!job.apply_progress(&JobProgress { turn: job.turn, ..next }), "the job has ended");
     }
 }

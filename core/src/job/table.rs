@@ -7,13 +7,13 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{Job, Order, Turn};
+use super::{Job, JobProgress, JobSpec};
 use crate::time::Timestamp;
 
 /// Most jobs that run at a time.
 pub const MAX_RUNNING: usize = 20;
 /// Most jobs that are kept, including those that run.
-pub const KEPT: usize = 100;
+pub const MAX_RETAINED: usize = 100;
 
 /// The number of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -62,14 +62,14 @@ impl Jobs {
     }
 
     /// Begins a job, and forgets the oldest that ended if there are too many; `None` if too many run.
-    pub(crate) fn begin(&mut self, order: Order) -> Option<JobId> {
+    pub(crate) fn begin(&mut self, spec: JobSpec) -> Option<JobId> {
         if self.running().count() >= MAX_RUNNING {
             return None;
         }
         // The newest job is never forgotten, so no number is given twice.
         let id = JobId(self.0.get_max().map_or(0, |(last, _)| last.0).saturating_add(1));
-        self.put(Job::new(id, order));
-        while self.0.len() > KEPT {
+        self.put(Job::new(id, spec));
+        while self.0.len() > MAX_RETAINED {
             let oldest = self.0.values().find(|job| job.ended_at.is_some()).map(|job| job.id)?;
             self.0.remove(&oldest);
         }
@@ -77,16 +77,16 @@ impl Jobs {
     }
 
     /// Takes a leader's report. Returns whether it had an effect.
-    pub(crate) fn take(&mut self, turn: &Turn) -> bool {
-        self.change(turn.job, |job| job.take(turn)).unwrap_or(false)
+    pub(crate) fn apply_progress(&mut self, progress: &JobProgress) -> bool {
+        self.update(progress.job, |job| job.apply_progress(progress)).unwrap_or(false)
     }
 
     /// Stops a job; `None` if there is none of this number.
     pub(crate) fn stop(&mut self, id: JobId, by: &Arc<str>, at: Timestamp) -> Option<()> {
-        self.change(id, |job| job.stop(by, at))
+        self.update(id, |job| job.stop(by, at))
     }
 
-    fn change<T>(&mut self, id: JobId, change: impl FnOnce(&mut Job) -> T) -> Option<T> {
+    fn update<T>(&mut self, id: JobId, change: impl FnOnce(&mut Job) -> T) -> Option<T> {
         let mut job = (**self.0.get(&id)?).clone();
         let result = change(&mut job);
         self.put(job);
@@ -111,7 +111,7 @@ mod tests {
             assert_eq!(id, JobId(number));
             jobs.stop(id, &by, at).unwrap();
         }
-        assert_eq!(jobs.all().len(), KEPT);
+        assert_eq!(jobs.all().len(), MAX_RETAINED);
         assert!(jobs.get(first).is_some(), "it runs");
         for _ in 1..MAX_RUNNING {
             jobs.begin(order(Action::Replay)).unwrap();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Most permits that one demand may ask for: one for each message of a full batch.
-pub const MOST_PERMITS: u32 = 1_000;
+pub const MAX_PERMITS: u32 = 1_000;
 
 /// A permit is added every `interval`; unused ones are saved up to `burst`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,7 +30,7 @@ impl Rate {
 
     /// The rate that each of `nodes` nodes may allow on its own so that all together keep to this rate.
     #[must_use]
-    pub fn share(self, nodes: u32) -> Self {
+    pub fn per_node(self, nodes: u32) -> Self {
         let nodes = nodes.max(1);
         Self { interval: self.interval.saturating_mul(nodes.into()), burst: (self.burst / nodes).max(1) }
     }
@@ -64,9 +64,9 @@ mod tests {
         let rate = Rate::per_second(100, 0).unwrap();
         assert_eq!((rate.burst(), rate.interval_nanos()), (100, 10_000_000));
         assert_eq!(rate.window(), Duration::from_secs(1));
-        let third = rate.share(3);
+        let third = rate.per_node(3);
         assert_eq!((third.burst(), third.interval_nanos()), (33, 30_000_000));
-        assert_eq!(Rate::per_second(1, 1).unwrap().share(3).burst(), 1);
-        assert_eq!(rate.share(0), rate);
+        assert_eq!(Rate::per_second(1, 1).unwrap().per_node(3).burst(), 1);
+        assert_eq!(rate.per_node(0), rate);
     }
 }

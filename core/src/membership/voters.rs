@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// What the leader of the group knows.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct MembershipView {
     /// The nodes that belong to the cluster, with their addresses.
     pub members: BTreeMap<u64, String>,
     /// The nodes in the group, with the addresses recorded there.
@@ -17,16 +17,16 @@ pub struct Facts {
     /// The nodes that should vote as soon as they have caught up.
     pub wanted: BTreeSet<u64>,
     /// The nodes that do not answer at the moment.
-    pub quiet: BTreeSet<u64>,
+    pub unreachable: BTreeSet<u64>,
     /// The quiet nodes that have been silent for a long time.
-    pub silent: BTreeSet<u64>,
+    pub long_unreachable: BTreeSet<u64>,
     /// Whether two voters are acceptable: the cluster then stops when either of them stops.
-    pub two_nodes: bool,
+    pub allow_two_voters: bool,
 }
 
 /// One change of a group's membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum MembershipChange {
     /// A node begins to follow.
     Add(u64, String),
     /// A node has another address.
@@ -39,14 +39,14 @@ pub enum Change {
 
 /// The nodes that have caught up, from one check of the leader to the next: a single check is not enough.
 #[derive(Debug, Default)]
-pub struct Steady {
+pub struct CatchUpTracker {
     last: BTreeSet<u64>,
 }
 
-impl Steady {
+impl CatchUpTracker {
     /// Returns the nodes that both this check and the previous one found caught up. Call this once in each check, even while this
     /// node does not lead, because the results of an earlier leadership do not count.
-    pub fn look(&mut self, found: BTreeSet<u64>) -> BTreeSet<u64> {
+    pub fn observe(&mut self, found: BTreeSet<u64>) -> BTreeSet<u64> {
         let twice = found.intersection(&self.last).copied().collect();
         self.last = found;
         twice
@@ -55,58 +55,60 @@ impl Steady {
 
 /// The next change, if there is one to make.
 #[must_use]
-pub fn next(facts: &Facts) -> Option<Change> {
-    for (id, address) in &facts.members {
-        match facts.nodes.get(id) {
-            None => return Some(Change::Add(*id, address.clone())),
-            Some(known) if known != address => return Some(Change::Readdress(*id, address.clone())),
+pub fn next_change(view: &MembershipView) -> Option<MembershipChange> {
+    for (id, address) in &view.members {
+        match view.nodes.get(id) {
+            None => return Some(MembershipChange::Add(*id, address.clone())),
+            Some(known) if known != address => {
+                return Some(MembershipChange::Readdress(*id, address.clone()));
+            }
             Some(_) => {}
         }
     }
-    let voters = voters(facts);
+    let voters = voters(view);
     // Two voters tolerate no more failures than one. The second waits for a third, unless only two are left.
-    let premature = voters.len() == 2 && facts.voters.len() < 2 && !facts.two_nodes;
-    if voters != facts.voters && !voters.is_empty() && !premature {
-        return Some(Change::Voters(voters));
+    let premature = voters.len() == 2 && view.voters.len() < 2 && !view.allow_two_voters;
+    if voters != view.voters && !voters.is_empty() && !premature {
+        return Some(MembershipChange::Voters(voters));
     }
-    let gone = facts.nodes.keys().find(|id| !facts.members.contains_key(id) && !facts.voters.contains(id));
-    gone.map(|id| Change::Remove(*id))
+    let gone = view.nodes.keys().find(|id| !view.members.contains_key(id) && !view.voters.contains(id));
+    gone.map(|id| MembershipChange::Remove(*id))
 }
 
 /// The nodes that should vote. A newcomer takes the vote of a node that is no longer wanted, or else of one that has been
 /// silent for a long time. It adds a voter only while all voters answer: however often nodes are replaced, this does not
 /// increase the number of voters, and a majority of them is alive. A node that is no longer wanted keeps its vote until its
 /// successor has caught up; only a node that is removed from the cluster loses its vote at once.
-fn voters(facts: &Facts) -> BTreeSet<u64> {
-    let is_member = |id: &&u64| facts.members.contains_key(id);
-    let mut voters: BTreeSet<u64> = facts.voters.iter().filter(is_member).copied().collect();
-    let ready = |id: &&u64| facts.nodes.contains_key(id) && facts.caught_up.contains(id);
-    let come = facts.wanted.difference(&facts.voters).filter(ready);
+fn voters(view: &MembershipView) -> BTreeSet<u64> {
+    let is_member = |id: &&u64| view.members.contains_key(id);
+    let mut voters: BTreeSet<u64> = view.voters.iter().filter(is_member).copied().collect();
+    let ready = |id: &&u64| view.nodes.contains_key(id) && view.caught_up.contains(id);
+    let come = view.wanted.difference(&view.voters).filter(ready);
     for id in come {
-        let before = voters.iter().find(|voter| facts.members.get(voter) == facts.members.get(id)).copied();
-        let unwanted = voters.difference(&facts.wanted).next().copied();
-        let free = before.filter(|before| facts.silent.contains(before)).or(unwanted);
-        let free = free.or_else(|| voters.intersection(&facts.silent).next().copied());
+        let before = voters.iter().find(|voter| view.members.get(voter) == view.members.get(id)).copied();
+        let unwanted = voters.difference(&view.wanted).next().copied();
+        let free = before.filter(|before| view.long_unreachable.contains(before)).or(unwanted);
+        let free = free.or_else(|| voters.intersection(&view.long_unreachable).next().copied());
         if let Some(free) = free {
             voters.remove(&free);
-        } else if before.is_some() || !voters.is_disjoint(&facts.quiet) {
+        } else if before.is_some() || !voters.is_disjoint(&view.unreachable) {
             continue;
         }
         voters.insert(*id);
     }
-    if facts.wanted.is_subset(&voters) {
-        voters.retain(|id| facts.wanted.contains(id));
+    if view.wanted.is_subset(&voters) {
+        voters.retain(|id| view.wanted.contains(id));
     }
     voters
 }
 
 /// What the leader knows about the addresses of silent nodes.
 #[derive(Clone, Copy, Debug)]
-pub struct Places<'a> {
+pub struct AddressView<'a> {
     /// The members, with the addresses that the cluster knows.
     pub members: &'a BTreeMap<u64, String>,
     /// The current addresses of the nodes that answer.
-    pub met: &'a BTreeMap<u64, String>,
+    pub reachable: &'a BTreeMap<u64, String>,
     /// The nodes that vote.
     pub voters: &'a BTreeSet<u64>,
     /// The nodes long silent while another node answers at their address, and for how long.
@@ -116,17 +118,18 @@ pub struct Places<'a> {
 }
 
 /// How late a leader may notice a silence or a newcomer.
-const NOTICED: Duration = Duration::from_secs(5);
+const DETECTION_LAG: Duration = Duration::from_secs(5);
 
 /// Members that a newcomer has replaced: a node whose data folder was emptied comes back as a new member at the old address.
 /// Only one of the two votes: the old member until the newcomer has caught up, and then the newcomer. A member that joined
 /// before the silence and moved to the silent member's address replaces nobody.
 #[must_use]
-pub fn superseded(places: Places<'_>) -> BTreeSet<u64> {
-    let Places { members, met, voters, displaced, joined } = places;
+pub fn superseded(view: AddressView<'_>) -> BTreeSet<u64> {
+    let AddressView { members, reachable, voters, displaced, joined } = view;
     let is_there = |old: &u64, silent: Duration, address: &String| {
-        let came = |id: &u64| joined.get(id).is_some_and(|joined| *joined <= silent + NOTICED);
-        let newer = met.range(old + 1..).filter(|(id, other)| *other == address && members.contains_key(id));
+        let came = |id: &u64| joined.get(id).is_some_and(|joined| *joined <= silent + DETECTION_LAG);
+        let newer =
+            reachable.range(old + 1..).filter(|(id, other)| *other == address && members.contains_key(id));
         newer.map(|(id, _)| id).any(|id| !voters.contains(id) || !voters.contains(old) && came(id))
     };
     let gone = displaced.iter().filter_map(|(id, silent)| Some((id, *silent, members.get(id)?)));
@@ -158,100 +161,110 @@ mod tests {
         format!("127.0.0.1:{id}")
     }
 
-    fn facts(members: &[u64], nodes: &[u64], voters: &[u64], caught_up: &[u64]) -> Facts {
+    fn facts(members: &[u64], nodes: &[u64], voters: &[u64], caught_up: &[u64]) -> MembershipView {
         let named = |ids: &[u64]| ids.iter().map(|id| (*id, address(*id))).collect();
-        Facts {
+        MembershipView {
             members: named(members),
             nodes: named(nodes),
             voters: voters.iter().copied().collect(),
             caught_up: caught_up.iter().copied().collect(),
             wanted: members.iter().copied().collect(),
-            quiet: BTreeSet::new(),
-            silent: BTreeSet::new(),
-            two_nodes: false,
+            unreachable: BTreeSet::new(),
+            long_unreachable: BTreeSet::new(),
+            allow_two_voters: false,
         }
     }
 
-    fn voters(ids: &[u64]) -> Option<Change> {
-        Some(Change::Voters(ids.iter().copied().collect()))
+    fn voters(ids: &[u64]) -> Option<MembershipChange> {
+        Some(MembershipChange::Voters(ids.iter().copied().collect()))
     }
 
     #[test]
     fn a_new_member_follows_first() {
-        assert_eq!(next(&facts(&[1, 2], &[1], &[1], &[1])), Some(Change::Add(2, address(2))));
-        assert_eq!(next(&facts(&[1, 2], &[1, 2], &[1], &[1])), None, "it has not caught up");
+        assert_eq!(
+            next_change(&facts(&[1, 2], &[1], &[1], &[1])),
+            Some(MembershipChange::Add(2, address(2)))
+        );
+        assert_eq!(next_change(&facts(&[1, 2], &[1, 2], &[1], &[1])), None, "it has not caught up");
     }
 
     #[test]
     fn the_second_waits_for_the_third_and_both_vote_at_once() {
-        assert_eq!(next(&facts(&[1, 2], &[1, 2], &[1], &[1, 2])), None);
-        assert_eq!(next(&facts(&[1, 2, 3], &[1, 2, 3], &[1], &[1, 2])), None);
-        assert_eq!(next(&facts(&[1, 2, 3], &[1, 2, 3], &[1], &[1, 2, 3])), voters(&[1, 2, 3]));
-        let two = Facts { two_nodes: true, ..facts(&[1, 2], &[1, 2], &[1], &[1, 2]) };
-        assert_eq!(next(&two), voters(&[1, 2]));
+        assert_eq!(next_change(&facts(&[1, 2], &[1, 2], &[1], &[1, 2])), None);
+        assert_eq!(next_change(&facts(&[1, 2, 3], &[1, 2, 3], &[1], &[1, 2])), None);
+        assert_eq!(next_change(&facts(&[1, 2, 3], &[1, 2, 3], &[1], &[1, 2, 3])), voters(&[1, 2, 3]));
+        let two = MembershipView { allow_two_voters: true, ..facts(&[1, 2], &[1, 2], &[1], &[1, 2]) };
+        assert_eq!(next_change(&two), voters(&[1, 2]));
     }
 
     #[test]
     fn a_voter_that_is_down_stays_a_voter() {
-        assert_eq!(next(&facts(&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2])), None);
+        assert_eq!(next_change(&facts(&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2])), None);
     }
 
     #[test]
     fn a_successor_takes_the_vote_of_the_dead() {
-        let without = |silent: &[u64], facts: Facts| {
-            let silent: BTreeSet<u64> = silent.iter().copied().collect();
-            Facts { quiet: silent.clone(), silent, ..facts }
+        let without = |long_unreachable: &[u64], view: MembershipView| {
+            let long_unreachable: BTreeSet<u64> = long_unreachable.iter().copied().collect();
+            MembershipView { unreachable: long_unreachable.clone(), long_unreachable, ..view }
         };
         let waits = without(&[3], facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2]));
-        assert_eq!(next(&waits), None, "the dead one keeps its vote until its successor has caught up");
+        assert_eq!(
+            next_change(&waits),
+            None,
+            "the dead one keeps its vote until its successor has caught up"
+        );
         let caught_up = without(&[3], facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2, 4]));
-        assert_eq!(next(&caught_up), voters(&[1, 2, 4]));
-        let quiet = Facts { silent: BTreeSet::new(), ..caught_up };
-        assert_eq!(next(&quiet), None, "it may be restarting");
+        assert_eq!(next_change(&caught_up), voters(&[1, 2, 4]));
+        let quiet = MembershipView { long_unreachable: BTreeSet::new(), ..caught_up };
+        assert_eq!(next_change(&quiet), None, "it may be restarting");
         let mut same_place = facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2, 3, 4]);
         for nodes in [&mut same_place.members, &mut same_place.nodes] {
             nodes.insert(4, address(3));
         }
-        assert_eq!(next(&same_place), None, "the voter at this address has not been silent for long");
+        assert_eq!(next_change(&same_place), None, "the voter at this address has not been silent for long");
         let comes_back = facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 4], &[1, 2, 3, 4]);
-        assert_eq!(next(&comes_back), voters(&[1, 2, 3, 4]), "it was not dead after all");
+        assert_eq!(next_change(&comes_back), voters(&[1, 2, 3, 4]), "it was not dead after all");
     }
 
     #[test]
     fn an_unwanted_voter_stays_until_its_successor_can_vote() {
         let follow = |caught_up: &[u64]| {
-            let facts = facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], caught_up);
-            next(&Facts { wanted: [1, 2, 4].into(), ..facts })
+            let view = facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], caught_up);
+            next_change(&MembershipView { wanted: [1, 2, 4].into(), ..view })
         };
         assert_eq!(follow(&[1, 2, 3]), None);
         assert_eq!(follow(&[1, 2, 3, 4]), voters(&[1, 2, 4]));
         let nobody_comes =
-            Facts { wanted: [1, 2].into(), ..facts(&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2]) };
-        assert_eq!(next(&nobody_comes), voters(&[1, 2]));
+            MembershipView { wanted: [1, 2].into(), ..facts(&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2]) };
+        assert_eq!(next_change(&nobody_comes), voters(&[1, 2]));
     }
 
     #[test]
     fn a_removed_member_votes_no_more_and_then_leaves() {
-        assert_eq!(next(&facts(&[1, 2], &[1, 2, 3], &[1, 2, 3], &[1, 2, 3])), voters(&[1, 2]));
-        assert_eq!(next(&facts(&[1, 2], &[1, 2, 3], &[1, 2], &[1, 2])), Some(Change::Remove(3)));
+        assert_eq!(next_change(&facts(&[1, 2], &[1, 2, 3], &[1, 2, 3], &[1, 2, 3])), voters(&[1, 2]));
+        assert_eq!(
+            next_change(&facts(&[1, 2], &[1, 2, 3], &[1, 2], &[1, 2])),
+            Some(MembershipChange::Remove(3))
+        );
     }
 
     #[test]
     fn a_node_counts_as_caught_up_after_two_looks_in_a_row() {
         let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
-        let mut steady = Steady::default();
-        assert_eq!(steady.look(set(&[1, 2])), set(&[]));
-        assert_eq!(steady.look(set(&[2, 3])), set(&[2]));
-        assert_eq!(steady.look(set(&[])), set(&[]));
-        assert_eq!(steady.look(set(&[2, 3])), set(&[]));
-        assert_eq!(steady.look(set(&[2, 3])), set(&[2, 3]));
+        let mut steady = CatchUpTracker::default();
+        assert_eq!(steady.observe(set(&[1, 2])), set(&[]));
+        assert_eq!(steady.observe(set(&[2, 3])), set(&[2]));
+        assert_eq!(steady.observe(set(&[])), set(&[]));
+        assert_eq!(steady.observe(set(&[2, 3])), set(&[]));
+        assert_eq!(steady.observe(set(&[2, 3])), set(&[2, 3]));
     }
 
     #[test]
     fn a_new_address_is_noted() {
         let mut moved = facts(&[1, 2], &[1, 2], &[1, 2], &[1, 2]);
         moved.members.insert(2, "127.0.0.1:99".to_owned());
-        assert_eq!(next(&moved), Some(Change::Readdress(2, "127.0.0.1:99".to_owned())));
+        assert_eq!(next_change(&moved), Some(MembershipChange::Readdress(2, "127.0.0.1:99".to_owned())));
     }
 
     #[test]
@@ -284,14 +297,14 @@ mod tests {
             // Node 9 joined a moment ago.
             let joined = members.keys().map(|id| (*id, Duration::from_secs(if *id == 9 { 10 } else { 999 })));
             let joined = joined.collect();
-            let places = Places {
+            let view = AddressView {
                 members: &members,
-                met: &met,
+                reachable: &met,
                 voters: &voters,
                 displaced: &displaced,
                 joined: &joined,
             };
-            superseded(places).into_iter().collect::<Vec<_>>()
+            superseded(view).into_iter().collect::<Vec<_>>()
         };
         let there = [(1, 1), (2, 2), (9, 3)];
         assert_eq!(found(&[3, 7], &there, &[1, 2, 3]), [3, 7], "emptied twice");

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::{MessageId, ServiceName};
-use crate::port::Surplus;
+use crate::port::RetentionCutoff;
 
 /// Finds the dead letters to delete: while they exceed the limit, the target with the most bytes loses its oldest.
 ///
@@ -40,7 +40,7 @@ impl DeadLetterBudget {
         Self { free: limit, unread: targets.into_iter().map(target).collect(), ready: BTreeMap::new() }
     }
 
-    /// The page to read next: the dead letters of this target below this id. `None` once [`Self::surplus`] is known.
+    /// The page to read next: the dead letters of this target below this id. `None` once [`Self::cutoffs`] is known.
     #[must_use]
     pub fn next_page(&self) -> Option<(&ServiceName, Option<MessageId>)> {
         self.unread.last().map(|target| (&target.name, target.oldest_kept))
@@ -67,12 +67,14 @@ impl DeadLetterBudget {
 
     /// The dead letters to delete, those of the largest target first. Empty while pages are missing.
     #[must_use]
-    pub fn surplus(&self) -> Vec<Surplus> {
+    pub fn cutoffs(&self) -> Vec<RetentionCutoff> {
         if !self.unread.is_empty() {
             return Vec::new();
         }
         let largest_first = self.ready.iter().rev();
-        largest_first.map(|((_, Reverse(id)), target)| Surplus::UpTo(target.name.clone(), *id)).collect()
+        largest_first
+            .map(|((_, Reverse(id)), target)| RetentionCutoff::UpTo(target.name.clone(), *id))
+            .collect()
     }
 
     fn enqueue(&mut self, target: Target) {
@@ -117,12 +119,12 @@ mod tests {
             let page = page.take(page_size as usize).collect();
             budget.add_page(page, page_size);
         }
-        let surplus = budget.surplus();
+        let surplus = budget.cutoffs();
         let is_dropped = |at: usize| {
             let target = name(letters[at].0);
-            surplus
-                .iter()
-                .any(|part| matches!(part, Surplus::UpTo(of, last) if *of == target && id(at) <= *last))
+            surplus.iter().any(
+                |part| matches!(part, RetentionCutoff::UpTo(of, last) if *of == target && id(at) <= *last),
+            )
         };
         (0..letters.len()).filter(|at| !is_dropped(*at)).collect()
     }

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{Hold, IdempotencyKey, Limits, NewMessage, Priority};
+use super::{HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
-use crate::json::{self, JsonError, Top};
+use crate::json::{self, JsonError, RootKind};
 use crate::registry::{is_path, is_short_text};
 use crate::time::Timestamp;
 
 /// Fields of later versions: refused, so that they are not silently ignored.
-const NOT_BUILT: [&str; 3] = ["ordering_key", "schedule", "topic"];
+const UNSUPPORTED_FIELDS: [&str; 3] = ["ordering_key", "schedule", "topic"];
 
 /// The error of a field that no version knows. It applies even if the value is `null`.
-const UNKNOWN: &str = "is not a known field";
+const UNKNOWN_FIELD: &str = "is not a known field";
 
 /// How many fields are read. A message has fewer than 20, so one with more than this has a full list of errors before the rest.
 const MAX_FIELDS: usize = 3 * FieldError::MAX_LISTED;
@@ -25,11 +25,11 @@ const MAX_FIELDS: usize = 3 * FieldError::MAX_LISTED;
 /// Longest `ttl_seconds`: ten years.
 const MAX_TTL: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// The longest `correlation_id` and `reply_to`, in characters.
-const MAX_LABEL: usize = 255;
+const MAX_LABEL_CHARS: usize = 255;
 /// How long a sender may take to decide about a held message before it is asked, in seconds.
-const CHECK_AFTER: i64 = 60;
+const DEFAULT_CHECK_AFTER_S: i64 = 60;
 /// The longest such time: a day.
-const MAX_CHECK_AFTER: i64 = 86_400;
+const MAX_CHECK_AFTER_S: i64 = 86_400;
 
 /// Where to ask a sender what to do with a message that it holds back.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -76,33 +76,33 @@ pub struct Draft {
     /// The nesting depth of the text that this was read from; `None` if it was not read from a text.
     pub depth: Option<usize>,
     /// Errors found while reading.
-    pub bad: Vec<FieldError>,
+    pub errors: Vec<FieldError>,
 }
 
 impl Draft {
-    /// Reads a JSON object. Wrong types, unknown, repeated and unsupported fields are kept in [`Self::bad`]; an error
+    /// Reads a JSON object. Wrong types, unknown, repeated and unsupported fields are kept in [`Self::errors`]; an error
     /// means that the text is not JSON at all.
-    pub fn read(text: &str) -> Result<Self, JsonError> {
+    pub fn parse(text: &str) -> Result<Self, JsonError> {
         let shape = json::scan_first(text, usize::MAX, MAX_FIELDS)?;
         let mut draft = Self { depth: Some(shape.depth), ..Self::default() };
-        if shape.top != Top::Object {
-            draft.bad.push(FieldError::invalid("", "must be an object"));
+        if shape.root != RootKind::Object {
+            draft.errors.push(FieldError::invalid("", "must be an object"));
             return Ok(draft);
         }
         let mut seen = std::collections::BTreeSet::new();
         for (name, value) in shape.members {
-            if draft.bad.len() >= FieldError::MAX_LISTED {
+            if draft.errors.len() >= FieldError::MAX_LISTED {
                 break;
             }
-            let name = part(text, name);
+            let name = slice(text, name);
             let Ok(field) = serde_json::from_str::<String>(name) else {
-                draft.bad.push(FieldError::invalid("", "has a field whose name is not Unicode"));
+                draft.errors.push(FieldError::invalid("", "has a field whose name is not Unicode"));
                 continue;
             };
             if seen.insert(field.clone()) {
-                draft.take(&field, part(text, value));
+                draft.set_field(&field, slice(text, value));
             } else {
-                draft.bad.push(FieldError::invalid(json::pointer(&field), "appears twice"));
+                draft.errors.push(FieldError::invalid(json::pointer(&field), "appears twice"));
             }
         }
         Ok(draft)
@@ -137,21 +137,21 @@ impl Draft {
         (id, now, max_age): (MessageId, Timestamp, Duration),
         sender: Option<&ServiceName>,
     ) -> Result<(NewMessage, Option<FieldError>), Vec<FieldError>> {
-        let mut checker = Checker { limits, now, bad: self.bad, expired: None };
+        let mut validator = Validator { limits, now, errors: self.errors, expired: None };
         let sender = match self.sender_service {
             None => sender.cloned(),
-            given => checker.name("/sender_service", given),
+            given => validator.name("/sender_service", given),
         };
-        let target = checker.name("/target_service", self.target_service);
-        let message_type = checker.message_type(self.message_type);
-        let content = checker.content(self.content, self.depth);
-        let (metadata, correlation_id) = checker.metadata(self.metadata);
-        let priority = checker.small("/priority", self.priority, Priority::MAX);
-        let max_retries = checker.small("/max_retries", self.max_retries, 100);
-        let deliver_at = checker.deliver_at(self.deliver_at, self.delay_seconds);
-        let expires_at = checker.expires_at(self.expires_at, self.ttl_seconds, deliver_at);
-        checker.key(self.idempotency_key.as_deref());
-        let hold = checker.hold(self.transaction_id, self.check, self.check_after_seconds);
+        let target = validator.name("/target_service", self.target_service);
+        let message_type = validator.message_type(self.message_type);
+        let content = validator.content(self.content, self.depth);
+        let (metadata, correlation_id) = validator.metadata(self.metadata);
+        let priority = validator.bounded_u8("/priority", self.priority, Priority::MAX);
+        let max_retries = validator.bounded_u8("/max_retries", self.max_retries, 100);
+        let deliver_at = validator.deliver_at(self.deliver_at, self.delay_seconds);
+        let expires_at = validator.expires_at(self.expires_at, self.ttl_seconds, deliver_at);
+        validator.key(self.idempotency_key.as_deref());
+        let hold = validator.hold(self.transaction_id, self.check, self.check_after_seconds);
         for (pointer, missing) in [
             ("/sender_service", sender.is_none()),
             ("/target_service", target.is_none()),
@@ -159,12 +159,14 @@ impl Draft {
             ("/content", content.is_none()),
         ] {
             // A field that could not be read is not missing: one error is enough.
-            if missing && !checker.names(pointer) {
-                checker.refuse(pointer, "is missing");
+            if missing && !validator.has_error(pointer) {
+                validator.reject(pointer, "is missing");
             }
         }
         match (sender, target, message_type, content) {
-            (Some(sender), Some(target), Some(message_type), Some(content)) if checker.bad.is_empty() => {
+            (Some(sender), Some(target), Some(message_type), Some(content))
+                if validator.errors.is_empty() =>
+            {
                 // A time in the past means now. Otherwise the message would look long overdue, and its target's backlog too old.
                 let deliver_at = deliver_at.map(|at| at.max(now));
                 let message = NewMessage {
@@ -185,95 +187,98 @@ impl Draft {
                     idempotency: None,
                     hold,
                 };
-                Ok((message, checker.expired))
+                Ok((message, validator.expired))
             }
             _ => {
-                checker.bad.extend(checker.expired);
-                checker.bad.truncate(FieldError::MAX_LISTED);
-                Err(checker.bad)
+                validator.errors.extend(validator.expired);
+                validator.errors.truncate(FieldError::MAX_LISTED);
+                Err(validator.errors)
             }
         }
     }
 
-    fn take(&mut self, field: &str, value: &str) {
+    fn set_field(&mut self, field: &str, value: &str) {
         if field == "content" {
             self.content = Some(value.into());
             return;
         }
         let is_null = value == "null";
         let result = match field {
-            "sender_service" => text(value, &mut self.sender_service),
-            "target_service" => text(value, &mut self.target_service),
-            "message_type" => text(value, &mut self.message_type),
+            "sender_service" => parse_string(value, &mut self.sender_service),
+            "target_service" => parse_string(value, &mut self.target_service),
+            "message_type" => parse_string(value, &mut self.message_type),
             "metadata" => {
                 self.metadata = (!is_null).then(|| value.into());
                 Ok(())
             }
-            "priority" => whole(value, &mut self.priority),
-            "deliver_at" => text(value, &mut self.deliver_at),
-            "delay_seconds" => whole(value, &mut self.delay_seconds),
-            "expires_at" => text(value, &mut self.expires_at),
-            "ttl_seconds" => whole(value, &mut self.ttl_seconds),
-            "max_retries" => whole(value, &mut self.max_retries),
-            "idempotency_key" => text(value, &mut self.idempotency_key),
-            "transaction_id" => text(value, &mut self.transaction_id),
+            "priority" => parse_integer(value, &mut self.priority),
+            "deliver_at" => parse_string(value, &mut self.deliver_at),
+            "delay_seconds" => parse_integer(value, &mut self.delay_seconds),
+            "expires_at" => parse_string(value, &mut self.expires_at),
+            "ttl_seconds" => parse_integer(value, &mut self.ttl_seconds),
+            "max_retries" => parse_integer(value, &mut self.max_retries),
+            "idempotency_key" => parse_string(value, &mut self.idempotency_key),
+            "transaction_id" => parse_string(value, &mut self.transaction_id),
             "check" => {
                 self.check = serde_json::from_str(value).ok();
                 if self.check.is_some() { Ok(()) } else { Err("must be an object with a `path`") }
             }
-            "check_after_seconds" => whole(value, &mut self.check_after_seconds),
-            later if NOT_BUILT.contains(&later) => {
-                self.bad.extend((!is_null).then(|| FieldError::not_built(json::pointer(later))));
+            "check_after_seconds" => parse_integer(value, &mut self.check_after_seconds),
+            later if UNSUPPORTED_FIELDS.contains(&later) => {
+                self.errors.extend((!is_null).then(|| FieldError::unsupported(json::pointer(later))));
                 Ok(())
             }
-            _ => Err(UNKNOWN),
+            _ => Err(UNKNOWN_FIELD),
         };
         if let Err(problem) = result
-            && (!is_null || problem == UNKNOWN)
+            && (!is_null || problem == UNKNOWN_FIELD)
         {
-            self.bad.push(FieldError::invalid(json::pointer(field), problem));
+            self.errors.push(FieldError::invalid(json::pointer(field), problem));
         }
     }
 }
 
-fn part(text: &str, range: Range<usize>) -> &str {
+fn slice(text: &str, range: Range<usize>) -> &str {
     text.get(range).unwrap_or_default()
 }
 
-fn text(value: &str, into: &mut Option<String>) -> Result<(), &'static str> {
+fn parse_string(value: &str, into: &mut Option<String>) -> Result<(), &'static str> {
     *into = Some(serde_json::from_str(value).map_err(|_| "must be a string")?);
     Ok(())
 }
 
-fn whole(value: &str, into: &mut Option<i64>) -> Result<(), &'static str> {
-    *into =
-        Some(json::whole(value).and_then(|number| number.try_into().ok()).ok_or("must be a whole number")?);
+fn parse_integer(value: &str, into: &mut Option<i64>) -> Result<(), &'static str> {
+    *into = Some(
+        json::parse_integer(value)
+            .and_then(|number| number.try_into().ok())
+            .ok_or("must be a whole number")?,
+    );
     Ok(())
 }
 
-struct Checker<'a> {
+struct Validator<'a> {
     limits: &'a Limits,
     now: Timestamp,
-    bad: Vec<FieldError>,
+    errors: Vec<FieldError>,
     /// Why no delivery can begin before the message expires.
     expired: Option<FieldError>,
 }
 
-impl Checker<'_> {
-    fn refuse(&mut self, pointer: &str, detail: impl Into<String>) {
-        FieldError::invalid(pointer, detail).add_to(&mut self.bad);
+impl Validator<'_> {
+    fn reject(&mut self, pointer: &str, detail: impl Into<String>) {
+        FieldError::invalid(pointer, detail).add_to(&mut self.errors);
     }
 
     /// Whether this field already has an error.
-    fn names(&self, pointer: &str) -> bool {
-        self.bad.iter().any(|error| error.pointer == pointer)
+    fn has_error(&self, pointer: &str) -> bool {
+        self.errors.iter().any(|error| error.pointer == pointer)
     }
 
     fn name(&mut self, pointer: &str, text: Option<String>) -> Option<ServiceName> {
         match text?.parse() {
             Ok(name) => Some(name),
             Err(error) => {
-                self.refuse(pointer, format!("{error}"));
+                self.reject(pointer, format!("{error}"));
                 None
             }
         }
@@ -284,21 +289,21 @@ impl Checker<'_> {
         if is_short_text(&text) {
             return Some(text.into());
         }
-        self.refuse("/message_type", "must be 1 to 100 characters, none of them a control character");
+        self.reject("/message_type", "must be 1 to 100 characters, none of them a control character");
         None
     }
 
     /// `depth` is that of the text around it, if it was read from one.
     fn content(&mut self, text: Option<Arc<str>>, depth: Option<usize>) -> Option<Arc<str>> {
         let text = text?;
-        let most = self.limits.max_content_bytes;
+        let max = self.limits.max_content_bytes;
         let max_depth = self.limits.max_depth;
         // The text around it is well-formed. If that is not nested too deeply, the content needs no scan of its own.
         let is_flat = depth.is_some_and(|depth| depth <= max_depth);
-        if text.len() > most {
-            self.bad.push(FieldError::too_large("/content", format!("must be at most {most} bytes")));
+        if text.len() > max {
+            self.errors.push(FieldError::too_large("/content", format!("must be at most {max} bytes")));
         } else if !is_flat && let Err(error) = json::scan(&text, max_depth) {
-            self.refuse("/content", error.to_string());
+            self.reject("/content", error.to_string());
         } else {
             return Some(text);
         }
@@ -310,29 +315,30 @@ impl Checker<'_> {
         let most_bytes = self.limits.max_metadata_bytes;
         let most_entries = self.limits.max_metadata_entries;
         if text.len() > most_bytes {
-            self.bad.push(FieldError::too_large("/metadata", format!("must be at most {most_bytes} bytes")));
+            self.errors
+                .push(FieldError::too_large("/metadata", format!("must be at most {most_bytes} bytes")));
             return (None, None);
         }
         let shape = match json::scan(&text, self.limits.max_depth) {
-            Ok(shape) if shape.top == Top::Object => shape,
+            Ok(shape) if shape.root == RootKind::Object => shape,
             Ok(_) => {
-                self.refuse("/metadata", "must be an object");
+                self.reject("/metadata", "must be an object");
                 return (None, None);
             }
             Err(error) => {
-                self.refuse("/metadata", error.to_string());
+                self.reject("/metadata", error.to_string());
                 return (None, None);
             }
         };
         if shape.members.len() > most_entries {
-            self.refuse("/metadata", format!("must have at most {most_entries} entries"));
+            self.reject("/metadata", format!("must have at most {most_entries} entries"));
         }
         let mut correlation_id = None;
         let mut seen = std::collections::BTreeSet::new();
         for (name, value) in shape.members {
             let name = text.get(name).and_then(|name| serde_json::from_str::<String>(name).ok());
             let Some(name) = name else {
-                self.refuse("/metadata", "has an entry whose name is not Unicode");
+                self.reject("/metadata", "has an entry whose name is not Unicode");
                 continue;
             };
             if name == "correlation_id" || name == "reply_to" {
@@ -340,7 +346,7 @@ impl Checker<'_> {
                 correlation_id = if name == "correlation_id" { value } else { correlation_id };
             }
             if !seen.insert(name.clone()) {
-                self.refuse(&format!("/metadata{}", json::pointer(&name)), "appears twice");
+                self.reject(&format!("/metadata{}", json::pointer(&name)), "appears twice");
             }
         }
         (Some(text), correlation_id)
@@ -350,24 +356,24 @@ impl Checker<'_> {
     fn label(&mut self, name: &str, value: &str) -> Option<Arc<str>> {
         match serde_json::from_str::<Option<String>>(value) {
             Ok(None) => None,
-            Ok(Some(label)) if (1..=MAX_LABEL).contains(&label.chars().count()) => Some(label.into()),
+            Ok(Some(label)) if (1..=MAX_LABEL_CHARS).contains(&label.chars().count()) => Some(label.into()),
             _ => {
-                self.refuse(&format!("/metadata/{name}"), "must be a string of 1 to 255 characters");
+                self.reject(&format!("/metadata/{name}"), "must be a string of 1 to 255 characters");
                 None
             }
         }
     }
 
-    fn small(&mut self, pointer: &str, value: Option<i64>, most: u8) -> Option<u8> {
-        let small = u8::try_from(value?).ok().filter(|small| *small <= most);
+    fn bounded_u8(&mut self, pointer: &str, value: Option<i64>, max: u8) -> Option<u8> {
+        let small = u8::try_from(value?).ok().filter(|small| *small <= max);
         if small.is_none() {
-            self.refuse(pointer, format!("must be 0 to {most}"));
+            self.reject(pointer, format!("must be 0 to {max}"));
         }
         small
     }
 
     /// Reads a time that is given either as such or in seconds from now.
-    fn moment(
+    fn timestamp(
         &mut self,
         at: (&'static str, Option<String>),
         seconds: (&'static str, Option<i64>),
@@ -375,20 +381,20 @@ impl Checker<'_> {
     ) -> Option<(Timestamp, &'static str)> {
         match (at, seconds) {
             ((at, Some(_)), (pointer, Some(_))) => {
-                self.refuse(pointer, format!("cannot be combined with {}", at.trim_start_matches('/')));
+                self.reject(pointer, format!("cannot be combined with {}", at.trim_start_matches('/')));
                 None
             }
             ((pointer, Some(text)), _) => match text.parse() {
                 Ok(time) => Some((time, pointer)),
                 Err(_) => {
-                    self.refuse(pointer, "must be a time such as 2026-11-23T08:55:00Z");
+                    self.reject(pointer, "must be a time such as 2026-11-23T08:55:00Z");
                     None
                 }
             },
             (_, (pointer, Some(seconds))) => {
                 let seconds = u64::try_from(seconds).ok().filter(|seconds| allowed.contains(seconds));
                 if seconds.is_none() {
-                    self.refuse(pointer, format!("must be {} to {}", allowed.start(), allowed.end()));
+                    self.reject(pointer, format!("must be {} to {}", allowed.start(), allowed.end()));
                 }
                 seconds.map(|seconds| (self.now.plus(Duration::from_secs(seconds)), pointer))
             }
@@ -397,11 +403,11 @@ impl Checker<'_> {
     }
 
     fn deliver_at(&mut self, at: Option<String>, delay: Option<i64>) -> Option<Timestamp> {
-        let most = self.limits.max_delay;
+        let max = self.limits.max_delay;
         let (time, pointer) =
-            self.moment(("/deliver_at", at), ("/delay_seconds", delay), 0..=most.as_secs())?;
-        if time > self.now.plus(most) {
-            self.refuse(pointer, format!("must be at most {} days ahead", most.as_secs() / 86_400));
+            self.timestamp(("/deliver_at", at), ("/delay_seconds", delay), 0..=max.as_secs())?;
+        if time > self.now.plus(max) {
+            self.reject(pointer, format!("must be at most {} days ahead", max.as_secs() / 86_400));
         }
         Some(time)
     }
@@ -413,7 +419,7 @@ impl Checker<'_> {
         deliver_at: Option<Timestamp>,
     ) -> Option<Timestamp> {
         let (time, pointer) =
-            self.moment(("/expires_at", at), ("/ttl_seconds", ttl), 1..=MAX_TTL.as_secs())?;
+            self.timestamp(("/expires_at", at), ("/ttl_seconds", ttl), 1..=MAX_TTL.as_secs())?;
         if time <= self.now {
             self.expired = Some(FieldError::invalid(pointer, "is already in the past"));
         } else if deliver_at.is_some_and(|due| time <= due) {
@@ -423,8 +429,8 @@ impl Checker<'_> {
     }
 
     fn key(&mut self, key: Option<&str>) {
-        if key.is_some_and(|key| !IdempotencyKey::allows(key)) {
-            self.refuse("/idempotency_key", "must be 1 to 255 characters");
+        if key.is_some_and(|key| !IdempotencyKey::is_valid(key)) {
+            self.reject("/idempotency_key", "must be 1 to 255 characters");
         }
     }
 
@@ -433,35 +439,35 @@ impl Checker<'_> {
         transaction: Option<String>,
         check: Option<CheckBack>,
         after: Option<i64>,
-    ) -> Option<Hold> {
+    ) -> Option<HoldKind> {
         let Some(text) = transaction else { return self.check_back(check, after) };
         for (pointer, given) in [("/check", check.is_some()), ("/check_after_seconds", after.is_some())] {
             if given {
-                self.refuse(pointer, "cannot be combined with transaction_id: the transaction decides");
+                self.reject(pointer, "cannot be combined with transaction_id: the transaction decides");
             }
         }
         let id = text.parse().ok();
         if id.is_none() {
-            self.refuse("/transaction_id", "must be the id of a transaction");
+            self.reject("/transaction_id", "must be the id of a transaction");
         }
-        id.map(Hold::Transaction)
+        id.map(HoldKind::Transaction)
     }
 
-    fn check_back(&mut self, check: Option<CheckBack>, after: Option<i64>) -> Option<Hold> {
-        let seconds = after.unwrap_or(CHECK_AFTER);
-        let wait = u64::try_from(seconds).ok().filter(|_| (1..=MAX_CHECK_AFTER).contains(&seconds));
+    fn check_back(&mut self, check: Option<CheckBack>, after: Option<i64>) -> Option<HoldKind> {
+        let seconds = after.unwrap_or(DEFAULT_CHECK_AFTER_S);
+        let wait = u64::try_from(seconds).ok().filter(|_| (1..=MAX_CHECK_AFTER_S).contains(&seconds));
         if wait.is_none() {
-            self.refuse("/check_after_seconds", format!("must be 1 to {MAX_CHECK_AFTER}"));
+            self.reject("/check_after_seconds", format!("must be 1 to {MAX_CHECK_AFTER_S}"));
         }
         let Some(CheckBack { path }) = check else {
-            if after.is_some() && !self.names("/check") {
-                self.refuse("/check_after_seconds", "requires check");
+            if after.is_some() && !self.has_error("/check") {
+                self.reject("/check_after_seconds", "requires check");
             }
             return None;
         };
         if !is_path(&path) {
-            self.refuse("/check/path", "must start with '/' and be a plain path, without a query");
+            self.reject("/check/path", "must start with '/' and be a plain path, without a query");
         }
-        Some(Hold::Sender { path: path.into(), check_at: self.now.plus(Duration::from_secs(wait?)) })
+        Some(HoldKind::Sender { path: path.into(), check_at: self.now.plus(Duration::from_secs(wait?)) })
     }
 }

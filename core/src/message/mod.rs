@@ -1,21 +1,21 @@
 //! Messages: what a sender gives, what the hub keeps, and how a message moves between its states.
 
-mod dead_group;
+mod aging;
 mod dead_letter_budget;
+mod dead_letter_group;
 mod draft;
+mod fair_queue;
 mod filter;
-mod line;
 mod new_message;
 mod record;
 mod state;
-mod turn;
 
-pub use dead_group::{DeadGroup, DeadGroups};
+pub use aging::{AGING_INTERVAL, PriorityRange, priority_ranges};
 pub use dead_letter_budget::DeadLetterBudget;
+pub use dead_letter_group::{DeadGroup, DeadGroups};
 pub use draft::{CheckBack, Draft};
-pub use filter::{Cursor, Filter, PAGE_BYTES, Page};
-pub use line::{Line, Lines};
-pub use new_message::{Fingerprint, Hold, IdempotencyKey, Limits, NewMessage, Priority};
-pub use record::{Attempt, Holder, Message, Record};
+pub use fair_queue::{FairQueue, QueueStats};
+pub use filter::{Cursor, Filter, MAX_PAGE_BYTES, Page};
+pub use new_message::{Fingerprint, HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
+pub use record::{Attempt, ClaimHolder, Message, Record};
 pub use state::{Status, Transition, UnknownStatus};
-pub use turn::{LIFT, Stretch, turns};

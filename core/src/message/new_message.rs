@@ -71,7 +71,7 @@ pub struct NewMessage {
     /// The caller's key, if given.
     pub idempotency: Option<IdempotencyKey>,
     /// What it waits for, if it may not be delivered yet: it is then stored as `held`.
-    pub hold: Option<Hold>,
+    pub hold: Option<HoldKind>,
 }
 
 impl NewMessage {
@@ -93,7 +93,7 @@ impl NewMessage {
     #[must_use]
     pub const fn transaction(&self) -> Option<TransactionId> {
         match &self.hold {
-            Some(Hold::Transaction(id)) => Some(*id),
+            Some(HoldKind::Transaction(id)) => Some(*id),
             _ => None,
         }
     }
@@ -134,7 +134,7 @@ impl NewMessage {
 
 /// Whose decision a message waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Hold {
+pub enum HoldKind {
     /// It is delivered only if this transaction commits.
     Transaction(TransactionId),
     /// It is delivered only if its sender confirms it (a two-phase message). A sender that does not decide is asked.
@@ -168,7 +168,7 @@ impl IdempotencyKey {
 
     /// Whether a caller may choose this key.
     #[must_use]
-    pub fn allows(key: &str) -> bool {
+    pub fn is_valid(key: &str) -> bool {
         (1..=Self::MAX_CHARS).contains(&key.chars().count())
     }
 }

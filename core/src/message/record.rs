@@ -57,7 +57,7 @@ pub struct Record {
     pub retry_at: Option<Timestamp>,
     /// Who is making an attempt now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub holder: Option<Holder>,
+    pub holder: Option<ClaimHolder>,
     /// All attempts that ended, oldest first. Empty in lists.
     pub attempts: Vec<Attempt>,
 }
@@ -84,7 +84,7 @@ impl Record {
 
 /// The node that is making an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holder {
+pub struct ClaimHolder {
     /// The node.
     pub node: NodeId,
     /// After this the message is due again, even if the node has not reported.

@@ -41,7 +41,7 @@ pub enum Transition {
     /// The attempt failed and another is due later.
     Retry,
     /// Given up: refused by the target, out of retries, too old, or its target is gone.
-    Bury,
+    DeadLetter,
     /// The sender or an operator cancels it.
     Cancel,
     /// `expires_at` has passed.
@@ -96,7 +96,7 @@ impl Status {
             }
             (Self::Delivering, T::Deliver) => Self::Delivered,
             (Self::Delivering, T::Retry) => Self::Retrying,
-            (Self::Delivering | Self::Pending | Self::Retrying, T::Bury) => Self::DeadLetter,
+            (Self::Delivering | Self::Pending | Self::Retrying, T::DeadLetter) => Self::DeadLetter,
             (Self::Held | Self::Pending | Self::Retrying, T::Cancel) => Self::Cancelled,
             (Self::Held | Self::Pending | Self::Retrying | Self::Delivering, T::Expire) => Self::Expired,
             (Self::DeadLetter, T::Replay) | (Self::Held, T::Unhold) => Self::Pending,

@@ -5,8 +5,8 @@
 //! If it fails, the instance stays out for longer. Each node keeps all this in memory only, and only for instances that have had
 //! problems.
 
-mod outliers;
-mod track;
+mod detector;
+mod tracker;
 
-pub use outliers::{Load, Outliers, Seek, Visit, any_instance};
-pub use track::{Cooldown, CooldownCause, Standing, Turn};
+pub use detector::{InstanceCall, InstanceLoad, OutlierDetector, PickOptions, random_instance};
+pub use tracker::{Availability, Cooldown, CooldownCause, EjectionChange};

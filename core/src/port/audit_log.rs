@@ -20,5 +20,5 @@ pub trait AuditLog: Send + Sync + 'static {
 
     /// Deletes records older than `retention`, at most `limit` of them. Returns whether there may be more. Done by the node
     /// in charge, as for [`MessageStore::sweep`](super::MessageStore::sweep).
-    async fn forget(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError>;
+    async fn prune(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError>;
 }

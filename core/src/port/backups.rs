@@ -15,7 +15,7 @@ pub enum BackupError {
     Busy,
     /// The copy would take the disk space that new messages need.
     #[error("a copy of the messages needs {needed} bytes, but only {free} are available")]
-    NoRoom {
+    NoSpace {
         /// How large the copy may become.
         needed: u64,
         /// Free disk space above the limit.

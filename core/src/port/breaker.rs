@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::{CheckResult, Unreported};
-use crate::breaker::{Cause, Sight};
+use super::{CheckResult, PeerQueryError};
+use crate::breaker::{Cause, WindowSnapshot};
 use crate::id::{InstanceId, NodeId, ServiceName};
 use crate::outlier::Cooldown;
 use crate::time::Timestamp;
@@ -19,7 +19,7 @@ pub struct LiveBreaker {
     /// When the failures began, if it calls the target unhealthy.
     pub since: Option<Timestamp>,
     /// The calls of the window, and the newest success and failure.
-    pub sight: Sight,
+    pub window: WindowSnapshot,
     /// Most concurrent deliveries from this node.
     pub limit: u16,
     /// The instances that get no calls from this node for a while, though they may work.
@@ -40,22 +40,22 @@ pub trait BreakerView: Send + Sync + 'static {
 
 /// A node's answer to the question for its view of a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Window {
+pub enum PeerWindow {
     /// It has called the target since it started, and sees this.
-    Seen(LiveBreaker),
+    Reported(LiveBreaker),
     /// It has not called the target since it started.
     Unused,
     /// It did not answer in time, so its view is unknown.
     Unreachable,
     /// It runs a version that cannot answer this.
-    Unsaid,
+    Unsupported,
 }
 
 /// Asks other nodes for their view of a target.
 #[async_trait]
-pub trait BreakerNeighbours: Send + Sync + 'static {
+pub trait BreakerPeers: Send + Sync + 'static {
     /// What `node` sees of `service` now, if it answers within `limit`.
-    async fn window(&self, node: NodeId, service: &ServiceName, limit: Duration) -> Window;
+    async fn window(&self, node: NodeId, service: &ServiceName, limit: Duration) -> PeerWindow;
 
     /// The last results of the checks that `node` makes of the instances of `service`, if it answers within `limit`.
     async fn last_checks(
@@ -63,5 +63,5 @@ pub trait BreakerNeighbours: Send + Sync + 'static {
         node: NodeId,
         service: &ServiceName,
         limit: Duration,
-    ) -> Result<BTreeMap<InstanceId, CheckResult>, Unreported>;
+    ) -> Result<BTreeMap<InstanceId, CheckResult>, PeerQueryError>;
 }

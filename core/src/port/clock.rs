@@ -11,7 +11,7 @@ pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
     /// The same moment with its true date, for other programs: see [`Moment`].
     fn moment(&self) -> Moment {
-        Moment::plain(self.now())
+        Moment::without_offset(self.now())
     }
     /// The wall clock of this machine, as is: for comparing nodes, never for state.
     fn wall(&self) -> Timestamp;
@@ -28,7 +28,7 @@ pub trait IdSource: Send + Sync + 'static {
     /// A random request id.
     fn request_id(&self) -> RequestId;
     /// Uniform in `0..bound` (0 when `bound` is 0): for jitter and choices.
-    fn below(&self, bound: u64) -> u64;
+    fn random_below(&self, bound: u64) -> u64;
     /// Fills `bytes` with randomness fit for secrets.
-    fn secret(&self, bytes: &mut [u8]);
+    fn fill_secret(&self, bytes: &mut [u8]);
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 
 use super::ProposeError;
-use crate::control::{Formats, Standstill};
+use crate::control::{Formats, RestoreHold};
 use crate::id::NodeId;
 
 /// One of the replicated groups of a node. `control` always exists; `messages` only where the nodes themselves keep the
@@ -123,7 +123,7 @@ pub struct ClusterStatus {
     /// The formats that the nodes write: each node has to be able to read them.
     pub formats: Formats,
     /// Set while the cluster, after a restore, calls no services.
-    pub standstill: Option<Standstill>,
+    pub standstill: Option<RestoreHold>,
 }
 
 impl ClusterStatus {

@@ -27,7 +27,7 @@ pub struct Claimed {
 
 /// Free slots for one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Want {
+pub struct FreeSlots {
     /// The target.
     pub target: ServiceName,
     /// The number of free slots.
@@ -53,7 +53,7 @@ pub enum QueueSignal {
 
 /// The result of delivering a message past the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tried {
+pub struct DirectAttempt {
     /// The attempt.
     pub attempt: Attempt,
     /// The error, as readable text.
@@ -64,7 +64,7 @@ pub struct Tried {
 #[async_trait]
 pub trait DirectDelivery: Send + Sync + 'static {
     /// Makes one attempt. `None` if no instance may receive deliveries.
-    async fn deliver(&self, service: &Service, message: &Message) -> Option<Tried>;
+    async fn deliver(&self, service: &Service, message: &Message) -> Option<DirectAttempt>;
 }
 
 /// Work for this node's dispatcher.
@@ -74,7 +74,7 @@ pub trait DeliveryQueue: Send + Sync + 'static {
     async fn next(&self) -> QueueSignal;
 
     /// Claims due messages in one durable step, within a target by priority and waiting time.
-    async fn claim(&self, wants: Vec<Want>, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
+    async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
     /// Claims the newest due message of `target` that has not failed yet, whatever its priority: of all messages, it is the least
     /// likely to be the cause of the target's failures. `None` if there is none, or if the store cannot do this until an upgrade
@@ -94,7 +94,7 @@ pub trait DeliveryQueue: Send + Sync + 'static {
 
     /// Notes that this node will claim nothing for this target for a while: messages that were prefetched for it go back, so
     /// that other nodes can take them. Queues that prefetch nothing have nothing to do.
-    fn leave(&self, _target: &ServiceName) {}
+    fn release_prefetched(&self, _target: &ServiceName) {}
 
     /// Whether further messages arrive only when earlier ones are settled, as with a broker's prefetch. If so, settle without
     /// delay.
@@ -104,9 +104,9 @@ pub trait DeliveryQueue: Send + Sync + 'static {
 }
 
 /// Free delivery slots, which the store asks for when a message is accepted.
-pub trait Slots: Send + Sync + 'static {
+pub trait DeliverySlots: Send + Sync + 'static {
     /// Takes a slot for one message of `target` if the target may be called now. Returns the lease that the claim needs.
     fn try_reserve(&self, target: &ServiceName) -> Option<Duration>;
     /// Gives a reserved slot back: the message was not written, or will not be handed over.
-    fn give_back(&self, target: &ServiceName);
+    fn release(&self, target: &ServiceName);
 }

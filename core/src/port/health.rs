@@ -19,7 +19,7 @@ pub struct CheckResult {
     pub took_ms: u32,
     /// Its own result, before thresholds; `None` if the check failed through the hub's own fault and says nothing about the
     /// instance.
-    pub seen: Option<Health>,
+    pub observed: Option<Health>,
     /// Readable text: the status code or the failure.
     pub detail: Arc<str>,
 }
@@ -35,13 +35,13 @@ pub struct CheckReport {
 
 /// Why the last checks of another node are not known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreported {
+pub enum PeerQueryError {
     /// It did not answer in time.
     #[error("does not answer")]
     Unreachable,
     /// It runs a version that cannot answer this.
     #[error("runs a version that does not tell other nodes about its checks")]
-    Unsaid,
+    Unsupported,
 }
 
 /// The last results of health checks, as this node knows them.
@@ -68,7 +68,7 @@ pub enum HeartbeatError {
 #[async_trait]
 pub trait Heartbeats: Send + Sync + 'static {
     /// Takes a heartbeat of the instance.
-    async fn heard(
+    async fn record(
         &self,
         service: &ServiceName,
         instance: &InstanceId,
@@ -78,7 +78,7 @@ pub trait Heartbeats: Send + Sync + 'static {
 
 /// This node's answers to other nodes about instances.
 #[async_trait]
-pub trait HealthAnswers: Send + Sync + 'static {
+pub trait HealthResponder: Send + Sync + 'static {
     /// Takes a heartbeat that another node received; `NoLeader` if this node does not lead `control`.
     fn heartbeat(&self, service: &ServiceName, instance: &InstanceId) -> Result<(), HeartbeatError>;
 
@@ -91,7 +91,7 @@ pub trait HealthAnswers: Send + Sync + 'static {
 
 /// This node's questions to other nodes about instances.
 #[async_trait]
-pub trait HealthNeighbours: Send + Sync + 'static {
+pub trait HealthPeers: Send + Sync + 'static {
     /// Forwards a heartbeat to `node`, which is thought to lead.
     async fn heartbeat(
         &self,

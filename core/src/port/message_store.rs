@@ -74,7 +74,7 @@ pub enum AcceptRefusal {
     BatchRefused,
     /// The store cannot hold one of its texts, for example because the database's encoding lacks a character.
     #[error("the store cannot hold a text of the message")]
-    Unfit,
+    Unstorable,
 }
 
 /// A bound of a target's backlog.
@@ -115,8 +115,8 @@ impl BacklogLimits {
 
     /// The limits for a sender. One that has little in the backlog gets half as much again, so that no other can shut it out.
     #[must_use]
-    pub fn for_sender(self, has_little: bool) -> Self {
-        if !has_little {
+    pub fn for_sender(self, is_light_sender: bool) -> Self {
+        if !is_light_sender {
             return self;
         }
         let more = |limit: u64| limit.saturating_add(limit / 2);
@@ -126,7 +126,13 @@ impl BacklogLimits {
     /// The bound, if any, for which a target refuses one more message of `more` bytes. It has `depth` open messages of
     /// `bytes` bytes together, and its first deliverable message has been waiting for `age`.
     #[must_use]
-    pub fn refuse(&self, depth: u64, bytes: u64, more: u64, age: Option<Duration>) -> Option<BacklogBound> {
+    pub fn exceeded_bound(
+        &self,
+        depth: u64,
+        bytes: u64,
+        more: u64,
+        age: Option<Duration>,
+    ) -> Option<BacklogBound> {
         if depth >= self.count {
             return Some(BacklogBound::Count);
         }
@@ -225,7 +231,7 @@ pub struct SweepReport {
     /// Messages that reached `expires_at`.
     pub expired: u64,
     /// Messages that reached `too_old_at`.
-    pub buried: u64,
+    pub dead_lettered: u64,
     /// The messages in `buried`, by target and reason. The embedded store counts them just before it ends them.
     pub dead: Vec<(ServiceName, DeadReason, u64)>,
     /// Final messages deleted after their retention.
@@ -247,16 +253,16 @@ pub struct DeadLetterLimits {
 
 /// Dead letters that are no longer kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Surplus {
+pub enum RetentionCutoff {
     /// Those that became dead letters at least this long ago.
-    Older(Duration),
+    OlderThan(Duration),
     /// Those of one target: this message and all that were accepted before it.
     UpTo(ServiceName, MessageId),
 }
 
 /// The messages of a target that wait only for their next retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retries {
+pub enum RetryScope {
     /// Those whose next attempt the hub has planned.
     Planned,
     /// Also those for which the target asked for time with `Retry-After`.
@@ -276,7 +282,8 @@ pub trait MessageStore: Send + Sync + 'static {
 
     /// Whether a message with the same body was accepted under each key, in order. [`Self::accept`] then gives the first answer
     /// again, for at least another minute. Sees every write acknowledged before the call.
-    async fn repeats(&self, keys: &[IdempotencyKey], deadline: Instant) -> Result<Vec<bool>, StoreError>;
+    async fn find_repeats(&self, keys: &[IdempotencyKey], deadline: Instant)
+    -> Result<Vec<bool>, StoreError>;
 
     /// One message with its attempts.
     async fn get(
@@ -286,7 +293,7 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Option<Record>, StoreError>;
 
-    /// A page, newest first, without attempts, of at most [`PAGE_BYTES`](crate::message::PAGE_BYTES); may lag behind writes.
+    /// A page, newest first, without attempts, of at most [`MAX_PAGE_BYTES`](crate::message::MAX_PAGE_BYTES); may lag behind writes.
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError>;
 
     /// Groups the `most` newest dead letters (for one target, if given) by target and cause. `visible_to` is that of a
@@ -309,10 +316,10 @@ pub trait MessageStore: Send + Sync + 'static {
 
     /// Makes up to `limit` messages of a target due now that wait only for their next retry. Returns how many; there may be more
     /// if these are `limit`. Messages whose sender has set a time keep it.
-    async fn hasten(
+    async fn expedite_retries(
         &self,
         target: &ServiceName,
-        retries: Retries,
+        retries: RetryScope,
         limit: u32,
         deadline: Instant,
     ) -> Result<u32, StoreError>;
@@ -327,7 +334,7 @@ pub trait MessageStore: Send + Sync + 'static {
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError>;
 
     /// How long the first deliverable message has been waiting for its turn, for each target that has one; may lag.
-    async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError>;
+    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError>;
 
     /// Ends messages whose time has run out and prunes final ones older than `retention`; at most `limit` of each. Done by
     /// the node in charge (embedded: the leader; other nodes return an empty report). `registered` tells a target that is
@@ -353,7 +360,7 @@ pub trait MessageStore: Send + Sync + 'static {
     /// Done by the node in charge, as for [`Self::sweep`].
     async fn drop_dead_letters(
         &self,
-        surplus: Surplus,
+        cutoff: RetentionCutoff,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError>;

@@ -3,46 +3,49 @@
 mod audit_log;
 mod backups;
 mod breaker;
-mod breaker_copies;
+mod breaker_projection;
 mod clock;
 mod cluster;
 mod delivery;
 mod health;
-mod message_copies;
+mod message_replicas;
 mod message_store;
 mod replicator;
 mod shared_cache;
 mod state_machine;
 mod tracer;
-mod transaction_copies;
+mod transaction_projection;
 mod transactions;
 
 pub use audit_log::AuditLog;
 pub use backups::{Backup, BackupError, Backups};
-pub use breaker::{BreakerNeighbours, BreakerView, LiveBreaker, Window};
-pub use breaker_copies::{BreakerCopies, BreakerCopy, CopyError};
+pub use breaker::{BreakerPeers, BreakerView, LiveBreaker, PeerWindow};
+pub use breaker_projection::{BreakerProjection, BreakerSnapshot, ProjectionError};
 pub use clock::{Clock, IdSource};
 pub use cluster::{
     Check, CheckStatus, ClusterControl, ClusterError, ClusterStatus, Group, GroupStatus, NodeStatus,
     QuorumCheck, Readiness, Role, Trouble,
 };
-pub use delivery::{Claimed, DeliveryQueue, DirectDelivery, QueueSignal, Slots, Tried, Want};
-pub use health::{
-    CheckReport, CheckResult, HealthAnswers, HealthNeighbours, HealthReports, HeartbeatError, Heartbeats,
-    Unreported,
+pub use delivery::{
+    Claimed, DeliveryQueue, DeliverySlots, DirectAttempt, DirectDelivery, FreeSlots, QueueSignal,
 };
-pub use message_copies::{MessageCopies, NoCopies};
+pub use health::{
+    CheckReport, CheckResult, HealthPeers, HealthReports, HealthResponder, HeartbeatError, Heartbeats,
+    PeerQueryError,
+};
+pub use message_replicas::{MessageReplicas, NoReplicas};
 pub use message_store::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogBound, BacklogLimits, CancelOutcome, Consistency,
-    DeadLetterLimits, DeadLetterOutcome, MessageStore, Retries, Scheduled, StoreError, Surplus, SweepReport,
+    DeadLetterLimits, DeadLetterOutcome, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError,
+    SweepReport,
 };
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};
-pub use shared_cache::{CacheError, SharedCache, can_be_shared};
+pub use shared_cache::{CacheError, SharedCache, is_cacheable};
 pub use state_machine::{
     AppliedMark, Checkpoint, Entry, MemoryMachine, SnapshotFile, StateMachine, StateMachineError,
 };
 pub use tracer::{Span, SpanKind, Tracer, Value};
-pub use transaction_copies::TransactionCopies;
-pub use transactions::{Held, HoldEnd, TransactionNews, TransactionStore, Until};
+pub use transaction_projection::TransactionProjection;
+pub use transactions::{HeldMessage, HoldResolution, TransactionNotifier, TransactionStore, WaitUntil};
 
 pub use crate::codec::Submitted;

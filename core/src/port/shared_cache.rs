@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use crate::id::MessageId;
-use crate::limit::{Ask, Verdict};
+use crate::limit::{LimitDecision, LimitRequest};
 use crate::message::{Record, Status};
 
 /// The cache is not available now. Nothing waits for it: decisions are made without it.
@@ -17,7 +17,7 @@ pub struct CacheError(pub String);
 /// Whether a message in this state may be served from the cache: its state can no longer change. (A dead letter can be
 /// replayed, and discarded messages are rarely read.)
 #[must_use]
-pub const fn can_be_shared(status: Status) -> bool {
+pub const fn is_cacheable(status: Status) -> bool {
     matches!(status, Status::Delivered | Status::Cancelled | Status::Expired)
 }
 
@@ -25,11 +25,11 @@ pub const fn can_be_shared(status: Status) -> bool {
 #[async_trait]
 pub trait SharedCache: Send + Sync + 'static {
     /// Takes permits, all demands in one step.
-    async fn take(&self, ask: &Ask) -> Result<Verdict, CacheError>;
+    async fn take_permits(&self, request: &LimitRequest) -> Result<LimitDecision, CacheError>;
 
     /// A finished message, exactly as stored; `None` if the cache does not have it, which says nothing about the message.
-    async fn ended(&self, id: MessageId) -> Result<Option<Record>, CacheError>;
+    async fn get_finished(&self, id: MessageId) -> Result<Option<Record>, CacheError>;
 
-    /// Keeps a finished message for at most `time`. Does nothing unless [`can_be_shared`] holds for its state.
-    async fn keep_ended(&self, record: &Record, time: Duration) -> Result<(), CacheError>;
+    /// Keeps a finished message for at most `time`. Does nothing unless [`is_cacheable`] holds for its state.
+    async fn put_finished(&self, record: &Record, ttl: Duration) -> Result<(), CacheError>;
 }

@@ -8,26 +8,26 @@ use async_trait::async_trait;
 
 use super::StoreError;
 use crate::id::{MessageId, ServiceName};
-use crate::message::{Hold, Status};
+use crate::message::{HoldKind, Status};
 use crate::time::Timestamp;
 use crate::transaction::{Outcome, Transaction, TransactionId};
 
 /// A message that waits for a decision before it may be delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldMessage {
     /// Its id.
     pub id: MessageId,
     /// The sending service.
     pub sender: ServiceName,
     /// Whose decision it waits for.
-    pub hold: Hold,
+    pub hold: HoldKind,
     /// When it was accepted.
     pub created_at: Timestamp,
 }
 
 /// The decision on a held message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HoldEnd {
+pub enum HoldResolution {
     /// Deliver it: it becomes `pending`, due at its scheduled time, or now. The time for which it was held does not count
     /// towards its age.
     Release,
@@ -39,7 +39,7 @@ pub enum HoldEnd {
 }
 
 /// What a decided transaction means for its messages.
-impl From<Outcome> for HoldEnd {
+impl From<Outcome> for HoldResolution {
     fn from(outcome: Outcome) -> Self {
         match outcome {
             Outcome::Committed => Self::Release,
@@ -50,7 +50,7 @@ impl From<Outcome> for HoldEnd {
 
 /// The transactions' part of the message store. Everything written here is durable when a call returns.
 ///
-/// A message that is accepted with a [`Hold`] is `held`: it cannot be claimed, published or cancelled, and does not count. Like
+/// A message that is accepted with a [`HoldKind`] is `held`: it cannot be claimed, published or cancelled, and does not count. Like
 /// any other message, it is refused while its target's backlog is full, and it expires. It takes no room in the backlog until it
 /// is released, and a released message is never refused.
 #[async_trait]
@@ -59,7 +59,7 @@ pub trait TransactionStore: Send + Sync + 'static {
     /// repeated. Returns the state of each message afterwards, in order; `None` if there is no such message.
     async fn end_hold(
         &self,
-        messages: Vec<(MessageId, HoldEnd)>,
+        messages: Vec<(MessageId, HoldResolution)>,
         deadline: Instant,
     ) -> Result<Vec<Option<Status>>, StoreError>;
 
@@ -69,7 +69,7 @@ pub trait TransactionStore: Send + Sync + 'static {
         before: Timestamp,
         after: Option<MessageId>,
         limit: u32,
-    ) -> Result<Vec<Held>, StoreError>;
+    ) -> Result<Vec<HeldMessage>, StoreError>;
 
     /// Stores transactions that have ended, at most 1,000. The rows of each are written
     /// together, and one that is already there stays as is.
@@ -81,13 +81,13 @@ pub trait TransactionStore: Send + Sync + 'static {
 
     /// The archived transaction that `owner` began with this idempotency key, as it ended. Those that version 0.1 archived are
     /// not found by their keys.
-    async fn archived_under(
+    async fn archived_by_key(
         &self,
         owner: &str,
         key: &str,
         deadline: Instant,
     ) -> Result<Option<Transaction>, StoreError> {
-        let found = self.archived(TransactionId::of_key(owner, key), deadline).await?;
+        let found = self.archived(TransactionId::from_key(owner, key), deadline).await?;
         let is_meant = |found: &Transaction| {
             *found.owner == *owner && found.key.as_ref().is_some_and(|(name, _)| **name == *key)
         };
@@ -99,7 +99,7 @@ pub trait TransactionStore: Send + Sync + 'static {
 
     /// Deletes archived transactions that ended more than `retention` ago, at most `limit` of them. Returns whether there may
     /// be more. Done by the node in charge of the store, as for [`MessageStore::sweep`](super::MessageStore::sweep).
-    async fn forget_archived(
+    async fn prune_archive(
         &self,
         retention: Duration,
         limit: u32,
@@ -109,7 +109,7 @@ pub trait TransactionStore: Send + Sync + 'static {
 
 /// How far to wait for a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Until {
+pub enum WaitUntil {
     /// Its participants have voted, or it is decided.
     Voted,
     /// It is decided.
@@ -118,7 +118,7 @@ pub enum Until {
     Ended,
 }
 
-impl Until {
+impl WaitUntil {
     /// Whether the transaction has got this far.
     #[must_use]
     pub const fn is_reached(self, transaction: &Transaction) -> bool {
@@ -133,8 +133,8 @@ impl Until {
 
 /// Tells about the progress of transactions, on any node.
 #[async_trait]
-pub trait TransactionNews: Send + Sync + 'static {
+pub trait TransactionNotifier: Send + Sync + 'static {
     /// Waits until `known` has got this far, or the deadline has passed. Returns the newest state that this node has seen.
     /// Does not poll.
-    async fn wait(&self, known: Arc<Transaction>, until: Until, deadline: Instant) -> Arc<Transaction>;
+    async fn wait(&self, known: Arc<Transaction>, until: WaitUntil, deadline: Instant) -> Arc<Transaction>;
 }

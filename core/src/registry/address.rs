@@ -9,7 +9,7 @@ use super::{Host, TargetUrl};
 
 /// Why an address is not called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum Refused {
+pub enum BlockedAddress {
     /// 169.254.0.0/16, fe80::/10.
     #[error("is a link-local address")]
     LinkLocal,
@@ -57,29 +57,29 @@ impl Default for AddressPolicy {
 
 impl AddressPolicy {
     /// Whether a connection may be made to this address and port.
-    pub fn check(&self, address: SocketAddr) -> Result<(), Refused> {
+    pub fn check(&self, address: SocketAddr) -> Result<(), BlockedAddress> {
         self.check_ip(address.ip())?;
         let ip = address.ip().to_canonical();
         let ours = ip.is_loopback() || self.hub_addresses.iter().any(|own| own.to_canonical() == ip);
-        if ours && self.hub_ports.contains(&address.port()) { Err(Refused::HubPort) } else { Ok(()) }
+        if ours && self.hub_ports.contains(&address.port()) { Err(BlockedAddress::HubPort) } else { Ok(()) }
     }
 
     /// Whether any port of this address may be called. An IPv4-mapped IPv6 address is treated as the IPv4 address.
-    pub fn check_ip(&self, ip: IpAddr) -> Result<(), Refused> {
+    pub fn check_ip(&self, ip: IpAddr) -> Result<(), BlockedAddress> {
         let ip = ip.to_canonical();
         match ip {
-            IpAddr::V4(ip) => never_v4(ip)?,
-            IpAddr::V6(ip) => never_v6(ip)?,
+            IpAddr::V4(ip) => check_reserved_v4(ip)?,
+            IpAddr::V6(ip) => check_reserved_v6(ip)?,
         }
         let mut covering = self.allowed.iter().filter(|net| net.contains(&ip));
         if !ip.is_loopback() {
-            return covering.next().map(|_| ()).ok_or(Refused::NotAllowed);
+            return covering.next().map(|_| ()).ok_or(BlockedAddress::NotAllowed);
         }
-        covering.find(|net| is_within_loopback(net)).map(|_| ()).ok_or(Refused::Loopback)
+        covering.find(|net| is_within_loopback(net)).map(|_| ()).ok_or(BlockedAddress::Loopback)
     }
 
     /// Checks what can be checked of a URL before its name is resolved: `Ok` for a name.
-    pub fn check_url(&self, url: &TargetUrl) -> Result<(), Refused> {
+    pub fn check_url(&self, url: &TargetUrl) -> Result<(), BlockedAddress> {
         match &url.host {
             Host::Ip(ip) => self.check(SocketAddr::new(*ip, url.port)),
             Host::Name(_) => Ok(()),
@@ -94,37 +94,37 @@ const fn is_within_loopback(net: &IpNet) -> bool {
     }
 }
 
-fn never_v4(ip: Ipv4Addr) -> Result<(), Refused> {
+fn check_reserved_v4(ip: Ipv4Addr) -> Result<(), BlockedAddress> {
     match ip.octets() {
         // Alibaba; Oracle; Azure; AWS, GCP, Azure and others; AWS containers.
         [100, 100, 100, 200]
         | [192, 0, 0, 192]
         | [168, 63, 129, 16]
         | [169, 254, 169, 254]
-        | [169, 254, 170, 2] => Err(Refused::Metadata),
-        [169, 254, ..] => Err(Refused::LinkLocal),
-        [0, ..] => Err(Refused::Unspecified),
-        [224..=255, ..] => Err(Refused::Multicast),
+        | [169, 254, 170, 2] => Err(BlockedAddress::Metadata),
+        [169, 254, ..] => Err(BlockedAddress::LinkLocal),
+        [0, ..] => Err(BlockedAddress::Unspecified),
+        [224..=255, ..] => Err(BlockedAddress::Multicast),
         _ => Ok(()),
     }
 }
 
-fn never_v6(ip: Ipv6Addr) -> Result<(), Refused> {
+fn check_reserved_v6(ip: Ipv6Addr) -> Result<(), BlockedAddress> {
     match ip.segments() {
         [0, 0, 0, 0, 0, 0, 0, 1] => Ok(()),
-        [0, 0, 0, 0, 0, 0, 0, 0] => Err(Refused::Unspecified),
+        [0, 0, 0, 0, 0, 0, 0, 0] => Err(BlockedAddress::Unspecified),
         // AWS; GCP.
         [0xfd00, 0x0ec2, 0, 0, 0, 0, 0, 0x254] | [0xfd20, 0x00ce, 0, 0, 0, 0, 0, 0x254] => {
-            Err(Refused::Metadata)
+            Err(BlockedAddress::Metadata)
         }
         // Compatible ::/96; translated ::ffff:0:0:0/96; NAT64; Teredo; 6to4.
         [0, 0, 0, 0, 0, 0, ..]
         | [0, 0, 0, 0, 0xffff, 0, ..]
         | [0x64, 0xff9b, ..]
         | [0x2001, 0, ..]
-        | [0x2002, ..] => Err(Refused::Translated),
-        [0xfe80..=0xfebf, ..] => Err(Refused::LinkLocal),
-        [0xff00..=0xffff, ..] => Err(Refused::Multicast),
+        | [0x2002, ..] => Err(BlockedAddress::Translated),
+        [0xfe80..=0xfebf, ..] => Err(BlockedAddress::LinkLocal),
+        [0xff00..=0xffff, ..] => Err(BlockedAddress::Multicast),
         _ => Ok(()),
     }
 }

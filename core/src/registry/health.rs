@@ -64,7 +64,7 @@ impl HealthCheck {
 
     /// Whether nodes check the instances themselves.
     #[must_use]
-    pub const fn is_asked(&self) -> bool {
+    pub const fn is_active(&self) -> bool {
         matches!(self.kind, CheckKind::Http | CheckKind::Tcp)
     }
 }
@@ -89,14 +89,14 @@ impl Default for HealthCheck {
 pub struct HealthTracker {
     current: Health,
     candidate: Health,
-    in_a_row: u8,
+    consecutive: u8,
 }
 
 impl HealthTracker {
     /// Starts from the replicated state.
     #[must_use]
     pub const fn new(current: Health) -> Self {
-        Self { current, candidate: current, in_a_row: 0 }
+        Self { current, candidate: current, consecutive: 0 }
     }
 
     /// The state after all results so far.
@@ -107,25 +107,25 @@ impl HealthTracker {
 
     /// Takes back a change to critical that another node did not confirm: the state is still `current`, and the next bad result
     /// proposes the change again.
-    pub const fn hold(&mut self, current: Health, check: &HealthCheck) {
-        *self = Self { current, candidate: Health::Critical, in_a_row: check.unhealthy.saturating_sub(1) };
+    pub const fn revert(&mut self, current: Health, check: &HealthCheck) {
+        *self = Self { current, candidate: Health::Critical, consecutive: check.unhealthy.saturating_sub(1) };
     }
 
     /// Takes one result; `Some` when the state changes with it.
     pub fn observe(&mut self, result: Health, check: &HealthCheck) -> Option<Health> {
         if result == self.current {
             self.candidate = result;
-            self.in_a_row = 0;
+            self.consecutive = 0;
             return None;
         }
-        self.in_a_row = if result == self.candidate { self.in_a_row.saturating_add(1) } else { 1 };
+        self.consecutive = if result == self.candidate { self.consecutive.saturating_add(1) } else { 1 };
         self.candidate = result;
         let needed = if result == Health::Critical { check.unhealthy } else { check.healthy };
-        if self.in_a_row < needed.max(1) {
+        if self.consecutive < needed.max(1) {
             return None;
         }
         self.current = result;
-        self.in_a_row = 0;
+        self.consecutive = 0;
         Some(result)
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Health, HealthCheck};
 use crate::breaker;
 use crate::delivery::RetryPolicy;
-use crate::fairness::Concurrency;
+use crate::fairness::AdaptiveConcurrency;
 use crate::id::{InstanceId, ServiceName};
 use crate::limit::Rate;
 use crate::time::Timestamp;
@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 /// How the `Idempotency-Key` header of a delivery is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum KeyForm {
+pub enum KeyFormat {
     /// The message's id as it is.
     #[default]
     Bare,
@@ -25,7 +25,7 @@ pub enum KeyForm {
     Quoted,
 }
 
-impl KeyForm {
+impl KeyFormat {
     /// The name used in interfaces.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -52,12 +52,12 @@ pub struct DeliverySettings {
     /// Deliveries a second, from all nodes together, 1 to 100,000; not limited if `None`.
     pub rate_per_second: Option<u32>,
     /// How `Idempotency-Key` is written.
-    pub idempotency_key: KeyForm,
+    pub idempotency_key: KeyFormat,
 }
 
 impl DeliverySettings {
     /// The highest valid `rate_per_second`.
-    pub const MOST_PER_SECOND: u32 = 100_000;
+    pub const MAX_PER_SECOND: u32 = 100_000;
 
     /// How deliveries are spread over time, if their rate is limited: at most a tenth of a second's worth at once.
     #[must_use]
@@ -72,11 +72,11 @@ impl Default for DeliverySettings {
         Self {
             path: "/messages".into(),
             timeout_ms: 10_000,
-            max_concurrency: Concurrency::MOST,
+            max_concurrency: AdaptiveConcurrency::MAX_LIMIT,
             headers: Vec::new(),
             max_age_s: None,
             rate_per_second: None,
-            idempotency_key: KeyForm::Bare,
+            idempotency_key: KeyFormat::Bare,
         }
     }
 }
@@ -141,7 +141,7 @@ impl Service {
     /// If fewer instances than this (in percent) are healthy, all are used, because the fault may be the hub's.
     pub const PROTECT_PERCENT: usize = 30;
     /// While most instances look dead, each stays registered for at least this long.
-    pub const SPARED: Duration = Duration::from_secs(86_400);
+    pub const DEREGISTER_GRACE: Duration = Duration::from_secs(86_400);
     /// Default path for calls about transactions.
     pub const TRANSACTIONS_PATH: &'static str = "/transactions";
 
@@ -158,11 +158,11 @@ impl Service {
     /// some are healthy, the dead ones may still be removed after a day: otherwise, instances of past releases would protect each
     /// other for ever. If none is healthy, all stay.
     #[must_use]
-    pub fn spared_for(&self) -> Duration {
+    pub fn deregister_grace(&self) -> Duration {
         if !self.is_protected() {
             Duration::ZERO
         } else if self.instances.values().any(Instance::is_available) {
-            Self::SPARED
+            Self::DEREGISTER_GRACE
         } else {
             Duration::MAX
         }
@@ -186,7 +186,7 @@ impl Service {
 
     /// Whether it accepts this message type.
     #[must_use]
-    pub fn takes(&self, message_type: &str) -> bool {
+    pub fn accepts(&self, message_type: &str) -> bool {
         self.message_types.is_empty() || self.message_types.iter().any(|taken| &**taken == message_type)
     }
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
 /// The longest URL that is accepted.
-pub const MAX_URL: usize = 2_048;
+pub const MAX_URL_LEN: usize = 2_048;
 
 /// Why a URL was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,7 +60,7 @@ impl FromStr for TargetUrl {
     type Err = UrlError;
 
     fn from_str(text: &str) -> Result<Self, UrlError> {
-        if text.len() > MAX_URL {
+        if text.len() > MAX_URL_LEN {
             return Err(UrlError::Length);
         }
         let (scheme, rest) = text.split_once("://").ok_or(UrlError::Scheme)?;
@@ -157,11 +157,11 @@ pub(crate) fn is_plain_path(path: &str) -> bool {
         return true;
     }
     let Some(rest) = path.strip_prefix('/') else { return false };
-    rest.split('/').all(|segment| !is_dots(segment) && is_plain_segment(segment.as_bytes()))
+    rest.split('/').all(|segment| !is_dot_segment(segment) && is_plain_segment(segment.as_bytes()))
 }
 
 /// Whether a segment is `.` or `..`, however it is written.
-fn is_dots(segment: &str) -> bool {
+fn is_dot_segment(segment: &str) -> bool {
     [".", "..", "%2e", ".%2e", "%2e.", "%2e%2e"].iter().any(|dots| segment.eq_ignore_ascii_case(dots))
 }
 

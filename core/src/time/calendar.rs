@@ -11,9 +11,9 @@ thread_local! {
 }
 
 /// Restores the previous value, even if the work panics.
-struct Before(i64);
+struct OffsetGuard(i64);
 
-impl Drop for Before {
+impl Drop for OffsetGuard {
     fn drop(&mut self) {
         AHEAD.set(self.0);
     }
@@ -22,17 +22,17 @@ impl Drop for Before {
 /// While `work` runs, times are written as true dates, and dates that are read are converted to the cluster's time.
 pub fn with_dates<T>(now: Moment, work: impl FnOnce() -> T) -> T {
     let ahead = now.time.as_millis().saturating_sub(now.date.as_millis());
-    let _before = Before(AHEAD.replace(ahead));
+    let _before = OffsetGuard(AHEAD.replace(ahead));
     work()
 }
 
 /// The date to write for a time.
-pub(super) fn written(time: Timestamp) -> Timestamp {
+pub(super) fn to_date(time: Timestamp) -> Timestamp {
     Timestamp::from_millis(time.as_millis().saturating_sub(AHEAD.get()))
 }
 
 /// The time that a date stands for.
-pub(super) fn read(date: Timestamp) -> Timestamp {
+pub(super) fn from_date(date: Timestamp) -> Timestamp {
     Timestamp::from_millis(date.as_millis().saturating_add(AHEAD.get()))
 }
 

@@ -8,7 +8,7 @@ use crate::id::NodeId;
 
 /// A voter's wall clock, as estimated for the moment of sampling (half the round trip added).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sample {
+pub struct ClockSample {
     /// The voter.
     pub node: NodeId,
     /// Its time.
@@ -17,7 +17,7 @@ pub struct Sample {
 
 /// A voter whose wall clock is too far from the median to be counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OffMedian {
+pub struct SkewedClock {
     /// The voter.
     pub node: NodeId,
     /// How far it is off, in milliseconds; positive if it is ahead.
@@ -37,22 +37,22 @@ pub struct LeaderClock {
 impl LeaderClock {
     /// The median of the clocks that are not too far off the others.
     #[must_use]
-    pub fn median(samples: &[Sample]) -> Option<Timestamp> {
-        judge(samples).0
+    pub fn median(samples: &[ClockSample]) -> Option<Timestamp> {
+        split_outliers(samples).0
     }
 
     /// A clock further than this off the median raises an alarm and is not counted.
     pub const TOLERANCE: Duration = Duration::from_secs(5);
     /// How often to sample the voters.
-    pub const SAMPLE_EVERY: Duration = Duration::from_secs(10);
+    pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
     /// The clock is slewed by at most one part in this many.
     const SLEW_DIVISOR: i64 = 10;
 
     /// Starts a term at the median of the samples, but not before `floor`, the newest time in the state. Without samples it
     /// starts at the floor.
     #[must_use]
-    pub fn start(samples: &[Sample], floor: Timestamp, since_boot: Duration) -> Self {
-        let start = judge(samples).0.map_or(floor, |median| median.max(floor));
+    pub fn start(samples: &[ClockSample], floor: Timestamp, since_boot: Duration) -> Self {
+        let start = split_outliers(samples).0.map_or(floor, |median| median.max(floor));
         let mut clock =
             Self { anchor: start.as_millis().saturating_mul(1_000), anchor_boot: since_boot, offset: 0 };
         clock.adjust(samples, since_boot);
@@ -67,11 +67,11 @@ impl LeaderClock {
 
     /// Takes a new round of samples: from now on the clock is slewed towards their median. Returns the voters that are too
     /// far off. A lone node's wall clock is no authority over its own boot-time clock, so one sample changes nothing.
-    pub fn adjust(&mut self, samples: &[Sample], since_boot: Duration) -> Vec<OffMedian> {
+    pub fn adjust(&mut self, samples: &[ClockSample], since_boot: Duration) -> Vec<SkewedClock> {
         if samples.len() < 2 {
             return Vec::new();
         }
-        let (median, off) = judge(samples);
+        let (median, off) = split_outliers(samples);
         if let Some(median) = median {
             self.anchor = self.micros(since_boot);
             self.anchor_boot = self.anchor_boot.max(since_boot);
@@ -86,7 +86,7 @@ impl LeaderClock {
 
     /// Moves the clock forward to `time`, which others have already reached, if it is behind.
     #[must_use]
-    pub fn reaching(self, time: Timestamp, since_boot: Duration) -> Self {
+    pub fn advanced_to(self, time: Timestamp, since_boot: Duration) -> Self {
         if self.now(since_boot) >= time {
             return self;
         }
@@ -104,15 +104,15 @@ impl LeaderClock {
 /// Returns the median of the clocks that are within tolerance of the overall median, and the other clocks. With an even number,
 /// the lower of the two middle clocks counts, so the median is always the time of some clock. Of two clocks that disagree, it is
 /// the one that did not run ahead. A clock that cannot be right counts only if no other one can be.
-fn judge(samples: &[Sample]) -> (Option<Timestamp>, Vec<OffMedian>) {
+fn split_outliers(samples: &[ClockSample]) -> (Option<Timestamp>, Vec<SkewedClock>) {
     let walls = || samples.iter().map(|sample| sample.wall);
     let possible = walls().filter(|wall| *wall >= Timestamp::EARLIEST_NOW);
     let Some(middle) = median(possible).or_else(|| median(walls())) else { return (None, Vec::new()) };
-    let millis = |sample: &Sample| sample.wall.as_millis().saturating_sub(middle.as_millis());
+    let millis = |sample: &ClockSample| sample.wall.as_millis().saturating_sub(middle.as_millis());
     let tolerance = u64::try_from(LeaderClock::TOLERANCE.as_millis()).unwrap_or(u64::MAX);
-    let is_off = |sample: &&Sample| millis(sample).unsigned_abs() > tolerance;
+    let is_off = |sample: &&ClockSample| millis(sample).unsigned_abs() > tolerance;
     let off = samples.iter().filter(is_off);
-    let off = off.map(|sample| OffMedian { node: sample.node, millis: millis(sample) }).collect();
+    let off = off.map(|sample| SkewedClock { node: sample.node, millis: millis(sample) }).collect();
     (median(samples.iter().filter(|sample| !is_off(sample)).map(|sample| sample.wall)), off)
 }
 
@@ -130,12 +130,12 @@ mod tests {
     fn of_two_nodes_the_one_in_1970_does_not_count() {
         let now = Timestamp::from_millis(1_800_000_000_000);
         let samples =
-            [(1, Timestamp::EPOCH), (2, now)].map(|(node, wall)| Sample { node: NodeId(node), wall });
+            [(1, Timestamp::EPOCH), (2, now)].map(|(node, wall)| ClockSample { node: NodeId(node), wall });
         assert_eq!(LeaderClock::median(&samples), Some(now));
         let mut clock = LeaderClock::start(&samples, Timestamp::EPOCH, Duration::ZERO);
         assert_eq!(clock.now(Duration::ZERO), now);
         let off = clock.adjust(&samples, Duration::ZERO);
-        assert_eq!(off, [OffMedian { node: NodeId(1), millis: -now.as_millis() }]);
+        assert_eq!(off, [SkewedClock { node: NodeId(1), millis: -now.as_millis() }]);
         assert_eq!(LeaderClock::median(&samples[..1]), Some(Timestamp::EPOCH), "there is no other");
     }
 }

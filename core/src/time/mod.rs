@@ -1,11 +1,11 @@
 //! Time: how the hub represents times, and how a leader keeps the cluster's time.
 
-mod ahead;
 mod calendar;
 mod leader_clock;
+mod offset;
 mod timestamp;
 
-pub use ahead::{Ahead, Moment};
 pub use calendar::with_dates;
-pub use leader_clock::{LeaderClock, OffMedian, Sample};
+pub use leader_clock::{ClockSample, LeaderClock, SkewedClock};
+pub use offset::{CalendarOffset, Moment};
 pub use timestamp::Timestamp;

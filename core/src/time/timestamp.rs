@@ -54,7 +54,7 @@ impl Timestamp {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match jiff::Timestamp::from_millisecond(calendar::written(*self).0) {
+        match jiff::Timestamp::from_millisecond(calendar::to_date(*self).0) {
             Ok(time) => write!(f, "{time:.3}"),
             Err(_) => write!(f, "{}ms", self.0),
         }
@@ -66,7 +66,7 @@ impl FromStr for Timestamp {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let date = text.parse::<jiff::Timestamp>()?;
-        Ok(calendar::read(Self::from_millis(date.as_millisecond())))
+        Ok(calendar::from_date(Self::from_millis(date.as_millisecond())))
     }
 }
 

@@ -15,7 +15,7 @@ pub const MAX_CALL_TIMEOUT_MS: u32 = 60_000;
 pub const MAX_TEXT_BYTES: usize = 200;
 
 /// The part of a text that a record keeps: participants may answer with whole pages.
-pub(super) fn brief(text: &Arc<str>) -> Arc<str> {
+pub(super) fn truncated(text: &Arc<str>) -> Arc<str> {
     if text.len() <= MAX_TEXT_BYTES {
         return Arc::clone(text);
     }
@@ -62,9 +62,9 @@ pub enum Vote {
 
 impl Vote {
     /// With a reason that is not too long to be kept.
-    pub(super) fn brief(&self) -> Self {
+    pub(super) fn truncated(&self) -> Self {
         match self {
-            Self::No { reason } => Self::No { reason: brief(reason) },
+            Self::No { reason } => Self::No { reason: truncated(reason) },
             other => other.clone(),
         }
     }
@@ -72,7 +72,7 @@ impl Vote {
 
 /// How far a branch is with the decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum End {
+pub enum BranchEnd {
     /// It has not said that it is done.
     #[default]
     Open,
@@ -97,13 +97,13 @@ pub enum End {
     },
 }
 
-impl End {
+impl BranchEnd {
     /// With texts that are not too long to be kept.
-    pub(super) fn brief(&self) -> Self {
+    pub(super) fn truncated(&self) -> Self {
         match self {
-            Self::Stuck { reason } => Self::Stuck { reason: brief(reason) },
-            Self::Heuristic { note } => Self::Heuristic { note: brief(note) },
-            Self::Resolved { by, note } => Self::Resolved { by: brief(by), note: brief(note) },
+            Self::Stuck { reason } => Self::Stuck { reason: truncated(reason) },
+            Self::Heuristic { note } => Self::Heuristic { note: truncated(note) },
+            Self::Resolved { by, note } => Self::Resolved { by: truncated(by), note: truncated(note) },
             other => other.clone(),
         }
     }
@@ -129,25 +129,26 @@ pub struct Branch {
     /// Its vote, once the cluster has agreed on it.
     pub vote: Option<Vote>,
     /// How far it is with the decision.
-    pub end: End,
+    pub end: BranchEnd,
 }
 
 impl Branch {
     /// It has not voted.
     #[must_use]
     pub const fn new(participant: Participant) -> Self {
-        Self { participant, vote: None, end: End::Open }
+        Self { participant, vote: None, end: BranchEnd::Open }
     }
 
     /// Once there is a decision, it is still to be told to this branch.
     #[must_use]
     pub const fn is_open(&self) -> bool {
-        matches!(self.end, End::Open | End::Stuck { .. }) && !matches!(self.vote, Some(Vote::ReadOnly))
+        matches!(self.end, BranchEnd::Open | BranchEnd::Stuck { .. })
+            && !matches!(self.vote, Some(Vote::ReadOnly))
     }
 
     /// It did not follow the decision, and by itself it will not: a person has to settle it.
     #[must_use]
     pub const fn needs_operator(&self) -> bool {
-        matches!(self.end, End::Stuck { .. } | End::Heuristic { .. })
+        matches!(self.end, BranchEnd::Stuck { .. } | BranchEnd::Heuristic { .. })
     }
 }

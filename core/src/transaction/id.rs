@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 use uuid::{Builder, Uuid};
 
 use crate::hash::StableHash;
-use crate::id::{IdError, read_id};
+use crate::id::{IdError, parse_id};
 
 /// A transaction: a UUIDv8 (RFC 9562) of the log index of its first entry (48 bits), chance (32 bits) and a proof over
 /// both that is keyed with the cluster's id (42 bits). Ids sort by the order in which they were issued.
@@ -20,12 +20,12 @@ pub struct TransactionId(pub Uuid);
 const INDEX_BITS: u32 = 48;
 const PROOF_BITS: u32 = 42;
 /// The part of the chance that stands before the variant; the other 20 bits follow it.
-const CHANCE_HIGH_BITS: u32 = 12;
-const CHANCE_LOW_BITS: u32 = 20;
+const NONCE_HIGH_BITS: u32 = 12;
+const NONCE_LOW_BITS: u32 = 20;
 const VERSION: u128 = 0x8;
 const VARIANT: u128 = 0b10;
 
-const fn low(value: u128, bits: u32) -> u128 {
+const fn low_bits(value: u128, bits: u32) -> u128 {
     value & ((1 << bits) - 1)
 }
 
@@ -33,11 +33,11 @@ impl TransactionId {
     /// The id of the transaction that begins at log index `index`. `chance` tells apart those that begin in one entry, and
     /// those of an index that came twice since the cluster was recovered.
     #[must_use]
-    pub fn issue(cluster: u128, index: u64, chance: u32) -> Self {
-        let chance = u128::from(chance);
-        let head = low(u128::from(index), INDEX_BITS) << 80;
-        let middle = (VERSION << 76) | ((chance >> CHANCE_LOW_BITS) << 64);
-        let tail = (VARIANT << 62) | (low(chance, CHANCE_LOW_BITS) << PROOF_BITS);
+    pub fn issue(cluster: u128, index: u64, nonce: u32) -> Self {
+        let nonce = u128::from(nonce);
+        let head = low_bits(u128::from(index), INDEX_BITS) << 80;
+        let middle = (VERSION << 76) | ((nonce >> NONCE_LOW_BITS) << 64);
+        let tail = (VARIANT << 62) | (low_bits(nonce, NONCE_LOW_BITS) << PROOF_BITS);
         let open = head | middle | tail;
         Self(Uuid::from_u128(open | proof(cluster, open)))
     }
@@ -46,7 +46,7 @@ impl TransactionId {
     /// it is never the id of a transaction. The hash is a strong one, because callers choose their keys: nobody may find one that
     /// leads to the id of another caller's key. Archives hold these ids, so never change how they are made.
     #[must_use]
-    pub fn of_key(owner: &str, key: &str) -> Self {
+    pub fn from_key(owner: &str, key: &str) -> Self {
         let mut context = Sha256::new();
         for part in [owner, key] {
             context.update((part.len() as u64).to_le_bytes());
@@ -67,16 +67,16 @@ impl TransactionId {
     #[must_use]
     pub fn was_issued_by(self, cluster: u128) -> bool {
         let bits = self.0.as_u128();
-        let open = bits & !low(u128::MAX, PROOF_BITS);
-        let version = low(bits >> 76, 4);
-        let variant = low(bits >> 62, 2);
-        version == VERSION && variant == VARIANT && low(bits, PROOF_BITS) == proof(cluster, open)
+        let open = bits & !low_bits(u128::MAX, PROOF_BITS);
+        let version = low_bits(bits >> 76, 4);
+        let variant = low_bits(bits >> 62, 2);
+        version == VERSION && variant == VARIANT && low_bits(bits, PROOF_BITS) == proof(cluster, open)
     }
 }
 
 fn proof(cluster: u128, open: u128) -> u128 {
     let hash = StableHash::default().bytes(&cluster.to_le_bytes()).bytes(&open.to_le_bytes()).finish();
-    low(u128::from(hash), PROOF_BITS)
+    low_bits(u128::from(hash), PROOF_BITS)
 }
 
 impl fmt::Display for TransactionId {
@@ -89,11 +89,11 @@ impl FromStr for TransactionId {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        read_id(text, "transactions begin").map(Self)
+        parse_id(text, "transactions begin").map(Self)
     }
 }
 
-const _: () = assert!(INDEX_BITS + CHANCE_HIGH_BITS + CHANCE_LOW_BITS + PROOF_BITS + 4 + 2 == 128);
+const _: () = assert!(INDEX_BITS + NONCE_HIGH_BITS + NONCE_LOW_BITS + PROOF_BITS + 4 + 2 == 128);
 
 #[cfg(test)]
 mod tests {
@@ -103,8 +103,8 @@ mod tests {
 
     #[test]
     fn an_id_proves_who_issued_it() {
-        for (index, chance) in [(1, 0), (70_000, u32::MAX), ((1 << 48) - 1, 0x8000_0001)] {
-            let id = TransactionId::issue(CLUSTER, index, chance);
+        for (index, nonce) in [(1, 0), (70_000, u32::MAX), ((1 << 48) - 1, 0x8000_0001)] {
+            let id = TransactionId::issue(CLUSTER, index, nonce);
             assert_eq!(id.0.get_version_num(), 8);
             assert_eq!(id.0.get_variant(), uuid::Variant::RFC4122);
             assert_eq!(id.index(), index);
@@ -119,18 +119,18 @@ mod tests {
 
     #[test]
     fn ids_sort_by_their_index_and_differ_by_chance() {
-        let id = |index, chance| TransactionId::issue(CLUSTER, index, chance);
+        let id = |index, nonce| TransactionId::issue(CLUSTER, index, nonce);
         assert!(id(1, u32::MAX) < id(2, 0));
         assert_ne!(id(1, 1), id(1, 1 << 20));
     }
 
     #[test]
     fn the_id_of_a_key_stays_what_it_was_and_is_no_transactions() {
-        let id = TransactionId::of_key("shop", "order-7");
+        let id = TransactionId::from_key("shop", "order-7");
         // Computed separately: the start of the SHA-256 of both texts, each after its length.
         assert_eq!(id.to_string(), "7d652f3a-9467-51c8-9151-71de1e811c31");
         assert_eq!(id.0.get_version_num(), 5);
         assert!(!id.was_issued_by(CLUSTER));
-        assert_ne!(id, TransactionId::of_key("shopo", "rder-7"));
+        assert_ne!(id, TransactionId::from_key("shopo", "rder-7"));
     }
 }

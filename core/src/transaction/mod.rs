@@ -4,21 +4,23 @@
 //! transactions, and `answer` the meaning of participants' answers. The node that leads the control group calls the participants
 //! and reports their answers here; it decides nothing by itself.
 
-mod answer;
 mod branch;
 mod id;
 mod record;
 mod refused;
+mod response;
 mod table;
 mod transition;
 
-pub use answer::{Answer, Call, Prepared, Recalled, Standing, Told};
-pub use branch::{Branch, End, MAX_CALL_TIMEOUT_MS, MAX_TEXT_BYTES, MIN_CALL_TIMEOUT_MS, Participant, Vote};
+pub use branch::{
+    Branch, BranchEnd, MAX_CALL_TIMEOUT_MS, MAX_TEXT_BYTES, MIN_CALL_TIMEOUT_MS, Participant, Vote,
+};
 pub use id::TransactionId;
-pub use record::{Asked, Decision, Outcome, Phase, RECOVERY_TERMS, Reason, Status, Transaction};
+pub use record::{Decision, Outcome, Phase, RECOVERY_TERMS, Reason, RequestedPhase, Status, Transaction};
 pub use refused::Refused;
-pub use table::{KEPT, MAX_OWN_METADATA_TOTAL, MAX_TRANSACTIONS, Pause, Transactions};
+pub use response::{BranchState, Call, CallResult, Phase2Result, Prepared, RecoveryStatus};
+pub use table::{MAX_OWN_METADATA_TOTAL, MAX_TRANSACTIONS, Pause, RETENTION, Transactions};
 pub use transition::{
-    Begin, Context, HOLD, MAX_BRANCHES, MAX_MESSAGES, MAX_METADATA_BYTES, MAX_OWN_METADATA_BYTES,
-    MAX_TIMEOUT_S, PREPARE,
+    Begin, Context, MAX_BRANCHES, MAX_MESSAGES, MAX_METADATA_BYTES, MAX_OWN_METADATA_BYTES, MAX_TIMEOUT_S,
+    PREPARE_TIMEOUT, PREPARED_TIMEOUT,
 };

@@ -84,7 +84,7 @@ impl FromStr for Status {
 
 /// The owner's request for a transaction that all participants have joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Asked {
+pub enum RequestedPhase {
     /// Find out whether it can commit, and wait.
     Prepare,
     /// Commit if it can.
@@ -171,7 +171,7 @@ pub enum Phase {
     /// Its participants vote.
     Preparing {
         /// What follows if all say yes.
-        asked: Asked,
+        asked: RequestedPhase,
         /// When it is rolled back.
         until: Timestamp,
     },

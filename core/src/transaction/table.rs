@@ -12,7 +12,7 @@ use crate::id::ServiceName;
 use crate::time::Timestamp;
 
 /// How long a transaction is kept here at least after it has ended. The archive answers for it afterwards.
-pub const KEPT: Duration = Duration::from_secs(60);
+pub const RETENTION: Duration = Duration::from_secs(60);
 
 /// Most transactions that are kept at a time, open or not, so that the state stays small while the archive is away.
 pub const MAX_TRANSACTIONS: u64 = 300_000;
@@ -53,7 +53,7 @@ impl Transactions {
 
     /// The one that `owner` began under `key`.
     #[must_use]
-    pub fn of_key(&self, owner: &Arc<str>, key: &Arc<str>) -> Option<&Arc<Transaction>> {
+    pub fn get_by_key(&self, owner: &Arc<str>, key: &Arc<str>) -> Option<&Arc<Transaction>> {
         self.by_id.get(self.by_key.get(&(Arc::clone(owner), Arc::clone(key)))?)
     }
 
@@ -65,7 +65,7 @@ impl Transactions {
 
     /// What became of those that are not as they were in an `earlier` state: `None` of one that was forgotten. What both states
     /// share is not looked through.
-    pub fn since<'a>(
+    pub fn changes_since<'a>(
         &'a self,
         earlier: &'a Self,
     ) -> impl Iterator<Item = (TransactionId, Option<&'a Arc<Transaction>>)> {
@@ -125,9 +125,9 @@ impl Transactions {
     }
 
     /// Forgets one that ended long enough ago as of `clock`; whether it did.
-    pub fn forget(&mut self, id: TransactionId, clock: Timestamp) -> bool {
+    pub fn evict(&mut self, id: TransactionId, clock: Timestamp) -> bool {
         let Some(transaction) = self.by_id.get(&id) else { return false };
-        if transaction.ended_at().is_none_or(|ended| ended.plus(KEPT) > clock) {
+        if transaction.ended_at().is_none_or(|ended| ended.plus(RETENTION) > clock) {
             return false;
         }
         if let Some((key, _)) = &transaction.key {

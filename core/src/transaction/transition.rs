@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::branch::brief;
+use super::branch::truncated;
 use super::{
-    Asked, Branch, Decision, End, Outcome, Participant, Phase, Reason, Refused, Status, Transaction,
-    TransactionId, Vote,
+    Branch, BranchEnd, Decision, Outcome, Participant, Phase, Reason, Refused, RequestedPhase, Status,
+    Transaction, TransactionId, Vote,
 };
 use crate::id::{BranchId, MessageId};
 use crate::time::Timestamp;
 
 /// How long participants have to vote.
-pub const PREPARE: Duration = Duration::from_secs(10);
+pub const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long participants stay prepared while the owner has not decided.
-pub const HOLD: Duration = Duration::from_secs(30);
+pub const PREPARED_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest time that a transaction may stay active without being renewed, in seconds: a day.
 pub const MAX_TIMEOUT_S: u32 = 86_400;
 /// Participant limit of a transaction.
@@ -54,7 +54,7 @@ pub struct Begin {
     /// JSON text of an object.
     pub metadata: Option<Arc<str>>,
     /// The next step, if no other participant joins: it is then taken at once.
-    pub asked: Option<Asked>,
+    pub asked: Option<RequestedPhase>,
     /// How many others may be open.
     pub limit: u64,
 }
@@ -87,7 +87,7 @@ impl Transaction {
             transaction.branches.push(Branch::new(participant.clone()));
         }
         if let Some(asked) = begin.asked {
-            transaction.ask(asked, None, cx)?;
+            transaction.request_phase(asked, None, cx)?;
         }
         Ok(transaction)
     }
@@ -112,7 +112,7 @@ impl Transaction {
             }
         }
         self.branches.append(&mut joined);
-        self.joined(cx);
+        self.bump_version(cx);
         Ok(())
     }
 
@@ -139,7 +139,7 @@ impl Transaction {
                 self.messages.push(*id);
             }
         }
-        self.joined(cx);
+        self.bump_version(cx);
         Ok(())
     }
 
@@ -159,7 +159,12 @@ impl Transaction {
     ///
     /// # Errors
     /// It is undecided, and not at the version that was expected.
-    pub fn ask(&mut self, asked: Asked, version: Option<u64>, cx: Context) -> Result<(), Refused> {
+    pub fn request_phase(
+        &mut self,
+        asked: RequestedPhase,
+        version: Option<u64>,
+        cx: Context,
+    ) -> Result<(), Refused> {
         if let Some(expected) = version
             && expected != self.version
             && self.decision().is_none()
@@ -168,19 +173,21 @@ impl Transaction {
         }
         match (&mut self.phase, asked) {
             (Phase::Active { .. }, _) => {
-                self.phase = Phase::Preparing { asked, until: cx.clock.plus(PREPARE) };
+                self.phase = Phase::Preparing { asked, until: cx.clock.plus(PREPARE_TIMEOUT) };
                 self.frozen_at = Some(cx.clock);
                 self.epoch = cx.term;
                 // Without participants, there is no vote to wait for.
-                self.count(cx);
+                self.count_votes(cx);
             }
-            (Phase::Preparing { asked: before @ Asked::Prepare, .. }, Asked::Commit) => {
-                *before = Asked::Commit;
+            (Phase::Preparing { asked: before @ RequestedPhase::Prepare, .. }, RequestedPhase::Commit) => {
+                *before = RequestedPhase::Commit;
                 self.epoch = cx.term;
             }
-            (Phase::Prepared { .. }, Asked::Commit) => self.decide(Outcome::Committed, Reason::AllAgreed, cx),
+            (Phase::Prepared { .. }, RequestedPhase::Commit) => {
+                self.decide(Outcome::Committed, Reason::AllAgreed, cx)
+            }
             (Phase::Preparing { .. } | Phase::Decided { .. }, _)
-            | (Phase::Prepared { .. }, Asked::Prepare) => {}
+            | (Phase::Prepared { .. }, RequestedPhase::Prepare) => {}
         }
         Ok(())
     }
@@ -188,7 +195,7 @@ impl Transaction {
     /// Rolls back by request. A decided transaction does not change.
     pub fn roll_back(&mut self, by: &Arc<str>, cx: Context) {
         if self.decision().is_none() {
-            self.decide(Outcome::Aborted, Reason::RolledBack { by: brief(by) }, cx);
+            self.decide(Outcome::Aborted, Reason::RolledBack { by: truncated(by) }, cx);
         }
     }
 
@@ -197,7 +204,7 @@ impl Transaction {
     /// time as at the start of its phase.
     pub fn vote(&mut self, votes: &[(BranchId, Vote)], cx: Context) -> bool {
         if votes.is_empty() && self.may_be_decided(cx.term) {
-            self.give_back(Timestamp::EPOCH, cx.clock);
+            self.extend_deadline(Timestamp::EPOCH, cx.clock);
             self.epoch = cx.term;
             return true;
         }
@@ -214,9 +221,9 @@ impl Transaction {
                 continue;
             }
             let reads = branch.participant.read_only && *vote == Vote::Prepared;
-            branch.vote = Some(if reads { Vote::ReadOnly } else { vote.brief() });
+            branch.vote = Some(if reads { Vote::ReadOnly } else { vote.truncated() });
         }
-        let moved = self.count(cx);
+        let moved = self.count_votes(cx);
         if !moved {
             // Votes that do not suffice are not kept: the next leader asks all participants again.
             self.branches = before;
@@ -225,7 +232,7 @@ impl Transaction {
     }
 
     /// Counts the votes. Returns whether they suffice.
-    fn count(&mut self, cx: Context) -> bool {
+    fn count_votes(&mut self, cx: Context) -> bool {
         let Phase::Preparing { asked, .. } = self.phase else { return false };
         let no = self.branches.iter().find(|branch| matches!(branch.vote, Some(Vote::No { .. })));
         if let Some(branch) = no.map(|branch| branch.participant.id.clone()) {
@@ -238,8 +245,10 @@ impl Transaction {
         self.prepared_at = Some(cx.clock);
         self.epoch = cx.term;
         match asked {
-            Asked::Prepare => self.phase = Phase::Prepared { until: cx.clock.plus(HOLD) },
-            Asked::Commit => self.decide(Outcome::Committed, Reason::AllAgreed, cx),
+            RequestedPhase::Prepare => {
+                self.phase = Phase::Prepared { until: cx.clock.plus(PREPARED_TIMEOUT) }
+            }
+            RequestedPhase::Commit => self.decide(Outcome::Committed, Reason::AllAgreed, cx),
         }
         true
     }
@@ -254,9 +263,9 @@ impl Transaction {
     }
 
     /// Records how a branch ended after the decision. Returns whether that was new.
-    pub fn acknowledge(&mut self, id: &BranchId, end: &End, cx: Context) -> bool {
-        let end = end.brief();
-        if self.decision().is_none() || end == End::Open {
+    pub fn acknowledge(&mut self, id: &BranchId, end: &BranchEnd, cx: Context) -> bool {
+        let end = end.truncated();
+        if self.decision().is_none() || end == BranchEnd::Open {
             return false;
         }
         let branch = self.branches.iter_mut().find(|branch| branch.participant.id == *id);
@@ -288,13 +297,13 @@ impl Transaction {
         cx: Context,
     ) -> Result<(), Refused> {
         let branch = self.branch(id).ok_or(Refused::NoBranch)?;
-        let end = End::Resolved { by: Arc::clone(by), note: Arc::clone(note) }.brief();
+        let end = BranchEnd::Resolved { by: Arc::clone(by), note: Arc::clone(note) }.truncated();
         if branch.end == end {
             return Ok(());
         }
         // Such a branch is already closed: the transaction does not wait for it.
         if let Some(branch) = self.branches.iter_mut().find(|branch| branch.participant.id == *id)
-            && matches!(branch.end, End::Heuristic { .. })
+            && matches!(branch.end, BranchEnd::Heuristic { .. })
         {
             branch.end = end;
             self.epoch = cx.term;
@@ -304,11 +313,11 @@ impl Transaction {
     }
 
     /// Extends the deadline by the time since `since`, when participants could not be called. Returns whether it moved.
-    pub fn give_back(&mut self, since: Timestamp, clock: Timestamp) -> bool {
+    pub fn extend_deadline(&mut self, since: Timestamp, clock: Timestamp) -> bool {
         let (until, lasts) = match &mut self.phase {
             Phase::Active { until } => (until, Duration::from_secs(self.timeout_s.into())),
-            Phase::Preparing { until, .. } => (until, PREPARE),
-            Phase::Prepared { until } => (until, HOLD),
+            Phase::Preparing { until, .. } => (until, PREPARE_TIMEOUT),
+            Phase::Prepared { until } => (until, PREPARED_TIMEOUT),
             Phase::Decided { .. } => return false,
         };
         let lost = clock.since(since.max(until.minus(lasts)));
@@ -323,7 +332,7 @@ impl Transaction {
         }
     }
 
-    const fn joined(&mut self, cx: Context) {
+    const fn bump_version(&mut self, cx: Context) {
         self.version = self.version.saturating_add(1);
         self.epoch = cx.term;
     }

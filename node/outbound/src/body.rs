@@ -15,31 +15,31 @@ use parking_lot::Mutex;
 /// The request was abandoned before it left.
 #[derive(Debug, thiserror::Error)]
 #[error("the request was abandoned before it left")]
-pub(super) struct GivenUp;
+pub(super) struct Abandoned;
 
 /// A body that is completely in memory.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(super) struct RequestBody {
     data: Option<Bytes>,
-    departure: Departure,
+    send_state: SendState,
 }
 
-impl Outgoing {
-    pub(super) fn new(data: Bytes, departure: Departure) -> Self {
-        Self { data: (!data.is_empty()).then_some(data), departure }
+impl RequestBody {
+    pub(super) fn new(data: Bytes, send_state: SendState) -> Self {
+        Self { data: (!data.is_empty()).then_some(data), send_state }
     }
 }
 
-impl Body for Outgoing {
+impl Body for RequestBody {
     type Data = Bytes;
-    type Error = GivenUp;
+    type Error = Abandoned;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         _cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, GivenUp>>> {
-        if !self.departure.start() {
-            return Poll::Ready(Some(Err(GivenUp)));
+    ) -> Poll<Option<Result<Frame<Bytes>, Abandoned>>> {
+        if !self.send_state.start() {
+            return Poll::Ready(Some(Err(Abandoned)));
         }
         Poll::Ready(self.data.take().map(|data| Ok(Frame::data(data))))
     }
@@ -54,49 +54,49 @@ impl Body for Outgoing {
 }
 
 /// How much of the body of a target's response is kept.
-pub const KEPT: usize = 1024;
+pub const MAX_KEPT_BODY: usize = 1024;
 /// Bodies of up to this length are read to the end, so that the connection can be reused. Answers that count only as a whole,
 /// such as those of participants, may be this long.
-pub const DRAINED: usize = 64 * 1024;
+pub const MAX_DRAINED_BODY: usize = 64 * 1024;
 
 /// How reading a response body ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum BodyEnd {
     /// All of it was kept.
-    Whole,
+    Complete,
     /// It was longer than the call keeps.
-    Cut,
+    Truncated,
     /// The rest did not arrive.
     Failed(TransportError),
 }
 
-/// Reads the response body, and puts its first `keep` bytes into `kept`. Stops after [`DRAINED`].
-pub(super) async fn read(mut body: Incoming, keep: usize, kept: &mut BytesMut) -> Ending {
+/// Reads the response body, and puts its first `keep` bytes into `kept`. Stops after [`MAX_DRAINED_BODY`].
+pub(super) async fn read(mut body: Incoming, keep: usize, kept: &mut BytesMut) -> BodyEnd {
     let mut seen = 0_usize;
     while let Some(frame) = body.frame().await {
-        let Ok(frame) = frame else { return Ending::Failed(TransportError::Broken) };
+        let Ok(frame) = frame else { return BodyEnd::Failed(TransportError::Broken) };
         let Ok(data) = frame.into_data() else { continue };
         seen = seen.saturating_add(data.len());
-        let room = keep.saturating_sub(kept.len()).min(data.len());
-        kept.extend_from_slice(data.get(..room).unwrap_or_default());
-        if seen > DRAINED {
+        let remaining = keep.saturating_sub(kept.len()).min(data.len());
+        kept.extend_from_slice(data.get(..remaining).unwrap_or_default());
+        if seen > MAX_DRAINED_BODY {
             break;
         }
     }
-    if seen > keep { Ending::Cut } else { Ending::Whole }
+    if seen > keep { BodyEnd::Truncated } else { BodyEnd::Complete }
 }
 
 /// Undecided: the request has neither left nor been held back.
-const WAITS: u8 = 0;
+const PENDING: u8 = 0;
 /// The connection asked for the body: the head is about to be written.
-const LEAVES: u8 = 1;
+const SENT: u8 = 1;
 /// The caller was told that the request has not left.
-const STAYS: u8 = 2;
+const CANCELLED: u8 = 2;
 
 /// Whether a request may have left this machine. The answer is final: if the request has not left when the question is asked, it
 /// never will.
 #[derive(Clone, Debug, Default)]
-pub struct Departure(Arc<State>);
+pub struct SendState(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -106,10 +106,10 @@ struct State {
     captured: Mutex<Option<CaptureConnection>>,
 }
 
-impl Departure {
+impl SendState {
     /// Notes that the request is about to be written. Returns `false` if it must not be.
     pub(super) fn start(&self) -> bool {
-        self.settle(LEAVES) == LEAVES
+        self.resolve(SENT) == SENT
     }
 
     pub(super) fn capture(&self, connection: CaptureConnection) {
@@ -121,19 +121,19 @@ impl Departure {
     pub(super) fn reset(&self) {
         *self.0.captured.lock() = None;
         let _was_not_started =
-            self.0.stage.compare_exchange(LEAVES, WAITS, Ordering::AcqRel, Ordering::Acquire);
+            self.0.stage.compare_exchange(SENT, PENDING, Ordering::AcqRel, Ordering::Acquire);
     }
 
     /// Whether some of the request may have been written. If not, none of it ever will be.
     #[must_use]
-    pub fn has_left(&self) -> bool {
+    pub fn maybe_sent(&self) -> bool {
         self.0.captured.lock().as_ref().is_some_and(|connection| connection.connection_metadata().is_some())
-            || self.settle(STAYS) == LEAVES
+            || self.resolve(CANCELLED) == SENT
     }
 
     /// The first stage that is set is final.
-    fn settle(&self, stage: u8) -> u8 {
-        let settled = self.0.stage.compare_exchange(WAITS, stage, Ordering::AcqRel, Ordering::Acquire);
-        settled.map_or_else(|known| known, |_| stage)
+    fn resolve(&self, stage: u8) -> u8 {
+        let resolved = self.0.stage.compare_exchange(PENDING, stage, Ordering::AcqRel, Ordering::Acquire);
+        resolved.map_or_else(|known| known, |_| stage)
     }
 }

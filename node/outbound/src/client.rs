@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
-use hub_core::current::Current;
 use hub_core::delivery::TransportError;
+use hub_core::reloadable::Reloadable;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use hyper::http::uri::Authority;
@@ -22,17 +22,17 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Sleep, sleep, timeout};
 
-use super::body::{self, Ending, Outgoing};
-use super::connections::{Connections, Plan, TRUST, Trust};
-use super::connector::Bounded;
-use super::connector::Record;
-use super::failure::{BuildError, Verdict, judge};
-use super::{Departure, Guard, Resolver};
+use super::body::{self, BodyEnd, RequestBody};
+use super::connections::{ConnectionFactory, Connections, DEFAULT_LIFETIMES, Lifetimes};
+use super::connector::ConnectionInfo;
+use super::connector::TimeoutConnector;
+use super::failure::{BuildError, Disposition, classify};
+use super::{Guard, Resolver, SendState};
 
 /// The header of a 202 whose target wants to confirm the request later.
 const HUB_DEFER: &str = "hub-defer";
 /// How long a body may take if the status alone decides.
-const DETAILS: Duration = Duration::from_secs(1);
+const OPTIONAL_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before each repeat of a request that the target has not processed, in milliseconds. A target that refuses all of
 /// them counts as unreachable.
 const UNPROCESSED_BACKOFF_MS: [u64; 4] = [0, 10, 50, 250];
@@ -63,19 +63,19 @@ impl Options {
     /// # Errors
     /// If TLS cannot be set up or `ca_file` is not readable.
     pub fn build(self, guard: Arc<dyn Guard>, resolver: Arc<dyn Resolver>) -> Result<Outbound, BuildError> {
-        self.trusting(TRUST, guard, resolver)
+        self.build_with_lifetimes(DEFAULT_LIFETIMES, guard, resolver)
     }
 
     /// A client that trusts its connections for as long as `trust` says.
-    pub(super) fn trusting(
+    pub(super) fn build_with_lifetimes(
         self,
-        trust: Trust,
+        lifetimes: Lifetimes,
         guard: Arc<dyn Guard>,
         resolver: Arc<dyn Resolver>,
     ) -> Result<Outbound, BuildError> {
         let limit = self.connect_timeout_ms;
-        let plan = Plan { tls: self.tls()?, options: self, trust, guard, resolver };
-        Ok(Outbound { connections: plan.connections(limit).into(), plan: Arc::new(plan) })
+        let factory = ConnectionFactory { tls: self.tls()?, options: self, lifetimes, guard, resolver };
+        Ok(Outbound { connections: factory.connections(limit).into(), factory: Arc::new(factory) })
     }
 
     fn tls(&self) -> Result<rustls::ClientConfig, BuildError> {
@@ -97,15 +97,15 @@ pub struct Call {
     pub body: Bytes,
     /// Time limit for the head of the response, and for its body where that counts.
     pub timeout: Duration,
-    /// How many bytes of the response body are kept; at most [`DRAINED`](super::DRAINED) are ever read.
-    pub keep: usize,
+    /// How many bytes of the response body are kept; at most [`MAX_DRAINED_BODY`](super::MAX_DRAINED_BODY) are ever read.
+    pub body_limit: usize,
     /// Tells whether the request may have left. Keep a clone to check after the call was dropped.
-    pub departure: Departure,
+    pub send_state: SendState,
 }
 
 /// The target's response. Redirects are not followed, but returned like any other response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct CallResponse {
     /// HTTP status.
     pub status: u16,
     /// `Retry-After`, as received.
@@ -118,39 +118,39 @@ pub struct Answer {
 
 /// An answer that counts only if its body can be understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct FullResponse {
     /// The target's response.
-    pub answer: Answer,
+    pub response: CallResponse,
     /// `Content-Type`, as received.
     pub content_type: Option<HeaderValue>,
     /// Whether the body is complete.
-    pub ending: Ending,
+    pub body_end: BodyEnd,
 }
 
 /// Makes guarded HTTP calls. Cheap to clone; clones share their connections.
 #[derive(Clone)]
 pub struct Outbound {
-    connections: Current<Connections>,
-    plan: Arc<Plan>,
+    connections: Reloadable<Connections>,
+    factory: Arc<ConnectionFactory>,
 }
 
 impl std::fmt::Debug for Outbound {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Outbound").field("options", &self.plan.options).finish_non_exhaustive()
+        f.debug_struct("Outbound").field("options", &self.factory.options).finish_non_exhaustive()
     }
 }
 
 /// What came back: a response, or only its status if the rest of the head is malformed.
-enum Reply {
-    Response(Response<Incoming>),
-    Status(u16),
+enum ResponseHead {
+    Parsed(Response<Incoming>),
+    StatusOnly(u16),
 }
 
 impl Outbound {
     /// From now on, uses only new connections, each made within `connect_timeout_ms` and approved by the guard. Old
     /// connections end with their calls. Call this when the guard permits less than before.
-    pub fn renew(&self, connect_timeout_ms: u32) {
-        self.connections.set(self.plan.connections(connect_timeout_ms));
+    pub fn reconnect(&self, connect_timeout_ms: u32) {
+        self.connections.set(self.factory.connections(connect_timeout_ms));
     }
 
     /// Makes one call. The status decides as soon as the head of the response has arrived. The body is only a detail: what
@@ -166,8 +166,8 @@ impl Outbound {
     ///
     /// # Errors
     /// The class of the failure.
-    pub fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, TransportError>> {
-        Box::pin(async move { Ok(self.exchange(call, DETAILS).await?.answer) })
+    pub fn call(&self, call: Call) -> BoxFuture<'_, Result<CallResponse, TransportError>> {
+        Box::pin(async move { Ok(self.exchange(call, OPTIONAL_BODY_TIMEOUT).await?.response) })
     }
 
     /// Makes one call like [`Self::call`], for a response whose body counts: the body may use the whole time limit, and the
@@ -175,7 +175,7 @@ impl Outbound {
     ///
     /// # Errors
     /// The class of a failure before there was a status.
-    pub fn hear(&self, call: Call) -> BoxFuture<'_, Result<Heard, TransportError>> {
+    pub fn call_with_body(&self, call: Call) -> BoxFuture<'_, Result<FullResponse, TransportError>> {
         Box::pin(self.exchange(call, Duration::MAX))
     }
 
@@ -183,48 +183,49 @@ impl Outbound {
     ///
     /// # Errors
     /// The class of the failure.
-    pub fn reach(&self, uri: Uri, limit: Duration) -> BoxFuture<'_, Result<(), TransportError>> {
+    pub fn check_connect(&self, uri: Uri, limit: Duration) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(async move {
             let guarded = self.connections.get().guarded.clone();
             let mut connecting = pin!(guarded.clone().connect(uri.clone()));
             match timeout(limit, &mut connecting).await {
                 Ok(Ok(_stream)) => Ok(()),
                 Ok(Err(failure)) => Err(failure.class()),
-                Err(_) => Err(guarded.late(&uri, limit).class()),
+                Err(_) => Err(guarded.timeout_failure(&uri, limit).class()),
             }
         })
     }
 
-    async fn exchange(&self, call: Call, details: Duration) -> Result<Heard, TransportError> {
-        let keep = call.keep;
-        let mut over = pin!(sleep(call.timeout));
-        let response = match self.send(call, over.as_mut()).await? {
-            Reply::Response(response) => response,
-            Reply::Status(status) => {
-                let answer = Answer { status, retry_after: None, deferred: false, body: Bytes::new() };
-                let ending = Ending::Failed(TransportError::Broken);
-                return Ok(Heard { answer, content_type: None, ending });
+    async fn exchange(&self, call: Call, body_timeout: Duration) -> Result<FullResponse, TransportError> {
+        let body_limit = call.body_limit;
+        let mut deadline = pin!(sleep(call.timeout));
+        let response = match self.send(call, deadline.as_mut()).await? {
+            ResponseHead::Parsed(response) => response,
+            ResponseHead::StatusOnly(status) => {
+                let answer = CallResponse { status, retry_after: None, deferred: false, body: Bytes::new() };
+                let body_end = BodyEnd::Failed(TransportError::Broken);
+                return Ok(FullResponse { response: answer, content_type: None, body_end });
             }
         };
         let (mut head, incoming) = response.into_parts();
         let retry_after =
             head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let mut body = BytesMut::new();
-        let ending = tokio::select! {
+        let body_end = tokio::select! {
             biased;
-            ending = body::read(incoming, keep, &mut body) => ending,
-            () = sleep(details) => Ending::Failed(TransportError::Timeout),
-            () = over => Ending::Failed(TransportError::Timeout),
+            body_end = body::read(incoming, body_limit, &mut body) => body_end,
+            () = sleep(body_timeout) => BodyEnd::Failed(TransportError::Timeout),
+            () = deadline => BodyEnd::Failed(TransportError::Timeout),
         };
         let deferred = head.status == StatusCode::ACCEPTED && head.headers.contains_key(HUB_DEFER);
-        let answer = Answer { status: head.status.as_u16(), retry_after, deferred, body: body.freeze() };
-        Ok(Heard { answer, content_type: head.headers.remove(CONTENT_TYPE), ending })
+        let answer =
+            CallResponse { status: head.status.as_u16(), retry_after, deferred, body: body.freeze() };
+        Ok(FullResponse { response: answer, content_type: head.headers.remove(CONTENT_TYPE), body_end })
     }
 
     /// Sends the request, and again if only the connection was at fault.
-    async fn send(&self, call: Call, mut over: Pin<&mut Sleep>) -> Result<Reply, TransportError> {
+    async fn send(&self, call: Call, mut deadline: Pin<&mut Sleep>) -> Result<ResponseHead, TransportError> {
         let connections = self.connections.get();
-        let departure = call.departure.clone();
+        let send_state = call.send_state.clone();
         let (mut sending, mut over_http1) = connections.pool.send(request(&call));
         let mut backoff = UNPROCESSED_BACKOFF_MS.into_iter().map(Duration::from_millis);
         // Whether an earlier request may have arrived, whatever happens to the later ones.
@@ -233,66 +234,66 @@ impl Outbound {
             let result = tokio::select! {
                 biased;
                 result = &mut sending => result,
-                () = &mut over => return Err(if departure.has_left() {
+                () = &mut deadline => return Err(if send_state.maybe_sent() {
                     TransportError::Timeout
                 } else {
-                    connections.guarded.late(&call.uri, call.timeout).class()
+                    connections.guarded.timeout_failure(&call.uri, call.timeout).class()
                 }),
             };
             let error = match result {
                 Ok(response) => {
-                    if let Some(record) = response.extensions().get::<Arc<Record>>() {
-                        record.answered();
+                    if let Some(record) = response.extensions().get::<Arc<ConnectionInfo>>() {
+                        record.responded();
                     }
                     if over_http1 {
                         connections.pool.prefer_http1(&call.uri, true);
                     }
-                    return Ok(Reply::Response(response));
+                    return Ok(ResponseHead::Parsed(response));
                 }
                 Err(error) => error,
             };
-            let verdict = judge(&error, &departure, may_be_http2(&call.uri) && !over_http1);
+            let verdict = classify(&error, &send_state, may_be_http2(&call.uri) && !over_http1);
             match verdict {
-                Verdict::Status(status) => return Ok(Reply::Status(status)),
-                Verdict::Unprocessed if may_have_arrived => {
-                    back_off(backoff.next(), over.as_mut(), TransportError::Broken).await?;
+                Disposition::StatusOnly(status) => return Ok(ResponseHead::StatusOnly(status)),
+                Disposition::Unprocessed if may_have_arrived => {
+                    back_off(backoff.next(), deadline.as_mut(), TransportError::Broken).await?;
                 }
-                Verdict::Unprocessed => {
-                    departure.reset();
-                    back_off(backoff.next(), over.as_mut(), TransportError::Connect).await?;
+                Disposition::Unprocessed => {
+                    send_state.reset();
+                    back_off(backoff.next(), deadline.as_mut(), TransportError::Connect).await?;
                 }
-                Verdict::Again if !may_have_arrived => may_have_arrived = true,
-                Verdict::Unreadable if !may_have_arrived && call.method.is_safe() => {
+                Disposition::Retry if !may_have_arrived => may_have_arrived = true,
+                Disposition::InvalidHttp2 if !may_have_arrived && call.method.is_safe() => {
                     may_have_arrived = true;
                     over_http1 = true;
                 }
-                Verdict::Unreadable => {
+                Disposition::InvalidHttp2 => {
                     connections.pool.prefer_http1(&call.uri, false);
                     return Err(TransportError::Broken);
                 }
-                Verdict::Failed(error) if !may_have_arrived => return Err(error),
-                Verdict::Failed(_) | Verdict::Again => return Err(TransportError::Broken),
+                Disposition::Failed(error) if !may_have_arrived => return Err(error),
+                Disposition::Failed(_) | Disposition::Retry => return Err(TransportError::Broken),
             }
             if may_have_arrived {
                 // The departure watches only the newest request, so it has to remember this one.
-                departure.start();
+                send_state.start();
             }
             tracing::debug!(target = ?call.uri.authority(), ?verdict, "a request is repeated on a new connection");
-            sending = connections.pool.send_alone(request(&call), over_http1);
+            sending = connections.pool.send_unpooled(request(&call), over_http1);
         }
     }
 }
 
 /// Waits before a repeat. Returns `failure` if no pause is left, or if the call's time is `over` first.
 async fn back_off(
-    pause: Option<Duration>,
-    over: Pin<&mut Sleep>,
+    delay: Option<Duration>,
+    deadline: Pin<&mut Sleep>,
     failure: TransportError,
 ) -> Result<(), TransportError> {
     tokio::select! {
         biased;
-        () = over => Err(failure),
-        () = sleep(pause.ok_or(failure)?) => Ok(()),
+        () = deadline => Err(failure),
+        () = sleep(delay.ok_or(failure)?) => Ok(()),
     }
 }
 
@@ -300,21 +301,21 @@ fn may_be_http2(uri: &Uri) -> bool {
     uri.scheme_str() == Some("https")
 }
 
-fn request(call: &Call) -> Request<Outgoing> {
-    let mut request = Request::new(Outgoing::new(call.body.clone(), call.departure.clone()));
+fn request(call: &Call) -> Request<RequestBody> {
+    let mut request = Request::new(RequestBody::new(call.body.clone(), call.send_state.clone()));
     *request.method_mut() = call.method.clone();
     *request.uri_mut() = call.uri.clone();
     request.headers_mut().clone_from(&call.headers);
     if may_be_http2(&call.uri) || call.body.is_empty() {
-        call.departure.capture(capture_connection(&mut request));
+        call.send_state.capture(capture_connection(&mut request));
     }
     request
 }
 
 /// Targets are renewed in this many groups, one after the other, so that not all connections are remade at once.
-const GROUPS: u32 = 16;
+const SHARDS: u32 = 16;
 
-type Http = Client<Bounded, Outgoing>;
+type HttpClient = Client<TimeoutConnector, RequestBody>;
 
 /// Connections that are kept for later requests, but not forever, so that traffic follows a target whose name moves. Cheap to
 /// clone; clones share them.
@@ -323,47 +324,47 @@ pub(super) struct Pool(Arc<Shared>);
 
 struct Shared {
     builder: Builder,
-    connectors: [Bounded; 2],
-    age: Duration,
+    connectors: [TimeoutConnector; 2],
+    max_age: Duration,
     /// These keep no connection.
-    single: Clients,
-    groups: Vec<Mutex<Group>>,
+    unpooled: Clients,
+    shards: Vec<Mutex<Shard>>,
     hasher: RandomState,
 }
 
 impl std::fmt::Debug for Shared {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pool").field("groups", &self.groups.len()).finish_non_exhaustive()
+        f.debug_struct("Pool").field("groups", &self.shards.len()).finish_non_exhaustive()
     }
 }
 
 /// Two clients with the same settings, the second of which never uses HTTP/2.
-struct Clients([Http; 2]);
+struct Clients([HttpClient; 2]);
 
 impl Clients {
-    fn new(builder: &Builder, connectors: &[Bounded; 2]) -> Self {
+    fn new(builder: &Builder, connectors: &[TimeoutConnector; 2]) -> Self {
         Self(connectors.each_ref().map(|connector| builder.build(connector.clone())))
     }
 
-    fn send(&self, request: Request<Outgoing>, over_http1: bool) -> ResponseFuture {
+    fn send(&self, request: Request<RequestBody>, over_http1: bool) -> ResponseFuture {
         let Self([usual, http1]) = self;
         if over_http1 { http1.request(request) } else { usual.request(request) }
     }
 }
 
-struct Group {
+struct Shard {
     clients: Clients,
     /// Those of its targets that get requests only over HTTP/1.1.
-    odd: Vec<Odd>,
+    http1_only: Vec<Http1Fallback>,
     /// After this time, its connections get no more requests.
-    ends: Instant,
+    expires_at: Instant,
 }
 
 /// A target that gave an answer in HTTP/2 which cannot be read.
-struct Odd {
+struct Http1Fallback {
     target: Authority,
     /// Whether it has answered over HTTP/1.1. If not, it may know only HTTP/2, which the next connections then use again.
-    answers: bool,
+    confirmed: bool,
 }
 
 pub(super) fn now() -> Instant {
@@ -372,59 +373,71 @@ pub(super) fn now() -> Instant {
 
 impl Pool {
     /// The second of the `connectors` never uses HTTP/2. `age` is the longest time for which a connection gets requests.
-    pub(super) fn new(builder: Builder, connectors: [Bounded; 2], age: Duration) -> Self {
-        let mut alone = builder.clone();
-        alone.pool_max_idle_per_host(0);
-        let single = Clients::new(&alone, &connectors);
+    pub(super) fn new(builder: Builder, connectors: [TimeoutConnector; 2], max_age: Duration) -> Self {
+        let mut unpooled = builder.clone();
+        unpooled.pool_max_idle_per_host(0);
+        let single = Clients::new(&unpooled, &connectors);
         let now = now();
-        let group = |number| {
-            let ends = now + age * number / GROUPS;
-            Mutex::new(Group { clients: Clients::new(&builder, &connectors), odd: Vec::new(), ends })
+        let shard = |number| {
+            let expires_at = now + max_age * number / SHARDS;
+            Mutex::new(Shard {
+                clients: Clients::new(&builder, &connectors),
+                http1_only: Vec::new(),
+                expires_at,
+            })
         };
-        let groups = (1..=GROUPS).map(group).collect();
-        Self(Arc::new(Shared { builder, connectors, age, single, groups, hasher: RandomState::new() }))
+        let shards = (1..=SHARDS).map(shard).collect();
+        Self(Arc::new(Shared {
+            builder,
+            connectors,
+            max_age,
+            unpooled: single,
+            shards,
+            hasher: RandomState::new(),
+        }))
     }
 
     /// Sends a request on an existing connection, or on a new one, and tells whether it can use only HTTP/1.1.
-    fn send(&self, request: Request<Outgoing>) -> (ResponseFuture, bool) {
-        let Some(group) = self.0.group(request.uri()) else {
-            return (self.send_alone(request, false), false);
+    fn send(&self, request: Request<RequestBody>) -> (ResponseFuture, bool) {
+        let Some(shard) = self.0.shard(request.uri()) else {
+            return (self.send_unpooled(request, false), false);
         };
-        let mut group = group.lock();
+        let mut shard = shard.lock();
         let now = now();
-        if group.ends <= now {
+        if shard.expires_at <= now {
             // Requests under way keep their connections; those that are idle close.
-            group.clients = Clients::new(&self.0.builder, &self.0.connectors);
-            group.odd.retain(|odd| odd.answers);
-            group.ends = now + self.0.age;
+            shard.clients = Clients::new(&self.0.builder, &self.0.connectors);
+            shard.http1_only.retain(|fallback| fallback.confirmed);
+            shard.expires_at = now + self.0.max_age;
         }
-        let over_http1 = group.odd.iter().any(|odd| request.uri().authority() == Some(&odd.target));
-        (group.clients.send(request, over_http1), over_http1)
+        let over_http1 =
+            shard.http1_only.iter().any(|fallback| request.uri().authority() == Some(&fallback.target));
+        (shard.clients.send(request, over_http1), over_http1)
     }
 
     /// Sends a request on a new connection of its own.
-    fn send_alone(&self, request: Request<Outgoing>, over_http1: bool) -> ResponseFuture {
-        self.0.single.send(request, over_http1)
+    fn send_unpooled(&self, request: Request<RequestBody>, over_http1: bool) -> ResponseFuture {
+        self.0.unpooled.send(request, over_http1)
     }
 
     /// Uses only HTTP/1.1 for this target from now on. If it has not answered over that yet, HTTP/2 is tried again once its
     /// connections are renewed.
-    fn prefer_http1(&self, target: &Uri, answers: bool) {
-        let Some((group, target)) = self.0.group(target).zip(target.authority()) else { return };
-        let mut group = group.lock();
-        let known = group.odd.iter_mut().find(|odd| odd.target == *target);
+    fn prefer_http1(&self, target: &Uri, confirmed: bool) {
+        let Some((shard, target)) = self.0.shard(target).zip(target.authority()) else { return };
+        let mut shard = shard.lock();
+        let known = shard.http1_only.iter_mut().find(|fallback| fallback.target == *target);
         match known {
-            Some(odd) => odd.answers |= answers,
-            None => group.odd.push(Odd { target: target.clone(), answers }),
+            Some(fallback) => fallback.confirmed |= confirmed,
+            None => shard.http1_only.push(Http1Fallback { target: target.clone(), confirmed }),
         }
     }
 }
 
 impl Shared {
-    fn group(&self, target: &Uri) -> Option<&Mutex<Group>> {
-        let groups = u64::try_from(self.groups.len()).ok()?;
-        let number = self.hasher.hash_one(target.authority()).checked_rem(groups)?;
-        self.groups.get(usize::try_from(number).ok()?)
+    fn shard(&self, target: &Uri) -> Option<&Mutex<Shard>> {
+        let shards = u64::try_from(self.shards.len()).ok()?;
+        let number = self.hasher.hash_one(target.authority()).checked_rem(shards)?;
+        self.shards.get(usize::try_from(number).ok()?)
     }
 }
 
@@ -436,7 +449,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::{Anywhere, SystemResolver};
+    use crate::{AllowAll, SystemResolver};
 
     fn call(uri: Uri) -> Call {
         Call {
@@ -444,16 +457,17 @@ mod tests {
             uri,
             headers: HeaderMap::new(),
             body: Bytes::new(),
-            timeout: DETAILS,
-            keep: 0,
-            departure: Departure::default(),
+            timeout: OPTIONAL_BODY_TIMEOUT,
+            body_limit: 0,
+            send_state: SendState::default(),
         }
     }
 
     /// New connections, each of which gets requests for at most `age`.
-    fn connections(age: Duration) -> Arc<Connections> {
-        let trust = Trust { age, ..TRUST };
-        let client = Options::default().trusting(trust, Arc::new(Anywhere), Arc::new(SystemResolver));
+    fn connections(max_age: Duration) -> Arc<Connections> {
+        let lifetimes = Lifetimes { max_age, ..DEFAULT_LIFETIMES };
+        let client =
+            Options::default().build_with_lifetimes(lifetimes, Arc::new(AllowAll), Arc::new(SystemResolver));
         client.unwrap().connections.get()
     }
 
@@ -483,17 +497,17 @@ mod tests {
     #[tokio::test]
     async fn new_connections_try_http2_again_only_where_http1_has_not_worked() {
         let call = call("https://127.0.0.1/".parse().unwrap());
-        for (age, answers, expected) in [
+        for (age, confirmed, expected) in [
             (HOUR, false, true),
             (HOUR, true, true),
             (Duration::ZERO, false, false),
             (Duration::ZERO, true, true),
         ] {
             let connections = connections(age);
-            connections.pool.prefer_http1(&call.uri, answers);
+            connections.pool.prefer_http1(&call.uri, confirmed);
             // Nothing is sent, because nobody awaits the answer.
             let (_answer, over_http1) = connections.pool.send(request(&call));
-            assert_eq!(over_http1, expected, "{age:?} {answers}");
+            assert_eq!(over_http1, expected, "{age:?} {confirmed}");
         }
     }
 }

@@ -8,28 +8,29 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use super::client::Pool;
-use super::connector::{Bounded, Guarded};
+use super::connector::{GuardedConnector, TimeoutConnector};
 use super::{Guard, Options, Resolver};
 
 /// How long connections are trusted.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Trust {
+pub(super) struct Lifetimes {
     /// A connection gets requests for at most this long. After that, the target's name is looked up again.
-    pub(super) age: Duration,
+    pub(super) max_age: Duration,
     /// An HTTP/2 connection on which nothing arrives for this long is pinged, and has the same time to answer.
-    pub(super) silence: Duration,
+    pub(super) keep_alive: Duration,
 }
 
 /// The usual values.
-pub(super) const TRUST: Trust = Trust { age: Duration::from_secs(60), silence: Duration::from_secs(5) };
+pub(super) const DEFAULT_LIFETIMES: Lifetimes =
+    Lifetimes { max_age: Duration::from_secs(60), keep_alive: Duration::from_secs(5) };
 /// The longest head of a response, and the most header lines in it: as much as other clients accept.
-const MAX_HEAD: u32 = 300 * 1024;
+const MAX_HEAD_BYTES: u32 = 300 * 1024;
 const MAX_HEADERS: usize = 1_000;
 /// Everything needed to make connections.
-pub(super) struct Plan {
+pub(super) struct ConnectionFactory {
     pub(super) options: Options,
     pub(super) tls: rustls::ClientConfig,
-    pub(super) trust: Trust,
+    pub(super) lifetimes: Lifetimes,
     pub(super) guard: Arc<dyn Guard>,
     pub(super) resolver: Arc<dyn Resolver>,
 }
@@ -37,14 +38,14 @@ pub(super) struct Plan {
 /// The connections, and the connector for plain TCP.
 pub(super) struct Connections {
     pub(super) pool: Pool,
-    pub(super) guarded: Guarded,
+    pub(super) guarded: GuardedConnector,
 }
 
-impl Plan {
+impl ConnectionFactory {
     /// No connection is made yet.
     pub(super) fn connections(&self, connect_timeout_ms: u32) -> Connections {
         let limit = Duration::from_millis(u64::from(connect_timeout_ms));
-        let guarded = Guarded::new(Arc::clone(&self.resolver), Arc::clone(&self.guard), limit);
+        let guarded = GuardedConnector::new(Arc::clone(&self.resolver), Arc::clone(&self.guard), limit);
         let https =
             || HttpsConnectorBuilder::new().with_tls_config(self.tls.clone()).https_or_http().enable_http1();
         let usual = https().enable_http2().wrap_connector(guarded.clone());
@@ -56,17 +57,17 @@ impl Plan {
             .pool_max_idle_per_host(self.options.max_idle_per_target)
             .pool_timer(TokioTimer::new())
             .timer(TokioTimer::new())
-            .http2_keep_alive_interval(self.trust.silence)
-            .http2_keep_alive_timeout(self.trust.silence)
-            .http1_max_buf_size(MAX_HEAD as usize)
-            .http2_max_header_list_size(MAX_HEAD)
+            .http2_keep_alive_interval(self.lifetimes.keep_alive)
+            .http2_keep_alive_timeout(self.lifetimes.keep_alive)
+            .http1_max_buf_size(MAX_HEAD_BYTES as usize)
+            .http2_max_header_list_size(MAX_HEAD_BYTES)
             .http1_max_headers(MAX_HEADERS)
             // One odd header line must not hide the response.
             .http1_allow_spaces_after_header_name_in_responses(true)
             .http1_allow_obsolete_multiline_headers_in_responses(true)
             .http1_ignore_invalid_headers_in_responses(true);
-        let connectors = [usual, http1].map(|https| Bounded::new(https, guarded.clone(), limit));
-        let pool = Pool::new(builder, connectors, self.trust.age);
+        let connectors = [usual, http1].map(|https| TimeoutConnector::new(https, guarded.clone(), limit));
+        let pool = Pool::new(builder, connectors, self.lifetimes.max_age);
         Connections { pool, guarded }
     }
 }

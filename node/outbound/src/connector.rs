@@ -19,35 +19,35 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tower::Service;
 
+use super::dns::{Resolver, SharedResolver};
 use super::failure::ConnectFailure;
-use super::names::{Names, Resolver};
 use super::{Guard, ResolveError};
 
 type Connecting<T> = Pin<Box<dyn Future<Output = Result<T, ConnectFailure>> + Send>>;
 
 /// Plain TCP behind the guard.
 #[derive(Clone)]
-pub(super) struct Guarded {
-    names: Names,
+pub(super) struct GuardedConnector {
+    dns: SharedResolver,
     guard: Arc<dyn Guard>,
-    limit: Duration,
+    timeout: Duration,
 }
 
-impl std::fmt::Debug for Guarded {
+impl std::fmt::Debug for GuardedConnector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Guarded").field("limit", &self.limit).finish_non_exhaustive()
+        f.debug_struct("Guarded").field("limit", &self.timeout).finish_non_exhaustive()
     }
 }
 
-impl Guarded {
+impl GuardedConnector {
     /// `limit` is shared by the permitted addresses of one name.
-    pub(super) fn new(resolver: Arc<dyn Resolver>, guard: Arc<dyn Guard>, limit: Duration) -> Self {
-        Self { names: Names::new(resolver), guard, limit }
+    pub(super) fn new(resolver: Arc<dyn Resolver>, guard: Arc<dyn Guard>, timeout: Duration) -> Self {
+        Self { dns: SharedResolver::new(resolver), guard, timeout }
     }
 
     pub(super) async fn connect(self, target: Uri) -> Result<TokioIo<TcpStream>, ConnectFailure> {
         let (addresses, share) = self.permitted(self.addresses(&target).await?);
-        let mut failure = ConnectFailure::Guarded;
+        let mut failure = ConnectFailure::Forbidden;
         for address in addresses {
             let next = match timeout(share, TcpStream::connect(address)).await {
                 Ok(Ok(stream)) => {
@@ -57,7 +57,7 @@ impl Guarded {
                 Ok(Err(error)) => ConnectFailure::Connect(error),
                 Err(_) => ConnectFailure::Timeout,
             };
-            failure = failure.then(next);
+            failure = failure.combine(next);
         }
         Err(failure)
     }
@@ -65,15 +65,15 @@ impl Guarded {
     /// The addresses that may be connected to, and the time that each of them has.
     pub(super) fn permitted(&self, mut addresses: Vec<SocketAddr>) -> (Vec<SocketAddr>, Duration) {
         addresses.retain(|address| self.guard.permits(*address));
-        let share = self.limit / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
+        let share = self.timeout / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
         (addresses, share)
     }
 
     /// Why no connection was made within `limit`. Another attempt may have just begun to look up the same name, so a look-up is
     /// to blame only if it took at least half of the time.
-    pub(super) fn late(&self, target: &Uri, limit: Duration) -> ConnectFailure {
-        let awaits_name = target.host().is_some_and(|host| self.names.is_awaited(host, limit / 2));
-        if awaits_name { ResolveError::late().into() } else { ConnectFailure::Timeout }
+    pub(super) fn timeout_failure(&self, target: &Uri, limit: Duration) -> ConnectFailure {
+        let awaits_name = target.host().is_some_and(|host| self.dns.is_pending(host, limit / 2));
+        if awaits_name { ResolveError::timed_out().into() } else { ConnectFailure::Timeout }
     }
 
     async fn addresses(&self, target: &Uri) -> Result<Vec<SocketAddr>, ConnectFailure> {
@@ -84,12 +84,12 @@ impl Guarded {
         if let Ok(ip) = literal.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, port)]);
         }
-        let found = self.names.resolve(host, port).await?;
+        let found = self.dns.resolve(host, port).await?;
         if found.is_empty() { Err(ResolveError::NotFound.into()) } else { Ok(found) }
     }
 }
 
-impl Service<Uri> for Guarded {
+impl Service<Uri> for GuardedConnector {
     type Response = TokioIo<TcpStream>;
     type Error = ConnectFailure;
     type Future = Connecting<Self::Response>;
@@ -105,24 +105,24 @@ impl Service<Uri> for Guarded {
 
 /// Limits the total time of name resolution, TCP and TLS, and keeps TLS errors apart from the rest.
 #[derive(Clone)]
-pub(super) struct Bounded {
-    inner: hyper_rustls::HttpsConnector<Guarded>,
-    guarded: Guarded,
-    limit: Duration,
+pub(super) struct TimeoutConnector {
+    inner: hyper_rustls::HttpsConnector<GuardedConnector>,
+    guarded: GuardedConnector,
+    timeout: Duration,
 }
 
-impl Bounded {
+impl TimeoutConnector {
     pub(super) const fn new(
-        inner: hyper_rustls::HttpsConnector<Guarded>,
-        guarded: Guarded,
-        limit: Duration,
+        inner: hyper_rustls::HttpsConnector<GuardedConnector>,
+        guarded: GuardedConnector,
+        timeout: Duration,
     ) -> Self {
-        Self { inner, guarded, limit }
+        Self { inner, guarded, timeout }
     }
 }
 
-impl Service<Uri> for Bounded {
-    type Response = TokioIo<Wire<TokioIo<MaybeHttpsStream<TokioIo<TcpStream>>>>>;
+impl Service<Uri> for TimeoutConnector {
+    type Response = TokioIo<TrackedStream<TokioIo<MaybeHttpsStream<TokioIo<TcpStream>>>>>;
     type Error = ConnectFailure;
     type Future = Connecting<Self::Response>;
 
@@ -133,84 +133,84 @@ impl Service<Uri> for Bounded {
     fn call(&mut self, target: Uri) -> Self::Future {
         let mut connecting = self.inner.call(target.clone());
         let guarded = self.guarded.clone();
-        let limit = self.limit;
+        let limit = self.timeout;
         Box::pin(async move {
             match timeout(limit, &mut connecting).await {
-                Ok(Ok(stream)) => Ok(TokioIo::new(Wire::new(TokioIo::new(stream)))),
+                Ok(Ok(stream)) => Ok(TokioIo::new(TrackedStream::new(TokioIo::new(stream)))),
                 Ok(Err(error)) => Err(match error.downcast::<ConnectFailure>() {
                     Ok(failure) => *failure,
                     Err(error) => ConnectFailure::Tls(error),
                 }),
-                Err(_) => Err(guarded.late(&target, limit)),
+                Err(_) => Err(guarded.timeout_failure(&target, limit)),
             }
         })
     }
 }
 
 /// `HTTP/1.1 200`: the part of a response that gives the status.
-const STATUS_LINE: usize = 12;
+const STATUS_LINE_LEN: usize = 12;
 /// Something arrived that is not a status line yet.
 const NO_STATUS: u16 = 1;
 
 /// The facts about a connection that the HTTP library drops with it: whether it has answered before, and how the current response
 /// begins.
 #[derive(Debug, Default)]
-pub(super) struct Record {
+pub(super) struct ConnectionInfo {
     /// Whether a request was answered on it.
-    answered: AtomicBool,
+    responded: AtomicBool,
     /// The status at the start of the newest HTTP/1 response; 0 while nothing has arrived since the request.
-    begins: AtomicU16,
+    last_status: AtomicU16,
 }
 
-impl Record {
+impl ConnectionInfo {
     /// Notes that a response arrived: from now on the connection is a reused one.
-    pub(super) fn answered(&self) {
-        self.answered.store(true, Ordering::Release);
+    pub(super) fn responded(&self) {
+        self.responded.store(true, Ordering::Release);
     }
 
     /// Whether it has answered before.
     pub(super) fn is_reused(&self) -> bool {
-        self.answered.load(Ordering::Acquire)
+        self.responded.load(Ordering::Acquire)
     }
 
     /// Whether nothing has arrived since the request.
     pub(super) fn is_silent(&self) -> bool {
-        self.begins.load(Ordering::Acquire) == 0
+        self.last_status.load(Ordering::Acquire) == 0
     }
 
     /// The final status of an HTTP/1 response whose other lines may be malformed.
     pub(super) fn status(&self) -> Option<u16> {
-        Some(self.begins.load(Ordering::Acquire)).filter(|status| (200..=999).contains(status))
+        Some(self.last_status.load(Ordering::Acquire)).filter(|status| (200..=999).contains(status))
     }
 }
 
-/// A stream that keeps a [`Record`] of itself.
+/// A stream that keeps a [`ConnectionInfo`] of itself.
 #[derive(Debug)]
-pub(super) struct Wire<S> {
+pub(super) struct TrackedStream<S> {
     stream: S,
-    record: Arc<Record>,
+    info: Arc<ConnectionInfo>,
     /// The first bytes since the last write.
     start: Vec<u8>,
 }
 
-impl<S> Wire<S> {
+impl<S> TrackedStream<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self { stream, record: Arc::default(), start: Vec::with_capacity(STATUS_LINE) }
+        Self { stream, info: Arc::default(), start: Vec::with_capacity(STATUS_LINE_LEN) }
     }
 
-    fn note(&mut self, read: &[u8]) {
-        if read.is_empty() || self.start.len() == STATUS_LINE {
+    fn record_read(&mut self, read: &[u8]) {
+        if read.is_empty() || self.start.len() == STATUS_LINE_LEN {
             return;
         }
-        self.start.extend(read.iter().take(STATUS_LINE - self.start.len()));
-        self.record.begins.store(status(&self.start).unwrap_or(NO_STATUS), Ordering::Release);
+        self.start.extend(read.iter().take(STATUS_LINE_LEN - self.start.len()));
+        self.info.last_status.store(status(&self.start).unwrap_or(NO_STATUS), Ordering::Release);
     }
 
     /// Ignores a failed write, because a target may answer and hang up before it has read everything. Reading then shows the
     /// answer, or at least the end of the stream.
     fn written(&mut self, result: io::Result<usize>, whole: usize) -> usize {
         self.start.clear();
-        self.record.begins.store(0, Ordering::Release);
+        self.info.last_status.store(0, Ordering::Release);
         result.unwrap_or(whole)
     }
 }
@@ -220,13 +220,13 @@ fn status(line: &[u8]) -> Option<u16> {
     std::str::from_utf8(code).ok().filter(|code| code.len() == 3)?.parse().ok()
 }
 
-impl<S: Connection> Connection for Wire<S> {
+impl<S: Connection> Connection for TrackedStream<S> {
     fn connected(&self) -> Connected {
-        self.stream.connected().extra(Arc::clone(&self.record))
+        self.stream.connected().extra(Arc::clone(&self.info))
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Wire<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for TrackedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -234,12 +234,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Wire<S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
-        self.note(buffer.filled().get(before..).unwrap_or_default());
+        self.record_read(buffer.filled().get(before..).unwrap_or_default());
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Wire<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let result = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes));
         Poll::Ready(Ok(self.written(result, bytes.len())))

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hub_core::message::Message;
-use hub_core::registry::{Instance, KeyForm, Service};
+use hub_core::registry::{Instance, KeyFormat, Service};
 use hub_core::time::{Moment, with_dates};
 use hub_core::trace::TraceContext;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use hyper::{Method, Uri};
 
 use super::signature::sign;
-use super::{Call, Departure, KEPT};
+use super::{Call, MAX_KEPT_BODY, SendState};
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const HUB_ATTEMPT: HeaderName = HeaderName::from_static("hub-attempt");
@@ -26,7 +26,8 @@ const CE_TIME: HeaderName = HeaderName::from_static("ce-time");
 const CE_SPECVERSION: HeaderName = HeaderName::from_static("ce-specversion");
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
-const AGENT: HeaderValue = HeaderValue::from_static(concat!("message-hub/", env!("CARGO_PKG_VERSION")));
+const HUB_USER_AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("message-hub/", env!("CARGO_PKG_VERSION")));
 
 /// One attempt to deliver one message.
 #[derive(Clone, Copy, Debug)]
@@ -60,8 +61,8 @@ impl Delivery<'_> {
             headers,
             body: body.into(),
             timeout,
-            keep: KEPT,
-            departure: Departure::default(),
+            body_limit: MAX_KEPT_BODY,
+            send_state: SendState::default(),
         })
     }
 
@@ -100,9 +101,9 @@ impl Delivery<'_> {
         let message = self.message;
         let mut headers = HeaderMap::with_capacity(16 + self.service.delivery.headers.len());
         // Add these first: the hub's own headers below replace them.
-        add(&mut headers, &self.service.delivery.headers);
+        add_service_headers(&mut headers, &self.service.delivery.headers);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        headers.insert(USER_AGENT, AGENT);
+        headers.insert(USER_AGENT, HUB_USER_AGENT);
         headers.insert(HUB_ATTEMPT, HeaderValue::from(self.attempt));
         headers.insert(CE_SPECVERSION, HeaderValue::from_static("1.0"));
         let timestamp = self.now.date.as_millis().div_euclid(1000);
@@ -111,13 +112,13 @@ impl Delivery<'_> {
             headers.insert(CE_ID, id.clone());
             headers.insert(WEBHOOK_ID, id.clone());
             let key = match self.service.delivery.idempotency_key {
-                KeyForm::Bare => Some(id),
-                KeyForm::Quoted => header(&format!("\"{}\"", message.id)),
+                KeyFormat::Bare => Some(id),
+                KeyFormat::Quoted => header(&format!("\"{}\"", message.id)),
             };
             headers.extend(key.map(|key| (IDEMPOTENCY_KEY, key)));
         }
         let signature = sign(&self.service.secrets, id, timestamp, body.as_bytes(), self.now.time);
-        let trace = self.context.and_then(TraceContext::read);
+        let trace = self.context.and_then(TraceContext::parse);
         for (name, value) in [
             (WEBHOOK_SIGNATURE, signature.as_deref().and_then(header)),
             (TRACEPARENT, trace.and_then(|trace| header(trace.parent))),
@@ -135,7 +136,7 @@ impl Delivery<'_> {
 }
 
 /// Adds headers that a service asked for. They were checked when it registered.
-pub fn add(headers: &mut HeaderMap, asked: &[(Arc<str>, Arc<str>)]) {
+pub fn add_service_headers(headers: &mut HeaderMap, asked: &[(Arc<str>, Arc<str>)]) {
     for (name, value) in asked {
         if let (Ok(name), Some(value)) = (HeaderName::from_bytes(name.as_bytes()), header(value)) {
             headers.insert(name, value);

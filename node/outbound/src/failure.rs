@@ -11,8 +11,8 @@ use hyper_util::client::legacy;
 use rustix::io::Errno;
 use rustls::CertificateError;
 
-use super::connector::Record;
-use super::{Departure, ResolveError};
+use super::connector::ConnectionInfo;
+use super::{ResolveError, SendState};
 
 /// The client could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub(super) enum ConnectFailure {
     #[error("host name was not resolved")]
     Resolve(#[from] ResolveError),
     #[error("address is not allowed")]
-    Guarded,
+    Forbidden,
     #[error("url has no host")]
     NoHost,
     #[error("connection failed")]
@@ -45,8 +45,8 @@ pub(super) enum ConnectFailure {
 impl ConnectFailure {
     /// The failure to report after one address of a name has failed with `self` and another with `next`. A machine without IPv6
     /// cannot use some addresses, whatever the target does: that does not excuse a target that failed at the others.
-    pub(super) fn then(self, next: Self) -> Self {
-        let is_excuse = next.class() == TransportError::Local && !matches!(self, Self::Guarded);
+    pub(super) fn combine(self, next: Self) -> Self {
+        let is_excuse = next.class() == TransportError::Local && !matches!(self, Self::Forbidden);
         if is_excuse { self } else { next }
     }
 
@@ -54,8 +54,8 @@ impl ConnectFailure {
         match self {
             Self::Resolve(ResolveError::NotFound) | Self::NoHost => TransportError::NameNotFound,
             Self::Resolve(ResolveError::Unavailable(_)) => TransportError::Local,
-            Self::Guarded => TransportError::Guarded,
-            Self::Connect(error) if is_ours(error) => TransportError::Local,
+            Self::Forbidden => TransportError::Blocked,
+            Self::Connect(error) if is_local_error(error) => TransportError::Local,
             Self::Connect(_) => TransportError::Connect,
             Self::Timeout => TransportError::ConnectTimeout,
             Self::Tls(error) => {
@@ -66,9 +66,9 @@ impl ConnectFailure {
 }
 
 /// Errors of this machine, not of the target: out of file descriptors, buffers, memory or local ports.
-fn is_ours(error: &io::Error) -> bool {
-    let ours = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
-    error.raw_os_error().is_some_and(|code| ours.iter().any(|errno| errno.raw_os_error() == code))
+fn is_local_error(error: &io::Error) -> bool {
+    let is_local = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
+    error.raw_os_error().is_some_and(|code| is_local.iter().any(|errno| errno.raw_os_error() == code))
 }
 
 /// What is wrong with the target's certificate, if that is why the handshake failed.
@@ -84,57 +84,59 @@ fn certificate_fault(error: &(dyn Error + 'static)) -> Option<CertificateFault> 
             CertificateFault::UnknownIssuer
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            CertificateFault::OtherName
+            CertificateFault::NameMismatch
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => CertificateFault::Expired,
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             CertificateFault::NotYetValid
         }
-        _ => CertificateFault::Unfit,
+        _ => CertificateFault::Invalid,
     })
 }
 
 /// What follows from an error of the HTTP client.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Disposition {
     /// The target has certainly not processed the request: it says so, or an HTTP/2 connection ended before it took the request.
     Unprocessed,
     /// The connection ended for reasons of its own: the request may be sent again on a new one.
-    Again,
+    Retry,
     /// The answer breaks a rule of HTTP/2, such as a header name in upper case, and nothing of it can be read. HTTP/1.1 is more
     /// tolerant.
-    Unreadable,
+    InvalidHttp2,
     /// The target answered with this status. The rest of the head is malformed.
-    Status(u16),
+    StatusOnly(u16),
     /// There is no answer.
     Failed(TransportError),
 }
 
-pub(super) fn judge(error: &legacy::Error, departure: &Departure, may_be_http2: bool) -> Verdict {
+pub(super) fn classify(error: &legacy::Error, send_state: &SendState, may_be_http2: bool) -> Disposition {
     if let Some(failure) = find_cause::<ConnectFailure>(error) {
-        return Verdict::Failed(failure.class());
+        return Disposition::Failed(failure.class());
     }
     // This comes first, because asking whether the request has left holds it back for good.
     if may_be_http2 && is_unprocessed(error) {
-        return Verdict::Unprocessed;
+        return Disposition::Unprocessed;
     }
-    if error.is_connect() || !departure.has_left() {
+    if error.is_connect() || !send_state.maybe_sent() {
         // The connection broke before anything of the request was written to it.
-        return Verdict::Failed(TransportError::Connect);
+        return Disposition::Failed(TransportError::Connect);
     }
-    let Some(connected) = error.connect_info() else { return Verdict::Failed(TransportError::Broken) };
+    let Some(connected) = error.connect_info() else { return Disposition::Failed(TransportError::Broken) };
     let mut known = Extensions::new();
     connected.get_extras(&mut known);
-    let Some(record) = known.get::<Arc<Record>>() else { return Verdict::Failed(TransportError::Broken) };
+    let Some(info) = known.get::<Arc<ConnectionInfo>>() else {
+        return Disposition::Failed(TransportError::Broken);
+    };
     if connected.is_negotiated_h2() {
-        return judge_http2(error, record);
+        return classify_http2(error, info);
     }
-    match record.status() {
-        _ if record.is_reused() && record.is_silent() => Verdict::Again,
+    match info.status() {
+        _ if info.is_reused() && info.is_silent() => Disposition::Retry,
         Some(status) if find_cause::<hyper::Error>(error).is_some_and(hyper::Error::is_parse) => {
-            Verdict::Status(status)
+            Disposition::StatusOnly(status)
         }
-        _ => Verdict::Failed(TransportError::Broken),
+        _ => Disposition::Failed(TransportError::Broken),
     }
 }
 
@@ -156,17 +158,17 @@ fn is_unprocessed(error: &legacy::Error) -> bool {
     }
 }
 
-fn judge_http2(error: &legacy::Error, record: &Record) -> Verdict {
+fn classify_http2(error: &legacy::Error, info: &ConnectionInfo) -> Disposition {
     let is_closed = match find_cause::<h2::Error>(error) {
         Some(error) if error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR) => true,
-        Some(error) if error.is_library() => return Verdict::Unreadable,
+        Some(error) if error.is_library() => return Disposition::InvalidHttp2,
         Some(error) if error.is_reset() => false,
         // When a connection ends, the library drops the request that waits for a free stream, and reports that as a user error.
         // The head of that request may have left.
         None if find_cause::<hyper::Error>(error).is_some_and(hyper::Error::is_user) => true,
-        _ => record.is_reused(),
+        _ => info.is_reused(),
     };
-    if is_closed { Verdict::Again } else { Verdict::Failed(TransportError::Broken) }
+    if is_closed { Disposition::Retry } else { Disposition::Failed(TransportError::Broken) }
 }
 
 #[cfg(test)]
@@ -185,10 +187,10 @@ mod tests {
     fn a_machine_without_ipv6_excuses_no_target_that_failed_at_another_address() {
         let failed =
             |errno: Errno| ConnectFailure::Connect(io::Error::from_raw_os_error(errno.raw_os_error()));
-        let after = |first: ConnectFailure| first.then(failed(Errno::ADDRNOTAVAIL)).class();
+        let after = |first: ConnectFailure| first.combine(failed(Errno::ADDRNOTAVAIL)).class();
         assert_eq!(after(failed(Errno::CONNREFUSED)), TransportError::Connect);
         assert_eq!(after(ConnectFailure::Timeout), TransportError::ConnectTimeout);
-        assert_eq!(after(ConnectFailure::Guarded), TransportError::Local);
+        assert_eq!(after(ConnectFailure::Forbidden), TransportError::Local);
     }
 
     #[test]

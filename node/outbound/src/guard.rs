@@ -24,9 +24,9 @@ impl Guard for AddressPolicy {
 
 /// Permits every address: only for calls to URLs that the operator configured, never to URLs from callers.
 #[derive(Clone, Copy, Debug)]
-pub struct Anywhere;
+pub struct AllowAll;
 
-impl Guard for Anywhere {
+impl Guard for AllowAll {
     fn permits(&self, _address: SocketAddr) -> bool {
         true
     }

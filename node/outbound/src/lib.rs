@@ -5,10 +5,10 @@ mod body;
 mod client;
 mod connections;
 mod connector;
+mod dns;
 mod failure;
 mod guard;
-mod names;
-mod reading;
+mod participant_response;
 mod retry_after;
 mod spans;
 
@@ -19,10 +19,10 @@ pub mod signature;
 #[cfg(test)]
 mod tests;
 
-pub use body::{DRAINED, Departure, Ending, KEPT};
-pub use client::{Answer, Call, Heard, Options, Outbound};
+pub use body::{BodyEnd, MAX_DRAINED_BODY, MAX_KEPT_BODY, SendState};
+pub use client::{Call, CallResponse, FullResponse, Options, Outbound};
+pub use dns::{ResolveError, Resolver, SystemResolver};
 pub use failure::BuildError;
-pub use guard::{Anywhere, Guard};
-pub use names::{ResolveError, Resolver, SystemResolver};
+pub use guard::{AllowAll, Guard};
 pub use retry_after::retry_after;
-pub use spans::{answered, asked};
+pub use spans::{trace_request, trace_response};

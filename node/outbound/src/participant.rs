@@ -4,20 +4,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hub_core::delivery::TransportError;
-use hub_core::port::Held;
-use hub_core::registry::{Instance, KeyForm, Service};
+use hub_core::port::HeldMessage;
+use hub_core::registry::{Instance, KeyFormat, Service};
 use hub_core::time::{Moment, Timestamp};
 use hub_core::trace::TraceContext;
 use hub_core::transaction::{self, Participant, Transaction, TransactionId};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use hyper::{Method, Uri};
 
-use super::delivery::add;
-use super::reading::meaning;
+use super::delivery::add_service_headers;
+use super::participant_response::interpret;
 use super::signature::sign;
-use super::{Call, DRAINED, Departure, Heard};
+use super::{Call, FullResponse, MAX_DRAINED_BODY, SendState};
 
-const AGENT: HeaderValue = HeaderValue::from_static(concat!("message-hub/", env!("CARGO_PKG_VERSION")));
+const HUB_USER_AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("message-hub/", env!("CARGO_PKG_VERSION")));
 
 /// One call to one participant.
 #[derive(Clone, Copy, Debug)]
@@ -50,8 +51,16 @@ impl Callback<'_> {
         let headers = self.headers(&body);
         let method = if self.call.is_some() { Method::POST } else { Method::GET };
         let uri = self.uri()?;
-        let departure = Departure::default();
-        Some(Call { method, uri, headers, body: body.into(), timeout, keep: DRAINED, departure })
+        let send_state = SendState::default();
+        Some(Call {
+            method,
+            uri,
+            headers,
+            body: body.into(),
+            timeout,
+            body_limit: MAX_DRAINED_BODY,
+            send_state,
+        })
     }
 
     fn phase(&self) -> &'static str {
@@ -86,7 +95,7 @@ impl Callback<'_> {
         let delivery = &self.service.delivery;
         let mut headers = HeaderMap::with_capacity(16 + delivery.headers.len());
         // Add these first: the hub's own headers below replace them.
-        add(&mut headers, &delivery.headers);
+        add_service_headers(&mut headers, &delivery.headers);
         let mut set = |name: &'static str, text: String| {
             if let Ok(value) = HeaderValue::from_maybe_shared(Bytes::from(text)) {
                 headers.insert(HeaderName::from_static(name), value);
@@ -100,7 +109,7 @@ impl Callback<'_> {
         if let Some(decision) = self.transaction.decision() {
             set("hub-tx-decision-index", decision.index.to_string());
         }
-        if let Some(trace) = TraceContext::read(self.context) {
+        if let Some(trace) = TraceContext::parse(self.context) {
             set("traceparent", trace.parent.to_owned());
         }
         if let Some(signature) = sign(&self.service.secrets, &key, timestamp, body.as_bytes(), self.now.time)
@@ -108,13 +117,13 @@ impl Callback<'_> {
             set("webhook-signature", signature);
         }
         let idempotency_key = match delivery.idempotency_key {
-            KeyForm::Bare => key.clone(),
-            KeyForm::Quoted => format!("\"{key}\""),
+            KeyFormat::Bare => key.clone(),
+            KeyFormat::Quoted => format!("\"{key}\""),
         };
         set("idempotency-key", idempotency_key);
         set("webhook-id", key);
         set("webhook-timestamp", timestamp.to_string());
-        headers.insert(USER_AGENT, AGENT);
+        headers.insert(USER_AGENT, HUB_USER_AGENT);
         if !body.is_empty() {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         }
@@ -125,15 +134,15 @@ impl Callback<'_> {
 /// The trace context of a call that is not recorded, marked as not sampled. A transaction has a trace of its own, and `span`,
 /// which is not zero, names the call in it.
 #[must_use]
-pub fn unrecorded(id: TransactionId, span: u64) -> String {
+pub fn unsampled_context(id: TransactionId, span: u64) -> String {
     format!("00-{}-{span:016x}-00", id.0.simple())
 }
 
 /// Asks the sender of a held message for its decision: `GET {url}{path}?message_id=…`. If it answers with the `state`
 /// `committed`, the message is delivered; with `aborted`, it never is.
 #[must_use]
-pub fn check_back(
-    held: &Held,
+pub fn check_back_request(
+    held: &HeldMessage,
     path: &str,
     (service, instance): (&Service, &Instance),
     now: Moment,
@@ -144,8 +153,8 @@ pub fn check_back(
     let uri = Uri::from_maybe_shared(Bytes::from(format!("{}{path}?message_id={id}", instance.url))).ok()?;
     let mut headers = HeaderMap::with_capacity(4 + service.delivery.headers.len());
     // Add these first: the hub's own headers below replace them.
-    add(&mut headers, &service.delivery.headers);
-    headers.insert(USER_AGENT, AGENT);
+    add_service_headers(&mut headers, &service.delivery.headers);
+    headers.insert(USER_AGENT, HUB_USER_AGENT);
     headers.insert("webhook-timestamp", HeaderValue::from(timestamp));
     let signature = sign(&service.secrets, &id, timestamp, b"", now.time);
     for (name, text) in [("webhook-signature", signature), ("webhook-id", Some(id))] {
@@ -153,18 +162,26 @@ pub fn check_back(
             headers.insert(name, value);
         }
     }
-    let departure = Departure::default();
-    Some(Call { method: Method::GET, uri, headers, body: Bytes::new(), timeout, keep: DRAINED, departure })
+    let send_state = SendState::default();
+    Some(Call {
+        method: Method::GET,
+        uri,
+        headers,
+        body: Bytes::new(),
+        timeout,
+        body_limit: MAX_DRAINED_BODY,
+        send_state,
+    })
 }
 
 /// Turns the response, or the failure, into an answer that the domain understands.
 #[must_use]
-pub fn read(heard: &Result<Heard, TransportError>) -> transaction::Answer {
-    match heard {
-        Ok(Heard { answer, content_type, ending }) => {
+pub fn parse_response(full_response: &Result<FullResponse, TransportError>) -> transaction::CallResult {
+    match full_response {
+        Ok(FullResponse { response, content_type, body_end }) => {
             let content_type = content_type.as_ref().and_then(|value| value.to_str().ok());
-            meaning(answer.status, content_type, &answer.body, *ending)
+            interpret(response.status, content_type, &response.body, *body_end)
         }
-        Err(error) => transaction::Answer::Silence(error.as_str()),
+        Err(error) => transaction::CallResult::NoResponse(error.as_str()),
     }
 }

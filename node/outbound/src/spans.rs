@@ -6,10 +6,10 @@ use hub_core::port::Span;
 use super::Call;
 
 /// The first status that is not a success. Redirects are not followed.
-const NO_SUCCESS: u16 = 300;
+const FIRST_ERROR_STATUS: u16 = 300;
 
 /// Notes that a call is about to leave.
-pub fn asked(span: &dyn Span, call: &Call) {
+pub fn trace_request(span: &dyn Span, call: &Call) {
     span.set("http.request.method", call.method.as_str().into());
     span.set("url.full", call.uri.to_string().into());
     span.set("server.address", call.uri.host().unwrap_or_default().into());
@@ -19,11 +19,11 @@ pub fn asked(span: &dyn Span, call: &Call) {
 }
 
 /// Notes the status of the response, or the failure.
-pub fn answered(span: &dyn Span, status: Result<u16, TransportError>) {
+pub fn trace_response(span: &dyn Span, status: Result<u16, TransportError>) {
     match status {
         Ok(status) => {
             span.set("http.response.status_code", i64::from(status).into());
-            if status >= NO_SUCCESS {
+            if status >= FIRST_ERROR_STATUS {
                 span.fail(&status.to_string());
             }
         }

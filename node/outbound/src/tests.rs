@@ -22,11 +22,11 @@ use super::*;
 mod certificates;
 mod connections;
 mod goaway;
-mod odd_answers;
+mod malformed_responses;
 
 /// What a raw receiver does after it has read a request.
 #[derive(Clone, Debug)]
-enum Then {
+enum Behavior {
     /// Writes these bytes and keeps the connection.
     Answer(Vec<u8>),
     /// Writes these bytes and closes the connection.
@@ -43,7 +43,7 @@ struct Receiver {
 }
 
 impl Receiver {
-    async fn start(then: Then) -> Self {
+    async fn start(then: Behavior) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let connections = Arc::<AtomicUsize>::default();
@@ -66,20 +66,20 @@ impl Receiver {
     }
 }
 
-async fn serve(mut stream: TcpStream, then: Then, requests: Arc<AtomicUsize>) {
+async fn serve(mut stream: TcpStream, then: Behavior, requests: Arc<AtomicUsize>) {
     while read_request(&mut stream).await {
         requests.fetch_add(1, Ordering::SeqCst);
         match &then {
-            Then::Answer(bytes) => {
+            Behavior::Answer(bytes) => {
                 if stream.write_all(bytes).await.is_err() {
                     return;
                 }
             }
-            Then::AnswerAndClose(bytes) => {
+            Behavior::AnswerAndClose(bytes) => {
                 let _ = stream.write_all(bytes).await;
                 return;
             }
-            Then::Silence => std::future::pending().await,
+            Behavior::Silence => std::future::pending().await,
         }
     }
 }
@@ -106,9 +106,9 @@ async fn read_request(stream: &mut (impl AsyncRead + Unpin)) -> bool {
 }
 
 fn ok(body: &[u8]) -> Vec<u8> {
-    let mut answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len()).into_bytes();
-    answer.extend_from_slice(body);
-    answer
+    let mut response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len()).into_bytes();
+    response.extend_from_slice(body);
+    response
 }
 
 /// Allows only loopback.
@@ -117,10 +117,10 @@ fn with_loopback() -> Arc<AddressPolicy> {
 }
 
 /// Resolves every name to the same addresses, or not at all.
-struct Fixed(Option<Vec<IpAddr>>);
+struct FixedResolver(Option<Vec<IpAddr>>);
 
 #[async_trait]
-impl Resolver for Fixed {
+impl Resolver for FixedResolver {
     async fn resolve(&self, _host: &str, port: u16) -> Result<Vec<SocketAddr>, ResolveError> {
         match &self.0 {
             Some(addresses) if addresses.is_empty() => Err(ResolveError::NotFound),
@@ -141,20 +141,20 @@ fn call(uri: Uri, timeout: Duration) -> Call {
         headers: HeaderMap::new(),
         body: Bytes::from_static(b"{}"),
         timeout,
-        keep: KEPT,
-        departure: Departure::default(),
+        body_limit: MAX_KEPT_BODY,
+        send_state: SendState::default(),
     }
 }
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn reuses_connections_for_calls_one_after_the_other() {
-    let receiver = Receiver::start(Then::Answer(ok(b"fine"))).await;
+    let receiver = Receiver::start(Behavior::Answer(ok(b"fine"))).await;
     let client = client();
     for _ in 0..20 {
-        let answer = client.call(call(receiver.uri(), LONG)).await.unwrap();
-        assert_eq!((answer.status, &*answer.body), (200, b"fine".as_slice()));
+        let response = client.call(call(receiver.uri(), LONG_TIMEOUT)).await.unwrap();
+        assert_eq!((response.status, &*response.body), (200, b"fine".as_slice()));
     }
     // A separate task returns a connection to the pool, so a call may occasionally overtake it.
     assert!(receiver.connections.load(Ordering::SeqCst) <= 5);
@@ -163,24 +163,24 @@ async fn reuses_connections_for_calls_one_after_the_other() {
 
 #[tokio::test]
 async fn does_not_follow_redirects() {
-    let elsewhere = Receiver::start(Then::Answer(ok(b""))).await;
+    let elsewhere = Receiver::start(Behavior::Answer(ok(b""))).await;
     let redirect = format!(
         "HTTP/1.1 307 Temporary Redirect\r\nlocation: {}\r\ncontent-length: 0\r\n\r\n",
         elsewhere.uri()
     );
-    let receiver = Receiver::start(Then::Answer(redirect.into_bytes())).await;
-    let answer = client().call(call(receiver.uri(), LONG)).await.unwrap();
-    assert_eq!(answer.status, 307);
+    let receiver = Receiver::start(Behavior::Answer(redirect.into_bytes())).await;
+    let response = client().call(call(receiver.uri(), LONG_TIMEOUT)).await.unwrap();
+    assert_eq!(response.status, 307);
     assert_eq!(elsewhere.connections.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
 async fn keeps_a_kib_of_a_long_answer_and_gives_the_connection_up() {
-    let receiver = Receiver::start(Then::Answer(ok(&vec![b'x'; 8 << 20]))).await;
+    let receiver = Receiver::start(Behavior::Answer(ok(&vec![b'x'; 8 << 20]))).await;
     let client = client();
     for connections in 1..=2 {
-        let answer = client.call(call(receiver.uri(), LONG)).await.unwrap();
-        assert_eq!((answer.status, answer.body.len()), (200, 1024));
+        let response = client.call(call(receiver.uri(), LONG_TIMEOUT)).await.unwrap();
+        assert_eq!((response.status, response.body.len()), (200, 1024));
         assert_eq!(receiver.connections.load(Ordering::SeqCst), connections);
     }
 }
@@ -188,39 +188,53 @@ async fn keeps_a_kib_of_a_long_answer_and_gives_the_connection_up() {
 #[tokio::test]
 async fn hears_a_long_answer_whole_and_says_when_it_is_not() {
     let head = "HTTP/1.1 200 OK\r\ncontent-type: text/x\r\ncontent-length: 9\r\n\r\nhalf".to_owned();
-    let whole = Then::Answer(ok(&vec![b'x'; DRAINED]));
-    for (then, keep, body, ending) in [
-        (whole.clone(), DRAINED, DRAINED, Ending::Whole),
-        (whole, KEPT, KEPT, Ending::Cut),
-        (Then::Answer(ok(&vec![b'x'; DRAINED + 1])), DRAINED, DRAINED, Ending::Cut),
-        (Then::AnswerAndClose(head.clone().into()), DRAINED, 4, Ending::Failed(TransportError::Broken)),
-        (Then::Answer(head.into()), DRAINED, 4, Ending::Failed(TransportError::Timeout)),
+    let whole = Behavior::Answer(ok(&vec![b'x'; MAX_DRAINED_BODY]));
+    for (then, body_limit, body, body_end) in [
+        (whole.clone(), MAX_DRAINED_BODY, MAX_DRAINED_BODY, BodyEnd::Complete),
+        (whole, MAX_KEPT_BODY, MAX_KEPT_BODY, BodyEnd::Truncated),
+        (
+            Behavior::Answer(ok(&vec![b'x'; MAX_DRAINED_BODY + 1])),
+            MAX_DRAINED_BODY,
+            MAX_DRAINED_BODY,
+            BodyEnd::Truncated,
+        ),
+        (
+            Behavior::AnswerAndClose(head.clone().into()),
+            MAX_DRAINED_BODY,
+            4,
+            BodyEnd::Failed(TransportError::Broken),
+        ),
+        (Behavior::Answer(head.into()), MAX_DRAINED_BODY, 4, BodyEnd::Failed(TransportError::Timeout)),
     ] {
         let receiver = Receiver::start(then).await;
-        let is_late = ending == Ending::Failed(TransportError::Timeout);
-        let limit = if is_late { Duration::from_millis(300) } else { LONG };
-        let heard = client().hear(Call { keep, ..call(receiver.uri(), limit) }).await.unwrap();
-        assert_eq!((heard.answer.status, heard.answer.body.len(), heard.ending), (200, body, ending));
-        assert_eq!(heard.content_type.is_some(), body < KEPT);
+        let is_late = body_end == BodyEnd::Failed(TransportError::Timeout);
+        let limit = if is_late { Duration::from_millis(300) } else { LONG_TIMEOUT };
+        let full_response =
+            client().call_with_body(Call { body_limit, ..call(receiver.uri(), limit) }).await.unwrap();
+        assert_eq!(
+            (full_response.response.status, full_response.response.body.len(), full_response.body_end),
+            (200, body, body_end)
+        );
+        assert_eq!(full_response.content_type.is_some(), body < MAX_KEPT_BODY);
     }
 }
 
 #[tokio::test]
 async fn hands_retry_after_on() {
     let busy = b"HTTP/1.1 429 Too Many Requests\r\nretry-after: 7\r\ncontent-length: 0\r\n\r\n".to_vec();
-    let receiver = Receiver::start(Then::Answer(busy)).await;
-    let answer = client().call(call(receiver.uri(), LONG)).await.unwrap();
-    assert_eq!((answer.status, answer.retry_after.as_deref()), (429, Some("7")));
+    let receiver = Receiver::start(Behavior::Answer(busy)).await;
+    let response = client().call(call(receiver.uri(), LONG_TIMEOUT)).await.unwrap();
+    assert_eq!((response.status, response.retry_after.as_deref()), (429, Some("7")));
 }
 
 #[tokio::test]
 async fn a_new_connection_that_ends_without_an_answer_is_not_replaced() {
     for cut in ["", "HTTP/1.1 200 O"] {
-        let receiver = Receiver::start(Then::AnswerAndClose(cut.as_bytes().to_vec())).await;
-        let call = call(receiver.uri(), LONG);
-        let departure = call.departure.clone();
+        let receiver = Receiver::start(Behavior::AnswerAndClose(cut.as_bytes().to_vec())).await;
+        let call = call(receiver.uri(), LONG_TIMEOUT);
+        let send_state = call.send_state.clone();
         assert_eq!(client().call(call).await, Err(TransportError::Broken), "{cut:?}");
-        assert!(departure.has_left());
+        assert!(send_state.maybe_sent());
         assert_eq!(receiver.requests.load(Ordering::SeqCst), 1, "it was sent once");
     }
 }
@@ -228,38 +242,38 @@ async fn a_new_connection_that_ends_without_an_answer_is_not_replaced() {
 #[tokio::test]
 async fn a_refused_connection_means_that_nothing_left() {
     let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap().local_addr().unwrap();
-    let call = call(format!("http://{free}/").parse().unwrap(), LONG);
-    let departure = call.departure.clone();
+    let call = call(format!("http://{free}/").parse().unwrap(), LONG_TIMEOUT);
+    let send_state = call.send_state.clone();
     assert_eq!(client().call(call).await, Err(TransportError::Connect));
-    assert!(!departure.has_left());
+    assert!(!send_state.maybe_sent());
 }
 
 #[tokio::test]
 async fn what_had_not_left_when_somebody_asked_never_does() {
-    let receiver = Receiver::start(Then::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
     let client = client();
-    let call = call(receiver.uri(), LONG);
-    assert!(!call.departure.has_left());
-    let departure = call.departure.clone();
+    let call = call(receiver.uri(), LONG_TIMEOUT);
+    assert!(!call.send_state.maybe_sent());
+    let send_state = call.send_state.clone();
     assert_eq!(client.call(call).await, Err(TransportError::Connect));
-    assert!(!departure.has_left());
+    assert!(!send_state.maybe_sent());
     // If the first request had left, the receiver would have counted two by now.
-    assert!(client.call(self::call(receiver.uri(), LONG)).await.is_ok());
+    assert!(client.call(self::call(receiver.uri(), LONG_TIMEOUT)).await.is_ok());
     assert_eq!(receiver.requests.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
 async fn silence_is_a_timeout_after_the_request_left() {
-    let receiver = Receiver::start(Then::Silence).await;
+    let receiver = Receiver::start(Behavior::Silence).await;
     let call = call(receiver.uri(), Duration::from_millis(300));
-    let departure = call.departure.clone();
+    let send_state = call.send_state.clone();
     assert_eq!(client().call(call).await, Err(TransportError::Timeout));
-    assert!(departure.has_left());
+    assert!(send_state.maybe_sent());
 }
 
 #[tokio::test]
 async fn a_tls_handshake_with_a_plain_server_fails_as_tls() {
-    let receiver = Receiver::start(Then::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
     let mut tasks = JoinSet::new();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -268,27 +282,27 @@ async fn a_tls_handshake_with_a_plain_server_fails_as_tls() {
         stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
         std::future::pending::<()>().await;
     });
-    let call = call(format!("https://{address}/").parse().unwrap(), LONG);
-    let departure = call.departure.clone();
+    let call = call(format!("https://{address}/").parse().unwrap(), LONG_TIMEOUT);
+    let send_state = call.send_state.clone();
     assert_eq!(client().call(call).await, Err(TransportError::Tls));
-    assert!(!departure.has_left());
+    assert!(!send_state.maybe_sent());
     drop(receiver);
 }
 
 #[tokio::test]
 async fn a_handshake_that_never_ends_is_a_connect_timeout() {
-    let receiver = Receiver::start(Then::Silence).await;
+    let receiver = Receiver::start(Behavior::Silence).await;
     let options = Options { connect_timeout_ms: 200, ..Options::default() };
     let client = options.build(with_loopback(), Arc::new(SystemResolver)).unwrap();
-    let call = call(format!("https://{}/", receiver.address).parse().unwrap(), LONG);
+    let call = call(format!("https://{}/", receiver.address).parse().unwrap(), LONG_TIMEOUT);
     assert_eq!(client.call(call).await, Err(TransportError::ConnectTimeout));
 }
 
 /// Permits everything or nothing, and can be switched at any time.
 #[derive(Default)]
-struct Switch(AtomicBool);
+struct SwitchableGuard(AtomicBool);
 
-impl Guard for Switch {
+impl Guard for SwitchableGuard {
     fn permits(&self, _address: SocketAddr) -> bool {
         self.0.load(Ordering::SeqCst)
     }
@@ -296,31 +310,31 @@ impl Guard for Switch {
 
 #[tokio::test]
 async fn a_renewed_client_uses_no_connection_of_before() {
-    let receiver = Receiver::start(Then::Answer(ok(b""))).await;
-    let guard = Arc::new(Switch(AtomicBool::new(true)));
+    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
+    let guard = Arc::new(SwitchableGuard(AtomicBool::new(true)));
     let client = Options::default().build(guard.clone(), Arc::new(SystemResolver)).unwrap();
     let clone = client.clone();
-    assert_eq!(clone.call(call(receiver.uri(), LONG)).await.map(|answer| answer.status), Ok(200));
+    assert_eq!(clone.call(call(receiver.uri(), LONG_TIMEOUT)).await.map(|response| response.status), Ok(200));
     guard.0.store(false, Ordering::SeqCst);
-    client.renew(5_000);
-    assert_eq!(clone.call(call(receiver.uri(), LONG)).await, Err(TransportError::Guarded));
+    client.reconnect(5_000);
+    assert_eq!(clone.call(call(receiver.uri(), LONG_TIMEOUT)).await, Err(TransportError::Blocked));
     guard.0.store(true, Ordering::SeqCst);
-    assert_eq!(clone.call(call(receiver.uri(), LONG)).await.map(|answer| answer.status), Ok(200));
+    assert_eq!(clone.call(call(receiver.uri(), LONG_TIMEOUT)).await.map(|response| response.status), Ok(200));
     assert_eq!(receiver.connections.load(Ordering::SeqCst), 2);
 }
 
 #[tokio::test]
 async fn the_hubs_own_ports_are_refused() {
-    let receiver = Receiver::start(Then::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
     let mut policy = AddressPolicy::clone(&with_loopback());
     policy.hub_ports.push(receiver.address.port());
     let client = Options::default().build(Arc::new(policy), Arc::new(SystemResolver)).unwrap();
-    assert_eq!(client.call(call(receiver.uri(), LONG)).await, Err(TransportError::Guarded));
+    assert_eq!(client.call(call(receiver.uri(), LONG_TIMEOUT)).await, Err(TransportError::Blocked));
 }
 
 #[tokio::test]
 async fn the_guard_is_asked_about_literals_and_about_what_names_resolve_to() {
-    let receiver = Receiver::start(Then::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
     let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
     let other = IpAddr::from([127, 0, 0, 9]);
     let mapped = IpAddr::from(Ipv4Addr::LOCALHOST.to_ipv6_mapped());
@@ -334,34 +348,35 @@ async fn the_guard_is_asked_about_literals_and_about_what_names_resolve_to() {
         ("harmless.example", vec![other, loopback]),
     ] {
         let client = Options::default()
-            .build(Arc::new(AddressPolicy::default()), Arc::new(Fixed(Some(found))))
+            .build(Arc::new(AddressPolicy::default()), Arc::new(FixedResolver(Some(found))))
             .unwrap();
         let uri = format!("http://{host}:{}/", receiver.address.port()).parse().unwrap();
-        let call = call(uri, LONG);
-        let departure = call.departure.clone();
-        assert_eq!(client.call(call).await, Err(TransportError::Guarded), "{host}");
-        assert!(!departure.has_left());
+        let call = call(uri, LONG_TIMEOUT);
+        let send_state = call.send_state.clone();
+        assert_eq!(client.call(call).await, Err(TransportError::Blocked), "{host}");
+        assert!(!send_state.maybe_sent());
     }
     assert_eq!(receiver.connections.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
 async fn a_permitted_address_of_a_name_is_used_when_another_is_refused() {
-    let receiver = Receiver::start(Then::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
     let refused = IpAddr::from(Ipv4Addr::UNSPECIFIED);
     let found = vec![refused, IpAddr::from(Ipv4Addr::LOCALHOST)];
-    let client = Options::default().build(with_loopback(), Arc::new(Fixed(Some(found)))).unwrap();
+    let client = Options::default().build(with_loopback(), Arc::new(FixedResolver(Some(found)))).unwrap();
     let uri = format!("http://both.example:{}/", receiver.address.port()).parse().unwrap();
-    assert_eq!(client.call(call(uri, LONG)).await.map(|answer| answer.status), Ok(200));
+    assert_eq!(client.call(call(uri, LONG_TIMEOUT)).await.map(|response| response.status), Ok(200));
 }
 
 #[tokio::test]
 async fn names_that_do_not_resolve_and_name_servers_that_do_not_answer_differ() {
-    for (resolver, expected) in
-        [(Fixed(Some(vec![])), TransportError::NameNotFound), (Fixed(None), TransportError::Local)]
-    {
+    for (resolver, expected) in [
+        (FixedResolver(Some(vec![])), TransportError::NameNotFound),
+        (FixedResolver(None), TransportError::Local),
+    ] {
         let client = Options::default().build(with_loopback(), Arc::new(resolver)).unwrap();
-        let call = call("http://nobody.example/".parse().unwrap(), LONG);
+        let call = call("http://nobody.example/".parse().unwrap(), LONG_TIMEOUT);
         assert_eq!(client.call(call).await, Err(expected));
     }
 }

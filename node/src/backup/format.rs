@@ -16,14 +16,14 @@ const MAGIC: &[u8; 8] = b"MHBACKUP";
 /// The version that this program writes, and the newest that it reads.
 pub(super) const VERSION: u32 = 1;
 /// The most bytes in one frame.
-pub(super) const MAX_FRAME: usize = 1 << 20;
-const SUM: usize = 32;
+pub(super) const MAX_FRAME_LEN: usize = 1 << 20;
+const CHECKSUM_LEN: usize = 32;
 
-const HEADER: u8 = b'H';
-const PART: u8 = b'P';
-const DATA: u8 = b'D';
-const FAILED: u8 = b'F';
-const END: u8 = b'E';
+const FRAME_HEADER: u8 = b'H';
+const FRAME_PART: u8 = b'P';
+const FRAME_DATA: u8 = b'D';
+const FRAME_FAILED: u8 = b'F';
+const FRAME_END: u8 = b'E';
 
 /// The description of a backup. Later versions may add fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,9 +40,9 @@ pub struct Header {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
     /// The groups whose state follows, in this order.
-    pub holds: Vec<Name>,
+    pub holds: Vec<GroupName>,
     /// Where the messages are, if they are not in it.
-    pub database: Option<Position>,
+    pub database: Option<DatabasePosition>,
 }
 
 impl Header {
@@ -64,7 +64,7 @@ impl Header {
 
 /// A state of a database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
+pub struct DatabasePosition {
     /// Which database.
     pub id: Uuid,
     /// The server's version.
@@ -80,18 +80,18 @@ pub struct Position {
 /// The name of a group, as written in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Name {
+pub enum GroupName {
     /// Services, secrets, breakers, transactions.
     Control,
     /// Messages.
     Messages,
 }
 
-impl From<Name> for Group {
-    fn from(name: Name) -> Self {
+impl From<GroupName> for Group {
+    fn from(name: GroupName) -> Self {
         match name {
-            Name::Control => Self::Control,
-            Name::Messages => Self::Messages,
+            GroupName::Control => Self::Control,
+            GroupName::Messages => Self::Messages,
         }
     }
 }
@@ -100,7 +100,7 @@ impl From<Name> for Group {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     /// Which group.
-    pub name: Name,
+    pub name: GroupName,
     /// Length in bytes.
     pub bytes: u64,
     /// The last log entry that it includes.
@@ -120,21 +120,21 @@ impl Part {
 
 /// Why a file is not a usable backup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
+pub enum FormatError {
     /// It does not begin like a backup.
     #[error("this is not a backup of message-hub")]
-    Foreign,
+    NotABackup,
     /// A newer version wrote it.
     #[error(
         "the backup has format {0}, this version knows {VERSION}: use the message-hub that made it, or a newer one"
     )]
-    Newer(u32),
+    NewerVersion(u32),
     /// It ends too early.
     #[error("the backup is cut off: its end is missing")]
-    Cut,
+    Truncated,
     /// Something in it was changed.
     #[error("the backup is damaged: {0}")]
-    Changed(String),
+    Corrupt(String),
     /// The node could not finish it.
     #[error("the node could not finish the backup: {0}")]
     Unfinished(String),
@@ -151,30 +151,30 @@ impl Encoder {
         let mut start = BytesMut::from(MAGIC.as_slice());
         start.put_u32(VERSION);
         encoder.0.update(&start);
-        start.unsplit(BytesMut::from(encoder.json(HEADER, header)));
+        start.unsplit(BytesMut::from(encoder.json(FRAME_HEADER, header)));
         (encoder, start.freeze())
     }
 
     /// A part begins.
     pub(super) fn part(&mut self, part: &Part) -> Bytes {
-        self.json(PART, part)
+        self.json(FRAME_PART, part)
     }
 
-    /// At most [`MAX_FRAME`] bytes of the part. They may be none, which shows the reader that the work continues.
+    /// At most [`MAX_FRAME_LEN`] bytes of the part. They may be none, which shows the reader that the work continues.
     pub(super) fn data(&mut self, bytes: &[u8]) -> Bytes {
-        self.frame(DATA, bytes)
+        self.frame(FRAME_DATA, bytes)
     }
 
     /// Ends a backup that cannot be finished.
     #[must_use]
     pub(super) fn fail(mut self, reason: &str) -> Bytes {
-        self.frame(FAILED, reason.as_bytes())
+        self.frame(FRAME_FAILED, reason.as_bytes())
     }
 
     /// Ends a complete backup.
     #[must_use]
     pub(super) fn end(mut self) -> Bytes {
-        let head = head(END, SUM);
+        let head = frame_prefix(FRAME_END, CHECKSUM_LEN);
         self.0.update(&head);
         let mut end = BytesMut::from(head.as_slice());
         end.put_slice(self.0.finish().as_ref());
@@ -188,14 +188,14 @@ impl Encoder {
 
     fn frame(&mut self, kind: u8, content: &[u8]) -> Bytes {
         let mut frame = BytesMut::with_capacity(5 + content.len());
-        frame.put_slice(&head(kind, content.len()));
+        frame.put_slice(&frame_prefix(kind, content.len()));
         frame.put_slice(content);
         self.0.update(&frame);
         frame.freeze()
     }
 }
 
-fn head(kind: u8, length: usize) -> [u8; 5] {
+fn frame_prefix(kind: u8, length: usize) -> [u8; 5] {
     let [a, b, c, d] = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     [kind, a, b, c, d]
 }
@@ -213,12 +213,12 @@ pub enum Item {
 
 /// Reads a backup as it arrives. Do not rely on any of it before [`Decoder::finish`] has succeeded.
 pub struct Decoder {
-    sum: Context,
-    waiting: BytesMut,
+    checksum: Context,
+    buffer: BytesMut,
     header: Option<Header>,
     /// The parts that have begun, and the rest of the last one.
-    parts: Vec<Name>,
-    missing: u64,
+    parts: Vec<GroupName>,
+    remaining: u64,
     started: bool,
     ended: bool,
 }
@@ -226,41 +226,41 @@ pub struct Decoder {
 impl Default for Decoder {
     fn default() -> Self {
         Self {
-            sum: Context::new(&SHA256),
-            waiting: BytesMut::new(),
+            checksum: Context::new(&SHA256),
+            buffer: BytesMut::new(),
             header: None,
             parts: Vec::new(),
-            missing: 0,
+            remaining: 0,
             started: false,
             ended: false,
         }
     }
 }
 
-fn changed(what: &str) -> Damage {
-    Damage::Changed(what.to_owned())
+fn corrupt(what: &str) -> FormatError {
+    FormatError::Corrupt(what.to_owned())
 }
 
 impl Decoder {
-    /// Adds bytes that have arrived. Then call [`Self::take`] until it returns `None`.
+    /// Adds bytes that have arrived. Then call [`Self::next_item`] until it returns `None`.
     pub fn feed(&mut self, bytes: &[u8]) {
-        self.waiting.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// The next item; `None` if it needs more bytes.
     ///
     /// # Errors
     /// The file is not a usable backup.
-    pub fn take(&mut self) -> Result<Option<Item>, Damage> {
+    pub fn next_item(&mut self) -> Result<Option<Item>, FormatError> {
         if !self.started && !self.start()? {
             return Ok(None);
         }
         loop {
-            if self.ended && !self.waiting.is_empty() {
-                return Err(changed("something follows its end"));
+            if self.ended && !self.buffer.is_empty() {
+                return Err(corrupt("something follows its end"));
             }
-            let Some((kind, content)) = self.frame()? else { return Ok(None) };
-            if let Some(item) = self.judge(kind, content)? {
+            let Some((kind, content)) = self.next_frame()? else { return Ok(None) };
+            if let Some(item) = self.decode_frame(kind, content)? {
                 return Ok(Some(item));
             }
         }
@@ -270,85 +270,87 @@ impl Decoder {
     ///
     /// # Errors
     /// It was cut off.
-    pub fn finish(self) -> Result<Header, Damage> {
-        self.header.filter(|_| self.ended).ok_or(Damage::Cut)
+    pub fn finish(self) -> Result<Header, FormatError> {
+        self.header.filter(|_| self.ended).ok_or(FormatError::Truncated)
     }
 
     /// The magic and the version; false if they are not there yet.
-    fn start(&mut self) -> Result<bool, Damage> {
-        let seen = self.waiting.len().min(MAGIC.len());
-        if self.waiting.get(..seen) != MAGIC.get(..seen) {
-            return Err(Damage::Foreign);
+    fn start(&mut self) -> Result<bool, FormatError> {
+        let seen = self.buffer.len().min(MAGIC.len());
+        if self.buffer.get(..seen) != MAGIC.get(..seen) {
+            return Err(FormatError::NotABackup);
         }
-        if self.waiting.len() < MAGIC.len() + 4 {
+        if self.buffer.len() < MAGIC.len() + 4 {
             return Ok(false);
         }
-        let start = self.waiting.split_to(MAGIC.len() + 4);
-        self.sum.update(&start);
+        let start = self.buffer.split_to(MAGIC.len() + 4);
+        self.checksum.update(&start);
         match start.clone().split_off(MAGIC.len()).get_u32() {
             VERSION => self.started = true,
-            newer if newer > VERSION => return Err(Damage::Newer(newer)),
-            _ => return Err(changed("its version is invalid")),
+            newer if newer > VERSION => return Err(FormatError::NewerVersion(newer)),
+            _ => return Err(corrupt("its version is invalid")),
         }
         Ok(true)
     }
 
     /// A whole frame.
-    fn frame(&mut self) -> Result<Option<(u8, Bytes)>, Damage> {
-        let Some(mut head) = self.waiting.get(..5) else { return Ok(None) };
+    fn next_frame(&mut self) -> Result<Option<(u8, Bytes)>, FormatError> {
+        let Some(mut head) = self.buffer.get(..5) else { return Ok(None) };
         let kind = head.get_u8();
         let length = head.get_u32() as usize;
-        if length > MAX_FRAME {
-            return Err(changed("a frame is too long"));
+        if length > MAX_FRAME_LEN {
+            return Err(corrupt("a frame is too long"));
         }
-        if self.waiting.len() < 5 + length {
+        if self.buffer.len() < 5 + length {
             return Ok(None);
         }
-        let frame = self.waiting.split_to(5 + length).freeze();
+        let frame = self.buffer.split_to(5 + length).freeze();
         // The last frame holds the sum of all before it, and of its own head.
-        self.sum.update(if kind == END { frame.get(..5).unwrap_or_default() } else { &frame });
+        self.checksum.update(if kind == FRAME_END { frame.get(..5).unwrap_or_default() } else { &frame });
         Ok(Some((kind, frame.slice(5..))))
     }
 
-    fn judge(&mut self, kind: u8, content: Bytes) -> Result<Option<Item>, Damage> {
+    fn decode_frame(&mut self, kind: u8, content: Bytes) -> Result<Option<Item>, FormatError> {
         match (kind, &self.header) {
-            (HEADER, None) => {
+            (FRAME_HEADER, None) => {
                 let header: Header = json(&content)?;
                 self.header = Some(header.clone());
                 Ok(Some(Item::Header(header)))
             }
-            (PART, Some(header)) => {
+            (FRAME_PART, Some(header)) => {
                 let part: Part = json(&content)?;
-                if self.missing > 0 || header.holds.get(self.parts.len()) != Some(&part.name) {
-                    return Err(changed("a part is not where it belongs"));
+                if self.remaining > 0 || header.holds.get(self.parts.len()) != Some(&part.name) {
+                    return Err(corrupt("a part is not where it belongs"));
                 }
                 self.parts.push(part.name);
-                self.missing = part.bytes;
+                self.remaining = part.bytes;
                 Ok(Some(Item::Part(part)))
             }
-            (DATA, Some(_)) => {
-                let missing = self.missing.checked_sub(content.len() as u64);
-                self.missing = missing.ok_or_else(|| changed("a part is longer than it says"))?;
+            (FRAME_DATA, Some(_)) => {
+                let missing = self.remaining.checked_sub(content.len() as u64);
+                self.remaining = missing.ok_or_else(|| corrupt("a part is longer than it says"))?;
                 Ok((!content.is_empty()).then_some(Item::Data(content)))
             }
-            (FAILED, Some(_)) => Err(Damage::Unfinished(String::from_utf8_lossy(&content).into_owned())),
-            (END, Some(header)) => {
-                if self.missing > 0 || header.holds != self.parts {
-                    return Err(changed("a part is missing"));
+            (FRAME_FAILED, Some(_)) => {
+                Err(FormatError::Unfinished(String::from_utf8_lossy(&content).into_owned()))
+            }
+            (FRAME_END, Some(header)) => {
+                if self.remaining > 0 || header.holds != self.parts {
+                    return Err(corrupt("a part is missing"));
                 }
-                if self.sum.clone().finish().as_ref() != content.as_ref() {
-                    return Err(changed("its checksum does not match"));
+                if self.checksum.clone().finish().as_ref() != content.as_ref() {
+                    return Err(corrupt("its checksum does not match"));
                 }
                 self.ended = true;
                 Ok(None)
             }
-            _ => Err(changed("a frame is of an unknown kind")),
+            _ => Err(corrupt("a frame is of an unknown kind")),
         }
     }
 }
 
-fn json<T: DeserializeOwned>(content: &[u8]) -> Result<T, Damage> {
-    serde_json::from_slice(content).map_err(|error| Damage::Changed(error.to_string()))
+fn json<T: DeserializeOwned>(content: &[u8]) -> Result<T, FormatError> {
+    serde_json::from_slice(content).map_err(|error| FormatError::Corrupt(error.to_string()))
 }
 
 #[cfg(test)]
@@ -356,12 +358,12 @@ mod tests {
     use super::*;
 
     fn header() -> Header {
-        let now = Moment::plain(Timestamp::from_millis(1_800_000_000_000));
-        let holds = vec![Name::Control, Name::Messages];
+        let now = Moment::without_offset(Timestamp::from_millis(1_800_000_000_000));
+        let holds = vec![GroupName::Control, GroupName::Messages];
         Header { holds, ..Header::new(now, "0.2.0", Uuid::from_u128(7), 2) }
     }
 
-    fn part(name: Name, bytes: u64) -> Part {
+    fn part(name: GroupName, bytes: u64) -> Part {
         Part { name, bytes, index: 300, mark: Bytes::from_static(b"\x00\xff") }
     }
 
@@ -370,10 +372,10 @@ mod tests {
         let (mut encoder, start) = Encoder::begin(&header());
         let pieces = [
             start,
-            encoder.part(&part(Name::Control, 3)),
+            encoder.part(&part(GroupName::Control, 3)),
             encoder.data(b"abc"),
             encoder.data(b""),
-            encoder.part(&part(Name::Messages, 5)),
+            encoder.part(&part(GroupName::Messages, 5)),
             encoder.data(b"de"),
             encoder.data(b"fgh"),
             encoder.end(),
@@ -386,12 +388,12 @@ mod tests {
         (pieces.concat(), ends)
     }
 
-    fn read(bytes: &[u8], at_once: usize) -> Result<(Header, Vec<Item>), Damage> {
+    fn read(bytes: &[u8], at_once: usize) -> Result<(Header, Vec<Item>), FormatError> {
         let mut decoder = Decoder::default();
         let mut items = Vec::new();
         for some in bytes.chunks(at_once) {
             decoder.feed(some);
-            while let Some(item) = decoder.take()? {
+            while let Some(item) = decoder.next_item()? {
                 items.push(item);
             }
         }
@@ -404,9 +406,9 @@ mod tests {
         let data = |bytes: &'static [u8]| Item::Data(Bytes::from_static(bytes));
         let expected = [
             Item::Header(header()),
-            Item::Part(part(Name::Control, 3)),
+            Item::Part(part(GroupName::Control, 3)),
             data(b"abc"),
-            Item::Part(part(Name::Messages, 5)),
+            Item::Part(part(GroupName::Messages, 5)),
             data(b"de"),
             data(b"fgh"),
         ];
@@ -439,7 +441,7 @@ mod tests {
     fn a_cut_is_found_wherever_it_is() {
         let (whole, _) = whole();
         for cut in 0..whole.len() {
-            assert_eq!(read(&whole[..cut], 64), Err(Damage::Cut), "at {cut}");
+            assert_eq!(read(&whole[..cut], 64), Err(FormatError::Truncated), "at {cut}");
         }
     }
 
@@ -467,16 +469,16 @@ mod tests {
     fn others_files_and_newer_ones_are_told_apart() {
         let (mut newer, _) = whole();
         newer[11] = 2;
-        assert_eq!(read(&newer, 64), Err(Damage::Newer(2)));
-        assert_eq!(read(b"SQLite format 3\0", 64), Err(Damage::Foreign));
-        assert_eq!(read(b"MHX", 64), Err(Damage::Foreign));
+        assert_eq!(read(&newer, 64), Err(FormatError::NewerVersion(2)));
+        assert_eq!(read(b"SQLite format 3\0", 64), Err(FormatError::NotABackup));
+        assert_eq!(read(b"MHX", 64), Err(FormatError::NotABackup));
     }
 
     #[test]
     fn a_node_that_fails_says_why() {
         let (mut encoder, start) = Encoder::begin(&header());
-        let begun = encoder.part(&part(Name::Control, 3));
+        let begun = encoder.part(&part(GroupName::Control, 3));
         let bytes = [start, begun, encoder.fail("the disk is full")].concat();
-        assert_eq!(read(&bytes, 64), Err(Damage::Unfinished("the disk is full".to_owned())));
+        assert_eq!(read(&bytes, 64), Err(FormatError::Unfinished("the disk is full".to_owned())));
     }
 }

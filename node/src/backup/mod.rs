@@ -3,22 +3,22 @@
 mod file;
 mod format;
 mod hex;
-mod intake;
 mod restore;
 mod source;
+mod unpack;
 mod verify;
 
-pub use format::{Damage, Decoder, Header, Item, Name, Part, Position};
+pub use format::{DatabasePosition, Decoder, FormatError, GroupName, Header, Item, Part};
 pub use restore::{Restored, restore};
-pub use source::{Parts, Source};
+pub use source::{BackupPorts, BackupSource};
 pub use verify::{Summary, verify};
 
 use hub_core::error::code;
 
-use crate::coded::CodedError;
+use crate::error::CodedError;
 
-impl From<Damage> for CodedError {
-    fn from(damage: Damage) -> Self {
+impl From<FormatError> for CodedError {
+    fn from(damage: FormatError) -> Self {
         Self::new(code::BACKUP_UNUSABLE, damage.to_string())
     }
 }

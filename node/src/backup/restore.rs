@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use futures::future::BoxFuture;
-use hub_core::control::Restore;
+use hub_core::control::RestoreParams;
 use hub_core::error::{Code, code};
 use hub_core::id::NodeId;
 use hub_core::port::{AppliedMark, Group, IdSource as _};
@@ -14,9 +14,9 @@ use uuid::Uuid;
 
 use super::file::check;
 use super::format::Header;
-use super::intake::unpack;
-use crate::coded::CodedError;
+use super::unpack::unpack;
 use crate::data_folder::{DataFolder, first_entry};
+use crate::error::CodedError;
 use crate::identity::Identity;
 use crate::store_kind::StoreKind;
 
@@ -44,7 +44,7 @@ pub struct Restored {
 pub fn restore<'a>(backup: &'a File, data: &'a Path) -> BoxFuture<'a, Result<Restored, CodedError>> {
     Box::pin(async move {
         let header = check(backup)?;
-        is_free(data)?;
+        ensure_empty(data)?;
         let mut folder = DataFolder::open(data)?;
         let cluster = random();
         let incarnation = random();
@@ -52,16 +52,16 @@ pub fn restore<'a>(backup: &'a File, data: &'a Path) -> BoxFuture<'a, Result<Res
         let identity = Identity::restoring(incarnation, cluster, header.generation + 1, store);
         // From here on the folder is known to be unfinished.
         folder.save(identity.clone())?;
-        folder.make_folders()?;
+        folder.create_folders()?;
         if let Some(database) = &header.database {
-            folder.database().remember(database.id)?;
+            folder.database_pin().remember(database.id)?;
         }
         let mut unpacked = unpack(backup, folder.path())?;
-        let restore = Restore { cluster, incarnation, backup_at: header.cluster_time() };
-        let (state, applied, node) = unpacked.control(folder.path(), Some(&restore)).await?;
-        begin_log(&folder, Group::Control, applied, node).await?;
-        if let Some((_, applied)) = unpacked.messages(folder.path(), Some(node)).await? {
-            begin_log(&folder, Group::Messages, applied, node).await?;
+        let restore = RestoreParams { cluster, incarnation, backup_at: header.cluster_time() };
+        let (state, applied, node) = unpacked.open_control(folder.path(), Some(&restore)).await?;
+        init_log(&folder, Group::Control, applied, node).await?;
+        if let Some((_, applied)) = unpacked.open_messages(folder.path(), Some(node)).await? {
+            init_log(&folder, Group::Messages, applied, node).await?;
         }
         folder.save(identity.restored(node))?;
         let open_transactions = state.transactions.open();
@@ -70,7 +70,7 @@ pub fn restore<'a>(backup: &'a File, data: &'a Path) -> BoxFuture<'a, Result<Res
 }
 
 /// Begins a log that continues where the state ends, with one voter.
-async fn begin_log(
+async fn init_log(
     folder: &DataFolder,
     group: Group,
     applied: AppliedMark,
@@ -81,9 +81,9 @@ async fn begin_log(
     Ok(())
 }
 
-fn is_free(data: &Path) -> Result<(), CodedError> {
+fn ensure_empty(data: &Path) -> Result<(), CodedError> {
     let failed = |error: std::io::Error| {
-        CodedError::new(Code::of_io(&error), format!("cannot read {}", data.display())).because(error)
+        CodedError::new(Code::of_io(&error), format!("cannot read {}", data.display())).with_source(error)
     };
     match first_entry(data).map_err(failed)? {
         None => Ok(()),
@@ -100,6 +100,6 @@ fn is_free(data: &Path) -> Result<(), CodedError> {
 
 fn random() -> u128 {
     let mut bytes = [0; 16];
-    Ids::new().secret(&mut bytes);
+    Ids::new().fill_secret(&mut bytes);
     u128::from_be_bytes(bytes)
 }

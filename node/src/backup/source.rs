@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use hub_core::control::State;
-use hub_core::current::Current;
 use hub_core::port::{Backup, BackupError, Backups, Clock, StateMachineError, StoreError};
-use hub_raft::{ControlGroup, Copy};
+use hub_core::reloadable::Reloadable;
+use hub_raft::{ControlGroup, ExportedSnapshot};
 use hub_storage::postgres;
 use hub_storage::sqlite::DiskLimit;
 use secrecy::SecretString;
@@ -20,20 +20,20 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use super::format::{Encoder, Header, MAX_FRAME, Name, Part, Position};
+use super::format::{DatabasePosition, Encoder, GroupName, Header, MAX_FRAME_LEN, Part};
 use crate::wiring::message_plane::MessageGroup;
 
 /// Bytes per second. A disk can sustain this while the hub works.
-const RATE: u64 = 64 << 20;
+const MAX_BYTES_PER_SECOND: u64 = 64 << 20;
 /// Pieces that wait for the reader.
-const AHEAD: usize = 4;
+const CHANNEL_CAPACITY: usize = 4;
 /// Interval of empty pieces, which show that the node is still copying the messages.
-const ALIVE: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// A backup ends if its reader takes no piece for this long. Until then, it blocks other backups, and its copy fills the disk.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The sources of a backup.
-pub struct Parts {
+pub struct BackupPorts {
     /// The control group.
     pub control: ControlGroup,
     /// The messages, if the nodes store them.
@@ -45,7 +45,7 @@ pub struct Parts {
     /// The data folder.
     pub folder: PathBuf,
     /// What must stay free on its disk.
-    pub limit: Current<DiskLimit>,
+    pub limit: Reloadable<DiskLimit>,
     /// The cluster's generation.
     pub generation: u64,
     /// This program's version.
@@ -55,37 +55,38 @@ pub struct Parts {
 }
 
 /// Takes backups, one at a time.
-pub struct Source {
-    parts: Parts,
-    place: Arc<Semaphore>,
+pub struct BackupSource {
+    ports: BackupPorts,
+    slot: Arc<Semaphore>,
 }
 
-impl Source {
+impl BackupSource {
     /// A new source.
     #[must_use]
-    pub fn new(parts: Parts) -> Self {
-        Self { parts, place: Arc::new(Semaphore::new(1)) }
+    pub fn new(ports: BackupPorts) -> Self {
+        Self { ports, slot: Arc::new(Semaphore::new(1)) }
     }
 
     /// The copy of the messages may become as large as their database.
-    fn check_room(&self) -> Result<(), BackupError> {
-        if self.parts.messages.is_none() {
+    fn check_disk_space(&self) -> Result<(), BackupError> {
+        if self.ports.messages.is_none() {
             return Ok(());
         }
         let failed = |error: std::io::Error| BackupError::Failed(error.to_string());
-        let needed = size_of(&self.parts.folder.join("messages").join("db")).map_err(failed)?;
-        let found = rustix::fs::statvfs(&self.parts.folder).map_err(|error| failed(error.into()))?;
+        let needed = folder_size(&self.ports.folder.join("messages").join("db")).map_err(failed)?;
+        let found = rustix::fs::statvfs(&self.ports.folder).map_err(|error| failed(error.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        let free = bytes(found.f_bavail).saturating_sub(self.parts.limit.get().of(bytes(found.f_blocks)));
-        if needed > free { Err(BackupError::NoRoom { needed, free }) } else { Ok(()) }
+        let free =
+            bytes(found.f_bavail).saturating_sub(self.ports.limit.get().required_free(bytes(found.f_blocks)));
+        if needed > free { Err(BackupError::NoSpace { needed, free }) } else { Ok(()) }
     }
 
-    async fn position(&self, deadline: Instant) -> Result<Option<Position>, BackupError> {
-        let Some(url) = &self.parts.database else { return Ok(None) };
+    async fn position(&self, deadline: Instant) -> Result<Option<DatabasePosition>, BackupError> {
+        let Some(url) = &self.ports.database else { return Ok(None) };
         let found = postgres::position(url, deadline).await.map_err(|error| {
             BackupError::Store(StoreError::Unavailable { reason: error.to_string(), retryable: true })
         })?;
-        Ok(Some(Position {
+        Ok(Some(DatabasePosition {
             id: Uuid::from_u128(found.id),
             server: found.server,
             at: found.clock,
@@ -96,144 +97,165 @@ impl Source {
 }
 
 #[async_trait]
-impl Backups for Source {
+impl Backups for BackupSource {
     /// Copies the control state first and then the messages, which are therefore a moment newer, never older. The store of the
     /// messages always knows first: a transaction's messages are held before they join it, they are released or dropped before it
     /// counts as settled, and it is archived before it is forgotten. In the other order, a transaction could be committed in the
     /// backup while its messages are missing. One case remains: a transaction that is decided between the two copies is undecided
     /// in the backup, and waits for an operator like every other open one.
     async fn begin(&self, deadline: Instant) -> Result<Box<dyn Backup>, BackupError> {
-        let place = Arc::clone(&self.place).try_acquire_owned().map_err(|_| BackupError::Busy)?;
-        self.check_room()?;
-        let now = self.parts.clock.moment();
-        let control = self.parts.control.copy(deadline).await?.written().await;
+        let place = Arc::clone(&self.slot).try_acquire_owned().map_err(|_| BackupError::Busy)?;
+        self.check_disk_space()?;
+        let now = self.ports.clock.moment();
+        let control = self.ports.control.export_snapshot(deadline).await?.finish().await;
         let control = control.map_err(|error| BackupError::Failed(error.to_string()))?;
-        let messages = match &self.parts.messages {
-            Some(group) => Some(alone(group.copy(deadline).await?.written())),
+        let messages = match &self.ports.messages {
+            Some(group) => Some(spawn_owned(group.export_snapshot(deadline).await?.finish())),
             None => None,
         };
         // Later than the control state, for the same reason.
         let database = self.position(deadline).await?;
-        let names = [Some(Name::Control), messages.as_ref().map(|_| Name::Messages)];
-        let cluster = Uuid::from_u128(self.parts.state.borrow().cluster.unwrap_or_default());
+        let names = [Some(GroupName::Control), messages.as_ref().map(|_| GroupName::Messages)];
+        let cluster = Uuid::from_u128(self.ports.state.borrow().cluster.unwrap_or_default());
         let holds = names.into_iter().flatten().collect();
-        let header = Header::new(now, self.parts.version, cluster, self.parts.generation);
+        let header = Header::new(now, self.ports.version, cluster, self.ports.generation);
         let header = Header { holds, database, ..header };
-        let (out, pieces) = mpsc::channel(AHEAD);
-        let clock = Arc::clone(&self.parts.clock);
-        let outlet = Outlet { _place: place, next: clock.instant(), clock, out, timeout: READ_TIMEOUT };
-        Ok(Box::new(Pieces { pieces, _work: alone(send(header, control, messages, outlet)) }))
+        let (sender, chunks) = mpsc::channel(CHANNEL_CAPACITY);
+        let clock = Arc::clone(&self.ports.clock);
+        let sink = ThrottledSink {
+            _permit: place,
+            next_send: clock.instant(),
+            clock,
+            sender,
+            timeout: READ_TIMEOUT,
+        };
+        Ok(Box::new(ChunkStream { chunks, _task: spawn_owned(send(header, control, messages, sink)) }))
     }
 }
 
 /// A backup on its way to its reader.
-struct Pieces {
-    pieces: mpsc::Receiver<Bytes>,
-    _work: JoinSet<()>,
+struct ChunkStream {
+    chunks: mpsc::Receiver<Bytes>,
+    _task: JoinSet<()>,
 }
 
 #[async_trait]
-impl Backup for Pieces {
+impl Backup for ChunkStream {
     async fn next(&mut self) -> Option<Bytes> {
-        self.pieces.recv().await
+        self.chunks.recv().await
     }
 }
 
 /// Why no more is sent.
-enum Stop {
+enum SendError {
     /// The reader has gone.
-    Gone,
+    Disconnected,
     /// The reader is still connected, but takes nothing.
     Stalled,
     Failed(String),
 }
 
-type Written = JoinSet<Result<Copy, Arc<StateMachineError>>>;
+type SnapshotTask = JoinSet<Result<ExportedSnapshot, Arc<StateMachineError>>>;
 
 /// A task that ends with its handle.
-fn alone<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinSet<T> {
+fn spawn_owned<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinSet<T> {
     let mut task = JoinSet::new();
     task.spawn(work);
     task
 }
 
-async fn send(header: Header, control: Copy, messages: Option<Written>, mut outlet: Outlet) {
+async fn send(
+    header: Header,
+    control: ExportedSnapshot,
+    messages: Option<SnapshotTask>,
+    mut sink: ThrottledSink,
+) {
     let (mut encoder, start) = Encoder::begin(&header);
     let sent = async {
-        outlet.give(start).await?;
-        outlet.part(&mut encoder, Name::Control, &control).await?;
+        sink.send(start).await?;
+        sink.send_part(&mut encoder, GroupName::Control, &control).await?;
         if let Some(written) = messages {
-            let copy = outlet.wait(&mut encoder, written).await?;
-            outlet.part(&mut encoder, Name::Messages, &copy).await?;
+            let copy = sink.wait_for_snapshot(&mut encoder, written).await?;
+            sink.send_part(&mut encoder, GroupName::Messages, &copy).await?;
         }
         Ok(())
     };
     let last = match sent.await {
         Ok(()) => encoder.end(),
-        Err(Stop::Gone) => {
+        Err(SendError::Disconnected) => {
             tracing::info!("a backup's client disconnected");
             return;
         }
-        Err(Stop::Stalled) => {
+        Err(SendError::Stalled) => {
             tracing::warn!(
-                seconds = outlet.timeout.as_secs(),
+                seconds = sink.timeout.as_secs(),
                 "a backup was cancelled: its client stopped reading"
             );
             return;
         }
-        Err(Stop::Failed(reason)) => {
+        Err(SendError::Failed(reason)) => {
             tracing::warn!(%reason, "a backup could not be finished");
             encoder.fail(&reason)
         }
     };
     // A reader that has gone by now misses the end, and knows it.
-    let _heard = outlet.give(last).await;
+    let _heard = sink.send(last).await;
 }
 
-/// Where pieces go, no faster than [`RATE`].
-struct Outlet {
+/// Where pieces go, no faster than [`MAX_BYTES_PER_SECOND`].
+struct ThrottledSink {
     /// Keeps other backups out. It is released before `out` closes, so a reader that has seen the end can begin the next one.
-    _place: OwnedSemaphorePermit,
-    out: mpsc::Sender<Bytes>,
+    _permit: OwnedSemaphorePermit,
+    sender: mpsc::Sender<Bytes>,
     clock: Arc<dyn Clock>,
     /// No piece is sent before this time.
-    next: Instant,
+    next_send: Instant,
     /// How long a piece waits for the reader.
     timeout: Duration,
 }
 
-impl Outlet {
-    async fn give(&mut self, piece: Bytes) -> Result<(), Stop> {
-        tokio::time::sleep_until(self.next.into()).await;
-        let takes = Duration::from_micros(piece.len() as u64 * 1_000_000 / RATE);
-        self.next = self.next.max(self.clock.instant()) + takes;
-        self.out.send_timeout(piece, self.timeout).await.map_err(|error| match error {
-            SendTimeoutError::Closed(_) => Stop::Gone,
-            SendTimeoutError::Timeout(_) => Stop::Stalled,
+impl ThrottledSink {
+    async fn send(&mut self, chunk: Bytes) -> Result<(), SendError> {
+        tokio::time::sleep_until(self.next_send.into()).await;
+        let takes = Duration::from_micros(chunk.len() as u64 * 1_000_000 / MAX_BYTES_PER_SECOND);
+        self.next_send = self.next_send.max(self.clock.instant()) + takes;
+        self.sender.send_timeout(chunk, self.timeout).await.map_err(|error| match error {
+            SendTimeoutError::Closed(_) => SendError::Disconnected,
+            SendTimeoutError::Timeout(_) => SendError::Stalled,
         })
     }
 
     /// Waits for a copy. Meanwhile, shows the reader that the work continues.
-    async fn wait(&mut self, encoder: &mut Encoder, mut written: Written) -> Result<Copy, Stop> {
+    async fn wait_for_snapshot(
+        &mut self,
+        encoder: &mut Encoder,
+        mut written: SnapshotTask,
+    ) -> Result<ExportedSnapshot, SendError> {
         loop {
-            match tokio::time::timeout(ALIVE, written.join_next()).await {
+            match tokio::time::timeout(KEEPALIVE_INTERVAL, written.join_next()).await {
                 Ok(Some(Ok(Ok(copy)))) => return Ok(copy),
-                Ok(Some(Ok(Err(error)))) => return Err(Stop::Failed(error.to_string())),
-                Ok(Some(Err(error))) => return Err(Stop::Failed(error.to_string())),
-                Ok(None) => return Err(Stop::Failed("the messages were not copied".to_owned())),
-                Err(_) => self.give(encoder.data(&[])).await?,
+                Ok(Some(Ok(Err(error)))) => return Err(SendError::Failed(error.to_string())),
+                Ok(Some(Err(error))) => return Err(SendError::Failed(error.to_string())),
+                Ok(None) => return Err(SendError::Failed("the messages were not copied".to_owned())),
+                Err(_) => self.send(encoder.data(&[])).await?,
             }
         }
     }
 
-    async fn part(&mut self, encoder: &mut Encoder, name: Name, copy: &Copy) -> Result<(), Stop> {
+    async fn send_part(
+        &mut self,
+        encoder: &mut Encoder,
+        name: GroupName,
+        copy: &ExportedSnapshot,
+    ) -> Result<(), SendError> {
         let found = copy.file();
-        let failed = |error: std::io::Error| Stop::Failed(format!("reading the copy of {name:?}: {error}"));
+        let failed =
+            |error: std::io::Error| SendError::Failed(format!("reading the copy of {name:?}: {error}"));
         let part =
             Part { name, bytes: found.bytes, index: found.mark.index, mark: found.mark.opaque.clone() };
-        self.give(encoder.part(&part)).await?;
+        self.send(encoder.part(&part)).await?;
         let mut file = File::open(&found.path).await.map_err(failed)?;
-        let mut buffer = vec![0; MAX_FRAME];
+        let mut buffer = vec![0; MAX_FRAME_LEN];
         let mut sum = 0;
         let mut left = found.bytes;
         while left > 0 {
@@ -242,21 +264,23 @@ impl Outlet {
             left = match left.checked_sub(count as u64) {
                 Some(left) if count > 0 => left,
                 _ => {
-                    return Err(Stop::Failed(format!("the copy of {name:?} has the wrong length on disk")));
+                    return Err(SendError::Failed(format!(
+                        "the copy of {name:?} has the wrong length on disk"
+                    )));
                 }
             };
             sum = crc32c::crc32c_append(sum, bytes);
-            self.give(encoder.data(bytes)).await?;
+            self.send(encoder.data(bytes)).await?;
         }
         if sum == found.crc32c {
             return Ok(());
         }
-        Err(Stop::Failed(format!("the copy of {name:?} was damaged on disk")))
+        Err(SendError::Failed(format!("the copy of {name:?} was damaged on disk")))
     }
 }
 
 /// Total size of a folder's files.
-fn size_of(folder: &Path) -> std::io::Result<u64> {
+fn folder_size(folder: &Path) -> std::io::Result<u64> {
     let sizes = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.metadata()?.len()));
     sizes.sum()
 }
@@ -271,14 +295,14 @@ mod tests {
     async fn a_reader_that_takes_nothing_ends_the_backup_and_frees_its_place() {
         let place = Arc::new(Semaphore::new(1));
         let clock = Arc::new(HubClock::default());
-        let (out, _reader) = mpsc::channel(1);
+        let (sender, _reader) = mpsc::channel(1);
         let permit = Arc::clone(&place).try_acquire_owned().unwrap();
         let timeout = Duration::from_millis(1);
-        let mut outlet = Outlet { _place: permit, next: clock.instant(), clock, out, timeout };
-        assert!(outlet.give(Bytes::new()).await.is_ok());
-        assert!(matches!(outlet.give(Bytes::new()).await, Err(Stop::Stalled)));
+        let mut sink = ThrottledSink { _permit: permit, next_send: clock.instant(), clock, sender, timeout };
+        assert!(sink.send(Bytes::new()).await.is_ok());
+        assert!(matches!(sink.send(Bytes::new()).await, Err(SendError::Stalled)));
         assert_eq!(place.available_permits(), 0);
-        drop(outlet);
+        drop(sink);
         assert_eq!(place.available_permits(), 1, "the reader is still connected");
     }
 }

@@ -9,8 +9,8 @@ use hub_core::message::Status;
 
 use super::file::check;
 use super::format::Header;
-use super::intake::unpack;
-use crate::coded::CodedError;
+use super::unpack::unpack;
+use crate::error::CodedError;
 
 /// The content of a backup.
 #[derive(Clone, Debug)]
@@ -28,22 +28,23 @@ pub struct Summary {
 }
 
 /// A temporary folder, removed when this is dropped.
-struct Scratch(PathBuf);
+struct ScratchDir(PathBuf);
 
-impl Scratch {
+impl ScratchDir {
     /// Makes it in `dir`, for this user alone: a backup holds secrets.
-    fn make(dir: &Path) -> Result<Self, CodedError> {
+    fn create(dir: &Path) -> Result<Self, CodedError> {
         use std::os::unix::fs::DirBuilderExt as _;
         let path = dir.join(format!(".message-hub-verify-{}", std::process::id()));
         let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
         made.map_err(|error| {
-            CodedError::new(Code::of_io(&error), format!("cannot create {}", path.display())).because(error)
+            CodedError::new(Code::of_io(&error), format!("cannot create {}", path.display()))
+                .with_source(error)
         })?;
         Ok(Self(path))
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
             tracing::warn!(folder = %self.0.display(), %error, "remove this folder: it holds a copy of the backup");
@@ -58,10 +59,10 @@ impl Drop for Scratch {
 pub fn verify<'a>(backup: &'a File, scratch: &'a Path) -> BoxFuture<'a, Result<Summary, CodedError>> {
     Box::pin(async move {
         check(backup)?;
-        let scratch = Scratch::make(scratch)?;
+        let scratch = ScratchDir::create(scratch)?;
         let mut unpacked = unpack(backup, &scratch.0)?;
-        let (state, ..) = unpacked.control(&scratch.0, None).await?;
-        let messages = match unpacked.messages(&scratch.0, None).await? {
+        let (state, ..) = unpacked.open_control(&scratch.0, None).await?;
+        let messages = match unpacked.open_messages(&scratch.0, None).await? {
             Some((reader, _)) => Some(reader.counts().await?),
             None => None,
         };

@@ -2,19 +2,19 @@
 
 use hub_core::id::ServiceName;
 
-use super::value::{Form, Raw, Setting};
+use super::value::{Raw, Setting, ValueKind};
 
 /// A caller known by another id: `ID=SERVICE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KnownCaller {
+pub struct CallerMapping {
     /// The caller's id in its tokens.
     pub id: String,
     /// The name of its service.
     pub service: ServiceName,
 }
 
-impl Setting for KnownCaller {
-    const FORM: Form = Form::Text;
+impl Setting for CallerMapping {
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let text = raw.single("an id and a service")?;
         // Ids may contain the sign; service names never do.
@@ -33,9 +33,9 @@ mod tests {
 
     #[test]
     fn an_id_may_be_nearly_anything() {
-        let read = |text: &str| KnownCaller::parse(&Raw::Text(text.to_owned()));
+        let read = |text: &str| CallerMapping::parse(&Raw::Text(text.to_owned()));
         for (text, id) in [("0oa1=orders", "0oa1"), ("a=b@clients = orders", "a=b@clients")] {
-            let KnownCaller { id: found, service } = read(text).unwrap();
+            let CallerMapping { id: found, service } = read(text).unwrap();
             assert_eq!((found.as_str(), service.as_str()), (id, "orders"));
         }
         for wrong in ["orders", "=orders", "0oa1=", "0oa1=No Service"] {

@@ -62,7 +62,7 @@ impl Problem {
     }
 
     /// Sets the code.
-    pub(super) const fn coded(mut self, code: Code) -> Self {
+    pub(super) const fn with_code(mut self, code: Code) -> Self {
         self.code = code;
         self
     }
@@ -83,11 +83,11 @@ impl fmt::Display for Problem {
 
 /// The findings collected while a configuration is read.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct Diagnostics {
     /// Mistakes: the configuration cannot be used.
     pub(super) problems: Vec<Problem>,
     /// Warnings: the configuration works, but may not do what was intended.
-    pub(super) doubts: Vec<Problem>,
+    pub(super) warnings: Vec<Problem>,
 }
 
 /// All mistakes of a configuration; never empty.

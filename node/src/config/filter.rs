@@ -5,7 +5,7 @@ use tracing_subscriber::filter::{Directive, ParseError};
 
 /// Libraries that log too much at `info`. An error of `lapin` is a lost connection, and one of `openraft` is a stop or a
 /// change of leader: the hub itself logs what an operator must know about both.
-const QUIET: &str = "openraft=off,h2=warn,hyper=warn,tonic=warn,tower=warn,sqlx=warn,raft_log=error,chunked_wal=error,\
+const QUIET_LIBRARIES: &str = "openraft=off,h2=warn,hyper=warn,tonic=warn,tower=warn,sqlx=warn,raft_log=error,chunked_wal=error,\
      lapin=off,rustls=warn";
 
 /// The crate names that released versions logged under, and where their lines come from. Filters may use either.
@@ -24,7 +24,7 @@ const RENAMED: [(&str, &str); 4] = [
 pub fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     let directives: Vec<String> =
         level.split(',').map(|directive| at_most_debug(&current_name(directive))).collect();
-    EnvFilter::builder().parse(format!("info,{QUIET},{}", directives.join(",")))
+    EnvFilter::builder().parse(format!("info,{QUIET_LIBRARIES},{}", directives.join(",")))
 }
 
 fn current_name(directive: &str) -> String {

@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use hub_core::written;
+use hub_core::parse;
 
 use super::Inputs;
 use super::value::Raw;
@@ -79,7 +79,7 @@ impl ServeFlags {
         let mut inputs = Inputs { file, flags: self.overrides(), ..Inputs::default() };
         let named = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
         for (name, value) in named {
-            match written::utf8(value.as_bytes()) {
+            match parse::utf8(value.as_bytes()) {
                 Ok(value) => inputs.env.push((name, value.to_owned())),
                 Err(error) => inputs.garbled.push((name, error)),
             }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 
-use hub_core::written;
+use hub_core::parse;
 use toml::de::{DeTable, DeValue};
 
-use super::error::{Found, Problem, Source};
-use super::paths::meant;
+use super::error::{Diagnostics, Problem, Source};
+use super::paths::resolve;
 use super::schema::Key;
 use super::sections::{KEYS, SECTIONS};
 use super::value::Raw;
@@ -18,26 +18,26 @@ use super::{Effective, Inputs};
 pub(super) type Values = BTreeMap<String, Effective>;
 
 /// Prefix of environment variables that hold settings: `MESSAGE_HUB_SECTION__KEY`, or `…_SECTION__PART__KEY`.
-const PREFIX: &str = "MESSAGE_HUB_";
+const ENV_PREFIX: &str = "MESSAGE_HUB_";
 
 /// Suffix of a setting that names a file with the secret.
-const FILE: &str = "_file";
+const FILE_SUFFIX: &str = "_file";
 
 /// The setting at this path; a secret is also found by `section.key_file`.
-fn known(path: &str) -> Option<&'static Key> {
+fn find_key(path: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| {
         let own = key.path();
-        path == own || (key.secret && path.strip_suffix(FILE) == Some(own.as_str()))
+        path == own || (key.secret && path.strip_suffix(FILE_SUFFIX) == Some(own.as_str()))
     })
 }
 
-fn unknown(path: &str, source: Source) -> Problem {
+fn unknown_key(path: &str, source: Source) -> Problem {
     let (section, name) = path.rsplit_once('.').unwrap_or((path, ""));
     let near = KEYS
         .iter()
         .map(Key::path)
-        .filter(|known| distance(known, path) <= 3)
-        .min_by_key(|known| distance(known, path));
+        .filter(|known| edit_distance(known, path) <= 3)
+        .min_by_key(|known| edit_distance(known, path));
     let detail = match near {
         Some(near) => format!("is not a setting; did you mean {near}?"),
         None if SECTIONS.iter().any(|(known, _)| *known == section) && !name.is_empty() => {
@@ -51,7 +51,7 @@ fn unknown(path: &str, source: Source) -> Problem {
 }
 
 /// Edit distance between two words, to suggest the intended one.
-fn distance(left: &str, right: &str) -> usize {
+fn edit_distance(left: &str, right: &str) -> usize {
     let mut row: Vec<usize> = (0..=right.len()).collect();
     for (i, l) in left.bytes().enumerate() {
         let mut diagonal = i;
@@ -69,22 +69,22 @@ fn distance(left: &str, right: &str) -> usize {
 }
 
 fn put(values: &mut Values, problems: &mut Vec<Problem>, path: String, raw: Raw, source: Source) {
-    let Some(key) = known(&path) else {
-        problems.push(unknown(&path, source));
+    let Some(key) = find_key(&path) else {
+        problems.push(unknown_key(&path, source));
         return;
     };
     // The raw text is also valid as a key or as the name of an existing folder, so keep it.
     let raw = if key.secret || key.is_path { raw } else { raw.clean() };
     // A secret given by value in a later layer replaces one given by file in an earlier layer, and vice versa.
-    if let Some(by_value) = path.strip_suffix(FILE) {
+    if let Some(by_value) = path.strip_suffix(FILE_SUFFIX) {
         values.remove(by_value);
     }
-    values.remove(&format!("{path}{FILE}"));
+    values.remove(&format!("{path}{FILE_SUFFIX}"));
     values.insert(path, Effective { raw, source });
 }
 
 /// Reads the configuration file. It may be missing unless it was named explicitly. Returns whether it has any text.
-pub(super) fn file(path: &Path, named: bool, values: &mut Values, problems: &mut Vec<Problem>) -> bool {
+pub(super) fn read_file(path: &Path, named: bool, values: &mut Values, problems: &mut Vec<Problem>) -> bool {
     let mut refuse = |detail| {
         problems.push(Problem::new(path.display().to_string(), Source::Default, detail));
         false
@@ -94,7 +94,7 @@ pub(super) fn file(path: &Path, named: bool, values: &mut Values, problems: &mut
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && !named => return false,
         Err(error) => return refuse(format!("cannot be read: {error}")),
     };
-    let text = match written::text(&bytes) {
+    let text = match parse::text(&bytes) {
         Ok(text) => text,
         Err(error) => return refuse(error.to_string()),
     };
@@ -119,8 +119,8 @@ pub(super) fn file(path: &Path, named: bool, values: &mut Values, problems: &mut
     for (section, content) in table.get_ref() {
         let name = section.get_ref();
         match content.get_ref() {
-            DeValue::Table(keys) if is_section(name) => keys_of(name, keys, &at, values, problems),
-            _ => problems.push(unknown(name, at(section.span().start))),
+            DeValue::Table(keys) if is_section(name) => read_section(name, keys, &at, values, problems),
+            _ => problems.push(unknown_key(name, at(section.span().start))),
         }
     }
     // The parser takes a value without quotes for a number or a date, which would be one more problem.
@@ -146,7 +146,7 @@ fn is_section(name: &str) -> bool {
 }
 
 /// Reads the settings of a section, and of the sections within it.
-fn keys_of(
+fn read_section(
     section: &str,
     keys: &DeTable<'_>,
     at: &impl Fn(usize) -> Source,
@@ -156,7 +156,7 @@ fn keys_of(
     for (key, value) in keys {
         let path = format!("{section}.{}", key.get_ref());
         match value.get_ref() {
-            DeValue::Table(inner) if is_section(&path) => keys_of(&path, inner, at, values, problems),
+            DeValue::Table(inner) if is_section(&path) => read_section(&path, inner, at, values, problems),
             value => put(values, problems, path, raw(value), at(key.span().start)),
         }
     }
@@ -166,34 +166,34 @@ fn raw(value: &DeValue<'_>) -> Raw {
     match value {
         DeValue::String(text) => Raw::Text(text.to_string()),
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
-            .map_or(Raw::Unfit("number that large"), Raw::Integer),
+            .map_or(Raw::Unsupported("number that large"), Raw::Integer),
         DeValue::Boolean(value) => Raw::Bool(*value),
         DeValue::Array(items) => Raw::List(items.iter().map(|item| raw(item.get_ref())).collect()),
-        DeValue::Float(_) => Raw::Unfit("number with a fraction"),
-        DeValue::Datetime(_) => Raw::Unfit("date"),
-        DeValue::Table(_) => Raw::Unfit("table"),
+        DeValue::Float(_) => Raw::Unsupported("number with a fraction"),
+        DeValue::Datetime(_) => Raw::Unsupported("date"),
+        DeValue::Table(_) => Raw::Unsupported("table"),
     }
 }
 
 /// Whether a variable is set. An empty one counts as not set.
 fn is_set(text: &str) -> bool {
-    !written::value(text).is_empty()
+    !parse::value(text).is_empty()
 }
 
 /// Reads the environment: `MESSAGE_HUB_SECTION__KEY`, the same with single underscores, and the short names.
-pub(super) fn environment(inputs: &Inputs, values: &mut Values, found: &mut Found) {
+pub(super) fn read_environment(inputs: &Inputs, values: &mut Values, found: &mut Diagnostics) {
     let env = &inputs.env;
     for (name, text) in env.iter().filter(|(_, text)| is_set(text)) {
         let source = Source::Env(name.clone());
         let exact = exact_name(name);
         let Some(path) = exact.clone().or_else(|| flat_name(name)) else {
-            if let Some(meant) = mistaken(name) {
+            if let Some(meant) = suggest_name(name) {
                 let detail = format!("no setting is called so; did you mean {meant}?");
-                found.doubts.push(Problem::new(name.clone(), Source::Default, detail));
+                found.warnings.push(Problem::new(name.clone(), Source::Default, detail));
             }
             continue;
         };
-        if name.starts_with(PREFIX) && exact.is_some() && short_set(env, &path) {
+        if name.starts_with(ENV_PREFIX) && exact.is_some() && is_short_name_set(env, &path) {
             let detail = "is set by its short name too; unset one of the two";
             found.problems.push(Problem::new(path, source, detail));
             continue;
@@ -202,7 +202,7 @@ pub(super) fn environment(inputs: &Inputs, values: &mut Values, found: &mut Foun
             env.iter().find(|(other, text)| is_set(text) && exact_name(other).as_ref() == Some(&path));
         if let (None, Some((other, _))) = (exact, other) {
             let detail = format!("is not used, since {other} is set, too: unset one of the two");
-            found.doubts.push(Problem::new(path, source, detail));
+            found.warnings.push(Problem::new(path, source, detail));
             continue;
         }
         put(values, &mut found.problems, path, Raw::Text(text.clone()), source);
@@ -212,12 +212,12 @@ pub(super) fn environment(inputs: &Inputs, values: &mut Values, found: &mut Foun
             found.problems.push(Problem::new(path, Source::Env(name.clone()), error.to_string()));
         }
     }
-    both_ways(env, &mut found.problems);
+    check_secret_conflicts(env, &mut found.problems);
 }
 
 /// The setting with this documented name.
 fn exact_name(name: &str) -> Option<String> {
-    match name.strip_prefix(PREFIX).and_then(|rest| rest.split_once("__")) {
+    match name.strip_prefix(ENV_PREFIX).and_then(|rest| rest.split_once("__")) {
         Some((section, key)) => Some(format!("{section}.{}", key.replace("__", ".")).to_ascii_lowercase()),
         None => short_name(name),
     }
@@ -225,21 +225,22 @@ fn exact_name(name: &str) -> Option<String> {
 
 /// The setting with this name written with single underscores, if there is one.
 fn flat_name(name: &str) -> Option<String> {
-    let flat = name.strip_prefix(PREFIX)?.to_ascii_lowercase();
-    let paths = KEYS.iter().flat_map(|key| [Some(key.path()), key.secret.then(|| key.path() + FILE)]);
+    let flat = name.strip_prefix(ENV_PREFIX)?.to_ascii_lowercase();
+    let paths = KEYS.iter().flat_map(|key| [Some(key.path()), key.secret.then(|| key.path() + FILE_SUFFIX)]);
     paths.flatten().find(|path| path.replace('.', "_") == flat)
 }
 
 /// The setting that was probably meant by an unknown name that begins like a setting's: a short name with the prefix, or a typing
 /// error.
-fn mistaken(name: &str) -> Option<String> {
-    let rest = name.strip_prefix(PREFIX)?;
+fn suggest_name(name: &str) -> Option<String> {
+    let rest = name.strip_prefix(ENV_PREFIX)?;
     if short_name(rest).is_some() {
         return Some(rest.to_owned());
     }
     let all = KEYS.iter().map(|key| key.path().replace('.', "_").to_ascii_uppercase());
-    let near = all.filter(|known| distance(known, rest) <= 2).min_by_key(|known| distance(known, rest))?;
-    Some(format!("{PREFIX}{near}"))
+    let near =
+        all.filter(|known| edit_distance(known, rest) <= 2).min_by_key(|known| edit_distance(known, rest))?;
+    Some(format!("{ENV_PREFIX}{near}"))
 }
 
 /// The setting with this short name; `NAME_FILE` for secrets.
@@ -249,16 +250,16 @@ fn short_name(name: &str) -> Option<String> {
         if name == short {
             return Some(key.path());
         }
-        (key.secret && name.strip_suffix("_FILE") == Some(short)).then(|| key.path() + FILE)
+        (key.secret && name.strip_suffix("_FILE") == Some(short)).then(|| key.path() + FILE_SUFFIX)
     })
 }
 
-fn short_set(env: &[(String, String)], path: &str) -> bool {
+fn is_short_name_set(env: &[(String, String)], path: &str) -> bool {
     env.iter().any(|(name, text)| is_set(text) && short_name(name).as_deref() == Some(path))
 }
 
 /// Reports secrets given both by value and by file in the same layer: it is unclear which one is intended.
-fn both_ways(env: &[(String, String)], problems: &mut Vec<Problem>) {
+fn check_secret_conflicts(env: &[(String, String)], problems: &mut Vec<Problem>) {
     for short in KEYS.iter().filter(|key| key.secret).filter_map(|key| key.env) {
         let set = |wanted: &str| env.iter().any(|(name, text)| name == wanted && is_set(text));
         let by_file = format!("{short}_FILE");
@@ -270,30 +271,30 @@ fn both_ways(env: &[(String, String)], problems: &mut Vec<Problem>) {
 }
 
 /// Reads the flags of the command line.
-pub(super) fn flags(flags: &[(String, Raw, String)], values: &mut Values, problems: &mut Vec<Problem>) {
+pub(super) fn read_flags(flags: &[(String, Raw, String)], values: &mut Values, problems: &mut Vec<Problem>) {
     for (path, raw, flag) in flags {
         put(values, problems, path.clone(), raw.clone(), Source::Flag(flag.clone()));
     }
 }
 
 /// Replaces every `…_file` by the content of the file, without the line end.
-pub(super) fn secret_files(home: Option<&str>, values: &mut Values, problems: &mut Vec<Problem>) {
+pub(super) fn read_secret_files(home: Option<&str>, values: &mut Values, problems: &mut Vec<Problem>) {
     for key in KEYS.iter().filter(|key| key.secret) {
-        let Some(found) = values.remove(&(key.path() + FILE)) else { continue };
-        match secret_file(key, &found.raw.text(), home) {
+        let Some(found) = values.remove(&(key.path() + FILE_SUFFIX)) else { continue };
+        match read_secret_file(key, &found.raw.text(), home) {
             Ok((path, text)) => {
                 let source = Source::SecretFile { path, by: Box::new(found.source) };
                 values.insert(key.path(), Effective { raw: Raw::Text(text), source });
             }
-            Err(detail) => problems.push(Problem::new(key.path() + FILE, found.source, detail)),
+            Err(detail) => problems.push(Problem::new(key.path() + FILE_SUFFIX, found.source, detail)),
         }
     }
 }
 
-fn secret_file(key: &Key, name: &str, home: Option<&str>) -> Result<(PathBuf, String), String> {
-    let (path, _) = meant(name, home)?;
+fn read_secret_file(key: &Key, name: &str, home: Option<&str>) -> Result<(PathBuf, String), String> {
+    let (path, _) = resolve(name, home)?;
     let bytes = std::fs::read(&path).map_err(|error| format!("{path} cannot be read: {error}"))?;
-    let text = written::secret(&bytes).map_err(|error| format!("{path} cannot be read: {error}"))?;
+    let text = parse::secret(&bytes).map_err(|error| format!("{path} cannot be read: {error}"))?;
     // A second key exists only while the first one is being changed; its file may remain, empty.
     let may_be_empty = key.name.starts_with("other_") || key.section == "tracing";
     if is_set(&text) || may_be_empty {
@@ -304,13 +305,13 @@ fn secret_file(key: &Key, name: &str, home: Option<&str>) -> Result<(PathBuf, St
 }
 
 /// Replaces every path by the intended one.
-pub(super) fn paths(home: Option<&str>, values: &mut Values, found: &mut Found) {
+pub(super) fn resolve_paths(home: Option<&str>, values: &mut Values, found: &mut Diagnostics) {
     for key in KEYS.iter().filter(|key| key.is_path).map(Key::path) {
         let Some(Effective { raw, source }) = values.get_mut(&key) else { continue };
         let Raw::Text(text) = &*raw else { continue };
-        match meant(text, home) {
+        match resolve(text, home) {
             Ok((path, doubt)) => {
-                found.doubts.extend(doubt.map(|doubt| Problem::new(&key, source.clone(), doubt)));
+                found.warnings.extend(doubt.map(|doubt| Problem::new(&key, source.clone(), doubt)));
                 *raw = Raw::Text(path);
             }
             Err(detail) => found.problems.push(Problem::new(&key, source.clone(), detail)),

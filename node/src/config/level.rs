@@ -3,12 +3,12 @@
 use std::fmt;
 use std::ops::Deref;
 
-use hub_core::written;
+use hub_core::parse;
 
-use super::value::{Form, Raw, Setting};
+use super::value::{Raw, Setting, ValueKind};
 
 /// Each level with its synonyms.
-const WORDS: [(&str, &[&str]); 6] = [
+const LEVEL_ALIASES: [(&str, &[&str]); 6] = [
     ("off", &["none", "0"]),
     ("error", &["err", "severe", "critical", "crit", "fatal", "panic", "alert", "emergency", "emerg", "1"]),
     ("warn", &["warning", "2"]),
@@ -62,9 +62,10 @@ impl fmt::Display for LogLevel {
 }
 
 /// The level that a word means.
-fn level(word: &str) -> Result<&'static str, String> {
+fn parse_level(word: &str) -> Result<&'static str, String> {
     let small = word.to_ascii_lowercase();
-    let found = WORDS.iter().find(|(level, others)| *level == small || others.contains(&small.as_str()));
+    let found =
+        LEVEL_ALIASES.iter().find(|(level, others)| *level == small || others.contains(&small.as_str()));
     found.map(|(level, _)| *level).ok_or_else(|| {
         format!("must be error, warn, info, debug or trace, not {word}; for one module, write {word}=debug")
     })
@@ -77,23 +78,24 @@ fn is_module(word: &str) -> bool {
 }
 
 /// One part of the filter: a level, a module, or a module with its level.
-fn directive(part: &str) -> Result<String, String> {
+fn parse_directive(part: &str) -> Result<String, String> {
     match part.split_once('=') {
-        Some((module, word)) => Ok(format!("{}={}", written::value(module), level(written::value(word))?)),
+        Some((module, word)) => Ok(format!("{}={}", parse::value(module), parse_level(parse::value(word))?)),
         None if is_module(part) => Ok(part.to_owned()),
-        None => level(part).map(str::to_owned),
+        None => parse_level(part).map(str::to_owned),
     }
 }
 
 impl Setting for LogLevel {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let text = raw.text();
         // A filter by span fields contains commas and equals signs of its own.
         if text.contains(['[', '{']) {
             return Ok(Self(text));
         }
-        let parts: Vec<String> = written::list(&text).into_iter().map(directive).collect::<Result<_, _>>()?;
+        let parts: Vec<String> =
+            parse::list(&text).into_iter().map(parse_directive).collect::<Result<_, _>>()?;
         Ok(Self(if parts.is_empty() { "info".to_owned() } else { parts.join(",") }))
     }
 }

@@ -2,7 +2,7 @@
 //! happens. [`load`] reports every mistake with its source.
 
 mod caller;
-mod check;
+mod enums;
 mod error;
 mod filter;
 mod flags;
@@ -12,32 +12,32 @@ mod paths;
 mod render;
 mod schema;
 mod sections;
+mod validate;
 mod value;
 mod web_origin;
-mod words;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use error::Found;
-use hub_core::written::Garbled;
+use error::Diagnostics;
+use hub_core::parse::EncodingError;
 
-pub use caller::KnownCaller;
-pub use check::{is_safe_for_keys, with_key_file};
+pub use caller::CallerMapping;
+pub use enums::{LogFormat, RaftProfile};
 pub use error::{ConfigErrors, Problem, Source};
 pub use filter::filter;
 pub use flags::{ServeFlags, file_name};
 pub use level::LogLevel;
-pub use paths::meant;
-pub use render::{default_toml, show, written};
+pub use paths::resolve;
+pub use render::{assignment, default_toml, show};
 pub use schema::Key;
 pub use sections::{
     Auth, Config, Delivery, KEYS, Limits, Log, Messages, Node, Postgres, RabbitMq, Raft, RaftTls, Redis,
     Rest, RestTls, SECTIONS, Targets,
 };
+pub use validate::{is_safe_for_keys, with_key_file};
 pub use value::{ByteSize, HostPort, Raw, Secret, Setting};
 pub use web_origin::WebOrigin;
-pub use words::{LogFormat, RaftProfile};
 
 /// The file that is read when no other is named, if it exists.
 pub const DEFAULT_FILE: &str = "message-hub.toml";
@@ -50,7 +50,7 @@ pub struct Inputs {
     /// The environment.
     pub env: Vec<(String, String)>,
     /// Variables whose value is not valid text.
-    pub garbled: Vec<(String, Garbled)>,
+    pub garbled: Vec<(String, EncodingError)>,
     /// Settings by flag: path (`section.key`), value, and the flag's name.
     pub flags: Vec<(String, Raw, String)>,
 }
@@ -72,7 +72,7 @@ pub struct Loaded {
     /// Where each setting that is not at its default came from, by `section.key`.
     pub origins: BTreeMap<String, Effective>,
     /// Settings that may not do what was intended.
-    pub doubts: Vec<Problem>,
+    pub warnings: Vec<Problem>,
     /// Whether there is a file with any text in it, if only a comment.
     pub file_has_text: bool,
 }
@@ -82,29 +82,29 @@ pub struct Loaded {
 /// # Errors
 /// Every mistake found.
 pub fn load(inputs: &Inputs) -> Result<Loaded, ConfigErrors> {
-    let mut found = Found::default();
+    let mut found = Diagnostics::default();
     let mut values = BTreeMap::new();
     let home = inputs.env.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.as_str());
     let file_has_text = match &inputs.file {
         Some(path) => {
-            let meant = path.to_str().and_then(|text| meant(text, home).ok());
+            let meant = path.to_str().and_then(|text| resolve(text, home).ok());
             let path = meant.map_or_else(|| path.clone(), |(path, _)| path.into());
-            layers::file(&path, true, &mut values, &mut found.problems)
+            layers::read_file(&path, true, &mut values, &mut found.problems)
         }
-        None => layers::file(Path::new(DEFAULT_FILE), false, &mut values, &mut found.problems),
+        None => layers::read_file(Path::new(DEFAULT_FILE), false, &mut values, &mut found.problems),
     };
-    layers::environment(inputs, &mut values, &mut found);
-    layers::flags(&inputs.flags, &mut values, &mut found.problems);
-    layers::secret_files(home, &mut values, &mut found.problems);
-    layers::paths(home, &mut values, &mut found);
+    layers::read_environment(inputs, &mut values, &mut found);
+    layers::read_flags(&inputs.flags, &mut values, &mut found.problems);
+    layers::read_secret_files(home, &mut values, &mut found.problems);
+    layers::resolve_paths(home, &mut values, &mut found);
 
     let mut reader = schema::Reader::new(&values, &mut found);
     let config = Config::read(&mut reader);
-    let Found { mut problems, mut doubts } = found;
+    let Diagnostics { mut problems, mut warnings } = found;
     if let Some(config) = config {
-        check::check(&config, &values, &mut problems, &mut doubts);
+        validate::validate(&config, &values, &mut problems, &mut warnings);
         if problems.is_empty() {
-            return Ok(Loaded { config, origins: values, doubts, file_has_text });
+            return Ok(Loaded { config, origins: values, warnings, file_has_text });
         }
     }
     Err(ConfigErrors(problems))

@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
-use hub_core::written;
+use hub_core::parse;
 
 /// The intended path, and a warning if there is one. A path that exists exactly as written is always used as is: a node must
 /// find its folder again.
 ///
 /// # Errors
 /// What to write instead.
-pub fn meant(text: &str, home: Option<&str>) -> Result<(String, Option<String>), String> {
-    let path = written::path(text, home)?;
+pub fn resolve(text: &str, home: Option<&str>) -> Result<(String, Option<String>), String> {
+    let path = parse::path(text, home)?;
     if path == text || text.is_empty() || !Path::new(text).exists() {
         return Ok((path, None));
     }
@@ -27,11 +27,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("data").to_string_lossy().into_owned();
         let blank = format!("{path} ");
-        assert_eq!(meant(&blank, None).unwrap(), (path.clone(), None));
+        assert_eq!(resolve(&blank, None).unwrap(), (path.clone(), None));
         std::fs::create_dir(&blank).unwrap();
-        let (found, doubt) = meant(&blank, None).unwrap();
+        let (found, doubt) = resolve(&blank, None).unwrap();
         assert_eq!(found, blank);
         assert!(doubt.unwrap().contains("rename it"));
-        assert_eq!(meant(&path, None).unwrap(), (path, None));
+        assert_eq!(resolve(&path, None).unwrap(), (path, None));
     }
 }

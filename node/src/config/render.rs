@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
-use hub_core::written::{list, number, switch};
+use hub_core::parse::{boolean, list, number};
 
 use super::sections::{KEYS, SECTIONS};
-use super::value::Form;
+use super::value::ValueKind;
 use super::{Key, Loaded, Source};
 
 /// A configuration file with every setting, its default and its meaning. As is, it changes nothing.
@@ -35,7 +35,7 @@ pub fn default_toml() -> String {
                 );
             }
             let mark = if key.reload { "  # reload" } else { "" };
-            let _ = writeln!(text, "#{} = {}{mark}", key.name, formed(key.form, key.default));
+            let _ = writeln!(text, "#{} = {}{mark}", key.name, to_toml(key.form, key.default));
         }
     }
     text
@@ -67,7 +67,7 @@ pub fn show(loaded: &Loaded) -> String {
 
 /// One setting with its value, for a log line: `section.key = value`. For a secret, only its name.
 #[must_use]
-pub fn written(key: &Key, loaded: &Loaded) -> String {
+pub fn assignment(key: &Key, loaded: &Loaded) -> String {
     if key.secret { key.path() } else { format!("{} = {}", key.path(), value(key, loaded)) }
 }
 
@@ -75,17 +75,17 @@ pub fn written(key: &Key, loaded: &Loaded) -> String {
 fn value(key: &Key, loaded: &Loaded) -> String {
     let found = loaded.origins.get(&key.path()).map(|found| found.raw.text());
     let value = found.as_deref().unwrap_or(key.default);
-    if key.secret && !value.is_empty() { "\"<redacted>\"".to_owned() } else { formed(key.form, value) }
+    if key.secret && !value.is_empty() { "\"<redacted>\"".to_owned() } else { to_toml(key.form, value) }
 }
 
 /// A value as written in the file.
-fn formed(form: Form, value: &str) -> String {
+fn to_toml(form: ValueKind, value: &str) -> String {
     let quoted = |text: &str| toml::Value::String(text.to_owned()).to_string();
     match form {
-        Form::Number => number(value).map_or_else(|_| value.to_owned(), |number| number.to_string()),
-        Form::Switch => switch(value).map_or_else(|| value.to_owned(), |on| on.to_string()),
-        Form::Text => quoted(value),
-        Form::List => {
+        ValueKind::Number => number(value).map_or_else(|_| value.to_owned(), |number| number.to_string()),
+        ValueKind::Bool => boolean(value).map_or_else(|| value.to_owned(), |on| on.to_string()),
+        ValueKind::Text => quoted(value),
+        ValueKind::List => {
             let items: Vec<_> = list(value).into_iter().map(quoted).collect();
             format!("[{}]", items.join(", "))
         }

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::Effective;
-use super::error::{Found, Problem, Source};
-use super::value::{Form, Raw, Setting};
+use super::error::{Diagnostics, Problem, Source};
+use super::value::{Raw, Setting, ValueKind};
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub struct Key {
     /// Its short name in the environment, if it has one.
     pub env: Option<&'static str>,
     /// How it is written in the file.
-    pub form: Form,
+    pub form: ValueKind,
     /// Whether it is secret: never shown, and may be given by `NAME_FILE`.
     pub secret: bool,
     /// Whether it names a file or a folder.
@@ -41,12 +41,15 @@ impl Key {
 /// Reads typed values from the merged layers and collects the problems.
 pub(super) struct Reader<'a> {
     values: &'a BTreeMap<String, Effective>,
-    found: &'a mut Found,
+    diagnostics: &'a mut Diagnostics,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) const fn new(values: &'a BTreeMap<String, Effective>, found: &'a mut Found) -> Self {
-        Self { values, found }
+    pub(super) const fn new(
+        values: &'a BTreeMap<String, Effective>,
+        diagnostics: &'a mut Diagnostics,
+    ) -> Self {
+        Self { values, diagnostics }
     }
 
     /// The value of one setting. An invalid one is recorded as a problem, and its default takes its place, so that the rest can
@@ -54,15 +57,17 @@ impl<'a> Reader<'a> {
     pub(super) fn take<T: Setting>(&mut self, section: &str, name: &str, default: &str) -> Option<T> {
         let path = format!("{section}.{name}");
         if let Some(Effective { raw, source }) = self.values.get(&path) {
-            let doubt = T::doubt(raw).map(|doubt| Problem::new(&path, source.clone(), doubt));
-            self.found.doubts.extend(doubt);
+            let doubt = T::warning(raw).map(|doubt| Problem::new(&path, source.clone(), doubt));
+            self.diagnostics.warnings.extend(doubt);
             match T::parse(raw) {
                 Ok(value) => return Some(value),
-                Err(detail) => self.found.problems.push(Problem::new(&path, source.clone(), detail)),
+                Err(detail) => self.diagnostics.problems.push(Problem::new(&path, source.clone(), detail)),
             }
         }
         let parsed = T::parse(&Raw::Text(default.to_owned()));
-        parsed.map_err(|detail| self.found.problems.push(Problem::new(path, Source::Default, detail))).ok()
+        parsed
+            .map_err(|detail| self.diagnostics.problems.push(Problem::new(path, Source::Default, detail)))
+            .ok()
     }
 }
 

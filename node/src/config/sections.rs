@@ -13,12 +13,12 @@ use hub_tls::{Files, Mode};
 use ipnet::IpNet;
 use uuid::Uuid;
 
-use super::caller::KnownCaller;
+use super::caller::CallerMapping;
+use super::enums::{LogFormat, RaftProfile};
 use super::level::LogLevel;
 use super::schema::settings;
 use super::value::{ByteSize, HostPort, Secret};
 use super::web_origin::WebOrigin;
-use super::words::{LogFormat, RaftProfile};
 
 settings! {
     /// This process.
@@ -156,7 +156,7 @@ settings! {
         /// The claim that names the service in an identity provider's tokens.
         service_claim: String = "sub",
         /// Services by the value of that claim, where their names differ: `0oa1b2c3=orders`.
-        services: Vec<KnownCaller> = "",
+        services: Vec<CallerMapping> = "",
     }
 
     /// Limits on messages, and how long they are kept.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hub_core::written;
+use hub_core::parse;
 use hub_storage::rabbitmq::Prefix;
 use hub_tls::Mode;
 use ipnet::IpNet;
@@ -24,7 +24,7 @@ pub enum Raw {
     /// An array in the file, or a repeated flag.
     List(Vec<Self>),
     /// A kind of value that no setting accepts.
-    Unfit(&'static str),
+    Unsupported(&'static str),
 }
 
 impl Raw {
@@ -36,14 +36,14 @@ impl Raw {
             Self::Integer(number) => number.to_string(),
             Self::Bool(value) => value.to_string(),
             Self::List(items) => items.iter().map(Self::text).collect::<Vec<_>>().join(","),
-            Self::Unfit(kind) => format!("a {kind}"),
+            Self::Unsupported(kind) => format!("a {kind}"),
         }
     }
 
     /// Removes what editors, shells and Docker add around a text.
     pub(super) fn clean(self) -> Self {
         match self {
-            Self::Text(text) => Self::Text(written::value(&text).to_owned()),
+            Self::Text(text) => Self::Text(parse::value(&text).to_owned()),
             other => other,
         }
     }
@@ -53,7 +53,7 @@ impl Raw {
         match self {
             Self::Text(_) | Self::Integer(_) | Self::Bool(_) => Ok(self.text()),
             Self::List(_) => Err(format!("must be {expected}, not a list")),
-            Self::Unfit(kind) => Err(format!("must be {expected}, not a {kind}")),
+            Self::Unsupported(kind) => Err(format!("must be {expected}, not a {kind}")),
         }
     }
 }
@@ -66,13 +66,13 @@ impl fmt::Debug for Raw {
 
 /// How a value is written in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum ValueKind {
     /// In quotes.
     Text,
     /// Unquoted.
     Number,
     /// `true` or `false`.
-    Switch,
+    Bool,
     /// An array of texts.
     List,
 }
@@ -80,13 +80,13 @@ pub enum Form {
 /// A type that a setting can have.
 pub trait Setting: Clone + PartialEq {
     /// How it is written in the file.
-    const FORM: Form;
+    const FORM: ValueKind;
     /// Whether it is secret: never shown, and may be given by `NAME_FILE`.
     const SECRET: bool = false;
     /// Whether it names a file or a folder.
     const PATH: bool = false;
     /// A warning if a valid value may not be what was intended.
-    fn doubt(_raw: &Raw) -> Option<String> {
+    fn warning(_raw: &Raw) -> Option<String> {
         None
     }
     /// Parses the value; the error says what it must be.
@@ -97,13 +97,13 @@ pub trait Setting: Clone + PartialEq {
 }
 
 fn number(raw: &Raw) -> Result<u64, String> {
-    written::number(&raw.single("a number")?)
+    parse::number(&raw.single("a number")?)
 }
 
 macro_rules! integer_setting {
     ($($type:ty)*) => {$(
         impl Setting for $type {
-            const FORM: Form = Form::Number;
+            const FORM: ValueKind = ValueKind::Number;
             fn parse(raw: &Raw) -> Result<Self, String> {
                 // What does not fit the type does not fit the setting's range either, whose check names the true limit.
                 Ok(number(raw)?.try_into().unwrap_or(<$type>::MAX))
@@ -115,21 +115,21 @@ macro_rules! integer_setting {
 integer_setting!(u8 u16 u32 u64 usize);
 
 impl Setting for bool {
-    const FORM: Form = Form::Switch;
+    const FORM: ValueKind = ValueKind::Bool;
     fn parse(raw: &Raw) -> Result<Self, String> {
-        written::switch(&raw.single("true or false")?).ok_or_else(|| "must be true or false".to_owned())
+        parse::boolean(&raw.single("true or false")?).ok_or_else(|| "must be true or false".to_owned())
     }
 }
 
 impl Setting for String {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         raw.single("a text")
     }
 }
 
 impl Setting for PathBuf {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     const PATH: bool = true;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let text = raw.single("a path")?;
@@ -138,7 +138,7 @@ impl Setting for PathBuf {
 }
 
 impl Setting for Prefix {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let text = raw.single("a text")?;
         text.parse().map_err(|error: hub_storage::rabbitmq::PrefixError| error.to_string())
@@ -146,7 +146,7 @@ impl Setting for Prefix {
 }
 
 impl Setting for Uuid {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let expected = "must be an id such as 0b6e3d0c-52f1-4d55-8a1f-3c2f8f1f9a10";
         Self::parse_str(&raw.single("an id")?).map_err(|_| expected.to_owned())
@@ -154,7 +154,7 @@ impl Setting for Uuid {
 }
 
 impl Setting for Mode {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let expected = || format!("must be one of {}", Self::ALL.map(Self::as_str).join(", "));
         raw.text().to_ascii_lowercase().parse().map_err(|()| expected())
@@ -162,18 +162,18 @@ impl Setting for Mode {
 }
 
 impl Setting for Duration {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
-        written::duration(&raw.single("a duration such as 250ms, 30s or 7d")?).map(|span| span.length)
+        parse::duration(&raw.single("a duration such as 250ms, 30s or 7d")?).map(|span| span.length)
     }
 
-    fn doubt(raw: &Raw) -> Option<String> {
-        written::duration(&raw.text()).ok()?.doubt
+    fn warning(raw: &Raw) -> Option<String> {
+        parse::duration(&raw.text()).ok()?.ambiguity
     }
 }
 
 impl Setting for SocketAddr {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let expected = "must be an address and port such as 127.0.0.1:8200 or [::]:8200";
         raw.single("an address and port")?.parse().map_err(|_| expected.to_owned())
@@ -181,7 +181,7 @@ impl Setting for SocketAddr {
 }
 
 impl Setting for IpNet {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let text = raw.single("a network")?;
         let net = text.parse().or_else(|_| text.parse::<std::net::IpAddr>().map(Self::from));
@@ -191,15 +191,15 @@ impl Setting for IpNet {
 
 /// Whether the value is empty.
 fn is_empty(raw: &Raw) -> bool {
-    matches!(raw, Raw::Text(text) if written::value(text).is_empty())
+    matches!(raw, Raw::Text(text) if parse::value(text).is_empty())
 }
 
 impl<T: Setting> Setting for Option<T> {
-    const FORM: Form = T::FORM;
+    const FORM: ValueKind = T::FORM;
     const SECRET: bool = T::SECRET;
     const PATH: bool = T::PATH;
-    fn doubt(raw: &Raw) -> Option<String> {
-        T::doubt(raw)
+    fn warning(raw: &Raw) -> Option<String> {
+        T::warning(raw)
     }
     fn parse(raw: &Raw) -> Result<Self, String> {
         if is_empty(raw) { Ok(None) } else { T::parse(raw).map(Some) }
@@ -207,10 +207,10 @@ impl<T: Setting> Setting for Option<T> {
 }
 
 impl<T: Setting> Setting for Vec<T> {
-    const FORM: Form = Form::List;
+    const FORM: ValueKind = ValueKind::List;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let split = |text: &str| {
-            written::list(text).into_iter().map(|part| Raw::Text(part.to_owned())).collect::<Vec<_>>()
+            parse::list(text).into_iter().map(|part| Raw::Text(part.to_owned())).collect::<Vec<_>>()
         };
         let items = match raw {
             Raw::List(items) => items
@@ -228,9 +228,9 @@ impl<T: Setting> Setting for Vec<T> {
 pub struct ByteSize(pub u64);
 
 impl Setting for ByteSize {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
-        written::size(&raw.single("a number of bytes")?).map(Self)
+        parse::size(&raw.single("a number of bytes")?).map(Self)
     }
 }
 
@@ -254,7 +254,7 @@ impl fmt::Display for HostPort {
 }
 
 impl Setting for HostPort {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let text = raw.single("host:port")?;
         let wrong = || format!("{text:?} must be host:port, such as hub-1:8300");
@@ -277,13 +277,13 @@ impl Secret {
     /// The secret itself, without surrounding characters. Review every use carefully.
     #[must_use]
     pub fn expose(&self) -> &str {
-        written::value(self.0.expose_secret())
+        parse::value(self.0.expose_secret())
     }
 
-    /// For a key: every accepted form, the clean one first. See [`written::keys`].
+    /// For a key: every accepted form, the clean one first. See [`parse::keys`].
     #[must_use]
     pub fn keys(&self) -> Vec<&str> {
-        written::keys(self.0.expose_secret())
+        parse::keys(self.0.expose_secret())
     }
 }
 
@@ -301,7 +301,7 @@ impl From<String> for Secret {
 }
 
 impl Setting for Secret {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     const SECRET: bool = true;
     fn parse(raw: &Raw) -> Result<Self, String> {
         raw.single("a text").map(Self::from)

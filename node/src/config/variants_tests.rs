@@ -3,7 +3,7 @@
 
 use std::io::Write as _;
 
-use hub_core::written;
+use hub_core::parse;
 
 use super::*;
 
@@ -35,7 +35,7 @@ const CLEAN: &[(&str, &str)] = &[
 ];
 
 /// What programs leave around a value; `~` stands for the value.
-const AROUND: &[&str] = &[
+const PADDINGS: &[&str] = &[
     "~ ",
     " ~",
     "~\r",
@@ -52,7 +52,7 @@ const AROUND: &[&str] = &[
 ];
 
 /// A setting, its clean value, and other ways to write it.
-const SAME: &[(&str, &str, &[&str])] = &[
+const EQUIVALENTS: &[(&str, &str, &[&str])] = &[
     ("LOG_LEVEL", "warn", &["warning", "WARNING", "Warn"]),
     ("LOG_LEVEL", "error", &["CRITICAL", "crit", "fatal", "emerg", "ERR", "Error"]),
     ("LOG_LEVEL", "info", &["", " ", "\r", "\"\"", "information", "Information", "notice", "INFO"]),
@@ -89,7 +89,7 @@ const SAME: &[(&str, &str, &[&str])] = &[
 ];
 
 /// A setting, a wrong value, and the expected message.
-const REFUSED: &[(&str, &str, &str)] = &[
+const REJECTED: &[(&str, &str, &str)] = &[
     ("LOG_LEVEL", "inof", "must be error, warn, info, debug or trace, not inof"),
     ("LOG_LEVEL", "info,hub_raft=loud", "not loud"),
     ("LOG_LEVEL", "very_loud", "must be error, warn, info, debug or trace, not very_loud"),
@@ -167,7 +167,7 @@ fn what_surrounds_a_value_does_not_count() {
     for (name, clean) in CLEAN {
         let wanted = meaning(&with(&[(name, clean)]).unwrap());
         assert_ne!(wanted, meaning(&with(&[]).unwrap()), "{name} has no effect");
-        for around in AROUND {
+        for around in PADDINGS {
             let text = around.replace('~', clean);
             let found = with(&[(name, &text)]).unwrap_or_else(|error| panic!("{name}={text:?}: {error}"));
             assert_eq!(meaning(&found), wanted, "{name}={text:?}");
@@ -177,7 +177,7 @@ fn what_surrounds_a_value_does_not_count() {
 
 #[test]
 fn a_value_can_be_written_in_several_ways() {
-    for (name, clean, others) in SAME {
+    for (name, clean, others) in EQUIVALENTS {
         let wanted = meaning(&with(&[(name, clean)]).unwrap());
         for text in *others {
             let found = with(&[(name, text)]).unwrap_or_else(|error| panic!("{name}={text:?}: {error}"));
@@ -188,7 +188,7 @@ fn a_value_can_be_written_in_several_ways() {
 
 #[test]
 fn what_is_ambiguous_is_refused_with_its_cause() {
-    for (name, text, said) in REFUSED {
+    for (name, text, said) in REJECTED {
         let error = with(&[(name, text)]).unwrap_err().to_string();
         assert!(error.contains(said) && error.contains(name), "{name}={text:?}: {error}");
         assert!(!error.contains("hush"), "{error}");
@@ -280,9 +280,9 @@ fn a_key_set_is_checked_as_the_node_reads_it() {
 #[test]
 fn json_is_read_as_it_was_saved_and_typed() {
     let text = "{\"a\": [1, \"x\"]}";
-    let read = |text: &str| written::json(text).map(|json| json.get().to_owned());
+    let read = |text: &str| parse::json(text).map(|json| json.get().to_owned());
     for bytes in saved(&format!("{text}\n")) {
-        assert_eq!(read(&written::text(&bytes).unwrap()).unwrap(), text, "{bytes:?}");
+        assert_eq!(read(&parse::text(&bytes).unwrap()).unwrap(), text, "{bytes:?}");
     }
     for typed in [format!("'{text}'"), format!("\u{201c}{text}\u{201d}"), format!("`{text}`")] {
         assert_eq!(read(&typed).unwrap(), text);
@@ -311,11 +311,11 @@ fn tokens_are_taken_as_they_were_copied() {
         "bearer a.b.c ",
         "Authorization: Bearer a.b.c",
     ] {
-        assert_eq!(written::token(text).unwrap(), "a.b.c", "{text:?}");
+        assert_eq!(parse::token(text).unwrap(), "a.b.c", "{text:?}");
     }
-    assert_eq!(written::token("\r").unwrap(), "");
+    assert_eq!(parse::token("\r").unwrap(), "");
     for text in ["a.b\n.c", "a b.c", "a.b\u{2026}"] {
-        assert!(written::token(text).unwrap_err().contains("copy it again"), "{text:?}");
+        assert!(parse::token(text).unwrap_err().contains("copy it again"), "{text:?}");
     }
 }
 
@@ -334,14 +334,14 @@ fn a_key_also_counts_as_it_was_written() {
 fn months_and_single_underscores_are_accepted_with_a_warning() {
     let months = with(&[("MESSAGE_HUB_MESSAGES__RETENTION", "5M")]).unwrap();
     assert_eq!(months.config.messages.retention.as_secs(), 5 * 2_630_016);
-    let said = months.doubts.first().unwrap().to_string();
+    let said = months.warnings.first().unwrap().to_string();
     assert!(said.contains("write 5m for minutes, or 5mo for months"), "{said}");
     let same = with(&[("MESSAGE_HUB_MESSAGES__RETENTION", "5mo")]).unwrap();
-    assert!(same.doubts.is_empty() && same.config.messages.retention == months.config.messages.retention);
+    assert!(same.warnings.is_empty() && same.config.messages.retention == months.config.messages.retention);
 
     let level = |pairs: &[(&str, &str)]| {
         let loaded = with(pairs).unwrap();
-        (loaded.config.log.level.to_string(), loaded.doubts.len())
+        (loaded.config.log.level.to_string(), loaded.warnings.len())
     };
     assert_eq!(level(&[("MESSAGE_HUB_LOG_LEVEL", "debug")]), ("debug".to_owned(), 0));
     assert_eq!(level(&[("MESSAGE_HUB_LOG_LEVEL", "debug"), ("LOG_LEVEL", "warn")]), ("warn".to_owned(), 1));
@@ -356,7 +356,7 @@ fn a_variable_that_is_no_setting_but_nearly_one_is_named() {
         ("MESSAGE_HUB_DATABASE_URL_FILE", "DATABASE_URL_FILE"),
         ("MESSAGE_HUB_RAFT_LISTN", "MESSAGE_HUB_RAFT_LISTEN"),
     ] {
-        let doubts = with(&[(name, "x")]).unwrap().doubts;
+        let doubts = with(&[(name, "x")]).unwrap().warnings;
         let said = doubts.iter().map(ToString::to_string).collect::<String>();
         assert!(said.contains(name) && said.ends_with(&format!("did you mean {meant}?")), "{name}: {said}");
     }
@@ -364,7 +364,7 @@ fn a_variable_that_is_no_setting_but_nearly_one_is_named() {
     for name in
         ["URL", "TOKEN", "CA_FILE", "CONFIG", "SIGNING_SECRET", "SERVICE_HOST", "SERVICE_PORT_REST", "PORT"]
     {
-        assert!(with(&[(&format!("MESSAGE_HUB_{name}"), "x")]).unwrap().doubts.is_empty(), "{name}");
+        assert!(with(&[(&format!("MESSAGE_HUB_{name}"), "x")]).unwrap().warnings.is_empty(), "{name}");
     }
 }
 
@@ -390,8 +390,7 @@ fn what_is_shown_can_be_used_as_a_file() {
 #[test]
 fn a_variable_that_holds_no_text_is_named() {
     let file = empty();
-    let garbled =
-        vec![("DATABASE_URL".to_owned(), written::utf8(b"postgres://hub:\xe9@db/hub").unwrap_err())];
+    let garbled = vec![("DATABASE_URL".to_owned(), parse::utf8(b"postgres://hub:\xe9@db/hub").unwrap_err())];
     let inputs = Inputs { file: Some(file.path().into()), garbled, ..Inputs::default() };
     let error = load(&inputs).unwrap_err().to_string();
     assert!(error.contains("postgres.url: byte 0xE9") && error.contains("variable DATABASE_URL"), "{error}");

@@ -1,6 +1,6 @@
 //! Origins of web pages, as browsers name them.
 
-use super::value::{Form, Raw, Setting};
+use super::value::{Raw, Setting, ValueKind};
 
 /// Scheme, host and port of a page: `https://console.example.com`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ impl WebOrigin {
 }
 
 impl Setting for WebOrigin {
-    const FORM: Form = Form::Text;
+    const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         let text = raw.single("an origin")?;
         let is_bare = |url: &url::Url| {

@@ -7,14 +7,14 @@ use hub_storage::copy::Origin;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{read_json, write};
-use crate::coded::CodedError;
+use super::{read_json, write_json};
+use crate::error::CodedError;
 
 pub(super) const FILE: &str = "database.json";
 
 /// The database as stored.
 #[derive(Debug, Serialize, Deserialize)]
-struct Known {
+struct DatabaseRecord {
     /// Made with the tables of the database. A restored copy has the same id.
     id: Uuid,
     /// An operator accepted it, although it lacks the messages that `store copy` moved out of the folder.
@@ -24,13 +24,13 @@ struct Known {
 
 /// The database of the node that owns this folder.
 #[derive(Clone, Debug)]
-pub struct KnownDatabase {
+pub struct DatabasePin {
     folder: PathBuf,
     /// The messages that `store copy` moved out of the folder: the database has to hold them.
     moved: Option<Origin>,
 }
 
-impl KnownDatabase {
+impl DatabasePin {
     pub(super) fn new(folder: &Path, moved: Option<Origin>) -> Self {
         Self { folder: folder.to_owned(), moved }
     }
@@ -41,20 +41,20 @@ impl KnownDatabase {
     /// # Errors
     /// It is another database (`HUB-2036`), or lacks the messages that were copied (`HUB-2022`), or the disk fails.
     pub fn check(&self, found: Uuid, copy: Option<Origin>, accepted: Option<Uuid>) -> Result<(), CodedError> {
-        let known = read_json::<Known>(&self.folder.join(FILE))?;
+        let record = read_json::<DatabaseRecord>(&self.folder.join(FILE))?;
         let without_copy = self.moved.is_some() && copy != self.moved;
-        let problem = match &known {
-            Some(Known { id, .. }) if *id != found => {
+        let problem = match &record {
+            Some(DatabaseRecord { id, .. }) if *id != found => {
                 format!("the messages of this node are in the database {id}, and DATABASE_URL leads to another one")
             }
-            Some(Known { without_copy: false, .. }) | None if without_copy => {
+            Some(DatabaseRecord { without_copy: false, .. }) | None if without_copy => {
                 "the messages of this node were copied into a database, and the one in DATABASE_URL lacks them".to_owned()
             }
             Some(_) => return Ok(()),
             None => return self.remember(found),
         };
         if accepted == Some(found) {
-            return self.write(&Known { id: found, without_copy });
+            return self.write(&DatabaseRecord { id: found, without_copy });
         }
         let accept = format!("to use it anyway, set MESSAGE_HUB_POSTGRES__ACCEPT_DATABASE={found}");
         let code = if without_copy { code::OTHER_STORE } else { code::DATABASE_REPLACED };
@@ -66,11 +66,11 @@ impl KnownDatabase {
     /// # Errors
     /// The disk fails.
     pub fn remember(&self, id: Uuid) -> Result<(), CodedError> {
-        self.write(&Known { id, without_copy: false })
+        self.write(&DatabaseRecord { id, without_copy: false })
     }
 
-    fn write(&self, known: &Known) -> Result<(), CodedError> {
-        write(&self.folder, FILE, known)
+    fn write(&self, record: &DatabaseRecord) -> Result<(), CodedError> {
+        write_json(&self.folder, FILE, record)
     }
 }
 
@@ -83,32 +83,35 @@ mod tests {
     #[test]
     fn another_database_is_refused_until_it_is_accepted() {
         let folder = tempfile::tempdir().unwrap();
-        let known = KnownDatabase::new(folder.path(), None);
+        let record = DatabasePin::new(folder.path(), None);
         let [first, other, third] = [1, 2, 3].map(Uuid::from_u128);
-        known.check(first, None, None).unwrap();
-        known.check(first, None, None).unwrap();
-        let refused = known.check(other, None, None).unwrap_err();
+        record.check(first, None, None).unwrap();
+        record.check(first, None, None).unwrap();
+        let refused = record.check(other, None, None).unwrap_err();
         assert_eq!(refused.code, code::DATABASE_REPLACED);
-        assert!(refused.block().contains(&other.to_string()), "{}", refused.block());
-        assert!(known.check(other, None, Some(third)).is_err(), "another one was accepted");
-        known.check(other, None, Some(other)).unwrap();
-        known.check(other, None, None).unwrap();
-        assert!(known.check(first, None, Some(other)).is_err(), "the acceptance holds for one database only");
+        assert!(refused.render().contains(&other.to_string()), "{}", refused.render());
+        assert!(record.check(other, None, Some(third)).is_err(), "another one was accepted");
+        record.check(other, None, Some(other)).unwrap();
+        record.check(other, None, None).unwrap();
+        assert!(
+            record.check(first, None, Some(other)).is_err(),
+            "the acceptance holds for one database only"
+        );
     }
 
     #[test]
     fn messages_that_were_copied_are_missed_until_another_database_is_accepted() {
         let folder = tempfile::tempdir().unwrap();
-        let known = KnownDatabase::new(folder.path(), MOVED);
+        let record = DatabasePin::new(folder.path(), MOVED);
         let [first, other] = [1, 2].map(Uuid::from_u128);
-        let refused = known.check(other, None, None).unwrap_err();
+        let refused = record.check(other, None, None).unwrap_err();
         assert!(refused.code == code::OTHER_STORE && refused.detail.ends_with(&other.to_string()));
-        known.check(first, MOVED, None).unwrap();
-        assert!(known.check(first, None, None).is_err(), "restored to a time before the copy");
-        known.check(other, None, Some(other)).unwrap();
-        known.check(other, None, None).unwrap();
-        assert!(known.check(first, MOVED, None).is_err(), "the node has gone on elsewhere");
-        known.check(first, MOVED, Some(first)).unwrap();
-        assert!(known.check(first, None, None).is_err(), "now it has to hold them again");
+        record.check(first, MOVED, None).unwrap();
+        assert!(record.check(first, None, None).is_err(), "restored to a time before the copy");
+        record.check(other, None, Some(other)).unwrap();
+        record.check(other, None, None).unwrap();
+        assert!(record.check(first, MOVED, None).is_err(), "the node has gone on elsewhere");
+        record.check(first, MOVED, Some(first)).unwrap();
+        assert!(record.check(first, None, None).is_err(), "now it has to hold them again");
     }
 }

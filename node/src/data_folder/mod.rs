@@ -1,9 +1,9 @@
 //! The data folder: who may use it, which node owns it, and how old data is set aside.
 
+mod checksum;
 mod database;
 pub mod owner;
 mod promise;
-mod seal;
 mod successor;
 #[cfg(test)]
 mod tests;
@@ -20,19 +20,19 @@ use hub_core::port::Group;
 use hub_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::coded::CodedError;
+use crate::error::CodedError;
 use crate::identity::{Identity, VERSION};
 use crate::store_kind::StoreKind;
 
-pub use database::KnownDatabase;
-pub use promise::Promises;
+pub use database::DatabasePin;
+pub use promise::PromiseStore;
 pub use successor::Successor;
 
-const IDENTITY: &str = "identity.json";
-const ENDPOINTS: &str = "endpoints.json";
-const LOCK: &str = "lock";
+const IDENTITY_FILE: &str = "identity.json";
+const ENDPOINTS_FILE: &str = "endpoints.json";
+const LOCK_FILE: &str = "lock";
 /// The permission bits of other users.
-const OTHERS: u32 = 0o077;
+const OTHERS_MODE_MASK: u32 = 0o077;
 
 /// The addresses of a running node, written once it has bound its ports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,26 +62,26 @@ impl DataFolder {
     /// In use (`HUB-2005`), not writable (`HUB-2015`), full (`HUB-2007`), damaged (`HUB-2006`), of a newer version (`HUB-2012`).
     pub fn open(path: &Path) -> Result<Self, CodedError> {
         let failed = |what: &str, error: io::Error| {
-            CodedError::new(Code::of_io(&error), format!("{what} {}", path.display())).because(error)
+            CodedError::new(Code::of_io(&error), format!("{what} {}", path.display())).with_source(error)
         };
-        keep_private();
-        make_folder(path).map_err(|error| failed("cannot create the data folder", error))?;
+        set_private_umask();
+        create_folder_durably(path).map_err(|error| failed("cannot create the data folder", error))?;
         let path = path.canonicalize().map_err(|error| failed("cannot find the data folder", error))?;
         let lock = lock(&path)?;
         let mut folder = Self { identity: None, path, _lock: lock };
-        folder.probe()?;
+        folder.check_writable()?;
         if !folder.has_data() {
-            successor::finish(&folder.path)?;
+            successor::finish_take_over(&folder.path)?;
         }
-        if let Err(error) = folder.shut_out_others() {
+        if let Err(error) = folder.restrict_permissions() {
             tracing::warn!(folder = %folder.path.display(), %error, "other users may be able to read the data folder");
         }
         folder.identity = folder.read_identity()?;
         if folder.identity.is_some() {
-            seal::renew(&folder.path).map_err(|error| failed("cannot write to", error))?;
+            checksum::refresh(&folder.path).map_err(|error| failed("cannot write to", error))?;
         }
         if folder.identity.is_none() && folder.has_data() {
-            let detail = format!("{} holds data, but no {IDENTITY}", folder.path.display());
+            let detail = format!("{} holds data, but no {IDENTITY_FILE}", folder.path.display());
             return Err(CodedError::new(code::DAMAGED, detail));
         }
         Ok(folder)
@@ -133,7 +133,7 @@ impl DataFolder {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn make_folders(&self) -> Result<(), CodedError> {
+    pub fn create_folders(&self) -> Result<(), CodedError> {
         let store = self.identity.as_ref().map(|identity| identity.store).unwrap_or_default();
         let names = store.groups().iter().flat_map(|group| match group {
             Group::Control => ["control/log", "control/snapshot", "control/copies"],
@@ -141,9 +141,9 @@ impl DataFolder {
         });
         for name in names {
             let path = self.path.join(name);
-            make_folder(&path).map_err(|error| {
+            create_folder_durably(&path).map_err(|error| {
                 CodedError::new(Code::of_io(&error), format!("cannot create {}", path.display()))
-                    .because(error)
+                    .with_source(error)
             })?;
         }
         Ok(())
@@ -151,7 +151,7 @@ impl DataFolder {
 
     /// Whether it holds the data of a group.
     #[must_use]
-    pub fn holds(&self, group: Group) -> bool {
+    pub fn has_group(&self, group: Group) -> bool {
         self.path.join(group.as_str()).is_dir()
     }
 
@@ -161,7 +161,7 @@ impl DataFolder {
     /// The disk fails.
     pub fn set_group_aside(&self, group: &str, now: Timestamp) -> Result<PathBuf, CodedError> {
         let aside = self.path.join(format!("set-aside-{}", now.as_millis()));
-        let moved = make_folder(&aside)
+        let moved = create_folder_durably(&aside)
             .and_then(|()| fs::rename(self.path.join(group), aside.join(group)))
             .and_then(|()| sync_folder(&aside))
             .and_then(|()| sync_folder(&self.path));
@@ -170,44 +170,44 @@ impl DataFolder {
                 Code::of_io(&error),
                 format!("cannot set aside {group} in {}", self.path.display()),
             )
-            .because(error)
+            .with_source(error)
         })?;
-        self.make_folders()?;
+        self.create_folders()?;
         Ok(aside.join(group))
     }
 
     /// The promise that this node gives while it belongs to no cluster.
     #[must_use]
-    pub fn promises(&self) -> Promises {
-        Promises::new(&self.path)
+    pub fn promise_store(&self) -> PromiseStore {
+        PromiseStore::new(&self.path)
     }
 
     /// The database that holds the messages of this node.
     #[must_use]
-    pub fn database(&self) -> KnownDatabase {
-        KnownDatabase::new(&self.path, self.identity().and_then(Identity::origin))
+    pub fn database_pin(&self) -> DatabasePin {
+        DatabasePin::new(&self.path, self.identity().and_then(Identity::origin))
     }
 
     /// Another handle that can save the identity.
     #[must_use]
-    pub fn register(&self) -> Register {
-        Register(self.path.clone())
+    pub fn identity_writer(&self) -> IdentityWriter {
+        IdentityWriter(self.path.clone())
     }
 
     /// Publishes the addresses of the node.
     ///
     /// # Errors
     /// The disk fails.
-    pub fn announce(&self, endpoints: &Endpoints) -> Result<(), CodedError> {
-        write(&self.path, ENDPOINTS, endpoints)
+    pub fn write_endpoints(&self, endpoints: &Endpoints) -> Result<(), CodedError> {
+        write_json(&self.path, ENDPOINTS_FILE, endpoints)
     }
 
     /// Removes the published addresses.
-    pub fn withdraw(&self) {
-        if let Err(error) = fs::remove_file(self.path.join(ENDPOINTS))
+    pub fn remove_endpoints(&self) {
+        if let Err(error) = fs::remove_file(self.path.join(ENDPOINTS_FILE))
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(%error, "cannot remove {ENDPOINTS}");
+            tracing::warn!(%error, "cannot remove {ENDPOINTS_FILE}");
         }
     }
 
@@ -218,33 +218,33 @@ impl DataFolder {
     }
 
     /// Writes and syncs a small file, so that a full or read-only disk is detected before the node promises anything.
-    fn probe(&self) -> Result<(), CodedError> {
+    fn check_writable(&self) -> Result<(), CodedError> {
         let path = self.path.join(".probe");
         let outcome = write_synced(&path, &[0; 4096]);
         let removed = fs::remove_file(&path);
         outcome.and(removed).map_err(|error| {
             CodedError::new(Code::of_io(&error), format!("cannot write to {}", self.path.display()))
-                .because(error)
+                .with_source(error)
         })
     }
 
     /// Removes the access that earlier versions left to other users. The folder itself may be a volume that is managed
     /// elsewhere, or contain other data. In that case, the hub must not change its mode.
-    fn shut_out_others(&self) -> io::Result<()> {
+    fn restrict_permissions(&self) -> io::Result<()> {
         let mut all_ours = true;
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
-            if is_ours(&entry.file_name().to_string_lossy()) {
+            if is_hub_entry(&entry.file_name().to_string_lossy()) {
                 make_private(&entry.path())?;
             } else {
                 all_ours = false;
             }
         }
         let found = fs::symlink_metadata(&self.path)?;
-        if all_ours && is_own(&found) {
-            return without_others(&self.path, &found);
+        if all_ours && is_owned_by_process(&found) {
+            return clear_others_bits(&self.path, &found);
         }
-        if found.mode() & OTHERS != 0 {
+        if found.mode() & OTHERS_MODE_MASK != 0 {
             let folder = self.path.display();
             tracing::warn!(%folder, "other users can access the data folder; its mode is left as is");
         }
@@ -256,9 +256,10 @@ impl DataFolder {
         struct OnlyVersion {
             version: u32,
         }
-        let path = self.path.join(IDENTITY);
-        let broken = seal::is_broken(&self.path).map_err(|error| {
-            CodedError::new(Code::of_io(&error), format!("{} cannot be read", path.display())).because(error)
+        let path = self.path.join(IDENTITY_FILE);
+        let broken = checksum::is_corrupt(&self.path).map_err(|error| {
+            CodedError::new(Code::of_io(&error), format!("{} cannot be read", path.display()))
+                .with_source(error)
         })?;
         if broken {
             let detail = format!("{} does not match its checksum", path.display());
@@ -277,13 +278,14 @@ impl DataFolder {
 /// Moves the content of a folder into `set-aside-…` within it. The caller holds its lock.
 fn move_aside(path: &Path, now: Timestamp) -> Result<Option<PathBuf>, CodedError> {
     let failed = |error: io::Error| {
-        CodedError::new(Code::of_io(&error), format!("cannot set aside {}", path.display())).because(error)
+        CodedError::new(Code::of_io(&error), format!("cannot set aside {}", path.display()))
+            .with_source(error)
     };
-    let names = [IDENTITY, seal::FILE, ENDPOINTS, database::FILE, "control", "messages"];
+    let names = [IDENTITY_FILE, checksum::FILE, ENDPOINTS_FILE, database::FILE, "control", "messages"];
     if !names.iter().any(|name| path.join(name).exists()) {
         return Ok(None);
     }
-    keep_private();
+    set_private_umask();
     let aside = path.join(format!("set-aside-{}", now.as_millis()));
     fs::create_dir(&aside).map_err(failed)?;
     // The identity goes first: a crash half way leaves data without an identity, which no start accepts.
@@ -299,7 +301,7 @@ fn move_aside(path: &Path, now: Timestamp) -> Result<Option<PathBuf>, CodedError
 /// Reads a small JSON file; `None` if it does not exist.
 fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>, CodedError> {
     let failed =
-        |code, error| CodedError::new(code, format!("{} cannot be read", path.display())).because(error);
+        |code, error| CodedError::new(code, format!("{} cannot be read", path.display())).with_source(error);
     match fs::read_to_string(path) {
         Ok(text) => serde_json::from_str(&text)
             .map(Some)
@@ -311,9 +313,9 @@ fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>, C
 
 /// Saves the identity from any part of the node.
 #[derive(Clone, Debug)]
-pub struct Register(PathBuf);
+pub struct IdentityWriter(PathBuf);
 
-impl Register {
+impl IdentityWriter {
     /// Saves an identity durably.
     ///
     /// # Errors
@@ -326,26 +328,27 @@ impl Register {
 /// Saves an identity with its checksum.
 fn save(folder: &Path, identity: &Identity) -> Result<(), CodedError> {
     let failed = |error: io::Error| {
-        CodedError::new(Code::of_io(&error), format!("cannot write to {}", folder.display())).because(error)
+        CodedError::new(Code::of_io(&error), format!("cannot write to {}", folder.display()))
+            .with_source(error)
     };
-    seal::remove(folder).map_err(failed)?;
-    write(folder, IDENTITY, identity)?;
-    seal::write(folder).map_err(failed)
+    checksum::remove(folder).map_err(failed)?;
+    write_json(folder, IDENTITY_FILE, identity)?;
+    checksum::write(folder).map_err(failed)
 }
 
-/// Replaces a small JSON file as [`replace`] does.
-fn write(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), CodedError> {
+/// Replaces a small JSON file as [`replace_atomically`] does.
+fn write_json(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), CodedError> {
     let written = serde_json::to_vec_pretty(content)
         .map_err(io::Error::from)
-        .and_then(|bytes| replace(folder, name, &bytes));
+        .and_then(|bytes| replace_atomically(folder, name, &bytes));
     written.map_err(|error| {
         let detail = format!("cannot write {}", folder.join(name).display());
-        CodedError::new(Code::of_io(&error), detail).because(error)
+        CodedError::new(Code::of_io(&error), detail).with_source(error)
     })
 }
 
 /// Replaces a file atomically, even if power is lost.
-fn replace(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+fn replace_atomically(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = folder.join(format!(".{name}.new"));
     write_synced(&temporary, bytes)?;
     fs::rename(&temporary, folder.join(name))?;
@@ -354,16 +357,25 @@ fn replace(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
 
 /// From now on, only the user of this process can access the files that it creates. The database and the logs create their
 /// own files, so setting a mode for each file would not cover them all.
-fn keep_private() {
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(OTHERS));
+fn set_private_umask() {
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(OTHERS_MODE_MASK));
 }
 
 /// Whether the hub creates entries of this name in a data folder.
-fn is_ours(name: &str) -> bool {
+fn is_hub_entry(name: &str) -> bool {
     let groups = Group::ALL.map(Group::as_str);
     let file = name.trim_start_matches('.').trim_end_matches(".new");
-    [IDENTITY, seal::FILE, ENDPOINTS, LOCK, database::FILE, promise::FILE, successor::FILE, "probe"]
-        .contains(&file)
+    [
+        IDENTITY_FILE,
+        checksum::FILE,
+        ENDPOINTS_FILE,
+        LOCK_FILE,
+        database::FILE,
+        promise::FILE,
+        successor::FILE,
+        "probe",
+    ]
+    .contains(&file)
         || groups.contains(&name)
         || name.starts_with("set-aside-")
 }
@@ -378,8 +390,8 @@ pub fn first_entry(path: &Path) -> io::Result<Option<OsString>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         entries => entries?,
     };
-    if path.join(IDENTITY).exists() {
-        return Ok(Some(IDENTITY.into()));
+    if path.join(IDENTITY_FILE).exists() {
+        return Ok(Some(IDENTITY_FILE.into()));
     }
     for entry in entries {
         let name = entry?.file_name();
@@ -391,17 +403,17 @@ pub fn first_entry(path: &Path) -> io::Result<Option<OsString>> {
 }
 
 /// Whether it belongs to the user of this process.
-fn is_own(found: &fs::Metadata) -> bool {
+fn is_owned_by_process(found: &fs::Metadata) -> bool {
     found.uid() == rustix::process::geteuid().as_raw()
 }
 
 /// Removes the access of other users to a file, or to a folder and everything in it. Links are not followed.
 fn make_private(path: &Path) -> io::Result<()> {
     let found = fs::symlink_metadata(path)?;
-    if found.is_symlink() || !is_own(&found) {
+    if found.is_symlink() || !is_owned_by_process(&found) {
         return Ok(());
     }
-    without_others(path, &found)?;
+    clear_others_bits(path, &found)?;
     if found.is_dir() {
         for entry in fs::read_dir(path)? {
             make_private(&entry?.path())?;
@@ -410,22 +422,22 @@ fn make_private(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn without_others(path: &Path, found: &fs::Metadata) -> io::Result<()> {
+fn clear_others_bits(path: &Path, found: &fs::Metadata) -> io::Result<()> {
     let mode = found.mode();
-    if mode & OTHERS == 0 {
+    if mode & OTHERS_MODE_MASK == 0 {
         return Ok(());
     }
-    fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o7777 & !OTHERS))
+    fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o7777 & !OTHERS_MODE_MASK))
 }
 
 /// Checks that a data folder that does not exist yet can be created. Returns the folder in which it would be created.
 ///
 /// # Errors
 /// The folder above cannot be written, or is not a folder.
-pub fn check_place(path: &Path) -> Result<PathBuf, CodedError> {
+pub fn check_creatable(path: &Path) -> Result<PathBuf, CodedError> {
     let refused = |above: &Path, error: io::Error| {
         let detail = format!("{} cannot be made in {}", path.display(), above.display());
-        CodedError::new(Code::of_io(&error), detail).because(error)
+        CodedError::new(Code::of_io(&error), detail).with_source(error)
     };
     let path = std::path::absolute(path).map_err(|error| refused(path, error))?;
     let above = path.ancestors().skip(1).find(|above| above.exists()).unwrap_or(&path);
@@ -436,10 +448,10 @@ pub fn check_place(path: &Path) -> Result<PathBuf, CodedError> {
 }
 
 /// Creates a folder and its missing parents, each durable in its own parent.
-fn make_folder(path: &Path) -> io::Result<()> {
+fn create_folder_durably(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
         if let Some(above) = path.parent().filter(|above| !above.as_os_str().is_empty()) {
-            make_folder(above)?;
+            create_folder_durably(above)?;
         }
         match fs::create_dir(path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
@@ -468,9 +480,9 @@ fn sync_folder(path: &Path) -> io::Result<()> {
 
 /// Locks the folder for this process. The file shows operators which process holds the lock.
 fn lock(folder: &Path) -> Result<File, CodedError> {
-    let path = folder.join(LOCK);
+    let path = folder.join(LOCK_FILE);
     let failed = |error: io::Error| {
-        CodedError::new(Code::of_io(&error), format!("cannot lock {}", path.display())).because(error)
+        CodedError::new(Code::of_io(&error), format!("cannot lock {}", path.display())).with_source(error)
     };
     let mut file =
         OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path).map_err(failed)?;
@@ -485,7 +497,7 @@ fn lock(folder: &Path) -> Result<File, CodedError> {
         Err(TryLockError::Error(error)) => return Err(failed(error)),
     }
     // Otherwise a check by root would keep out the node, which runs as another user.
-    owner::give_to_owner(&file, folder).map_err(failed)?;
+    owner::chown_to_folder_owner(&file, folder).map_err(failed)?;
     file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())).map_err(failed)?;
     Ok(file)
 }

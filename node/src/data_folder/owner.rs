@@ -5,16 +5,16 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-use super::is_ours;
+use super::is_hub_entry;
 
 /// The permissions that a user needs: to read and write, through the group or as anyone.
-const SHARED: [u32; 2] = [0o060, 0o006];
+const READ_WRITE_MODES: [u32; 2] = [0o060, 0o006];
 
 /// The user that runs the node of this folder: the user of this process or, if that is root, the owner of the folder.
 ///
 /// # Errors
 /// The folder cannot be read.
-pub fn user(folder: &Path) -> io::Result<u32> {
+pub fn node_user(folder: &Path) -> io::Result<u32> {
     match rustix::process::geteuid().as_raw() {
         0 => Ok(fs::metadata(folder)?.uid()),
         me => Ok(me),
@@ -25,14 +25,14 @@ pub fn user(folder: &Path) -> io::Result<u32> {
 ///
 /// # Errors
 /// The folder cannot be read.
-pub fn closed_to(user: u32, folder: &Path) -> io::Result<Option<(PathBuf, u32)>> {
+pub fn find_inaccessible(user: u32, folder: &Path) -> io::Result<Option<(PathBuf, u32)>> {
     if user == 0 {
         return Ok(None);
     }
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        if is_ours(&entry.file_name().to_string_lossy())
-            && let Some(found) = closed_below(user, &entry.path())?
+        if is_hub_entry(&entry.file_name().to_string_lossy())
+            && let Some(found) = find_inaccessible_below(user, &entry.path())?
         {
             return Ok(Some(found));
         }
@@ -40,18 +40,18 @@ pub fn closed_to(user: u32, folder: &Path) -> io::Result<Option<(PathBuf, u32)>>
     Ok(None)
 }
 
-fn closed_below(user: u32, path: &Path) -> io::Result<Option<(PathBuf, u32)>> {
+fn find_inaccessible_below(user: u32, path: &Path) -> io::Result<Option<(PathBuf, u32)>> {
     let found = match fs::symlink_metadata(path) {
         // A running node removes files at any time.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         found => found?,
     };
-    if is_closed(user, &found) {
+    if is_inaccessible(user, &found) {
         return Ok(Some((path.to_owned(), found.uid())));
     }
     if found.is_dir() {
         for entry in fs::read_dir(path)? {
-            if let Some(found) = closed_below(user, &entry?.path())? {
+            if let Some(found) = find_inaccessible_below(user, &entry?.path())? {
                 return Ok(Some(found));
             }
         }
@@ -59,12 +59,12 @@ fn closed_below(user: u32, path: &Path) -> io::Result<Option<(PathBuf, u32)>> {
     Ok(None)
 }
 
-fn is_closed(user: u32, found: &Metadata) -> bool {
-    found.uid() != user && SHARED.iter().all(|needed| found.mode() & needed != *needed)
+fn is_inaccessible(user: u32, found: &Metadata) -> bool {
+    found.uid() != user && READ_WRITE_MODES.iter().all(|needed| found.mode() & needed != *needed)
 }
 
 /// Gives a file that root has created to the owner of its folder.
-pub(super) fn give_to_owner(file: &File, folder: &Path) -> io::Result<()> {
+pub(super) fn chown_to_folder_owner(file: &File, folder: &Path) -> io::Result<()> {
     let owner = fs::metadata(folder)?;
     if rustix::process::geteuid().is_root() && file.metadata()?.uid() != owner.uid() {
         fchown(file, Some(owner.uid()), Some(owner.gid()))?;
@@ -90,9 +90,9 @@ mod tests {
             open(&above, 0o777);
         }
         open(&log.join("entries"), 0o600);
-        assert_eq!(closed_to(me, folder.path()).unwrap(), None);
-        assert_eq!(closed_to(me + 1, folder.path()).unwrap(), Some((log.join("entries"), me)));
+        assert_eq!(find_inaccessible(me, folder.path()).unwrap(), None);
+        assert_eq!(find_inaccessible(me + 1, folder.path()).unwrap(), Some((log.join("entries"), me)));
         open(&log.join("entries"), 0o660);
-        assert_eq!(closed_to(me + 1, folder.path()).unwrap(), None, "its group may use it");
+        assert_eq!(find_inaccessible(me + 1, folder.path()).unwrap(), None, "its group may use it");
     }
 }

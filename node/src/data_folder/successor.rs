@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use hub_core::error::Code;
 use hub_core::time::Timestamp;
 
-use super::{IDENTITY, lock, move_aside, read_json, sync_folder, write};
-use crate::coded::CodedError;
+use super::{IDENTITY_FILE, lock, move_aside, read_json, sync_folder, write_json};
+use crate::error::CodedError;
 use crate::identity::Identity;
 
 pub(super) const FILE: &str = "successor.json";
@@ -30,12 +30,12 @@ impl Successor {
     pub fn open(path: &Path, fresh: Identity) -> Result<Self, CodedError> {
         let lock = lock(path)?;
         // An unreadable old identity is one reason for a successor.
-        let old: Option<Identity> = read_json(&path.join(IDENTITY)).unwrap_or_default();
+        let old: Option<Identity> = read_json(&path.join(IDENTITY_FILE)).unwrap_or_default();
         let identity = match read_json(&path.join(FILE))? {
             // Another store may have been configured since then.
-            Some(begun) => Identity::keeping(&begun, fresh.store),
+            Some(begun) => Identity::with_store(&begun, fresh.store),
             None => {
-                write(path, FILE, &fresh)?;
+                write_json(path, FILE, &fresh)?;
                 fresh
             }
         };
@@ -60,22 +60,22 @@ impl Successor {
     /// # Errors
     /// The disk fails. The next start continues.
     pub fn take_over(self, admitted: &Identity, now: Timestamp) -> Result<Option<PathBuf>, CodedError> {
-        write(&self.path, FILE, admitted)?;
+        write_json(&self.path, FILE, admitted)?;
         let aside = move_aside(&self.path, now)?;
-        finish(&self.path)?;
+        finish_take_over(&self.path)?;
         Ok(aside)
     }
 }
 
 /// Completes a take-over that a crash interrupted: the old data is set aside, but the admitted successor has no folder yet.
-pub(super) fn finish(path: &Path) -> Result<(), CodedError> {
+pub(super) fn finish_take_over(path: &Path) -> Result<(), CodedError> {
     let begun: Option<Identity> = read_json(&path.join(FILE))?;
-    if path.join(IDENTITY).exists() || begun.is_none_or(|identity| identity.node.is_none()) {
+    if path.join(IDENTITY_FILE).exists() || begun.is_none_or(|identity| identity.node.is_none()) {
         return Ok(());
     }
-    let moved = fs::rename(path.join(FILE), path.join(IDENTITY)).and_then(|()| sync_folder(path));
+    let moved = fs::rename(path.join(FILE), path.join(IDENTITY_FILE)).and_then(|()| sync_folder(path));
     moved.map_err(|error| {
-        CodedError::new(Code::of_io(&error), format!("cannot write {}", path.join(IDENTITY).display()))
-            .because(error)
+        CodedError::new(Code::of_io(&error), format!("cannot write {}", path.join(IDENTITY_FILE).display()))
+            .with_source(error)
     })
 }

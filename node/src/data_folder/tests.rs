@@ -16,7 +16,7 @@ fn a_second_process_is_refused() {
 #[test]
 fn an_identity_is_kept_and_endpoints_are_withdrawn() {
     let folder = tempfile::tempdir().unwrap();
-    let identity = Identity::joiner(7, StoreKind::Embedded).founding(u128::MAX - 3);
+    let identity = Identity::joiner(7, StoreKind::Embedded).as_founder(u128::MAX - 3);
     let mut open = DataFolder::open(folder.path()).unwrap();
     assert_eq!(open.identity(), None);
     open.save(identity.clone()).unwrap();
@@ -26,11 +26,11 @@ fn an_identity_is_kept_and_endpoints_are_withdrawn() {
         rest_url: "http://127.0.0.1:1".to_owned(),
         raft_addr: "127.0.0.1:2".to_owned(),
     };
-    open.announce(&endpoints).unwrap();
-    let text = fs::read_to_string(folder.path().join(ENDPOINTS)).unwrap();
+    open.write_endpoints(&endpoints).unwrap();
+    let text = fs::read_to_string(folder.path().join(ENDPOINTS_FILE)).unwrap();
     assert_eq!(serde_json::from_str::<Endpoints>(&text).unwrap(), endpoints);
-    open.withdraw();
-    assert!(!folder.path().join(ENDPOINTS).exists());
+    open.remove_endpoints();
+    assert!(!folder.path().join(ENDPOINTS_FILE).exists());
     drop(open);
     assert_eq!(DataFolder::open(folder.path()).unwrap().identity(), Some(&identity));
 }
@@ -41,7 +41,7 @@ fn a_successor_gets_the_folder_once_it_was_let_in_and_the_old_data_is_kept() {
     let path = folder.path();
     let open = |fresh| Successor::open(path, Identity::joiner(fresh, StoreKind::Embedded));
     let mut old = DataFolder::open(path).unwrap();
-    old.save(Identity::joiner(1, StoreKind::Embedded).founding(7)).unwrap();
+    old.save(Identity::joiner(1, StoreKind::Embedded).as_founder(7)).unwrap();
     fs::create_dir(path.join("control")).unwrap();
     fs::write(path.join("control/log"), b"x").unwrap();
     assert_eq!(open(2).err().unwrap().code, code::IDENTITY_TAKEN);
@@ -63,12 +63,12 @@ fn a_succession_that_died_half_way_goes_on() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
     let admitted = Identity::joiner(2, StoreKind::Embedded).admitted(7, NodeId(9), 1);
-    write(path, successor::FILE, &admitted).unwrap();
+    write_json(path, successor::FILE, &admitted).unwrap();
     assert_eq!(DataFolder::open(path).unwrap().identity(), Some(&admitted));
     assert!(!path.join(successor::FILE).exists());
     // The identity was moved, but not the data: the successor must complete the move.
-    write(path, successor::FILE, &admitted).unwrap();
-    fs::remove_file(path.join(IDENTITY)).unwrap();
+    write_json(path, successor::FILE, &admitted).unwrap();
+    fs::remove_file(path.join(IDENTITY_FILE)).unwrap();
     fs::create_dir(path.join("messages")).unwrap();
     fs::write(path.join("messages/log"), b"x").unwrap();
     assert_eq!(DataFolder::open(path).err().unwrap().code, code::DAMAGED);
@@ -76,7 +76,11 @@ fn a_succession_that_died_half_way_goes_on() {
     assert_eq!(successor.identity(), &admitted);
     drop(successor);
     let successor = Successor::open(path, Identity::joiner(3, StoreKind::Database)).unwrap();
-    assert_eq!(successor.identity(), &admitted.keeping(StoreKind::Database), "the store is configured anew");
+    assert_eq!(
+        successor.identity(),
+        &admitted.with_store(StoreKind::Database),
+        "the store is configured anew"
+    );
 }
 
 #[test]
@@ -85,9 +89,9 @@ fn data_without_an_identity_and_unreadable_identities_are_refused() {
     fs::create_dir(folder.path().join("messages")).unwrap();
     fs::write(folder.path().join("messages/log"), b"x").unwrap();
     assert_eq!(DataFolder::open(folder.path()).err().unwrap().code, code::DAMAGED);
-    fs::write(folder.path().join(IDENTITY), b"{").unwrap();
+    fs::write(folder.path().join(IDENTITY_FILE), b"{").unwrap();
     assert_eq!(DataFolder::open(folder.path()).err().unwrap().code, code::DAMAGED);
-    fs::write(folder.path().join(IDENTITY), br#"{"version": 2, "shape": "other"}"#).unwrap();
+    fs::write(folder.path().join(IDENTITY_FILE), br#"{"version": 2, "shape": "other"}"#).unwrap();
     assert_eq!(DataFolder::open(folder.path()).err().unwrap().code, code::NEWER_DATA);
 }
 
@@ -105,11 +109,11 @@ fn what_the_hub_makes_and_made_is_for_its_user_alone() {
     let path = above.path().join("data");
     let mut open = DataFolder::open(&path).unwrap();
     open.save(Identity::joiner(1, StoreKind::Embedded)).unwrap();
-    open.make_folders().unwrap();
+    open.create_folders().unwrap();
     let log = path.join("control/log/entries");
     fs::write(&log, b"x").unwrap();
     let folders = [path.clone(), path.join("control"), path.join("control/log"), path.join("messages/db")];
-    let files = [log, path.join(IDENTITY), path.join(LOCK)];
+    let files = [log, path.join(IDENTITY_FILE), path.join(LOCK_FILE)];
     let all_private =
         || folders.iter().all(|folder| mode(folder) == 0o700) && files.iter().all(|file| mode(file) == 0o600);
     assert!(all_private());
@@ -131,7 +135,7 @@ fn the_mode_of_a_folder_that_holds_other_things_is_left_alone() {
     DataFolder::open(folder.path()).unwrap();
     assert_eq!(mode(folder.path()), 0o755);
     assert_eq!(mode(&folder.path().join("lost+found")), 0o755);
-    assert_eq!(mode(&folder.path().join(LOCK)), 0o600);
+    assert_eq!(mode(&folder.path().join(LOCK_FILE)), 0o600);
 }
 
 #[test]
@@ -148,6 +152,6 @@ fn the_root_of_a_new_volume_is_empty() {
     assert_eq!(first_entry(&folder.path().join("missing")).unwrap(), None);
     fs::create_dir(folder.path().join("lost+found")).unwrap();
     assert_eq!(first_entry(folder.path()).unwrap(), None);
-    fs::write(folder.path().join(IDENTITY), b"{}").unwrap();
-    assert_eq!(first_entry(folder.path()).unwrap().unwrap(), IDENTITY);
+    fs::write(folder.path().join(IDENTITY_FILE), b"{}").unwrap();
+    assert_eq!(first_entry(folder.path()).unwrap().unwrap(), IDENTITY_FILE);
 }

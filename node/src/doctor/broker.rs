@@ -13,10 +13,10 @@ use crate::config::Config;
 
 const PART: &str = "rabbitmq";
 /// The database names at most this many services.
-const NAMED: usize = 1_000;
+const MAX_SERVICES: usize = 1_000;
 
 /// Checks the broker, and the queues of these services.
-pub(super) async fn examine(config: &Config, services: &[ServiceName]) -> Vec<Finding> {
+pub(super) async fn diagnose(config: &Config, services: &[ServiceName]) -> Vec<Finding> {
     let options = match options(config) {
         Ok(Some(options)) => options,
         Ok(None) => return Vec::new(),
@@ -31,11 +31,11 @@ pub(super) async fn examine(config: &Config, services: &[ServiceName]) -> Vec<Fi
         None => "the broker answers".to_owned(),
     };
     let mut findings = vec![Finding::ok(PART, found)];
-    match admin.try_rights(Ids::new().request_id()).await {
+    match admin.check_permissions(Ids::new().request_id()).await {
         Ok(()) => {
             findings.push(Finding::ok(PART, "the user has the rights that the hub needs"));
-            findings.push(policies(&admin).await);
-            findings.extend(queues(&mut admin, &options, services).await);
+            findings.push(check_policies(&admin).await);
+            findings.extend(check_queues(&mut admin, &options, services).await);
         }
         Err(error) => findings.push(failing(&error)),
     }
@@ -44,8 +44,8 @@ pub(super) async fn examine(config: &Config, services: &[ServiceName]) -> Vec<Fi
 }
 
 /// Whether a policy drops messages, as far as a client can find out.
-async fn policies(admin: &Admin) -> Finding {
-    match admin.try_keeping(Ids::new().request_id()).await {
+async fn check_policies(admin: &Admin) -> Finding {
+    match admin.check_retention(Ids::new().request_id()).await {
         Ok((left, all)) if left < all => Finding::degraded(
             PART,
             format!("after a second a queue of the hub holds {left} of {all} messages: a policy drops them"),
@@ -66,19 +66,19 @@ async fn policies(admin: &Admin) -> Finding {
 }
 
 /// One finding for each queue that cannot be used, or one for all if every queue is usable.
-async fn queues(admin: &mut Admin, options: &Options, services: &[ServiceName]) -> Vec<Finding> {
+async fn check_queues(admin: &mut Admin, options: &Options, services: &[ServiceName]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut made = 0;
     let mut waiting = 0_u64;
     for service in services {
-        match admin.examine(service).await {
+        match admin.verify(service).await {
             Ok(queues) => {
                 made += usize::from(queues.work.is_some());
                 waiting += queues.work.map_or(0, |depth| u64::from(depth.messages));
             }
             Err(error) => {
                 findings.push(failing(&error));
-                if !error.is_lasting() {
+                if !error.is_permanent() {
                     return findings;
                 }
             }
@@ -90,7 +90,7 @@ async fn queues(admin: &mut Admin, options: &Options, services: &[ServiceName]) 
         let found = format!(
             "{made} of {all} services have their queue, each for up to {window} ids; {waiting} messages wait in them"
         );
-        let cure = (all >= NAMED).then(|| {
+        let cure = (all >= MAX_SERVICES).then(|| {
             "if there are more than about 2,500 services, use PostgreSQL alone: each has two replicated queues".to_owned()
         });
         findings.push(Finding { cure, ..Finding::ok(PART, found) });

@@ -11,15 +11,15 @@ use crate::wiring::cache::options;
 
 const PART: &str = "redis";
 /// Time limit for the whole check.
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn examine(config: &Config) -> Option<Finding> {
+pub(super) async fn diagnose(config: &Config) -> Option<Finding> {
     // The id of the cluster is not known yet; its keys will have the same form.
     let options = match options(config, 0) {
         Ok(options) => options?,
         Err(error) => return Some(Finding::failing(PART, error.code, error.detail)),
     };
-    Some(match probe(&options, &HubClock::default(), LIMIT).await {
+    Some(match probe(&options, &HubClock::default(), TIMEOUT).await {
         Ok(report) => {
             let version = report.version.map(|version| format!(" {version}")).unwrap_or_default();
             let micros = report.round_trip.as_micros();

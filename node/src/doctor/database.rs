@@ -5,7 +5,7 @@ use std::time::Duration;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use hub_node_workers::clock::{Machine as _, SystemMachine};
+use hub_node_workers::clock::{SystemTimeSource, TimeSource as _};
 use hub_storage::postgres::{Report, probe};
 
 use super::Finding;
@@ -14,55 +14,56 @@ use crate::database::{code_of, url_of};
 
 const PART: &str = "postgres";
 /// How long the server may take.
-const ANSWER: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Clocks may differ this much.
-const CLOCK_OFF: Duration = Duration::from_secs(5);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 
 /// The findings, and the services that messages were sent to.
-pub(super) async fn examine(config: &Config) -> (Vec<Finding>, Vec<ServiceName>) {
+pub(super) async fn diagnose(config: &Config) -> (Vec<Finding>, Vec<ServiceName>) {
     let Some(url) = &config.postgres.url else { return (Vec::new(), Vec::new()) };
-    let before = SystemMachine.wall();
-    match probe(&url_of(url), SystemMachine.instant() + ANSWER).await {
+    let before = SystemTimeSource.wall();
+    match probe(&url_of(url), SystemTimeSource.instant() + TIMEOUT).await {
         Err(error) => (vec![Finding::failing(PART, code_of(&error), error)], Vec::new()),
         Ok(report) => {
-            let clock = clock(report.clock, before, SystemMachine.wall());
-            let mut found = vec![server(&report), rights(&report), migrations(&report), clock];
-            found.extend(failover(&report));
+            let clock = check_clock(report.clock, before, SystemTimeSource.wall());
+            let mut found =
+                vec![check_server(&report), check_privileges(&report), check_migrations(&report), clock];
+            found.extend(check_failover(&report));
             (found, report.targets)
         }
     }
 }
 
-fn server(report: &Report) -> Finding {
+fn check_server(report: &Report) -> Finding {
     let found = format!("PostgreSQL {} answers", report.server);
     if report.read_only {
         let found = format!("{found}, but takes no writes: it is a standby, or was made read-only");
         return Finding::failing(PART, code::DATABASE_SILENT, found);
     }
-    if let Some(trouble) = &report.trouble {
+    if let Some(trouble) = &report.write_problem {
         let found = format!("{found}, but takes no messages: {trouble}");
         let cure = Some("remove this cause: the nodes then continue by themselves".to_owned());
         return Finding { cure, ..Finding::failing(PART, code::DATABASE_SILENT, found) };
     }
-    if report.aged {
+    if report.outdated {
         return Finding::degraded(PART, found, "upgrade the server: 15 or newer is recommended");
     }
     Finding::ok(PART, found)
 }
 
-fn rights(report: &Report) -> Finding {
-    if report.missing > 0 && !report.may_create {
+fn check_privileges(report: &Report) -> Finding {
+    if report.pending_migrations > 0 && !report.can_create_tables {
         return Finding::failing(PART, code::DATABASE_RIGHTS, "the user may not create tables in its schema");
     }
-    if !report.may_make {
+    if !report.can_create_partitions {
         let found = "the user may not create upcoming partitions: after a week no message can be written";
         return Finding::failing(PART, code::DATABASE_RIGHTS, found);
     }
     Finding::ok(PART, "the user has the rights that the hub needs")
 }
 
-fn migrations(report: &Report) -> Finding {
-    match report.missing {
+fn check_migrations(report: &Report) -> Finding {
+    match report.pending_migrations {
         0 => Finding::ok(PART, "the tables are up to date"),
         missing => Finding::degraded(
             PART,
@@ -73,7 +74,7 @@ fn migrations(report: &Report) -> Finding {
 }
 
 /// The messages that are lost when a standby takes over.
-fn failover(report: &Report) -> Option<Finding> {
+fn check_failover(report: &Report) -> Option<Finding> {
     match (report.synchronous, report.standbys) {
         _ if report.read_only => None,
         (true, _) => {
@@ -91,10 +92,14 @@ fn failover(report: &Report) -> Option<Finding> {
 }
 
 /// The server looked at its clock between `before` and `after`.
-fn clock(server: Timestamp, before: Timestamp, after: Timestamp) -> Finding {
+fn check_clock(server: Timestamp, before: Timestamp, after: Timestamp) -> Finding {
     let off = server.since(after).max(before.since(server));
     let found = format!("this machine's is at most {} ms from PostgreSQL's", off.as_millis());
-    if off > CLOCK_OFF { Finding::failing("clock", code::CLOCK, found) } else { Finding::ok("clock", found) }
+    if off > MAX_CLOCK_SKEW {
+        Finding::failing("clock", code::CLOCK, found)
+    } else {
+        Finding::ok("clock", found)
+    }
 }
 
 #[cfg(test)]
@@ -104,9 +109,9 @@ mod tests {
     #[test]
     fn clocks_are_compared_around_the_question() {
         let at = Timestamp::from_millis;
-        assert!(!clock(at(10_000), at(9_000), at(11_000)).is_failing());
-        assert!(!clock(at(14_000), at(9_000), at(10_000)).is_failing());
-        assert!(clock(at(16_000), at(9_000), at(10_000)).is_failing(), "the server's is ahead");
-        assert!(clock(at(3_000), at(9_000), at(10_000)).is_failing(), "the server's is behind");
+        assert!(!check_clock(at(10_000), at(9_000), at(11_000)).is_failing());
+        assert!(!check_clock(at(14_000), at(9_000), at(10_000)).is_failing());
+        assert!(check_clock(at(16_000), at(9_000), at(10_000)).is_failing(), "the server's is ahead");
+        assert!(check_clock(at(3_000), at(9_000), at(10_000)).is_failing(), "the server's is behind");
     }
 }

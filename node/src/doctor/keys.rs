@@ -2,13 +2,13 @@
 
 use super::Finding;
 use crate::config::Config;
-use crate::wiring::access::{check_token_key, needed_key};
+use crate::wiring::auth::{check_token_key, required_key};
 
 const PART: &str = "keys";
 
 /// Whether there is every key that this configuration needs.
-pub(super) fn examine(config: &Config) -> Finding {
-    if let Err(error) = check_token_key(config).and_then(|()| needed_key(config).map(drop)) {
+pub(super) fn diagnose(config: &Config) -> Finding {
+    if let Err(error) = check_token_key(config).and_then(|()| required_key(config).map(drop)) {
         return Finding::failing(PART, error.code, error.detail);
     }
     if !config.auth.enabled {

@@ -7,13 +7,13 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 
 use super::Finding;
-use crate::coded::CodedError;
 use crate::config::Config;
-use crate::data_folder::{DataFolder, check_place, owner};
+use crate::data_folder::{DataFolder, check_creatable, owner};
+use crate::error::CodedError;
 use crate::open_files::shortage;
 use crate::store_kind::StoreKind;
-use crate::telemetry::space;
-use crate::wiring::holder::is_a_node;
+use crate::telemetry::disk_space;
+use crate::wiring::port_owner::is_a_node;
 use crate::wiring::{address, recovery};
 
 const FOLDER: &str = "data folder";
@@ -21,31 +21,31 @@ const PORTS: &str = "ports";
 
 /// Checks all of them for this configuration. Returns the findings, and whether the node has yet to find a cluster. The ports
 /// of a running node are not checked.
-pub(super) fn examine(config: &Config) -> (Vec<Finding>, bool) {
+pub(super) fn diagnose(config: &Config) -> (Vec<Finding>, bool) {
     let path = &config.node.data;
     let (state, place) = if path.exists() {
-        (folder(config), path.clone())
+        (inspect_folder(config), path.clone())
     } else {
-        match check_place(path) {
-            Ok(above) => (Ok(State::Missing), above),
+        match check_creatable(path) {
+            Ok(above) => (Ok(FolderState::Missing), above),
             Err(error) => (Err(error), path.clone()),
         }
     };
     let mut findings = vec![match &state {
         Ok(state) => Finding::ok(FOLDER, state.describe(path)),
-        Err(error) => Finding::refused(FOLDER, error),
+        Err(error) => Finding::from_error(FOLDER, error),
     }];
-    findings.extend(ownership(path));
-    findings.extend(room(config, &place));
-    if !matches!(state, Ok(State::Running(_))) {
-        findings.extend(ports(config));
+    findings.extend(check_ownership(path));
+    findings.extend(check_disk_space(config, &place));
+    if !matches!(state, Ok(FolderState::Running(_))) {
+        findings.extend(check_ports(config));
     }
-    findings.extend(files(config));
-    (findings, matches!(state, Ok(State::Missing | State::Fresh)))
+    findings.extend(check_open_files(config));
+    (findings, matches!(state, Ok(FolderState::Missing | FolderState::Fresh)))
 }
 
 /// The state of a data folder when a node is about to start.
-enum State {
+enum FolderState {
     Missing,
     /// It has no node yet.
     Fresh,
@@ -54,7 +54,7 @@ enum State {
     Running(String),
 }
 
-impl State {
+impl FolderState {
     fn describe(&self, path: &Path) -> String {
         let path = path.display();
         match self {
@@ -66,21 +66,21 @@ impl State {
     }
 }
 
-fn folder(config: &Config) -> Result<State, CodedError> {
+fn inspect_folder(config: &Config) -> Result<FolderState, CodedError> {
     let folder = match DataFolder::open(&config.node.data) {
         // A running node is fine.
-        Err(error) if error.code == code::IDENTITY_TAKEN => return Ok(State::Running(error.detail)),
+        Err(error) if error.code == code::IDENTITY_TAKEN => return Ok(FolderState::Running(error.detail)),
         folder => folder?,
     };
     recovery::check(&folder)?;
-    folder.check_store(StoreKind::of(config))?;
-    Ok(folder.identity().and_then(|identity| identity.node).map_or(State::Fresh, State::Stopped))
+    folder.check_store(StoreKind::from_config(config))?;
+    Ok(folder.identity().and_then(|identity| identity.node).map_or(FolderState::Fresh, FolderState::Stopped))
 }
 
 /// A line if the node could not open its files, or if only the node's own user can find out.
-fn ownership(path: &Path) -> Option<Finding> {
-    let user = owner::user(path).ok()?;
-    if let Ok(Some((file, other))) = owner::closed_to(user, path) {
+fn check_ownership(path: &Path) -> Option<Finding> {
+    let user = owner::node_user(path).ok()?;
+    if let Ok(Some((file, other))) = owner::find_inaccessible(user, path) {
         let found = format!(
             "{} belongs to user {other}: a node that runs as user {user} cannot open it",
             file.display()
@@ -96,10 +96,10 @@ fn ownership(path: &Path) -> Option<Finding> {
 }
 
 /// A line if the disk is too full for new messages.
-fn room(config: &Config, path: &Path) -> Option<Finding> {
-    let (free, size) = space(path).ok()?;
-    let least = config.messages.disk_limit().of(size);
-    if StoreKind::of(config) != StoreKind::Embedded || free >= least {
+fn check_disk_space(config: &Config, path: &Path) -> Option<Finding> {
+    let (free, size) = disk_space(path).ok()?;
+    let least = config.messages.disk_limit().required_free(size);
+    if StoreKind::from_config(config) != StoreKind::Embedded || free >= least {
         return None;
     }
     let found = format!(
@@ -112,9 +112,10 @@ fn room(config: &Config, path: &Path) -> Option<Finding> {
 }
 
 /// A line for each taken port, or one if both are free.
-fn ports(config: &Config) -> Vec<Finding> {
+fn check_ports(config: &Config) -> Vec<Finding> {
     let asked = [("rest.listen", config.rest.listen), ("raft.listen", config.raft.listen)];
-    let refused: Vec<_> = asked.iter().filter_map(|(setting, address)| port(setting, *address)).collect();
+    let refused: Vec<_> =
+        asked.iter().filter_map(|(setting, address)| check_port(setting, *address)).collect();
     if refused.is_empty() {
         let [(_, rest), (_, raft)] = asked;
         return vec![Finding::ok(PORTS, format!("{rest} and {raft} are free"))];
@@ -123,8 +124,8 @@ fn ports(config: &Config) -> Vec<Finding> {
 }
 
 /// A line if the port is taken. If a node has it, that node uses another data folder: perhaps the one to examine.
-fn port(setting: &str, address: SocketAddr) -> Option<Finding> {
-    let taken = address::check(setting, address).err()?;
+fn check_port(setting: &str, address: SocketAddr) -> Option<Finding> {
+    let taken = address::check_bindable(setting, address).err()?;
     if !is_a_node(address) {
         return Some(Finding::failing(PORTS, taken.code, taken.detail));
     }
@@ -134,7 +135,7 @@ fn port(setting: &str, address: SocketAddr) -> Option<Finding> {
 }
 
 /// A line if the system allows fewer open files than the node may need.
-fn files(config: &Config) -> Option<Finding> {
+fn check_open_files(config: &Config) -> Option<Finding> {
     let (most, needed) = shortage(config)?;
     let found = format!("the system allows {most} open files, and a busy node may need {needed}");
     let cure = "allow more (`LimitNOFILE=` of systemd, `ulimit -n`), or lower rest.max_connections";

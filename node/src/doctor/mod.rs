@@ -1,13 +1,13 @@
 //! `doctor`: checks everything that a node needs, before it needs it. It leaves nothing changed.
 
+mod addresses;
 mod broker;
 mod cache;
 mod database;
+mod identity_provider;
 mod keys;
 mod local;
-mod names;
 mod peers;
-mod sign_in;
 
 use std::fmt::Display;
 
@@ -16,8 +16,8 @@ use hub_core::error::{CATALOGUE, Code, chain};
 use hub_core::port::CheckStatus;
 use serde::Serialize;
 
-use crate::coded::CodedError;
 use crate::config::{Config, Problem};
+use crate::error::CodedError;
 
 /// The finding about one part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -50,8 +50,8 @@ impl Finding {
 
     /// A setting that may not do what was intended.
     #[must_use]
-    pub fn doubtful(doubt: &Problem) -> Self {
-        let found = doubt.to_string();
+    pub fn from_warning(warning: &Problem) -> Self {
+        let found = warning.to_string();
         Self { part: "configuration", status: CheckStatus::Degraded.as_str(), found, cure: None, code: None }
     }
 
@@ -69,7 +69,7 @@ impl Finding {
     }
 
     /// The error with which `serve` would refuse to start.
-    fn refused(part: &'static str, error: &CodedError) -> Self {
+    fn from_error(part: &'static str, error: &CodedError) -> Self {
         let reason = error.source.as_ref().map(|source| format!(": {}", chain(&**source)));
         Self::failing(part, error.code, format!("{}{}", error.detail, reason.unwrap_or_default()))
     }
@@ -82,18 +82,21 @@ impl Finding {
 }
 
 /// Checks every configured part. Each gets one finding or more.
-pub fn examine(config: &Config) -> BoxFuture<'_, Vec<Finding>> {
+pub fn diagnose(config: &Config) -> BoxFuture<'_, Vec<Finding>> {
     Box::pin(async move {
         let mut findings = vec![Finding::ok("configuration", "is valid")];
-        findings.push(keys::examine(config));
-        let (found, forms) = local::examine(config);
+        findings.push(keys::diagnose(config));
+        let (found, forms) = local::diagnose(config);
         findings.extend(found);
-        findings.extend(names::examine(config, forms).await);
-        findings.extend(peers::examine(config).await);
-        let ((database, targets), cache, provider) =
-            tokio::join!(database::examine(config), cache::examine(config), sign_in::examine(config));
+        findings.extend(addresses::diagnose(config, forms).await);
+        findings.extend(peers::diagnose(config).await);
+        let ((database, targets), cache, provider) = tokio::join!(
+            database::diagnose(config),
+            cache::diagnose(config),
+            identity_provider::diagnose(config)
+        );
         findings.extend(database);
-        findings.extend(broker::examine(config, &targets).await);
+        findings.extend(broker::diagnose(config, &targets).await);
         findings.extend(cache);
         findings.extend(provider);
         findings

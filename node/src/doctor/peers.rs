@@ -4,26 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::error::code;
-use hub_raft::{JoinError, Joiner, Seen};
+use hub_raft::{JoinClient, JoinError, ProbedNode};
 
 use super::Finding;
 use crate::config::Config;
-use crate::wiring::access::configured_key;
-use crate::wiring::encryption::Encryption;
+use crate::wiring::auth::configured_key;
+use crate::wiring::tls::NodeTls;
 
 const PART: &str = "peer";
 /// How long a node may take to answer.
-const ANSWER: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Checks whether each one answers, and has the same key.
-pub(super) async fn examine(config: &Config) -> Vec<Finding> {
+pub(super) async fn diagnose(config: &Config) -> Vec<Finding> {
     let raft = &config.raft;
     if raft.join.is_empty() && raft.peers.is_empty() {
         return Vec::new();
     }
     // A missing key has its own line.
     let Some(key) = configured_key(config) else { return Vec::new() };
-    let tls = match Encryption::open(config) {
+    let tls = match NodeTls::open(config) {
         Ok(ports) => ports.raft,
         Err(error) => return vec![Finding::failing(PART, error.code, error.detail)],
     };
@@ -32,14 +32,15 @@ pub(super) async fn examine(config: &Config) -> Vec<Finding> {
     asked.dedup();
     let looks = asked.into_iter().map(|peer| {
         // Other nodes see it as a separate process.
-        let joiner = Joiner { key: key.clone(), tls: Arc::clone(&tls), boot: u128::from(std::process::id()) };
-        async move { of(&peer, joiner.probe(&peer, ANSWER).await) }
+        let joiner =
+            JoinClient { key: key.clone(), tls: Arc::clone(&tls), boot: u128::from(std::process::id()) };
+        async move { finding(&peer, joiner.probe(&peer, PROBE_TIMEOUT).await) }
     });
     futures::future::join_all(looks).await
 }
 
-fn of(peer: &str, answer: Result<Seen, JoinError>) -> Finding {
-    match answer.map(|seen| seen.cluster) {
+fn finding(peer: &str, response: Result<ProbedNode, JoinError>) -> Finding {
+    match response.map(|seen| seen.cluster) {
         Ok(Some(cluster)) => Finding::ok(PART, format!("{peer} is a node of cluster {cluster:032x}")),
         Ok(None) => Finding::ok(PART, format!("{peer} is waiting for a cluster")),
         Err(JoinError::WrongKey) => {
@@ -48,7 +49,7 @@ fn of(peer: &str, answer: Result<Seen, JoinError>) -> Finding {
         Err(error @ JoinError::Http) => {
             Finding::failing(PART, code::NOT_REACHABLE, format!("{peer}: {error}"))
         }
-        Err(JoinError::Later(reason)) => {
+        Err(JoinError::Unavailable(reason)) => {
             let cure = if reason.contains("certificate") {
                 "replace the certificate; `message-hub certs` makes one"
             } else {

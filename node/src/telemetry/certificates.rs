@@ -16,7 +16,7 @@ use crate::config::Config;
 fn read_at_start(config: &Config) -> Vec<(&'static str, PathBuf)> {
     let tracing = &config.tracing;
     // Without a collector, the tracing settings may be meant for other programs.
-    let collector = matches!(tracing.settings().read(), Ok(Some(_)));
+    let collector = matches!(tracing.settings().validate(), Ok(Some(_)));
     let files = [
         ("delivery.ca_file", &config.delivery.ca_file),
         ("rabbitmq.ca_file", &config.rabbitmq.ca_file),
@@ -27,28 +27,28 @@ fn read_at_start(config: &Config) -> Vec<(&'static str, PathBuf)> {
 }
 
 /// When each certificate expires, in seconds since 1970, if that can be read.
-type Ends = Vec<Option<i64>>;
+type Expiries = Vec<Option<i64>>;
 
-fn ends_of(certificates: &[impl AsRef<[u8]>]) -> Ends {
-    certificates.iter().map(|found| end_of(found.as_ref())).collect()
+fn expiries_of(certificates: &[impl AsRef<[u8]>]) -> Expiries {
+    certificates.iter().map(|found| not_after(found.as_ref())).collect()
 }
 
 /// `None` if the file cannot be used, which the part that needs it reports.
-fn ends_in(path: &Path) -> Option<Ends> {
-    Some(ends_of(&hub_tls::certificates(&std::fs::read(path).ok()?).ok()?))
+fn expiries_in(path: &Path) -> Option<Expiries> {
+    Some(expiries_of(&hub_tls::certificates(&std::fs::read(path).ok()?).ok()?))
 }
 
 /// The end of a certificate's validity (RFC 5280): the second of the only two times in its first part.
-fn end_of(certificate: &[u8]) -> Option<i64> {
+fn not_after(certificate: &[u8]) -> Option<i64> {
     let blocks = simple_asn1::from_der(certificate).ok()?;
-    let signed = parts(blocks.first()?)?.first()?;
-    parts(signed)?.iter().find_map(|field| match parts(field)? {
+    let signed = children(blocks.first()?)?.first()?;
+    children(signed)?.iter().find_map(|field| match children(field)? {
         [start, end] => time(start).and_then(|_| time(end)),
         _ => None,
     })
 }
 
-fn parts(block: &ASN1Block) -> Option<&[ASN1Block]> {
+fn children(block: &ASN1Block) -> Option<&[ASN1Block]> {
     match block {
         ASN1Block::Sequence(_, parts) => Some(parts),
         _ => None,
@@ -65,20 +65,20 @@ fn time(block: &ASN1Block) -> Option<i64> {
 }
 
 /// Exports the expiry times. Asks the ports whenever metrics are collected.
-pub(super) struct Certificates {
+pub(super) struct CertificateCollector {
     raft: Arc<Tls>,
     rest: Arc<Tls>,
     /// Those that stay in use until the node restarts, by setting.
-    fixed: Vec<(&'static str, Ends)>,
-    ends: IntGaugeVec,
+    fixed: Vec<(&'static str, Expiries)>,
+    expiry: IntGaugeVec,
     /// One reader at a time.
-    reading: Mutex<()>,
+    collect_lock: Mutex<()>,
 }
 
-impl Certificates {
+impl CertificateCollector {
     /// For the two ports, and the authorities that the settings name.
     pub(super) fn new(config: &Config, raft: Arc<Tls>, rest: Arc<Tls>) -> Result<Self, prometheus::Error> {
-        let ends = IntGaugeVec::new(
+        let expiry = IntGaugeVec::new(
             Opts::new(
                 "hub_certificate_expiry_timestamp_seconds",
                 "Expiry time of each certificate as a Unix timestamp, by the setting that names its file and its number in that file",
@@ -86,38 +86,38 @@ impl Certificates {
             &["setting", "number"],
         )?;
         let files = read_at_start(config).into_iter();
-        let fixed = files.filter_map(|(setting, path)| Some((setting, ends_in(&path)?))).collect();
-        Ok(Self { raft, rest, fixed, ends, reading: Mutex::default() })
+        let fixed = files.filter_map(|(setting, path)| Some((setting, expiries_in(&path)?))).collect();
+        Ok(Self { raft, rest, fixed, expiry, collect_lock: Mutex::default() })
     }
 }
 
-impl Collector for Certificates {
+impl Collector for CertificateCollector {
     fn desc(&self) -> Vec<&Desc> {
-        self.ends.desc()
+        self.expiry.desc()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock();
-        self.ends.reset();
+        let _reading = self.collect_lock.lock();
+        self.expiry.reset();
         let ports = [
-            ("raft.tls.cert_file", ends_of(&self.raft.chain())),
-            ("raft.tls.ca_file", ends_of(&self.raft.authorities())),
-            ("rest.tls.cert_file", ends_of(&self.rest.chain())),
+            ("raft.tls.cert_file", expiries_of(&self.raft.chain())),
+            ("raft.tls.ca_file", expiries_of(&self.raft.authorities())),
+            ("rest.tls.cert_file", expiries_of(&self.rest.chain())),
         ];
         for (setting, ends) in ports.iter().chain(&self.fixed) {
             for (number, end) in (1_u32..).zip(ends) {
                 if let Some(end) = end {
-                    self.ends.with_label_values(&[*setting, number.to_string().as_str()]).set(*end);
+                    self.expiry.with_label_values(&[*setting, number.to_string().as_str()]).set(*end);
                 }
             }
         }
-        self.ends.collect()
+        self.expiry.collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hub_tls::{Files, Mode, Purpose};
+    use hub_tls::{Files, Mode, PortKind};
     use prometheus::Registry;
 
     use super::*;
@@ -139,8 +139,8 @@ DSZSxhsCIGb/4kwPBBv3yS4YicZ+pCavZR8NbhccVxbirS+swXJX
     /// Expires in 2126: with four digits.
     const LATE: &str = include_str!("../../../cli/tests/fixtures/tls/authority.pem");
 
-    const SOON_END: i64 = 2_113_087_702;
-    const LATE_END: i64 = 4_949_038_261;
+    const SOON_EXPIRY: i64 = 2_113_087_702;
+    const LATE_EXPIRY: i64 = 4_949_038_261;
 
     fn defaults() -> Config {
         let empty = tempfile::NamedTempFile::new().unwrap();
@@ -149,7 +149,9 @@ DSZSxhsCIGb/4kwPBBv3yS4YicZ+pCavZR8NbhccVxbirS+swXJX
 
     fn registered(config: &Config, rest: Arc<Tls>) -> Registry {
         let registry = Registry::new();
-        registry.register(Box::new(Certificates::new(config, Arc::default(), rest).unwrap())).unwrap();
+        registry
+            .register(Box::new(CertificateCollector::new(config, Arc::default(), rest).unwrap()))
+            .unwrap();
         registry
     }
 
@@ -180,7 +182,7 @@ DSZSxhsCIGb/4kwPBBv3yS4YicZ+pCavZR8NbhccVxbirS+swXJX
         config.delivery.ca_file = Some(path.clone());
         let registry = registered(&config, Arc::default());
         std::fs::write(&path, LATE).unwrap();
-        let expected = [line("delivery.ca_file", 1, LATE_END), line("delivery.ca_file", 2, SOON_END)];
+        let expected = [line("delivery.ca_file", 1, LATE_EXPIRY), line("delivery.ca_file", 2, SOON_EXPIRY)];
         assert_eq!(shown(&registry), expected);
     }
 
@@ -193,18 +195,18 @@ DSZSxhsCIGb/4kwPBBv3yS4YicZ+pCavZR8NbhccVxbirS+swXJX
         std::fs::write(&certificate, own).unwrap();
         std::fs::write(&key, include_str!("../../../cli/tests/fixtures/tls/server.key")).unwrap();
         let files = Files { certificate: certificate.clone(), key, authorities: None };
-        let port = Arc::new(Tls::open(Mode::Require, Purpose::Clients, files).unwrap());
+        let port = Arc::new(Tls::open(Mode::Require, PortKind::Clients, files).unwrap());
         let registry = registered(&defaults(), Arc::clone(&port));
         let in_use = shown(&registry);
         assert_eq!(in_use.len(), 1);
 
         std::fs::write(&certificate, SOON).unwrap();
-        port.refresh();
-        assert!(matches!(port.refresh(), Some(Err(_))));
+        port.reload();
+        assert!(matches!(port.reload(), Some(Err(_))));
         assert_eq!(shown(&registry), in_use);
 
         std::fs::write(&certificate, format!("{own}\n{SOON}")).unwrap();
-        assert!(matches!(port.refresh(), Some(Ok(()))));
-        assert_eq!(shown(&registry).last(), Some(&line("rest.tls.cert_file", 2, SOON_END)));
+        assert!(matches!(port.reload(), Some(Ok(()))));
+        assert_eq!(shown(&registry).last(), Some(&line("rest.tls.cert_file", 2, SOON_EXPIRY)));
     }
 }

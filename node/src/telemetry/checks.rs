@@ -9,14 +9,14 @@ use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
 
 /// Runs every check whenever metrics are collected.
-pub struct Checks {
+pub struct ReadinessCollector {
     cluster: Arc<dyn ClusterControl>,
     status: IntGaugeVec,
     /// One reader at a time.
-    reading: Mutex<()>,
+    collect_lock: Mutex<()>,
 }
 
-impl Checks {
+impl ReadinessCollector {
     /// For this node.
     ///
     /// # Errors
@@ -29,11 +29,11 @@ impl Checks {
             ),
             &["check"],
         )?;
-        Ok(Self { cluster, status, reading: Mutex::default() })
+        Ok(Self { cluster, status, collect_lock: Mutex::default() })
     }
 }
 
-const fn number(status: CheckStatus) -> i64 {
+const fn gauge_value(status: CheckStatus) -> i64 {
     match status {
         CheckStatus::Ok => 0,
         CheckStatus::Degraded => 1,
@@ -41,16 +41,16 @@ const fn number(status: CheckStatus) -> i64 {
     }
 }
 
-impl Collector for Checks {
+impl Collector for ReadinessCollector {
     fn desc(&self) -> Vec<&Desc> {
         self.status.desc()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock();
+        let _reading = self.collect_lock.lock();
         self.status.reset();
         for check in self.cluster.readiness().checks {
-            self.status.with_label_values(&[check.name]).set(number(check.status));
+            self.status.with_label_values(&[check.name]).set(gauge_value(check.status));
         }
         self.status.collect()
     }

@@ -7,9 +7,9 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 use crate::config::filter;
 
 /// Changes the log level while the process runs.
-pub struct Level(reload::Handle<EnvFilter, Registry>);
+pub struct LevelHandle(reload::Handle<EnvFilter, Registry>);
 
-impl Level {
+impl LevelHandle {
     pub(super) fn new(handle: reload::Handle<EnvFilter, Registry>) -> Self {
         Self(handle)
     }

@@ -7,9 +7,9 @@ use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{fmt, reload};
 
-use super::Level;
-use crate::coded::CodedError;
+use super::LevelHandle;
 use crate::config::{Log, filter};
+use crate::error::CodedError;
 
 /// Why logging could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -19,12 +19,12 @@ pub enum LogError {
     Level(#[from] ParseError),
     /// Logging was set up before.
     #[error("logging is already set up")]
-    Twice,
+    AlreadyInstalled,
 }
 
 /// Logs why the process ends, with cause and cure. `false` without a log.
 #[must_use]
-pub fn tell(error: &CodedError) -> bool {
+pub fn log_fatal(error: &CodedError) -> bool {
     let cure = error.explanation().map(|explanation| explanation.cure);
     tracing::error!(code = %error.code, error = %chain(error), cure, "node exiting");
     tracing::dispatcher::has_been_set()
@@ -34,7 +34,7 @@ pub fn tell(error: &CodedError) -> bool {
 ///
 /// # Errors
 /// The level is invalid, or logging was set up before.
-pub fn init(options: &Log) -> Result<Level, LogError> {
+pub fn init(options: &Log) -> Result<LevelHandle, LogError> {
     let (filter, handle) = reload::Layer::new(filter(&options.level)?);
     let lines = fmt::layer().with_writer(stderr);
     let lines = if options.format.is_json() {
@@ -42,11 +42,15 @@ pub fn init(options: &Log) -> Result<Level, LogError> {
     } else {
         lines.with_ansi(stderr().is_terminal()).boxed()
     };
-    tracing_subscriber::registry().with(filter).with(lines).try_init().map_err(|_| LogError::Twice)?;
+    tracing_subscriber::registry()
+        .with(filter)
+        .with(lines)
+        .try_init()
+        .map_err(|_| LogError::AlreadyInstalled)?;
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let message = panic.payload_as_str().unwrap_or("no message");
         tracing::error!(place, message, "panic");
     }));
-    Ok(Level::new(handle))
+    Ok(LevelHandle::new(handle))
 }

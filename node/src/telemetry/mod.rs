@@ -7,8 +7,8 @@ mod level;
 mod log;
 mod process;
 
-pub use checks::Checks;
-pub use disk::space;
-pub use level::Level;
-pub use log::{LogError, init, tell};
+pub use checks::ReadinessCollector;
+pub use disk::disk_space;
+pub use level::LevelHandle;
+pub use log::{LogError, init, log_fatal};
 pub use process::{register, register_files};

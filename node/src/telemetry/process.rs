@@ -9,8 +9,8 @@ use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
 
-use super::certificates::Certificates;
-use super::disk::Disk;
+use super::certificates::CertificateCollector;
+use super::disk::DiskCollector;
 use crate::settings::Settings;
 
 /// Registers them.
@@ -39,10 +39,11 @@ pub fn register_files(
     raft: Arc<Tls>,
     rest: Arc<Tls>,
 ) -> Result<(), prometheus::Error> {
-    let config = settings.now();
-    let disk = Disk::new(config.node.data.clone(), settings.part(|now| now.messages.disk_limit()))?;
+    let config = settings.current();
+    let disk =
+        DiskCollector::new(config.node.data.clone(), settings.select(|now| now.messages.disk_limit()))?;
     registry.register(Box::new(disk))?;
-    registry.register(Box::new(Certificates::new(&config, raft, rest)?))
+    registry.register(Box::new(CertificateCollector::new(&config, raft, rest)?))
 }
 
 /// Bytes over the network interfaces of this process's network namespace, read whenever metrics are collected.
@@ -52,7 +53,7 @@ struct NetworkCollector {
     /// The same, named and typed as Prometheus requires.
     total: [IntCounterVec; 2],
     /// Held by one reader at a time, which advances the counters to the system's values.
-    reading: Mutex<()>,
+    collect_lock: Mutex<()>,
 }
 
 impl NetworkCollector {
@@ -69,7 +70,7 @@ impl NetworkCollector {
                 total("hub_network_received_bytes_total", "Bytes received, by interface")?,
                 total("hub_network_sent_bytes_total", "Bytes sent, by interface")?,
             ],
-            reading: Mutex::default(),
+            collect_lock: Mutex::default(),
         })
     }
 }
@@ -81,9 +82,9 @@ impl Collector for NetworkCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock();
+        let _reading = self.collect_lock.lock();
         let table = std::fs::read_to_string("/proc/self/net/dev").unwrap_or_default();
-        for (interface, received, sent) in table.lines().filter_map(interface) {
+        for (interface, received, sent) in table.lines().filter_map(parse_interface) {
             self.received.with_label_values(&[interface]).set(received);
             self.sent.with_label_values(&[interface]).set(sent);
             for (total, now) in self.total.iter().zip([received, sent]) {
@@ -97,7 +98,7 @@ impl Collector for NetworkCollector {
 }
 
 /// Parses name, bytes received and bytes sent from one line of `/proc/net/dev`.
-fn interface(line: &str) -> Option<(&str, i64, i64)> {
+fn parse_interface(line: &str) -> Option<(&str, i64, i64)> {
     let (name, numbers) = line.split_once(':')?;
     let mut numbers = numbers.split_whitespace();
     let received = numbers.next()?.parse().ok()?;
@@ -112,8 +113,8 @@ mod tests {
     #[test]
     fn reads_an_interface() {
         let line = "  eth0: 1500 10 0 0 0 0 0 0 2500 20 0 0 0 0 0 0";
-        assert_eq!(interface(line), Some(("eth0", 1500, 2500)));
-        assert_eq!(interface(" face |bytes packets"), None);
+        assert_eq!(parse_interface(line), Some(("eth0", 1500, 2500)));
+        assert_eq!(parse_interface(" face |bytes packets"), None);
     }
 
     #[test]

@@ -10,24 +10,24 @@ use hub_core::error::code;
 use hub_tls::Mode;
 use tokio::net::{TcpListener, TcpSocket};
 
-use super::holder::holder;
-use crate::coded::CodedError;
+use super::port_owner::describe_owner;
 use crate::config::{Config, HostPort};
+use crate::error::CodedError;
 
 /// How long to wait for the addresses of a name.
-const LOOKUP: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The two listeners of a node, bound.
-pub struct Bound {
+pub struct Listeners {
     /// For clients.
     pub rest: TcpListener,
     /// For other nodes.
     pub raft: TcpListener,
     /// The addresses under which others reach the listeners.
-    pub place: Place,
+    pub advertised: AdvertisedAddrs,
 }
 
-impl Bound {
+impl Listeners {
     /// The ports of both.
     #[must_use]
     pub fn ports(&self) -> [u16; 2] {
@@ -37,7 +37,7 @@ impl Bound {
 
 /// The addresses under which others reach a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct AdvertisedAddrs {
     /// Base URL of the REST interface.
     pub rest_url: String,
     /// `host:port` for other nodes.
@@ -48,80 +48,85 @@ pub struct Place {
 ///
 /// # Errors
 /// A port is taken (`HUB-2003`), or the address does not belong to this machine.
-pub async fn bind(config: &Config) -> Result<Bound, CodedError> {
+pub async fn bind(config: &Config) -> Result<Listeners, CodedError> {
     let rest = listen("rest.listen", config.rest.listen).await?;
     let raft = listen("raft.listen", config.raft.listen).await?;
-    let unknown = |error| CodedError::new(code::IO, "the address of a listener is not known").because(error);
-    let place = place(config, rest.local_addr().map_err(unknown)?, raft.local_addr().map_err(unknown)?);
-    Ok(Bound { place: place.await?, rest, raft })
+    let unknown =
+        |error| CodedError::new(code::IO, "the address of a listener is not known").with_source(error);
+    let place = advertised(config, rest.local_addr().map_err(unknown)?, raft.local_addr().map_err(unknown)?);
+    Ok(Listeners { advertised: place.await?, rest, raft })
 }
 
 /// The addresses under which others reach a node that listens at `rest` and `raft`.
 ///
 /// # Errors
 /// They are not configured, and this machine does not know its own.
-pub async fn place(config: &Config, rest: SocketAddr, raft: SocketAddr) -> Result<Place, CodedError> {
+pub async fn advertised(
+    config: &Config,
+    rest: SocketAddr,
+    raft: SocketAddr,
+) -> Result<AdvertisedAddrs, CodedError> {
     let toward = config.raft.join.first().or_else(|| config.raft.peers.first());
     let rest_url = match &config.rest.advertise {
         Some(url) => url.trim_end_matches('/').to_owned(),
         None => {
             let scheme = if config.rest_tls.mode == Mode::Require { "https" } else { "http" };
-            format!("{scheme}://{}", reached(rest, toward).await?)
+            format!("{scheme}://{}", reachable_addr(rest, toward).await?)
         }
     };
     let raft_addr = match &config.raft.advertise {
         Some(address) => address.to_string(),
-        None => reached(raft, toward).await?,
+        None => reachable_addr(raft, toward).await?,
     };
-    Ok(Place { rest_url, raft_addr })
+    Ok(AdvertisedAddrs { rest_url, raft_addr })
 }
 
 /// Another handle of the same listening socket.
 ///
 /// # Errors
 /// The system refuses.
-pub fn share(listener: &TcpListener) -> Result<TcpListener, CodedError> {
+pub fn try_clone(listener: &TcpListener) -> Result<TcpListener, CodedError> {
     let copy = listener.as_fd().try_clone_to_owned();
     let shared = copy.and_then(|copy| TcpListener::from_std(std::net::TcpListener::from(copy)));
-    shared.map_err(|error| CodedError::new(code::IO, "a listener cannot be used").because(error))
+    shared.map_err(|error| CodedError::new(code::IO, "a listener cannot be used").with_source(error))
 }
 
 async fn listen(setting: &str, address: SocketAddr) -> Result<TcpListener, CodedError> {
-    TcpListener::bind(address).await.map_err(|error| unusable(setting, address, error))
+    TcpListener::bind(address).await.map_err(|error| bind_error(setting, address, error))
 }
 
 /// Checks that a node could listen there, without reserving the port.
 ///
 /// # Errors
 /// As [`bind`] has them.
-pub fn check(setting: &str, address: SocketAddr) -> Result<(), CodedError> {
+pub fn check_bindable(setting: &str, address: SocketAddr) -> Result<(), CodedError> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
     let bound = socket.and_then(|socket| {
         socket.set_reuseaddr(true)?;
         socket.bind(address)
     });
-    bound.map_err(|error| unusable(setting, address, error))
+    bound.map_err(|error| bind_error(setting, address, error))
 }
 
-fn unusable(setting: &str, address: SocketAddr, error: io::Error) -> CodedError {
+fn bind_error(setting: &str, address: SocketAddr, error: io::Error) -> CodedError {
     let (code, detail) = match error.kind() {
         io::ErrorKind::AddrInUse => {
-            (code::PORT_IN_USE, format!("{address} ({setting}) is taken by {}", holder(address)))
+            (code::PORT_IN_USE, format!("{address} ({setting}) is taken by {}", describe_owner(address)))
         }
         _ => (code::CONFIG, format!("cannot listen on {address} ({setting})")),
     };
-    CodedError::new(code, detail).because(error)
+    CodedError::new(code, detail).with_source(error)
 }
 
 /// The address under which others reach a listener: its own, or, if it listens on all interfaces, the one that this machine
 /// uses towards its peers.
-async fn reached(local: SocketAddr, toward: Option<&HostPort>) -> Result<String, CodedError> {
+async fn reachable_addr(local: SocketAddr, toward: Option<&HostPort>) -> Result<String, CodedError> {
     let unknown = |error: io::Error| {
         CodedError::new(
             code::CONFIG,
             "this machine's address cannot be determined; set rest.advertise and raft.advertise",
         )
-        .because(error)
+        .with_source(error)
     };
     if !local.ip().is_unspecified() {
         return Ok(local.to_string());
@@ -162,15 +167,16 @@ async fn lookup(peer: String) -> io::Result<Vec<SocketAddr>> {
 /// Where to ask for the other nodes that `peers` name (`host:port` each). One name may stand for all nodes, and for others later:
 /// call this again for each attempt to reach them.
 pub async fn others(peers: &[String], listen: SocketAddr, advertised: &str) -> Vec<String> {
-    let found = join_all(peers.iter().map(|peer| tokio::time::timeout(LOOKUP, lookup(peer.clone())))).await;
+    let found =
+        join_all(peers.iter().map(|peer| tokio::time::timeout(LOOKUP_TIMEOUT, lookup(peer.clone())))).await;
     let found = found.into_iter().map(|found| found.ok().and_then(Result::ok).unwrap_or_default());
-    let named = peers.iter().zip(found).flat_map(|(peer, addresses)| behind(peer, &addresses, listen));
+    let named = peers.iter().zip(found).flat_map(|(peer, addresses)| expand_peer(peer, &addresses, listen));
     named.filter(|peer| peer != advertised).collect()
 }
 
 /// A name with several addresses stands for each of them except this node's own. As a name, only one would be tried, and often
 /// that is this node.
-fn behind(peer: &str, addresses: &[SocketAddr], listen: SocketAddr) -> Vec<String> {
+fn expand_peer(peer: &str, addresses: &[SocketAddr], listen: SocketAddr) -> Vec<String> {
     let others: Vec<_> = addresses.iter().filter(|address| !is_local(**address, listen)).collect();
     if addresses.len() < 2 || others.is_empty() {
         return vec![peer.to_owned()];
@@ -180,17 +186,17 @@ fn behind(peer: &str, addresses: &[SocketAddr], listen: SocketAddr) -> Vec<Strin
 
 /// The nodes that form a new cluster, in an order on which they all agree, and this node's position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Formation {
+pub struct InitialCluster {
     /// `host:port` of every node, sorted.
     pub peers: Vec<String>,
     /// This node's position among them.
     pub me: usize,
 }
 
-impl Formation {
+impl InitialCluster {
     /// Whether this node founds the cluster.
     #[must_use]
-    pub const fn founds(&self) -> bool {
+    pub const fn is_founder(&self) -> bool {
         self.me == 0
     }
 
@@ -205,12 +211,12 @@ impl Formation {
 ///
 /// # Errors
 /// This node is not among them.
-pub async fn formation(
+pub async fn initial_cluster(
     peers: &[HostPort],
     expect: usize,
     listen: SocketAddr,
     advertised: &str,
-) -> Result<Option<Formation>, CodedError> {
+) -> Result<Option<InitialCluster>, CodedError> {
     let mut known: Vec<(String, Vec<SocketAddr>)> = Vec::new();
     for peer in peers {
         let addresses = resolve(peer).await.unwrap_or_default();
@@ -233,7 +239,7 @@ pub async fn formation(
         let detail = format!("raft.peers ({}) does not name this node, {advertised}", names.join(", "));
         CodedError::new(code::CONFIG, detail)
     })?;
-    Ok(Some(Formation { peers: known.into_iter().map(|(name, _)| name).collect(), me }))
+    Ok(Some(InitialCluster { peers: known.into_iter().map(|(name, _)| name).collect(), me }))
 }
 
 /// Whether `address` leads to the listener at `listen`.
@@ -260,7 +266,7 @@ mod tests {
     async fn all_nodes_agree_on_who_founds() {
         for (port, me) in [(8301, 0), (8302, 1), (8303, 2)] {
             let listen: SocketAddr = ([127, 0, 0, 1], port).into();
-            let found = formation(&peers(&[8303, 8301, 8302]), 3, listen, &listen.to_string())
+            let found = initial_cluster(&peers(&[8303, 8301, 8302]), 3, listen, &listen.to_string())
                 .await
                 .unwrap()
                 .unwrap();
@@ -273,20 +279,20 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_is_not_named_is_told_so() {
         let listen: SocketAddr = ([127, 0, 0, 1], 9999).into();
-        let refused = formation(&peers(&[8301, 8302]), 2, listen, "127.0.0.1:9999").await.unwrap_err();
+        let refused = initial_cluster(&peers(&[8301, 8302]), 2, listen, "127.0.0.1:9999").await.unwrap_err();
         assert_eq!(refused.code, code::CONFIG);
     }
 
     #[tokio::test]
     async fn a_name_waits_until_it_resolves_to_all() {
         let listen: SocketAddr = ([127, 0, 0, 1], 8301).into();
-        assert_eq!(formation(&peers(&[8301]), 3, listen, "127.0.0.1:8301").await.unwrap(), None);
+        assert_eq!(initial_cluster(&peers(&[8301]), 3, listen, "127.0.0.1:8301").await.unwrap(), None);
     }
 
     #[tokio::test]
     async fn a_name_for_all_nodes_stands_for_each_of_the_others() {
         let at = |ip: u8| SocketAddr::from(([10, 0, 0, ip], 8300));
-        let nodes = |addresses: &[SocketAddr]| behind("hub:8300", addresses, at(2));
+        let nodes = |addresses: &[SocketAddr]| expand_peer("hub:8300", addresses, at(2));
         assert_eq!(nodes(&[at(1), at(2), at(3)]), ["10.0.0.1:8300", "10.0.0.3:8300"]);
         assert_eq!(nodes(&[at(1)]), ["hub:8300"]);
         assert_eq!(nodes(&[]), ["hub:8300"], "it may resolve later");
@@ -300,7 +306,7 @@ mod tests {
     async fn a_listener_everywhere_is_reached_by_the_address_used_toward_its_peers() {
         let listens = SocketAddr::from(([0, 0, 0, 0], 8300));
         let peer = HostPort { host: "127.0.0.1".to_owned(), port: 1 };
-        assert_eq!(reached(listens, Some(&peer)).await.unwrap(), "127.0.0.1:8300");
+        assert_eq!(reachable_addr(listens, Some(&peer)).await.unwrap(), "127.0.0.1:8300");
     }
 
     #[tokio::test]
@@ -308,14 +314,15 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = taken.local_addr().unwrap();
         let me = format!("(process {})", std::process::id());
-        for refused in
-            [listen("rest.listen", address).await.unwrap_err(), check("rest.listen", address).unwrap_err()]
-        {
+        for refused in [
+            listen("rest.listen", address).await.unwrap_err(),
+            check_bindable("rest.listen", address).unwrap_err(),
+        ] {
             assert_eq!(refused.code, code::PORT_IN_USE);
             assert!(refused.detail.contains(&me), "{refused}");
         }
         drop(taken);
-        check("rest.listen", address).unwrap();
-        check("rest.listen", address).unwrap();
+        check_bindable("rest.listen", address).unwrap();
+        check_bindable("rest.listen", address).unwrap();
     }
 }

@@ -10,52 +10,55 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ProposeError, Replicator, StateMachine, Submitted};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_raft::{ClusterKey, ControlGroup, Joiner, Transport, TransportOptions};
+use hub_raft::{ClusterKey, ControlGroup, JoinClient, Transport, TransportOptions};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-use super::address::{Bound, Place, others, share};
-use super::base::Base;
-use super::contact::{VERSION, Wire, invalid};
-use super::forming::{Card, Contact, Entry, Invitation, JoinError, Joined, Probe, Seeker, Surroundings};
+use super::address::{AdvertisedAddrs, Listeners, others, try_clone};
+use super::bootstrap::{
+    BootstrapEnv, BootstrapOutcome, Bootstrapper, Invitation, JoinError, JoinRequest, Joined, PeerClient,
+    PeerState,
+};
+use super::context::NodeContext;
 use super::groups::Groups;
+use super::join_client::{RaftJoinClient, VERSION, invalid_address};
 use super::message_plane::MessageGroup;
-use super::startup_port::StartupPort;
-use crate::coded::CodedError;
+use super::startup_server::StartupServer;
 use crate::config::HostPort;
-use crate::data_folder::{DataFolder, Promises, Register};
+use crate::data_folder::{DataFolder, IdentityWriter, PromiseStore};
+use crate::error::CodedError;
 use crate::identity::Identity;
 use crate::store_kind::StoreKind;
 
 /// Time limit for one proposal.
-const PROPOSE: Duration = Duration::from_secs(5);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a returning node waits for one peer's answer before it starts without it.
-const GREET: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// If the peers are connected to another process with this node's identity, that is taken for its predecessor for this long.
-const DOUBT: Duration = Duration::from_secs(10);
+const IDENTITY_CONFLICT_GRACE: Duration = Duration::from_secs(10);
 /// The pause before the node announces itself again.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
-const KIND: TaskKind =
+const ANNOUNCE_TASK: TaskKind =
     TaskKind { name: "announce", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };
 
-const DB_ID: TaskKind = TaskKind { name: "database_id", ..KIND };
+const DATABASE_ID_TASK: TaskKind = TaskKind { name: "database_id", ..ANNOUNCE_TASK };
 
 /// Nodes of the cluster, and their addresses.
-pub type Nodes = Vec<(NodeId, String)>;
+pub type NodeAddrs = Vec<(NodeId, String)>;
 
 /// A node as its cluster knows it.
-pub struct Known {
+pub struct Membership {
     /// Its identity.
     pub identity: Identity,
     /// The nodes that the cluster has reported.
-    pub nodes: Nodes,
+    pub nodes: NodeAddrs,
     /// Set if a configured node belongs to another cluster, and none belongs to this node's.
-    pub foreign: Option<CodedError>,
+    pub foreign_cluster: Option<CodedError>,
 }
 
-impl Known {
+impl Membership {
     /// Refuses a node that is configured to join another cluster: its folder or its settings are wrong. If its own cluster has
     /// other members, it starts all the same. It finds them without those settings, and the configured node may be the one at
     /// fault, because it has lost its data. A restored node starts, too: its settings may still name nodes of the old cluster,
@@ -64,7 +67,7 @@ impl Known {
     /// # Errors
     /// The node is the only member of its cluster, which was never restored or recovered.
     pub fn check(&mut self, members: usize) -> Result<(), CodedError> {
-        match self.foreign.take() {
+        match self.foreign_cluster.take() {
             Some(_) if members < 2 && self.identity.generation > 1 => Ok(()),
             Some(error) if members < 2 => Err(error),
             Some(error) => {
@@ -79,164 +82,172 @@ impl Known {
 /// Makes this node a member of a cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct Admission {
-    base: Base,
-    wire: Arc<Wire>,
+    context: NodeContext,
+    client: Arc<RaftJoinClient>,
     key: ClusterKey,
-    boot: u128,
+    boot_id: u128,
 }
 
 impl Admission {
     /// Uses this key to talk to other nodes.
     #[must_use]
-    pub fn new(base: &Base, key: ClusterKey) -> Self {
-        let boot = base.random();
-        let wire = Arc::new(Wire(Joiner { key: key.clone(), tls: Arc::clone(&base.encryption.raft), boot }));
-        Self { base: base.clone(), wire, key, boot }
+    pub fn new(context: &NodeContext, key: ClusterKey) -> Self {
+        let boot_id = context.random();
+        let client = Arc::new(RaftJoinClient(JoinClient {
+            key: key.clone(),
+            tls: Arc::clone(&context.tls.raft),
+            boot: boot_id,
+        }));
+        Self { context: context.clone(), client, key, boot_id }
     }
 
     /// Returns the identity of this node: the one in its folder, or a new one from the cluster that it joins or forms.
     ///
     /// # Errors
     /// The node is not admitted, or no other node answers.
-    pub async fn identity(
+    pub async fn resolve_identity(
         &self,
         folder: &mut DataFolder,
-        bound: &Bound,
-        startup: &StartupPort,
-    ) -> Result<Known, CodedError> {
-        let store = StoreKind::of(&self.base.config);
+        listeners: &Listeners,
+        startup: &StartupServer,
+    ) -> Result<Membership, CodedError> {
+        let store = StoreKind::from_config(&self.context.config);
         let identity = match folder.identity() {
             // A node that was never admitted takes the configured store. For any other node, the store was already checked to
             // be the same.
-            Some(identity) => identity.keeping(store),
+            Some(identity) => identity.with_store(store),
             None => {
-                let fresh = Identity::joiner(self.base.random(), store);
+                let fresh = Identity::joiner(self.context.random(), store);
                 folder.save(fresh.clone())?;
                 fresh
             }
         };
-        let card = self.card(&identity, &bound.place);
+        let request = self.join_request(&identity, &listeners.advertised);
         if identity.node.is_some() && identity.cluster.is_some() {
-            let (nodes, foreign) = self.confirm_membership(&card).await?;
-            return Ok(Known { identity, nodes, foreign });
+            let (nodes, foreign_cluster) = self.confirm_membership(&request).await?;
+            return Ok(Membership { identity, nodes, foreign_cluster });
         }
         // A node that is told to join forms no cluster, so it does not wait for a majority of `raft.expect`.
-        let raft = &self.base.config.raft;
+        let raft = &self.context.config.raft;
         let identity = identity.forming(if raft.join.is_empty() { raft.expect } else { 0 });
-        let (identity, nodes) = match self.enter(&card, &bound.raft, folder, startup).await? {
-            Entry::Found => (identity.founding(self.base.random()), Nodes::new()),
-            Entry::Joined(joined) => {
+        let (identity, nodes) = match self.bootstrap(&request, &listeners.raft, folder, startup).await? {
+            BootstrapOutcome::InitCluster => (identity.as_founder(self.context.random()), NodeAddrs::new()),
+            BootstrapOutcome::Joined(joined) => {
                 info!(node = joined.node.0, "this node was admitted to the cluster");
                 (identity.admitted(joined.cluster, joined.node, joined.generation), joined.nodes)
             }
         };
         folder.save(identity.clone())?;
-        Ok(Known { identity, nodes, foreign: None })
+        Ok(Membership { identity, nodes, foreign_cluster: None })
     }
 
     /// Enters a cluster. Meanwhile, this node tells others that it belongs to none.
-    async fn enter(
+    async fn bootstrap(
         &self,
-        card: &Card,
+        request: &JoinRequest,
         listener: &TcpListener,
         folder: &DataFolder,
-        startup: &StartupPort,
-    ) -> Result<Entry, CodedError> {
+        startup: &StartupServer,
+    ) -> Result<BootstrapOutcome, CodedError> {
         let address = listener.local_addr().map_err(|error| {
-            CodedError::new(code::IO, "the address of the listener is not known").because(error)
+            CodedError::new(code::IO, "the address of the listener is not known").with_source(error)
         })?;
-        let waiting = self.serve(share(listener)?, NodeId(0), (0, 0), &card.raft_addr);
-        let promises = folder.promises();
+        let waiting = self.start_transport(try_clone(listener)?, NodeId(0), (0, 0), &request.raft_addr);
+        let promises = folder.promise_store();
         let own_promises = promises.clone();
-        waiting.promise_by(Arc::new(move |founder| {
-            own_promises.give(founder).unwrap_or_else(|error| {
+        waiting.set_promise_handler(Arc::new(move |founder| {
+            own_promises.promise(founder).unwrap_or_else(|error| {
                 warn!(%error, founder, "the promise cannot be stored");
                 false
             })
         }));
-        let around = Around { invitations: waiting.invitations(), promises, startup: startup.clone() };
-        let clock = &*self.base.clock;
-        let seeker = Seeker { contact: &*self.wire, around: &around, card, clock, listen: address };
-        let entry = seeker.enter(&self.base.config.raft).await;
+        let env = NodeEnv { invitations: waiting.invitations(), promises, startup: startup.clone() };
+        let clock = &*self.context.clock;
+        let bootstrapper = Bootstrapper { client: &*self.client, env: &env, request, clock, listen: address };
+        let entry = bootstrapper.run(&self.context.config.raft).await;
         waiting.shutdown().await;
         entry
     }
 
     /// Talks to nodes before this one belongs to their cluster.
     #[must_use]
-    pub fn contact(&self) -> &dyn Contact {
-        &*self.wire
+    pub fn client(&self) -> &dyn PeerClient {
+        &*self.client
     }
 
     /// The card of a node that asks to join as a new one.
     #[must_use]
-    pub fn newcomer(&self, identity: &Identity, place: &Place) -> Card {
-        Card { node: None, cluster: None, generation: 0, ..self.card(identity, place) }
+    pub fn new_member_request(&self, identity: &Identity, advertised: &AdvertisedAddrs) -> JoinRequest {
+        JoinRequest { node: None, cluster: None, generation: 0, ..self.join_request(identity, advertised) }
     }
 
     /// Asks the cluster whether this returning node is still a member. Returns the cluster's nodes, or an error if the configured
     /// ones belong to another cluster. Asks all nodes at once, because those that are just starting do not answer. Without any
     /// answer, this node starts all the same.
-    async fn confirm_membership(&self, card: &Card) -> Result<(Nodes, Option<CodedError>), CodedError> {
-        let deadline = self.base.clock.instant() + DOUBT;
+    async fn confirm_membership(
+        &self,
+        request: &JoinRequest,
+    ) -> Result<(NodeAddrs, Option<CodedError>), CodedError> {
+        let deadline = self.context.clock.instant() + IDENTITY_CONFLICT_GRACE;
         loop {
-            let peers = self.others(card).await;
-            let mut doubtful = None;
+            let peers = self.resolve_peers(request).await;
+            let mut conflict = None;
             let mut foreign = None;
-            let mut answers: FuturesUnordered<_> = peers.iter().map(|peer| self.greet(peer, card)).collect();
-            while let Some(answer) = answers.next().await {
-                match answer {
+            let mut responses: FuturesUnordered<_> =
+                peers.iter().map(|peer| self.confirm_with(peer, request)).collect();
+            while let Some(response) = responses.next().await {
+                match response {
                     Ok(joined) => return Ok((joined.nodes, None)),
-                    Err(JoinError::Never(error)) if error.code == code::OTHER_CLUSTER => {
+                    Err(JoinError::Rejected(error)) if error.code == code::OTHER_CLUSTER => {
                         foreign = Some(error)
                     }
-                    Err(JoinError::Never(error)) => return Err(error),
-                    Err(JoinError::Perhaps(error)) => doubtful = Some(error),
-                    Err(JoinError::Later(reason)) => debug!(reason, "the cluster does not answer yet"),
+                    Err(JoinError::Rejected(error)) => return Err(error),
+                    Err(JoinError::Conflict(error)) => conflict = Some(error),
+                    Err(JoinError::Unavailable(reason)) => debug!(reason, "the cluster does not answer yet"),
                 }
             }
-            match doubtful {
-                None => return Ok((Nodes::new(), foreign)),
-                Some(error) if self.base.clock.instant() >= deadline => return Err(error),
-                Some(_) => tokio::time::sleep(PAUSE).await,
+            match conflict {
+                None => return Ok((NodeAddrs::new(), foreign)),
+                Some(error) if self.context.clock.instant() >= deadline => return Err(error),
+                Some(_) => tokio::time::sleep(RETRY_BACKOFF).await,
             }
         }
     }
 
-    async fn greet(&self, peer: &str, card: &Card) -> Result<Joined, JoinError> {
-        let answer = tokio::time::timeout(GREET, self.wire.join(peer, card)).await;
-        answer.unwrap_or_else(|_| Err(JoinError::Later(format!("{peer} did not answer in time"))))
+    async fn confirm_with(&self, peer: &str, request: &JoinRequest) -> Result<Joined, JoinError> {
+        let response = tokio::time::timeout(CONFIRM_TIMEOUT, self.client.join(peer, request)).await;
+        response.unwrap_or_else(|_| Err(JoinError::Unavailable(format!("{peer} did not answer in time"))))
     }
 
     /// The configured nodes, except this one.
     #[must_use]
-    pub fn configured(&self, card: &Card) -> Vec<String> {
-        let raft = &self.base.config.raft;
+    pub fn configured_peers(&self, request: &JoinRequest) -> Vec<String> {
+        let raft = &self.context.config.raft;
         let named = raft.join.iter().chain(&raft.peers).map(HostPort::to_string);
-        named.filter(|peer| *peer != card.raft_addr).collect()
+        named.filter(|peer| *peer != request.raft_addr).collect()
     }
 
     /// The current addresses of the configured nodes.
-    pub async fn others(&self, card: &Card) -> Vec<String> {
-        others(&self.configured(card), self.base.config.raft.listen, &card.raft_addr).await
+    pub async fn resolve_peers(&self, request: &JoinRequest) -> Vec<String> {
+        others(&self.configured_peers(request), self.context.config.raft.listen, &request.raft_addr).await
     }
 
-    fn card(&self, identity: &Identity, place: &Place) -> Card {
-        Card {
+    fn join_request(&self, identity: &Identity, advertised: &AdvertisedAddrs) -> JoinRequest {
+        JoinRequest {
             node: identity.node,
             cluster: identity.cluster,
             generation: identity.generation,
             incarnation: identity.incarnation(),
-            raft_addr: place.raft_addr.clone(),
-            rest_url: place.rest_url.clone(),
+            raft_addr: advertised.raft_addr.clone(),
+            rest_url: advertised.rest_url.clone(),
             database: identity.store == StoreKind::Database,
-            database_id: self.base.database_id.get().copied(),
+            database_id: self.context.database_id.get().copied(),
         }
     }
 
     /// Creates the node's transport.
     #[must_use]
-    pub fn serve(
+    pub fn start_transport(
         &self,
         listener: TcpListener,
         node: NodeId,
@@ -249,12 +260,12 @@ impl Admission {
             generation,
             node,
             version: Arc::from(VERSION),
-            boot: self.boot,
-            cluster_name: self.base.config.raft.cluster_name.as_deref().unwrap_or_default().into(),
+            boot: self.boot_id,
+            cluster_name: self.context.config.raft.cluster_name.as_deref().unwrap_or_default().into(),
             address: address.into(),
-            tls: Arc::clone(&self.base.encryption.raft),
+            tls: Arc::clone(&self.context.tls.raft),
         };
-        options.build(listener, self.base.time())
+        options.build(listener, self.context.dyn_clock())
     }
 
     /// Makes sure that the cluster knows the current addresses of this node. Waits for that while this node founds the cluster;
@@ -267,10 +278,10 @@ impl Admission {
         groups: &Groups,
         transport: &Transport,
         identity: &Identity,
-        register: Register,
-        place: &Place,
+        identity_writer: IdentityWriter,
+        advertised: &AdvertisedAddrs,
     ) -> Result<(), CodedError> {
-        let card = self.card(identity, place);
+        let request = self.join_request(identity, advertised);
         let announcer = Announcer {
             admission: self.clone(),
             transport: transport.clone(),
@@ -279,17 +290,21 @@ impl Admission {
             messages: groups.messages.group.clone(),
             state: groups.state.clone(),
             identity: identity.clone(),
-            register,
-            card,
+            identity_writer,
+            request,
         };
-        if announcer.card.database && announcer.card.database_id.is_none() {
+        if announcer.request.database && announcer.request.database_id.is_none() {
             let late = announcer.clone();
-            self.base.tasks.once(DB_ID, |_| async move { late.report_database().await.map_err(Into::into) });
+            self.context.tasks.spawn_once(DATABASE_ID_TASK, |_| async move {
+                late.report_database().await.map_err(Into::into)
+            });
         }
         if identity.founder && !announcer.is_member() {
             announcer.announce().await?;
         }
-        self.base.tasks.once(KIND, |_| async move { announcer.run().await.map_err(Into::into) });
+        self.context
+            .tasks
+            .spawn_once(ANNOUNCE_TASK, |_| async move { announcer.run().await.map_err(Into::into) });
         Ok(())
     }
 }
@@ -304,13 +319,13 @@ struct Announcer {
     messages: Option<MessageGroup>,
     state: watch::Receiver<State>,
     identity: Identity,
-    register: Register,
-    card: Card,
+    identity_writer: IdentityWriter,
+    request: JoinRequest,
 }
 
 impl Announcer {
     fn me(&self) -> NodeId {
-        self.card.node.unwrap_or_default()
+        self.request.node.unwrap_or_default()
     }
 
     fn is_member(&self) -> bool {
@@ -318,12 +333,12 @@ impl Announcer {
     }
 
     /// Whether the cluster knows the current addresses and version of this node.
-    fn is_known(&self) -> bool {
+    fn is_registered(&self) -> bool {
         let state = self.state.borrow();
         state.cluster.is_some()
             && state.members.get(&self.me()).is_some_and(|member| {
-                *member.raft_addr == *self.card.raft_addr
-                    && *member.rest_url == *self.card.rest_url
+                *member.raft_addr == *self.request.raft_addr
+                    && *member.rest_url == *self.request.rest_url
                     && &*member.version == VERSION
             })
     }
@@ -335,9 +350,9 @@ impl Announcer {
 
     /// Repeats the announcement until the cluster knows the current addresses and version of this node.
     async fn announce(&self) -> Result<(), CodedError> {
-        let base = &self.admission.base;
+        let context = &self.admission.context;
         let mut was_accepted = false;
-        while !(was_accepted && self.is_known()) {
+        while !(was_accepted && self.is_registered()) {
             let seen = self.control.leadership();
             if seen.leader == Some(self.me()) {
                 match self.admit_itself().await {
@@ -349,10 +364,10 @@ impl Announcer {
                     Err(error) => info!(%error, "the cluster does not know this node's current address yet"),
                 }
             } else {
-                was_accepted |= self.ask_others().await?;
+                was_accepted |= self.join_via_peers().await?;
             }
-            if !(was_accepted && self.is_known()) {
-                let deadline = base.clock.instant() + PAUSE;
+            if !(was_accepted && self.is_registered()) {
+                let deadline = context.clock.instant() + RETRY_BACKOFF;
                 let _changed =
                     tokio::time::timeout_at(deadline.into(), self.control.leadership_changed(seen)).await;
             }
@@ -363,12 +378,12 @@ impl Announcer {
     /// Reports the id of the database once it is available, so that the cluster can compare it with that of the other nodes. A
     /// leader reports it to nobody: it compares the others' databases with its own.
     async fn report_database(mut self) -> Result<(), CodedError> {
-        while self.card.database_id.is_none() {
-            tokio::time::sleep(PAUSE).await;
-            self.card.database_id = self.admission.base.database_id.get().copied();
+        while self.request.database_id.is_none() {
+            tokio::time::sleep(RETRY_BACKOFF).await;
+            self.request.database_id = self.admission.context.database_id.get().copied();
         }
-        while !self.ask_others().await? && self.control.leadership().leader != Some(self.me()) {
-            tokio::time::sleep(PAUSE).await;
+        while !self.join_via_peers().await? && self.control.leadership().leader != Some(self.me()) {
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         Ok(())
     }
@@ -376,28 +391,28 @@ impl Announcer {
     /// Waits until every log has an entry, and records that. If a log is empty at a later start, it has lost its votes. The log
     /// of `control` has an entry already, because this node is a member.
     async fn establish(&self) -> Result<(), CodedError> {
-        formed(&self.identity, &self.control_group, self.messages.as_ref()).await;
+        wait_for_quorum(&self.identity, &self.control_group, self.messages.as_ref()).await;
         if let Some(messages) = &self.messages {
             while messages.is_empty().await? {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
-        self.register.save(&self.identity.established())
+        self.identity_writer.save(&self.identity.established())
     }
 
     /// On the leader: admits this node to the cluster. `Ok(Some)` is a permanent refusal.
     async fn admit_itself(&self) -> Result<Option<CodedError>, ProposeError> {
         if self.identity.founder
-            && let Some(cluster) = self.card.cluster
+            && let Some(cluster) = self.request.cluster
         {
             self.propose(Command::Found { cluster }).await?;
         }
         let reply = self
             .propose(Command::Admit {
-                node: self.card.node,
-                incarnation: self.card.incarnation,
-                raft_addr: self.card.raft_addr.as_str().into(),
-                rest_url: self.card.rest_url.as_str().into(),
+                node: self.request.node,
+                incarnation: self.request.incarnation,
+                raft_addr: self.request.raft_addr.as_str().into(),
+                rest_url: self.request.rest_url.as_str().into(),
                 version: VERSION.into(),
             })
             .await?;
@@ -408,20 +423,20 @@ impl Announcer {
             Reply::Refused(Refusal::NoNode) => {
                 Some(CodedError::new(code::REMOVED, "the cluster no longer knows this node"))
             }
-            Reply::Refused(refusal) => Some(invalid(&refusal.to_string())),
+            Reply::Refused(refusal) => Some(invalid_address(&refusal.to_string())),
             _ => None,
         })
     }
 
     async fn propose(&self, command: Command) -> Result<Reply, ProposeError> {
-        let base = &self.admission.base;
-        let proposal = Submitted { request: base.ids.request_id(), command };
-        Ok(self.control.propose(proposal, base.clock.instant() + PROPOSE).await?.reply)
+        let context = &self.admission.context;
+        let proposal = Submitted { request: context.ids.request_id(), command };
+        Ok(self.control.propose(proposal, context.clock.instant() + PROPOSE_TIMEOUT).await?.reply)
     }
 
     /// Asks the other nodes to admit this one. Returns whether one of them did.
-    async fn ask_others(&self) -> Result<bool, CodedError> {
-        let mut peers = self.admission.others(&self.card).await;
+    async fn join_via_peers(&self) -> Result<bool, CodedError> {
+        let mut peers = self.admission.resolve_peers(&self.request).await;
         {
             let state = self.state.borrow();
             let others = state.members.values().filter(|member| member.id != self.me());
@@ -430,13 +445,15 @@ impl Announcer {
         peers.sort();
         peers.dedup();
         for peer in peers {
-            match self.admission.wire.join(&peer, &self.card).await {
+            match self.admission.client.join(&peer, &self.request).await {
                 Ok(_) => return Ok(true),
-                // See `Known::check`.
-                Err(JoinError::Never(error)) if error.code == code::OTHER_CLUSTER => {}
-                Err(JoinError::Never(error)) => return Err(error),
-                Err(JoinError::Perhaps(error)) => warn!(%error, "the cluster has not accepted this node yet"),
-                Err(JoinError::Later(_)) => self.meet(&peer).await,
+                // See `Membership::check`.
+                Err(JoinError::Rejected(error)) if error.code == code::OTHER_CLUSTER => {}
+                Err(JoinError::Rejected(error)) => return Err(error),
+                Err(JoinError::Conflict(error)) => {
+                    warn!(%error, "the cluster has not accepted this node yet")
+                }
+                Err(JoinError::Unavailable(_)) => self.discover(&peer).await,
             }
         }
         Ok(false)
@@ -444,23 +461,23 @@ impl Announcer {
 
     /// Finds out which member is at this address; the member proves its identity. If all nodes have moved, they must find each
     /// other before they can elect a leader.
-    async fn meet(&self, peer: &str) {
-        if let Probe::Member(cluster, node) = self.admission.wire.probe(peer).await
-            && Some(cluster) == self.card.cluster
+    async fn discover(&self, peer: &str) {
+        if let PeerState::Member(cluster, node) = self.admission.client.probe(peer).await
+            && Some(cluster) == self.request.cluster
         {
-            self.transport.met(node, peer);
+            self.transport.record_verified_address(node, peer);
         }
     }
 }
 
 /// What other nodes have told a node that belongs to no cluster yet.
-struct Around {
+struct NodeEnv {
     invitations: watch::Receiver<Option<hub_raft::Invitation>>,
-    promises: Promises,
-    startup: StartupPort,
+    promises: PromiseStore,
+    startup: StartupServer,
 }
 
-impl Surroundings for Around {
+impl BootstrapEnv for NodeEnv {
     fn invitation(&self) -> Option<Invitation> {
         let found = self.invitations.borrow();
         found.as_ref().map(|found| Invitation {
@@ -471,16 +488,16 @@ impl Surroundings for Around {
     }
 
     fn promise(&self, founder: &str) -> Result<bool, CodedError> {
-        self.promises.give(founder)
+        self.promises.promise(founder)
     }
 
-    fn say(&self, reason: &str) {
-        self.startup.say(reason);
+    fn report_waiting(&self, reason: &str) {
+        self.startup.report_waiting(reason);
     }
 }
 
 /// While a cluster is being formed, waits until a majority of its nodes votes. It accepts no writes before that.
-pub async fn formed<M: StateMachine>(
+pub async fn wait_for_quorum<M: StateMachine>(
     identity: &Identity,
     control: &ControlGroup,
     messages: Option<&hub_raft::Group<M>>,
@@ -489,7 +506,7 @@ pub async fn formed<M: StateMachine>(
     let majority = usize::from(expect) / 2 + 1;
     let votes = |voters: Vec<NodeId>| voters.len() >= majority;
     while !(votes(control.status().voters) && messages.is_none_or(|group| votes(group.status().voters))) {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -500,10 +517,12 @@ mod tests {
     #[test]
     fn a_restored_node_starts_beside_the_nodes_of_its_old_cluster() {
         let check = |identity| {
-            let foreign = Some(CodedError::new(code::OTHER_CLUSTER, "another cluster"));
-            Known { identity, nodes: Nodes::new(), foreign }.check(1).map_err(|error| error.code)
+            let foreign_cluster = Some(CodedError::new(code::OTHER_CLUSTER, "another cluster"));
+            Membership { identity, nodes: NodeAddrs::new(), foreign_cluster }
+                .check(1)
+                .map_err(|error| error.code)
         };
-        let founder = Identity::joiner(1, StoreKind::Embedded).founding(7);
+        let founder = Identity::joiner(1, StoreKind::Embedded).as_founder(7);
         assert_eq!(check(founder), Err(code::OTHER_CLUSTER));
         let restored = Identity::restoring(1, 8, 2, StoreKind::Embedded).restored(NodeId(4));
         assert_eq!(check(restored), Ok(()));

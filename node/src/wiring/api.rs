@@ -4,32 +4,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_api::auth::Access;
-use hub_api::{Hub, Leaving, Options, Ports, SESSION_COOKIE, Server, ServerOptions};
+use hub_api::{Hub, Options, Ports, SESSION_COOKIE, Server, ServerOptions, ShutdownNotice};
 use hub_core::control::{Command, Reply, State};
 use hub_core::message::Limits;
 use hub_core::port::{
-    AuditLog, Backups, BreakerNeighbours, BreakerView, ClusterControl, MessageStore, Replicator, SharedCache,
-    TransactionNews, TransactionStore,
+    AuditLog, Backups, BreakerPeers, BreakerView, ClusterControl, MessageStore, Replicator, SharedCache,
+    TransactionNotifier, TransactionStore,
 };
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_workers::targets::Targets;
+use hub_node_workers::targets::TargetPolicy;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
-use super::base::{Base, metrics};
 use super::cache;
-use super::delivery::Health;
-use crate::coded::CodedError;
+use super::context::{NodeContext, metrics_error};
+use super::delivery::HealthPorts;
 use crate::config::Config;
+use crate::error::CodedError;
 
-const KIND: TaskKind =
+const SERVER_TASK: TaskKind =
     TaskKind { name: "rest", stage: Stage::Serve, on_error: OnError::StopNode, on_cancel: OnCancel::Finish };
 
-const TRAFFIC: TaskKind =
+const TRAFFIC_TASK: TaskKind =
     TaskKind { name: "traffic", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 /// How often the store's counters are read for the traffic of the last hour.
-const MINUTE: Duration = Duration::from_secs(60);
+const TRAFFIC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The parts that the interface shows and controls.
 pub struct Parts {
@@ -40,7 +40,7 @@ pub struct Parts {
     /// The log of operator actions.
     pub audit: Arc<dyn AuditLog>,
     /// Reports the progress of transactions.
-    pub news: Arc<dyn TransactionNews>,
+    pub notifier: Arc<dyn TransactionNotifier>,
     /// The cache that the nodes share.
     pub cache: Arc<dyn SharedCache>,
     /// Proposes control commands.
@@ -50,15 +50,15 @@ pub struct Parts {
     /// The cluster.
     pub cluster: Arc<dyn ClusterControl>,
     /// Reports the health of instances, and calls them.
-    pub instances: Health,
+    pub instances: HealthPorts,
     /// The breakers as this node sees them.
     pub breakers: Arc<dyn BreakerView>,
     /// The breakers as the other nodes see them.
-    pub neighbours: Arc<dyn BreakerNeighbours>,
+    pub breaker_peers: Arc<dyn BreakerPeers>,
     /// Takes backups.
     pub backups: Arc<dyn Backups>,
     /// Which URLs may be registered.
-    pub targets: Targets,
+    pub targets: TargetPolicy,
     /// How callers are authenticated.
     pub access: Access,
 }
@@ -67,52 +67,56 @@ pub struct Parts {
 ///
 /// # Errors
 /// The metrics cannot be registered.
-pub fn start(base: &Base, parts: Parts, listener: TcpListener) -> Result<Leaving, CodedError> {
+pub fn start(
+    context: &NodeContext,
+    parts: Parts,
+    listener: TcpListener,
+) -> Result<ShutdownNotice, CodedError> {
     let targets = parts.targets;
     let hub = Hub::new(Ports {
         store: parts.store,
         audit: parts.audit,
         transactions: parts.transactions,
-        news: parts.news,
+        transaction_notifier: parts.notifier,
         cache: parts.cache,
         control: parts.control,
         view: parts.state,
         cluster: parts.cluster,
         health: parts.instances.reports,
         breakers: parts.breakers,
-        neighbours: parts.neighbours,
+        peer_breakers: parts.breaker_peers,
         heartbeats: parts.instances.heartbeats,
         direct: parts.instances.direct,
         backups: parts.backups,
-        clock: base.time(),
-        ids: Arc::clone(&base.ids),
+        clock: context.dyn_clock(),
+        ids: Arc::clone(&context.ids),
         urls: Arc::new(move |url| targets.check_url(url)),
         access: parts.access,
-        tracer: base.tracer.clone(),
-        registry: base.registry.clone(),
-        options: base.settings.part(options),
+        tracer: context.tracer.clone(),
+        registry: context.registry.clone(),
+        options: context.settings.select(options),
     })
-    .map_err(metrics)?;
-    let leaving = hub.leaving();
+    .map_err(metrics_error)?;
+    let leaving = hub.shutdown();
     let counted = Arc::clone(&hub);
-    base.tasks.restarting(TRAFFIC, move |_| {
+    context.tasks.spawn_restarting(TRAFFIC_TASK, move |_| {
         let counted = Arc::clone(&counted);
         async move {
             loop {
-                if let Err(error) = counted.count_traffic().await {
+                if let Err(error) = counted.sample_traffic().await {
                     tracing::debug!(%error, "the console lacks a minute of traffic: the store does not answer");
                 }
-                tokio::time::sleep(MINUTE).await;
+                tokio::time::sleep(TRAFFIC_INTERVAL).await;
             }
         }
     });
-    let mut server = Server::new(hub, server_options(base), base.time(), TaskTracker::new());
-    if *base.settings.part(|now| now.ui.enabled).get() {
+    let mut server = Server::new(hub, server_options(context), context.dyn_clock(), TaskTracker::new());
+    if *context.settings.select(|config| config.ui.enabled).get() {
         let settings =
             hub_console::Settings { version: Options::default().version, session_cookie: SESSION_COOKIE };
         server = server.pages(|api| hub_console::pages(api, settings));
     }
-    base.tasks.once(KIND, |tokens| async move {
+    context.tasks.spawn_once(SERVER_TASK, |tokens| async move {
         server.run(listener, tokens.soft, tokens.hard).await;
         Ok(())
     });
@@ -140,12 +144,12 @@ fn options(config: &Config) -> Options {
     }
 }
 
-fn server_options(base: &Base) -> ServerOptions {
+fn server_options(context: &NodeContext) -> ServerOptions {
     ServerOptions {
-        max_connections: base.settings.part(|now| now.rest.max_connections),
-        header_timeout: base.settings.part(|now| now.rest.header_timeout),
-        drain_limit: base.settings.part(|now| now.node.drain_limit),
-        tls: Arc::clone(&base.encryption.rest),
+        max_connections: context.settings.select(|config| config.rest.max_connections),
+        header_timeout: context.settings.select(|config| config.rest.header_timeout),
+        drain_limit: context.settings.select(|config| config.node.drain_limit),
+        tls: Arc::clone(&context.tls.rest),
         ..ServerOptions::default()
     }
 }

@@ -5,24 +5,24 @@ use std::sync::Arc;
 use hub_api::Rates;
 use hub_core::error::code;
 use hub_core::limit::Rate;
-use hub_core::port::{BreakerCopies, Check, CheckStatus, SharedCache};
+use hub_core::port::{BreakerProjection, Check, CheckStatus, SharedCache};
 use hub_node_workers::control_port::StoreChecks;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::Peers;
 use hub_storage::memory::LocalCache;
-use hub_storage::redis::{self, Counts, Endpoint, Handle, Options, Standing};
+use hub_storage::redis::{self, CacheMode, CacheStats, Endpoint, Handle, Options};
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, IntGauge, Opts};
 
-use super::base::{Base, metrics};
-use crate::authorities::authorities;
-use crate::coded::CodedError;
+use super::context::{NodeContext, metrics_error};
+use crate::ca_certs::read_ca_file;
 use crate::config::{Config, Limits};
+use crate::error::CodedError;
 use crate::identity::Identity;
 
-const KIND: TaskKind =
+const TASK: TaskKind =
     TaskKind { name: "redis", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };
 
 /// The shared cache of a node.
@@ -39,7 +39,7 @@ impl Cache {
         match self.redis.clone() {
             Some(redis) => Arc::new(move || {
                 let mut checks = others();
-                checks.push(check(&redis.standing()));
+                checks.push(readiness_check(&redis.mode()));
                 checks
             }),
             None => others,
@@ -48,9 +48,9 @@ impl Cache {
 
     /// The cache that counts the rates of targets. If one node delivers for all, the counts are not shared.
     #[must_use]
-    pub fn permits(&self, base: &Base, is_one_for_all: bool) -> Arc<dyn SharedCache> {
-        if is_one_for_all {
-            Arc::new(LocalCache::new(base.time(), Arc::new(|| 1)))
+    pub fn permits(&self, context: &NodeContext, single_dispatcher: bool) -> Arc<dyn SharedCache> {
+        if single_dispatcher {
+            Arc::new(LocalCache::new(context.dyn_clock(), Arc::new(|| 1)))
         } else {
             Arc::clone(&self.port)
         }
@@ -58,9 +58,9 @@ impl Cache {
 
     /// Where copies of breakers are stored, if the cache is Redis.
     #[must_use]
-    pub fn copies(&self) -> Option<Arc<dyn BreakerCopies>> {
+    pub fn projection(&self) -> Option<Arc<dyn BreakerProjection>> {
         let redis = self.redis.as_ref()?;
-        Some(Arc::new(redis::Copies::new(redis)))
+        Some(Arc::new(redis::RedisBreakerProjection::new(redis)))
     }
 }
 
@@ -68,18 +68,18 @@ impl Cache {
 ///
 /// # Errors
 /// A setting cannot be used, or metrics cannot be registered.
-pub fn start(base: &Base, identity: &Identity, peers: &Peers) -> Result<Cache, CodedError> {
+pub fn start(context: &NodeContext, identity: &Identity, peers: &Peers) -> Result<Cache, CodedError> {
     let live = peers.clone();
-    let local = LocalCache::new(base.time(), Arc::new(move || live.live().len() + 1));
-    let Some(mut options) = options(&base.config, identity.cluster.unwrap_or_default())? else {
+    let local = LocalCache::new(context.dyn_clock(), Arc::new(move || live.live().len() + 1));
+    let Some(mut options) = options(&context.config, identity.cluster.unwrap_or_default())? else {
         return Ok(Cache { port: Arc::new(local), redis: None });
     };
     options.generation = identity.generation;
-    let ports = redis::Ports { clock: base.time(), ids: Arc::clone(&base.ids), local };
-    let (service, handle) = options.build(ports).map_err(|fault| refused(&fault))?;
-    let collector = Metrics::new(handle.clone()).map_err(metrics)?;
-    base.registry.register(Box::new(collector)).map_err(metrics)?;
-    base.tasks.once(KIND, |tokens| async move {
+    let ports = redis::Ports { clock: context.dyn_clock(), ids: Arc::clone(&context.ids), local };
+    let (service, handle) = options.build(ports).map_err(|fault| ca_file_error(&fault))?;
+    let collector = CacheCollector::new(handle.clone()).map_err(metrics_error)?;
+    context.registry.register(Box::new(collector)).map_err(metrics_error)?;
+    context.tasks.spawn_once(TASK, |tokens| async move {
         service.run(tokens.soft).await;
         Ok(())
     });
@@ -98,11 +98,11 @@ pub fn options(config: &Config, cluster: u128) -> Result<Option<Options>, CodedE
         .map_err(|error| CodedError::new(code::CONFIG, format!("redis.url: {error}")))?;
     let mut options = Options::new(endpoint, format!("{}:{{{cluster:032x}}}", settings.prefix));
     options.timeout = settings.timeout;
-    options.authorities = authorities("redis.ca_file", settings.ca_file.as_deref())?.map(String::into_bytes);
+    options.authorities = read_ca_file("redis.ca_file", settings.ca_file.as_deref())?.map(String::into_bytes);
     Ok(Some(options))
 }
 
-fn refused(fault: &redis::Fault) -> CodedError {
+fn ca_file_error(fault: &redis::ClientError) -> CodedError {
     CodedError::new(code::CONFIG, format!("redis.ca_file: {fault}"))
 }
 
@@ -115,11 +115,11 @@ pub fn rates(limits: &Limits) -> Rates {
     }
 }
 
-fn check(standing: &Standing) -> Check {
+fn readiness_check(standing: &CacheMode) -> Check {
     let (status, detail) = match standing {
-        Standing::Starting => (CheckStatus::Degraded, "redis has not been asked yet".to_owned()),
-        Standing::Shared => (CheckStatus::Ok, "redis answers".to_owned()),
-        Standing::Local(reason) => {
+        CacheMode::Starting => (CheckStatus::Degraded, "redis has not been asked yet".to_owned()),
+        CacheMode::Shared => (CheckStatus::Ok, "redis answers".to_owned()),
+        CacheMode::Local(reason) => {
             let detail =
                 format!("redis is not used ({reason}): each node limits rates by itself, to its share");
             (CheckStatus::Degraded, detail)
@@ -129,17 +129,17 @@ fn check(standing: &Standing) -> Check {
 }
 
 /// The counters of the cache, read whenever metrics are collected.
-struct Metrics {
+struct CacheCollector {
     redis: Handle,
     up: IntGauge,
     decisions: IntCounterVec,
-    falls: IntCounterVec,
+    fallbacks: IntCounterVec,
     reads: IntCounterVec,
     /// Allows one reader at a time, because the counters are advanced to the cache's counts.
-    reading: Mutex<()>,
+    collect_lock: Mutex<()>,
 }
 
-impl Metrics {
+impl CacheCollector {
     fn new(redis: Handle) -> Result<Self, prometheus::Error> {
         let counter =
             |name: &str, help: &str, labels: &[&str]| IntCounterVec::new(Opts::new(name, help), labels);
@@ -151,7 +151,7 @@ impl Metrics {
                 "Rate limit decisions, by who made them: redis or node",
                 &["by"],
             )?,
-            falls: counter(
+            fallbacks: counter(
                 "hub_cache_failures_total",
                 "Times this node stopped using Redis after a failure",
                 &[],
@@ -161,32 +161,33 @@ impl Metrics {
                 "Messages looked up in the cache, by result: hit or miss",
                 &["result"],
             )?,
-            reading: Mutex::default(),
+            collect_lock: Mutex::default(),
         })
     }
 }
 
-impl Collector for Metrics {
+impl Collector for CacheCollector {
     fn desc(&self) -> Vec<&Desc> {
-        let counters = [&self.decisions, &self.falls, &self.reads].into_iter().flat_map(Collector::desc);
+        let counters = [&self.decisions, &self.fallbacks, &self.reads].into_iter().flat_map(Collector::desc);
         self.up.desc().into_iter().chain(counters).collect()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock();
-        let Counts { shared, local, falls, hits, misses } = self.redis.counts();
-        self.up.set(i64::from(self.redis.standing() == Standing::Shared));
+        let _reading = self.collect_lock.lock();
+        let CacheStats { shared, local, fallbacks, hits, misses } = self.redis.counts();
+        self.up.set(i64::from(self.redis.mode() == CacheMode::Shared));
         for (counter, label, count) in [
             (&self.decisions, &["redis"][..], shared),
             (&self.decisions, &["node"], local),
-            (&self.falls, &[], falls),
+            (&self.fallbacks, &[], fallbacks),
             (&self.reads, &["hit"], hits),
             (&self.reads, &["miss"], misses),
         ] {
             let counter = counter.with_label_values(label);
             counter.inc_by(count.saturating_sub(counter.get()));
         }
-        let counters = [&self.decisions, &self.falls, &self.reads].into_iter().flat_map(Collector::collect);
+        let counters =
+            [&self.decisions, &self.fallbacks, &self.reads].into_iter().flat_map(Collector::collect);
         self.up.collect().into_iter().chain(counters).collect()
     }
 }

@@ -6,20 +6,20 @@ use hub_core::control::{Command, Reply, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{
-    AuditLog, ClusterControl, DeliveryQueue, DirectDelivery, HealthAnswers, HealthNeighbours, HealthReports,
+    AuditLog, ClusterControl, DeliveryQueue, DirectDelivery, HealthPeers, HealthReports, HealthResponder,
     Heartbeats, MessageStore, Replicator, SharedCache, TransactionStore,
 };
-use hub_node_workers::control_port::Seen;
+use hub_node_workers::control_port::LeaderView;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_workers::targets::Targets;
+use hub_node_workers::targets::TargetPolicy;
 use hub_node_workers::worker::{breaker, delivery, health_checker, leases, sweeper};
 use hub_outbound::{self as outbound, Guard, Outbound, SystemResolver};
 use tokio::sync::watch;
 
-use super::base::{Base, metrics};
-use crate::coded::CodedError;
+use super::context::{NodeContext, metrics_error};
+use crate::error::CodedError;
 
-const fn kind(name: &'static str) -> TaskKind {
+const fn task(name: &'static str) -> TaskKind {
     TaskKind { name, stage: Stage::Work, on_error: OnError::StopNode, on_cancel: OnCancel::Finish }
 }
 
@@ -34,7 +34,7 @@ pub struct Ports {
     /// Which nodes are live.
     pub cluster: Arc<dyn ClusterControl>,
     /// The other nodes, for their knowledge of instances.
-    pub neighbours: Arc<dyn HealthNeighbours>,
+    pub health_peers: Arc<dyn HealthPeers>,
     /// The messages.
     pub store: Arc<dyn MessageStore>,
     /// The log of operator actions.
@@ -42,32 +42,36 @@ pub struct Ports {
     /// Transactions that have ended.
     pub transactions: Arc<dyn TransactionStore>,
     /// Which node leads the messages, if a group stores them.
-    pub leadership: Option<watch::Receiver<Seen>>,
+    pub leadership: Option<watch::Receiver<LeaderView>>,
     /// Grants this node the messages to deliver.
     pub queue: Arc<dyn DeliveryQueue>,
     /// Which addresses may be called.
-    pub targets: Targets,
+    pub targets: TargetPolicy,
     /// The cache through which nodes share the rates of targets.
     pub permits: Arc<dyn SharedCache>,
 }
 
 /// Creates the delivery slots. Their number follows the settings.
 #[must_use]
-pub fn handle(base: &Base, state: watch::Receiver<State>, breakers: breaker::Handle) -> delivery::Handle {
-    let handle = delivery::Options::default().handle(state, base.time(), breakers);
+pub fn handle(
+    context: &NodeContext,
+    state: watch::Receiver<State>,
+    breakers: breaker::Handle,
+) -> delivery::Handle {
+    let handle = delivery::Options::default().handle(state, context.dyn_clock(), breakers);
     let slots = handle.clone();
-    base.settings.follow(|now| now.delivery.slots, move |count| slots.resize(*count));
+    context.settings.subscribe(|config| config.delivery.slots, move |count| slots.resize(*count));
     handle
 }
 
 /// The workers' knowledge of instances.
-pub struct Health {
+pub struct HealthPorts {
     /// The results of health checks.
     pub reports: Arc<dyn HealthReports>,
     /// Accepts heartbeats.
     pub heartbeats: Arc<dyn Heartbeats>,
     /// Answers other nodes' questions about health.
-    pub answers: Arc<dyn HealthAnswers>,
+    pub responder: Arc<dyn HealthResponder>,
     /// Delivers test messages.
     pub direct: Arc<dyn DirectDelivery>,
 }
@@ -76,9 +80,13 @@ pub struct Health {
 ///
 /// # Errors
 /// The outgoing client cannot be set up.
-pub fn start(base: &Base, handle: &delivery::Handle, ports: Ports) -> Result<Health, CodedError> {
-    let outbound = outbound(base, Arc::new(ports.targets.clone()))?;
-    let max_retries = base.settings.part(|now| now.delivery.max_retries);
+pub fn start(
+    context: &NodeContext,
+    handle: &delivery::Handle,
+    ports: Ports,
+) -> Result<HealthPorts, CodedError> {
+    let outbound = outbound(context, Arc::new(ports.targets.clone()))?;
+    let max_retries = context.settings.select(|config| config.delivery.max_retries);
     let dispatcher = delivery::Options { max_retries, ..Default::default() }
         .build(
             handle,
@@ -87,17 +95,17 @@ pub fn start(base: &Base, handle: &delivery::Handle, ports: Ports) -> Result<Hea
                 control: Arc::clone(&ports.control),
                 outbound: outbound.clone(),
                 permits: ports.permits.clone(),
-                ids: Arc::clone(&base.ids),
+                ids: Arc::clone(&context.ids),
                 node: ports.node,
-                tracer: base.tracer.clone(),
-                metrics: base.registry.clone(),
+                tracer: context.tracer.clone(),
+                metrics: context.registry.clone(),
             },
         )
-        .map_err(|error| CodedError::new(code::INTERNAL, "delivery cannot be set up").because(error))?;
-    let health = health(base, &ports, outbound)?;
-    let retention = base.settings.part(|now| now.messages.retention);
-    let audit_retention = base.settings.part(|now| now.messages.audit_retention);
-    let dead_letters = base.settings.part(|now| now.messages.dead_letters());
+        .map_err(|error| CodedError::new(code::INTERNAL, "delivery cannot be set up").with_source(error))?;
+    let health = start_health_checks(context, &ports, outbound)?;
+    let retention = context.settings.select(|config| config.messages.retention);
+    let audit_retention = context.settings.select(|config| config.messages.audit_retention);
+    let dead_letters = context.settings.select(|config| config.messages.dead_letters());
     let slots = handle.clone();
     let sweeper = sweeper::Options { retention, audit_retention, dead_letters, ..Default::default() }
         .build(sweeper::Ports {
@@ -105,58 +113,66 @@ pub fn start(base: &Base, handle: &delivery::Handle, ports: Ports) -> Result<Hea
             audit: ports.audit,
             transactions: ports.transactions,
             leadership: ports.leadership,
-            owes_results: Arc::new(move || slots.owes_results()),
+            has_pending_results: Arc::new(move || slots.has_pending_results()),
             registry: ports.state,
-            clock: base.time(),
-            metrics: base.registry.clone(),
+            clock: context.dyn_clock(),
+            metrics: context.registry.clone(),
         })
-        .map_err(metrics)?;
-    base.tasks.work(kind("delivery"), dispatcher);
-    base.tasks.work(kind("sweeper"), sweeper);
+        .map_err(metrics_error)?;
+    context.tasks.spawn_worker(task("delivery"), dispatcher);
+    context.tasks.spawn_worker(task("sweeper"), sweeper);
     Ok(health)
 }
 
 /// Starts the health checks and the exchange of their results with other nodes.
-fn health(base: &Base, ports: &Ports, outbound: Outbound) -> Result<Health, CodedError> {
-    let (keeper, heartbeats) = leases::Ports {
+fn start_health_checks(
+    context: &NodeContext,
+    ports: &Ports,
+    outbound: Outbound,
+) -> Result<HealthPorts, CodedError> {
+    let (lease_manager, heartbeats) = leases::Ports {
         node: ports.node,
         registry: ports.state.clone(),
         control: Arc::clone(&ports.control),
-        neighbours: Arc::clone(&ports.neighbours),
-        clock: base.time(),
-        ids: Arc::clone(&base.ids),
-        metrics: base.registry.clone(),
+        neighbours: Arc::clone(&ports.health_peers),
+        clock: context.dyn_clock(),
+        ids: Arc::clone(&context.ids),
+        metrics: context.registry.clone(),
     }
     .build()
-    .map_err(metrics)?;
-    let direct = delivery::Direct {
+    .map_err(metrics_error)?;
+    let direct = delivery::DirectSender {
         outbound: outbound.clone(),
-        clock: base.time(),
-        ids: Arc::clone(&base.ids),
+        clock: context.dyn_clock(),
+        ids: Arc::clone(&context.ids),
         node: ports.node,
     };
-    let concurrency = base.settings.part(|now| now.delivery.health_checks);
+    let concurrency = context.settings.select(|config| config.delivery.health_checks);
     let (checker, reports) = health_checker::Options { concurrency }
         .build(health_checker::Ports {
             registry: ports.state.clone(),
             control: Arc::clone(&ports.control),
             cluster: Arc::clone(&ports.cluster),
-            neighbours: Arc::clone(&ports.neighbours),
+            neighbours: Arc::clone(&ports.health_peers),
             leases: heartbeats.clone(),
             outbound: outbound.clone(),
-            clock: base.time(),
-            ids: Arc::clone(&base.ids),
-            metrics: base.registry.clone(),
+            clock: context.dyn_clock(),
+            ids: Arc::clone(&context.ids),
+            metrics: context.registry.clone(),
         })
-        .map_err(metrics)?;
-    let answers =
-        health_checker::Answers::new(ports.state.clone(), outbound, heartbeats.clone(), reports.clone());
-    base.tasks.work(kind("health_checks"), checker);
-    base.tasks.work(kind("heartbeats"), keeper);
-    Ok(Health {
+        .map_err(metrics_error)?;
+    let answers = health_checker::LocalHealthResponder::new(
+        ports.state.clone(),
+        outbound,
+        heartbeats.clone(),
+        reports.clone(),
+    );
+    context.tasks.spawn_worker(task("health_checks"), checker);
+    context.tasks.spawn_worker(task("heartbeats"), lease_manager);
+    Ok(HealthPorts {
         reports: Arc::new(reports),
         heartbeats: Arc::new(heartbeats),
-        answers: Arc::new(answers),
+        responder: Arc::new(answers),
         direct: Arc::new(direct),
     })
 }
@@ -166,16 +182,16 @@ fn health(base: &Base, ports: &Ports, outbound: Outbound) -> Result<Health, Code
 ///
 /// # Errors
 /// The certificate authorities cannot be used.
-pub fn outbound(base: &Base, guard: Arc<dyn Guard>) -> Result<Outbound, CodedError> {
-    let ca_file = base.config.delivery.ca_file.clone();
+pub fn outbound(context: &NodeContext, guard: Arc<dyn Guard>) -> Result<Outbound, CodedError> {
+    let ca_file = context.config.delivery.ca_file.clone();
     let outbound =
         outbound::Options { ca_file, ..Default::default() }.build(guard, Arc::new(SystemResolver)).map_err(
-            |error| CodedError::new(code::CONFIG, "the outgoing client cannot be set up").because(error),
+            |error| CodedError::new(code::CONFIG, "the outgoing client cannot be set up").with_source(error),
         )?;
     let client = outbound.clone();
-    base.settings.follow(
-        |now| (now.delivery.connect_timeout, now.targets.allowed.clone()),
-        move |(timeout, _)| client.renew(u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)),
+    context.settings.subscribe(
+        |config| (config.delivery.connect_timeout, config.targets.allowed.clone()),
+        move |(timeout, _)| client.reconnect(u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)),
     );
     Ok(outbound)
 }

@@ -5,110 +5,110 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::membership::room::{Room, takes_messages};
+use hub_core::membership::headroom::{DiskHeadroom, quorum_has_headroom};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_raft::{Rooms, Transport};
+use hub_raft::{HeadroomTracker, Transport};
 use hub_storage::sqlite::Store;
 use tracing::{error, info, warn};
 
-use super::base::Base;
+use super::context::NodeContext;
 use super::message_plane::MessageGroup;
 use crate::data_folder::DataFolder;
-use crate::telemetry::space;
+use crate::telemetry::disk_space;
 
 /// The pause between two checks. The system reports no event for free space.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Below this free space, a node without messages writes nothing any more, because a full disk would stop it.
-const RESERVE: u64 = 32 << 20;
+const RESERVE_BYTES: u64 = 32 << 20;
 
 /// Below this free space, the logs are not shortened for space: even that writes a record.
-const FOR_PURGE: u64 = 1 << 20;
+const MIN_FREE_FOR_PURGE: u64 = 1 << 20;
 
-const KIND: TaskKind =
+const TASK: TaskKind =
     TaskKind { name: "disk", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 
 /// Watches the disk of a node that stores messages.
 pub(super) fn watch_messages(
-    base: &Base,
+    context: &NodeContext,
     transport: &Transport,
     folder: &DataFolder,
     group: &MessageGroup,
     store: &Arc<Store>,
 ) {
     let me = transport.node();
-    let rooms = transport.rooms().clone();
+    let headrooms = transport.headroom().clone();
     let group = group.clone();
     let store = Arc::clone(store);
-    watch(base, transport.rooms(), folder, move |_, _| {
-        let room = store.room();
-        let is_low = |node| if node == me { room > Room::Enough } else { rooms.is_low(node) };
-        store.crowd(!takes_messages(&group.status().voters, is_low));
-        room
+    watch(context, transport.headroom(), folder, move |_, _| {
+        let headroom = store.headroom();
+        let is_low = |node| if node == me { headroom > DiskHeadroom::Enough } else { headrooms.is_low(node) };
+        store.set_quorum_disk_low(!quorum_has_headroom(&group.status().voters, is_low));
+        headroom
     });
 }
 
 /// Watches the disk of a node whose messages are in a database. It refuses no messages. If space is low, it lets other nodes
 /// lead; if hardly any is left, it stops writing its log.
-pub(super) fn watch_log(base: &Base, transport: &Transport, folder: &DataFolder) {
-    let known = transport.rooms().own();
-    watch(base, transport.rooms(), folder, move |free, least| {
-        let room = room_for_log(free, least);
-        if room != *known.borrow() {
-            tell(room, free);
+pub(super) fn watch_log(context: &NodeContext, transport: &Transport, folder: &DataFolder) {
+    let known = transport.headroom().own();
+    watch(context, transport.headroom(), folder, move |free, min_free| {
+        let headroom = log_headroom(free, min_free);
+        if headroom != *known.borrow() {
+            log_change(headroom, free);
         }
-        room
+        headroom
     });
 }
 
 /// `look` gets the free bytes, and how many should stay free.
 fn watch(
-    base: &Base,
-    rooms: &Rooms,
+    context: &NodeContext,
+    headrooms: &HeadroomTracker,
     folder: &DataFolder,
-    look: impl Fn(u64, u64) -> Room + Send + Sync + 'static,
+    assess: impl Fn(u64, u64) -> DiskHeadroom + Send + Sync + 'static,
 ) {
-    let rooms = rooms.clone();
+    let headrooms = headrooms.clone();
     let folder = folder.path().to_owned();
-    let limit = base.settings.part(|now| now.messages.disk_limit());
+    let limit = context.settings.select(|config| config.messages.disk_limit());
     let measure = Arc::new(move || {
         // If the file system does not answer, the next write shows whether there is space.
-        let (free, size) = space(&folder).unwrap_or((u64::MAX, 0));
-        let least = limit.get().of(size);
-        rooms.set(look(free, least));
-        rooms.set_shortfall(shortfall(free, least));
+        let (free, size) = disk_space(&folder).unwrap_or((u64::MAX, 0));
+        let min_free = limit.get().required_free(size);
+        headrooms.set(assess(free, min_free));
+        headrooms.set_shortfall(shortfall(free, min_free));
     });
-    base.tasks.restarting(KIND, move |_| {
+    context.tasks.spawn_restarting(TASK, move |_| {
         let measure = Arc::clone(&measure);
         async move {
             loop {
                 measure();
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     });
 }
 
 /// The bytes that the logs should give up, so that `least` are free.
-const fn shortfall(free: u64, least: u64) -> u64 {
-    if free < FOR_PURGE { 0 } else { least.saturating_sub(free) }
+const fn shortfall(free: u64, min_free: u64) -> u64 {
+    if free < MIN_FREE_FOR_PURGE { 0 } else { min_free.saturating_sub(free) }
 }
 
 /// `least`: how many bytes should stay free.
-fn room_for_log(free: u64, least: u64) -> Room {
-    if free < RESERVE.min(least / 8) {
-        Room::Spent
-    } else if free < least {
-        Room::Low
+fn log_headroom(free: u64, min_free: u64) -> DiskHeadroom {
+    if free < RESERVE_BYTES.min(min_free / 8) {
+        DiskHeadroom::Exhausted
+    } else if free < min_free {
+        DiskHeadroom::Low
     } else {
-        Room::Enough
+        DiskHeadroom::Enough
     }
 }
 
-fn tell(room: Room, free: u64) {
-    match room {
-        Room::Enough => info!(free, "there is enough free disk space again"),
-        Room::Low => warn!(free, "free disk space is low: this node lets others lead"),
-        Room::Spent => {
+fn log_change(headroom: DiskHeadroom, free: u64) {
+    match headroom {
+        DiskHeadroom::Enough => info!(free, "there is enough free disk space again"),
+        DiskHeadroom::Low => warn!(free, "free disk space is low: this node lets others lead"),
+        DiskHeadroom::Exhausted => {
             error!(free, "free disk space is spent: this node writes nothing until you free some");
         }
     }
@@ -122,23 +122,23 @@ mod tests {
     use super::*;
     use crate::config::{Inputs, ServeFlags, load};
     use crate::settings::Settings;
-    use crate::wiring::access::cluster_key;
     use crate::wiring::admission::Admission;
+    use crate::wiring::auth::cluster_key;
     use hub_node_workers::clock::HubClock;
 
     #[test]
     fn the_last_space_is_left_alone() {
         const MIB: u64 = 1 << 20;
-        for (free, least, expected) in [
-            (256, 256, Room::Enough),
-            (255, 256, Room::Low),
-            (32, 256, Room::Low),
-            (31, 256, Room::Spent),
-            (31, 50_000, Room::Spent),
-            (9, 80, Room::Spent),
-            (0, 0, Room::Enough),
+        for (free, min_free, expected) in [
+            (256, 256, DiskHeadroom::Enough),
+            (255, 256, DiskHeadroom::Low),
+            (32, 256, DiskHeadroom::Low),
+            (31, 256, DiskHeadroom::Exhausted),
+            (31, 50_000, DiskHeadroom::Exhausted),
+            (9, 80, DiskHeadroom::Exhausted),
+            (0, 0, DiskHeadroom::Enough),
         ] {
-            assert_eq!(room_for_log(free * MIB, least * MIB), expected, "{free} of {least} MiB");
+            assert_eq!(log_headroom(free * MIB, min_free * MIB), expected, "{free} of {min_free} MiB");
         }
     }
 
@@ -158,16 +158,16 @@ mod tests {
         let flags = ServeFlags { set, ..ServeFlags::default() }.overrides();
         let inputs = Inputs { file: Some(empty.path().into()), flags, ..Inputs::default() };
         let settings = Settings::new(load(&inputs).unwrap().config).unwrap();
-        let base = Base::new(settings, HubClock::default()).unwrap();
+        let context = NodeContext::new(settings, HubClock::default()).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let admission = Admission::new(&base, cluster_key(&base).unwrap());
-        let transport = admission.serve(listener, NodeId(1), (1, 1), "127.0.0.1:1");
+        let admission = Admission::new(&context, cluster_key(&context).unwrap());
+        let transport = admission.start_transport(listener, NodeId(1), (1, 1), "127.0.0.1:1");
 
-        watch_log(&base, &transport, &DataFolder::open(data.path()).unwrap());
-        let mut own = transport.rooms().own();
-        let low = own.wait_for(|room| *room > Room::Enough);
+        watch_log(&context, &transport, &DataFolder::open(data.path()).unwrap());
+        let mut own = transport.headroom().own();
+        let low = own.wait_for(|headroom| *headroom > DiskHeadroom::Enough);
         assert!(tokio::time::timeout(Duration::from_secs(30), low).await.unwrap().is_ok());
-        base.tasks.abort();
+        context.tasks.abort();
         transport.shutdown().await;
     }
 }

@@ -8,22 +8,22 @@ use hub_core::port::Group;
 use hub_node_workers::control_port::disk_check;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::delivery::Handle;
-use hub_raft::{CopyCalls, Transport};
+use hub_raft::{RepairRpc, Transport};
 use hub_storage::sqlite::{self, Feed, StoreOptions, StorePorts};
 use tokio::sync::watch;
 
-use super::base::Base;
+use super::context::NodeContext;
 use super::message_plane::{MessageGroup, MessagePlane};
 use super::{disk, groups};
-use crate::coded::CodedError;
 use crate::data_folder::DataFolder;
+use crate::error::CodedError;
 
 /// Entries between two checkpoints of the messages, and entries kept in the log for followers that were away.
-const MESSAGE_ENTRIES: u64 = 1_000;
+const CHECKPOINT_ENTRIES: u64 = 1_000;
 /// Maximum concurrent connections for reading messages.
-const READERS: u32 = 4;
+const READ_CONNECTIONS: u32 = 4;
 
-const KIND: TaskKind = TaskKind {
+const TASK: TaskKind = TaskKind {
     name: "message_store",
     stage: Stage::Base,
     on_error: OnError::StopNode,
@@ -35,47 +35,49 @@ const KIND: TaskKind = TaskKind {
 /// # Errors
 /// The data is damaged, or the disk fails.
 pub async fn open(
-    base: &Base,
+    context: &NodeContext,
     folder: &DataFolder,
     transport: &Transport,
     state: watch::Receiver<State>,
     delivery: &Handle,
 ) -> Result<MessagePlane, CodedError> {
     let feed = Feed::new(transport.node(), Arc::new(delivery.clone()));
-    let options = sqlite::Options { folder: folder.path().join("messages").join("db"), readers: READERS };
+    let options =
+        sqlite::Options { folder: folder.path().join("messages").join("db"), readers: READ_CONNECTIONS };
     let machine = options.open(Arc::clone(&feed)).await?;
     let reader = machine.reader();
-    let mut options = groups::options(base, folder, Group::Messages);
-    options.checkpoint_every = MESSAGE_ENTRIES;
-    options.keep_entries = MESSAGE_ENTRIES;
-    let group = MessageGroup::open(options, machine, transport, Some(feed.clone()), &base.registry).await?;
-    groups::watch_failure(base, Group::Messages, &group);
+    let mut options = groups::options(context, folder, Group::Messages);
+    options.checkpoint_every = CHECKPOINT_ENTRIES;
+    options.keep_entries = CHECKPOINT_ENTRIES;
+    let group =
+        MessageGroup::open(options, machine, transport, Some(feed.clone()), &context.registry).await?;
+    groups::watch_failure(context, Group::Messages, &group);
     // The messages are often newer than the control state. If hub time were behind them, retries would not wait.
-    base.clock.reach(reader.clock().await);
-    stop_if_damaged(base, reader.clone());
+    context.clock.advance_to(reader.clock().await);
+    stop_if_damaged(context, reader.clone());
     let database = reader.clone();
     let log = group.clone();
     let ports = StorePorts {
-        log_surplus: Arc::new(move || log.surplus_log_bytes()),
+        purgeable_log_bytes: Arc::new(move || log.reclaimable_log_bytes()),
         formats: Arc::new(move || state.borrow().formats),
-        copies: Arc::new(CopyCalls::new(transport)),
+        replicas: Arc::new(RepairRpc::new(transport)),
         replicator: Arc::new(group.clone()),
         reader,
         feed,
-        clock: base.time(),
-        ids: Arc::clone(&base.ids),
+        clock: context.dyn_clock(),
+        ids: Arc::clone(&context.ids),
     };
-    let (service, store) = store_options(base, folder).build(ports);
-    base.tasks.once(KIND, |tokens| async move {
+    let (service, store) = store_options(context, folder).build(ports);
+    context.tasks.spawn_once(TASK, |tokens| async move {
         service.run(tokens.soft).await;
         Ok(())
     });
     let store = Arc::new(store);
-    transport.answer_copies(Arc::clone(&store) as _);
-    disk::watch_messages(base, transport, folder, &group, &store);
-    let room = transport.rooms().own();
+    transport.set_repair_handler(Arc::clone(&store) as _);
+    disk::watch_messages(context, transport, folder, &group, &store);
+    let headroom = transport.headroom().own();
     let checks = Arc::new(move || {
-        std::iter::once(disk_check(*room.borrow())).chain(database.damage_check()).collect()
+        std::iter::once(disk_check(*headroom.borrow())).chain(database.damage_check()).collect()
     });
     Ok(MessagePlane {
         transactions: Arc::clone(&store) as _,
@@ -83,22 +85,22 @@ pub async fn open(
         queue: Arc::clone(&store) as _,
         store,
         group: Some(group),
-        copies: None,
+        projections: None,
         checks,
     })
 }
 
 /// Stops the node as soon as its database turns out to be damaged. An idle node would otherwise stay ready until its next write.
-fn stop_if_damaged(base: &Base, reader: sqlite::Reader) {
-    let kind = TaskKind { name: "message_database", on_cancel: OnCancel::Drop, ..KIND };
-    base.tasks.once(kind, |_| async move {
-        Err(CodedError::new(code::DAMAGED, reader.found_damage().await).into())
+fn stop_if_damaged(context: &NodeContext, reader: sqlite::Reader) {
+    let kind = TaskKind { name: "message_database", on_cancel: OnCancel::Drop, ..TASK };
+    context.tasks.spawn_once(kind, |_| async move {
+        Err(CodedError::new(code::DAMAGED, reader.wait_for_damage().await).into())
     });
 }
 
-fn store_options(base: &Base, folder: &DataFolder) -> StoreOptions {
+fn store_options(context: &NodeContext, folder: &DataFolder) -> StoreOptions {
     let mut options = StoreOptions::new(folder.path().to_owned());
-    options.backlog = base.settings.part(|now| now.messages.backlog());
-    options.disk_limit = base.settings.part(|now| now.messages.disk_limit());
+    options.backlog = context.settings.select(|config| config.messages.backlog());
+    options.disk_limit = context.settings.select(|config| config.messages.disk_limit());
     options
 }

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use hub_core::port::ClusterControl;
-use hub_node_workers::control_port::{ControlPort, LedGroups, Majorities};
+use hub_node_workers::control_port::{ControlPort, GroupHandles, QuorumCollector};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::backlog_gauges;
 
-use super::base::{Base, metrics};
+use super::context::{NodeContext, metrics_error};
 use super::groups::Groups;
-use crate::coded::CodedError;
-use crate::telemetry::Checks;
+use crate::error::CodedError;
+use crate::telemetry::ReadinessCollector;
 
-const KIND: TaskKind = TaskKind {
+const TASK: TaskKind = TaskKind {
     name: "backlog_gauges",
     stage: Stage::Base,
     on_error: OnError::StopNode,
@@ -24,25 +24,26 @@ const KIND: TaskKind = TaskKind {
 /// # Errors
 /// The metrics are already registered.
 pub(super) fn start(
-    base: &Base,
+    context: &NodeContext,
     groups: &Groups,
-    led: &LedGroups,
+    handles: &GroupHandles,
     cluster: &Arc<ControlPort>,
 ) -> Result<(), CodedError> {
-    let checks = Checks::new(Arc::clone(cluster) as Arc<dyn ClusterControl>).map_err(metrics)?;
-    base.registry.register(Box::new(checks)).map_err(metrics)?;
-    let majorities = Majorities::new(led.clone()).map_err(metrics)?;
-    base.registry.register(Box::new(majorities)).map_err(metrics)?;
+    let checks =
+        ReadinessCollector::new(Arc::clone(cluster) as Arc<dyn ClusterControl>).map_err(metrics_error)?;
+    context.registry.register(Box::new(checks)).map_err(metrics_error)?;
+    let majorities = QuorumCollector::new(handles.clone()).map_err(metrics_error)?;
+    context.registry.register(Box::new(majorities)).map_err(metrics_error)?;
     // The leader of the messages has their newest state. With a database, every node has it.
-    let speaker = led.messages.as_ref().unwrap_or(&led.control);
+    let reporter = handles.messages.as_ref().unwrap_or(&handles.control);
     let ports = backlog_gauges::Ports {
         store: Arc::clone(&groups.messages.store),
-        leadership: speaker.followed.seen.clone(),
+        leadership: reporter.watch.view.clone(),
         registry: groups.state.clone(),
-        clock: base.time(),
-        metrics: base.registry.clone(),
+        clock: context.dyn_clock(),
+        metrics: context.registry.clone(),
     };
-    let gauges = ports.build().map_err(metrics)?;
-    base.tasks.work(KIND, gauges);
+    let gauges = ports.build().map_err(metrics_error)?;
+    context.tasks.spawn_worker(TASK, gauges);
     Ok(())
 }

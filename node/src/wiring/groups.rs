@@ -9,24 +9,24 @@ use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{self, ClusterError, GroupStatus, Replicator, StateMachine};
-use hub_node_workers::control_port::{Steered, StoreChecks};
+use hub_node_workers::control_port::{GroupAdmin, StoreChecks};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::breaker;
 use hub_node_workers::worker::delivery::Handle;
-use hub_node_workers::worker::relay::Relay;
+use hub_node_workers::worker::relay::StateRelay;
 use hub_raft::{ControlGroup, Group, GroupOptions, MemoryOptions, Profile, Transport, View};
 use tokio::sync::watch;
 
-use super::base::{Base, metrics};
+use super::cleanup::Cleanup;
+use super::context::{NodeContext, metrics_error};
 use super::message_plane::MessagePlane;
 use super::postgres::Database;
-use super::undo::Undo;
-use super::{delivery, disk, embedded, postgres, strangers};
-use crate::coded::CodedError;
+use super::{delivery, disk, embedded, postgres, split_brain};
 use crate::config::RaftProfile;
 use crate::data_folder::DataFolder;
+use crate::error::CodedError;
 
-const fn kind(name: &'static str, on_cancel: OnCancel) -> TaskKind {
+const fn task(name: &'static str, on_cancel: OnCancel) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel }
 }
 
@@ -53,98 +53,100 @@ pub struct Groups {
 /// # Errors
 /// The data is damaged, the disk fails, or the database refuses this hub.
 pub(super) async fn open(
-    base: &Base,
+    context: &NodeContext,
     folder: &DataFolder,
     transport: &Transport,
     database: Option<Database>,
-    undo: &mut Undo,
+    cleanup: &mut Cleanup,
 ) -> Result<Groups, CodedError> {
     let memory = MemoryOptions { dir: folder.path().join("control").join("snapshot") };
     let built = tokio::task::spawn_blocking(move || memory.build::<Machine>()).await;
-    let (machine, view) = built.map_err(|error| fault("control", &error))??;
-    let options = options(base, folder, port::Group::Control);
-    let control = ControlGroup::open(options, machine, transport, None, &base.registry).await?;
-    watch_failure(base, port::Group::Control, &control);
-    undo.push(control.clone().shutdown());
-    let state = view.follow();
+    let (machine, view) = built.map_err(|error| open_error("control", &error))??;
+    let options = options(context, folder, port::Group::Control);
+    let control = ControlGroup::open(options, machine, transport, None, &context.registry).await?;
+    watch_failure(context, port::Group::Control, &control);
+    cleanup.push(control.clone().shutdown());
+    let state = view.subscribe();
     // New timestamps must not be older than those in the log.
-    base.clock.reach(state.borrow().clock);
-    let (relay, cluster) = Relay::new(state.clone());
-    base.tasks.work(kind("relay", OnCancel::Drop), relay);
-    let breakers = breakers(base, transport.node(), &control, &state)?;
+    context.clock.advance_to(state.borrow().clock);
+    let (relay, cluster) = StateRelay::new(state.clone());
+    context.tasks.spawn_worker(task("relay", OnCancel::Drop), relay);
+    let breakers = breakers(context, transport.node(), &control, &state)?;
     // The message store reserves delivery slots for new messages, so they exist before it.
-    let delivery = delivery::handle(base, state.clone(), breakers.clone());
+    let delivery = delivery::handle(context, state.clone(), breakers.clone());
     let mut messages = match database {
         Some(database) => {
-            disk::watch_log(base, transport, folder);
-            postgres::open(base, database, transport, state.clone(), &delivery).await?
+            disk::watch_log(context, transport, folder);
+            postgres::open(context, database, transport, state.clone(), &delivery).await?
         }
-        None => embedded::open(base, folder, transport, state.clone(), &delivery).await?,
+        None => embedded::open(context, folder, transport, state.clone(), &delivery).await?,
     };
     if let Some(group) = messages.group.clone() {
-        undo.push(group.shutdown());
+        cleanup.push(group.shutdown());
     }
-    messages.checks = strangers::watch(base, transport, &control, &state, &messages);
+    messages.checks = split_brain::watch(context, transport, &control, &state, &messages);
     Ok(Groups { control, view, state, cluster, messages, delivery, breakers })
 }
 
 /// The breakers of this node, connected to those of the cluster.
 fn breakers(
-    base: &Base,
+    context: &NodeContext,
     node: NodeId,
     control: &ControlGroup,
     state: &watch::Receiver<State>,
 ) -> Result<breaker::Handle, CodedError> {
     let (sender, defaults) = watch::channel(Config::default());
-    base.settings.follow(|now| now.breakers.defaults(), move |defaults| _ = sender.send_replace(*defaults));
+    context
+        .settings
+        .subscribe(|config| config.breakers.defaults(), move |defaults| _ = sender.send_replace(*defaults));
     let ports = breaker::Ports {
         node,
         registry: state.clone(),
         control: Arc::new(control.clone()),
-        clock: base.time(),
-        ids: Arc::clone(&base.ids),
-        metrics: base.registry.clone(),
+        clock: context.dyn_clock(),
+        ids: Arc::clone(&context.ids),
+        metrics: context.registry.clone(),
     };
     // With PostgreSQL, every node delivers. Otherwise, only the leader of the messages does.
-    let (worker, handle) = breaker::Options { defaults, all_deliver: base.config.postgres.url.is_some() }
+    let (worker, handle) = breaker::Options { defaults, all_deliver: context.config.postgres.url.is_some() }
         .build(ports)
-        .map_err(metrics)?;
-    base.tasks.work(kind("breakers", OnCancel::Drop), worker);
+        .map_err(metrics_error)?;
+    context.tasks.spawn_worker(task("breakers", OnCancel::Drop), worker);
     Ok(handle)
 }
 
 /// The options that both groups have in common.
-pub(super) fn options(base: &Base, folder: &DataFolder, which: port::Group) -> GroupOptions {
+pub(super) fn options(context: &NodeContext, folder: &DataFolder, which: port::Group) -> GroupOptions {
     let mut options = GroupOptions::new(which.as_str(), folder.path().join(which.as_str()));
-    options.profile = match base.config.raft.profile {
+    options.profile = match context.config.raft.profile {
         RaftProfile::Default => Profile::Default,
         RaftProfile::Fast => Profile::Fast,
         RaftProfile::Wan => Profile::Wan,
     };
-    options.max_waiting_bytes =
-        base.settings.part(|now| usize::try_from(now.raft.max_waiting.0).unwrap_or(usize::MAX));
+    options.max_pending_bytes =
+        context.settings.select(|config| usize::try_from(config.raft.max_waiting.0).unwrap_or(usize::MAX));
     options
 }
 
 /// Stops the node if the group fails.
-pub(super) fn watch_failure<M: StateMachine>(base: &Base, which: port::Group, group: &Group<M>) {
+pub(super) fn watch_failure<M: StateMachine>(context: &NodeContext, which: port::Group, group: &Group<M>) {
     let group = group.clone();
-    base.tasks.once(kind(which.as_str(), OnCancel::Drop), |_| async move {
+    context.tasks.spawn_once(task(which.as_str(), OnCancel::Drop), |_| async move {
         let failure = group.failed().await;
         Err(CodedError::new(failure.code, failure.reason.to_string()).into())
     });
 }
 
-fn fault(what: &str, error: &dyn std::fmt::Display) -> CodedError {
+fn open_error(what: &str, error: &dyn std::fmt::Display) -> CodedError {
     CodedError::new(code::INTERNAL, format!("{what} cannot be opened: {error}"))
 }
 
 impl Groups {
     /// The checks of the store, of the results of deliveries, and of the certificates.
-    pub(super) fn checks(&self, base: &Base) -> StoreChecks {
+    pub(super) fn checks(&self, context: &NodeContext) -> StoreChecks {
         let store = Arc::clone(&self.messages.checks);
         let delivery = self.delivery.clone();
-        let encryption = base.encryption.clone();
+        let encryption = context.tls.clone();
         Arc::new(move || {
             store().into_iter().chain(delivery.results_check()).chain(encryption.checks()).collect()
         })
@@ -165,10 +167,10 @@ impl Groups {
 }
 
 /// Lets cluster control see a group's status and transfer its leadership.
-pub struct Steering<M: StateMachine>(pub Group<M>);
+pub struct GroupControl<M: StateMachine>(pub Group<M>);
 
 #[async_trait]
-impl<M: StateMachine> Steered for Steering<M> {
+impl<M: StateMachine> GroupAdmin for GroupControl<M> {
     fn status(&self) -> GroupStatus {
         let status = self.0.status();
         GroupStatus {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use hub_core::control::{Incident, State, incidents};
 use hub_core::id::{NodeId, ServiceName};
-use hub_node_workers::control_port::Seen;
+use hub_node_workers::control_port::LeaderView;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::base::Base;
+use super::context::NodeContext;
 
-const KIND: TaskKind = TaskKind {
+const TASK: TaskKind = TaskKind {
     name: "incidents",
     stage: Stage::Base,
     on_error: OnError::StopNode,
@@ -20,32 +20,32 @@ const KIND: TaskKind = TaskKind {
 };
 
 /// The pause after a change. Under load, the state changes hundreds of times a second.
-const BREATH: Duration = Duration::from_millis(20);
+const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// Starts logging.
-pub(super) fn log(
-    base: &Base,
+pub(super) fn watch(
+    context: &NodeContext,
     me: NodeId,
-    leadership: watch::Receiver<Seen>,
+    leadership: watch::Receiver<LeaderView>,
     mut state: watch::Receiver<State>,
 ) {
-    base.tasks.once(KIND, move |_| async move {
+    context.tasks.spawn_once(TASK, move |_| async move {
         let mut before = state.borrow_and_update().clone();
         while state.changed().await.is_ok() {
             let now = state.borrow_and_update().clone();
             if leadership.borrow().leadership.leader == Some(me) {
                 for (service, incident) in incidents(&before, &now) {
-                    write(service, &incident);
+                    log_incident(service, &incident);
                 }
             }
             before = now;
-            tokio::time::sleep(BREATH).await;
+            tokio::time::sleep(DEBOUNCE).await;
         }
         Ok(())
     });
 }
 
-fn write(service: &ServiceName, incident: &Incident) {
+fn log_incident(service: &ServiceName, incident: &Incident) {
     match incident {
         Incident::Opened { failures, by, reason } => {
             warn!(%service, failures, by = by.as_deref(), reason = reason.as_deref(), "circuit breaker opened: messages wait");

@@ -7,24 +7,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_api::auth::{KeySet, Verifier};
-use hub_core::current::Current;
 use hub_core::error::{chain, code};
+use hub_core::reloadable::Reloadable;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
-use hub_outbound::{Anywhere, Outbound};
+use hub_outbound::{AllowAll, Outbound};
 use tracing::{info, warn};
 
-use super::base::Base;
+use super::context::NodeContext;
 use super::delivery::outbound;
-use crate::coded::CodedError;
 use crate::config::{Config, Secret, with_key_file};
-use crate::provider::Provider;
+use crate::error::CodedError;
+use crate::identity_provider::Provider;
 
 /// How often the file is checked, and the minimum time between two requests to the provider.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the provider is asked if there is no other reason to ask.
-const REFRESH: Duration = Duration::from_secs(300);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 
-const KIND: TaskKind =
+const TASK: TaskKind =
     TaskKind { name: "key_sets", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 
 /// Where the keys come from. Cheap to clone.
@@ -33,11 +33,11 @@ pub(super) struct KeySets {
     config: Arc<Config>,
     provider: Option<(Outbound, Provider)>,
     /// The provider's key set, as it was fetched last.
-    fetched: Current<Option<String>>,
+    fetched: Reloadable<Option<String>>,
 }
 
 /// When the file or its permissions were last changed, and its length; `None` while it cannot be accessed.
-fn stamp(path: &Path) -> Option<(i64, i64, u64)> {
+fn file_stamp(path: &Path) -> Option<(i64, i64, u64)> {
     let found = std::fs::metadata(path).ok()?;
     Some((found.ctime(), found.ctime_nsec(), found.len()))
 }
@@ -50,20 +50,21 @@ pub(crate) fn local(config: &Config) -> Result<KeySet, CodedError> {
     let auth = &config.auth;
     let mut keys = KeySet::default();
     for secret in auth.secret_key.iter().chain(&auth.other_secret_key).flat_map(Secret::keys) {
-        let wrong = |error| CodedError::new(code::NO_KEY, "SECRET_KEY cannot be used").because(error);
+        let wrong = |error| CodedError::new(code::NO_KEY, "SECRET_KEY cannot be used").with_source(error);
         keys = keys.with_secret(secret.as_bytes()).map_err(wrong)?;
     }
     if let Some(path) = &auth.jwks_file {
         let wrong =
             || CodedError::new(code::CONFIG, format!("the key set {} cannot be used", path.display()));
-        let document = std::fs::read(path).map_err(|error| wrong().because(error))?;
-        keys = with_key_file(keys, &document).map_err(|error| wrong().because(error))?;
+        let document = std::fs::read(path).map_err(|error| wrong().with_source(error))?;
+        keys = with_key_file(keys, &document).map_err(|error| wrong().with_source(error))?;
     }
     Ok(keys)
 }
 
 fn with_provider(local: KeySet, provider: &Provider, document: &str) -> Result<KeySet, CodedError> {
-    let wrong = |error| CodedError::new(code::NO_KEY, format!("{provider} cannot be used")).because(error);
+    let wrong =
+        |error| CodedError::new(code::NO_KEY, format!("{provider} cannot be used")).with_source(error);
     local.with_jwks(document).map_err(wrong)
 }
 
@@ -72,10 +73,10 @@ impl KeySets {
     ///
     /// # Errors
     /// The client for the provider cannot be set up.
-    pub(super) fn new(base: &Base) -> Result<Self, CodedError> {
-        let config = Arc::clone(&base.config);
-        let provider = match Provider::of(&config)? {
-            Some(provider) => Some((outbound(base, Arc::new(Anywhere))?, provider)),
+    pub(super) fn new(context: &NodeContext) -> Result<Self, CodedError> {
+        let config = Arc::clone(&context.config);
+        let provider = match Provider::from_config(&config)? {
+            Some(provider) => Some((outbound(context, Arc::new(AllowAll))?, provider)),
             None => None,
         };
         Ok(Self { config, provider, fetched: None::<String>.into() })
@@ -86,8 +87,8 @@ impl KeySets {
     ///
     /// # Errors
     /// There is no key, or one that cannot be used.
-    pub(super) async fn first(&self) -> Result<(KeySet, bool), CodedError> {
-        match self.keys().await {
+    pub(super) async fn initial(&self) -> Result<(KeySet, bool), CodedError> {
+        match self.fetch().await {
             Ok(keys) => Ok((keys, true)),
             Err(error) if error.code == code::NO_KEY && self.has_local() => {
                 warn!(error = %chain(&error), "starting without the keys of the identity provider");
@@ -102,9 +103,9 @@ impl KeySets {
     }
 
     /// All current keys.
-    async fn keys(&self) -> Result<KeySet, CodedError> {
-        let Some((way, provider)) = &self.provider else { return local(&self.config) };
-        let document = provider.fetch(way).await.map_err(|reason| {
+    async fn fetch(&self) -> Result<KeySet, CodedError> {
+        let Some((client, provider)) = &self.provider else { return local(&self.config) };
+        let document = provider.fetch(client).await.map_err(|reason| {
             CodedError::new(code::NO_KEY, format!("{provider} cannot be fetched: {reason}"))
         })?;
         // The file may have changed while the provider was asked.
@@ -114,7 +115,7 @@ impl KeySets {
     }
 
     /// The keys that are known without asking the provider: the current local ones, and those that it showed last.
-    fn known(&self) -> Result<KeySet, CodedError> {
+    fn cached(&self) -> Result<KeySet, CodedError> {
         let local = local(&self.config)?;
         match (&self.provider, &*self.fetched.get()) {
             (Some((_, provider)), Some(document)) => with_provider(local, provider, document),
@@ -124,12 +125,12 @@ impl KeySets {
     }
 
     /// Gives new keys to `verifier` from now on. `complete`: whether it already has all keys.
-    pub(super) fn follow(self, tasks: &Tasks, verifier: &Arc<Verifier>, complete: bool) {
+    pub(super) fn watch(self, tasks: &Tasks, verifier: &Arc<Verifier>, complete: bool) {
         if self.provider.is_none() && self.config.auth.jwks_file.is_none() {
             return;
         }
         let verifier = Arc::clone(verifier);
-        tasks.restarting(KIND, move |_| {
+        tasks.spawn_restarting(TASK, move |_| {
             let sets = self.clone();
             let verifier = Arc::clone(&verifier);
             async move {
@@ -140,24 +141,24 @@ impl KeySets {
     }
 
     async fn run(&self, verifier: &Verifier, mut complete: bool) {
-        let stamp = || self.config.auth.jwks_file.as_deref().and_then(stamp);
+        let stamp = || self.config.auth.jwks_file.as_deref().and_then(file_stamp);
         let mut seen = stamp();
         let mut age = Duration::ZERO;
         loop {
-            tokio::time::sleep(LOOK).await;
-            age += LOOK;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            age += POLL_INTERVAL;
             let now = stamp();
             let changed = now.is_some() && now != seen;
-            let asked = self.provider.is_some() && (verifier.take_missed() || age >= REFRESH);
+            let asked = self.provider.is_some() && (verifier.take_key_miss() || age >= REFRESH_INTERVAL);
             if complete && !changed && !asked {
                 continue;
             }
             (seen, age) = (now.or(seen), Duration::ZERO);
             // A key that was taken out of the file is void at once, even if the provider does not answer.
-            if changed && let Ok(keys) = self.known() {
+            if changed && let Ok(keys) = self.cached() {
                 verifier.set_keys(keys);
             }
-            complete = match self.keys().await {
+            complete = match self.fetch().await {
                 Ok(keys) => {
                     verifier.set_keys(keys);
                     info!("the keys for tokens were read again");

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use hub_core::port::{
-    AuditLog, BreakerCopies, DeliveryQueue, MessageStore, TransactionCopies, TransactionStore,
+    AuditLog, BreakerProjection, DeliveryQueue, MessageStore, TransactionProjection, TransactionStore,
 };
 use hub_node_workers::control_port::StoreChecks;
 use hub_raft::Group;
@@ -14,11 +14,11 @@ use hub_storage::sqlite::SqliteMachine;
 pub type MessageGroup = Group<SqliteMachine>;
 
 /// Stores copies of the state that the cluster has agreed on.
-pub struct Copies {
+pub struct Projections {
     /// Copies of breakers.
-    pub breakers: Arc<dyn BreakerCopies>,
+    pub breakers: Arc<dyn BreakerProjection>,
     /// Copies of transactions.
-    pub transactions: Arc<dyn TransactionCopies>,
+    pub transactions: Arc<dyn TransactionProjection>,
 }
 
 /// The message store, and everything that belongs to it.
@@ -34,7 +34,7 @@ pub struct MessagePlane {
     /// The replicated group that stores them; `None` if a database does.
     pub group: Option<MessageGroup>,
     /// Stores copies for programs that query the database; `None` if there is none.
-    pub copies: Option<Copies>,
+    pub projections: Option<Projections>,
     /// The checks of the store, and of strangers where the other nodes that store messages should be.
     pub checks: StoreChecks,
 }
@@ -42,8 +42,8 @@ pub struct MessagePlane {
 impl MessagePlane {
     /// Leaves the group and closes everything that is open.
     pub async fn shutdown(self) {
-        let Self { store, transactions, audit, queue, group, copies, checks } = self;
-        drop((store, transactions, audit, queue, copies, checks));
+        let Self { store, transactions, audit, queue, group, projections, checks } = self;
+        drop((store, transactions, audit, queue, projections, checks));
         if let Some(group) = group {
             group.shutdown().await;
         }

@@ -4,71 +4,74 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use hub_api::Leaving;
+use hub_api::ShutdownNotice;
 use hub_core::control::State;
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ClusterControl, Group, Replicator, StateMachine};
-use hub_core::time::{Sample, Timestamp};
+use hub_core::time::{ClockSample, Timestamp};
 use hub_node_workers::clock::{
-    Follower, HubClock, PATIENCE, Sampler, SamplerMetrics, wait_for_date, wrong_clock,
+    ClockFollower, ClockSampler, DATE_WAIT_TIMEOUT, HubClock, SamplerMetrics, implausible_clock,
+    wait_for_date,
 };
-use hub_node_workers::control_port::{ControlPort, Led, LedGroups, Parts, follow, hand_over};
-use hub_node_workers::lifecycle::{Failure, OnCancel, OnError, Stage, TaskKind, Tasks};
-use hub_node_workers::targets::Targets;
-use hub_node_workers::worker::breaker_state::BreakerState;
+use hub_node_workers::control_port::{
+    ControlPort, ControlPortParts, GroupHandle, GroupHandles, transfer_leadership, watch_group,
+};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskFailure, TaskKind, Tasks};
+use hub_node_workers::targets::TargetPolicy;
+use hub_node_workers::worker::breaker_state::BreakerStateExporter;
 use hub_outbound::SystemResolver;
-use hub_raft::{BreakerCalls, HealthCalls, KeeperOptions, Peers, Transport};
+use hub_raft::{BreakerRpc, HealthRpc, Peers, ReconcilerOptions, Transport};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::address::{self, Bound, Place};
-use super::admission::{Admission, Nodes};
-use super::base::{Base, metrics};
+use super::address::{self, AdvertisedAddrs, Listeners};
+use super::admission::{Admission, NodeAddrs};
 use super::cache::Cache;
-use super::claim::Claim;
-use super::delivery::Health;
-use super::drain::{self, Live};
-use super::groups::{self, Groups, Steering};
-use super::neighbours::Known;
-use super::startup_port::StartupPort;
-use super::undo::Undo;
+use super::cleanup::Cleanup;
+use super::context::{NodeContext, metrics_error};
+use super::delivery::HealthPorts;
+use super::drain::{self, IsLive};
+use super::fence::FenceReason;
+use super::groups::{self, GroupControl, Groups};
+use super::peers::TransportPeers;
+use super::startup_server::StartupServer;
 use super::{
-    access, api, backup, cache, claim, copies, delivery, gauges, incidents, led, postgres, recovery, spans,
-    standstill, transactions, upgrade, votes,
+    api, auth, backup, cache, delivery, fence, gauges, incidents, leader_tasks, postgres, projections,
+    quorum, recovery, restore_hold, span_export, transactions, upgrade,
 };
-use crate::coded::CodedError;
 use crate::data_folder::{DataFolder, Endpoints};
+use crate::error::CodedError;
 use crate::identity::Identity;
 use crate::settings::Settings;
 use crate::store_kind::StoreKind;
 
 /// Time limit for the other nodes to report their clocks at the start.
-const WALL_CLOCKS: Duration = Duration::from_secs(1);
+const CLOCK_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for running work when the node stops at once. Most of it is waiting for something that is gone.
-const STOP_AT_ONCE: Duration = Duration::from_secs(1);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The part of the drain limit that is reserved for handing over the leaderships: at most a quarter of it.
-const HAND_OVER: Duration = Duration::from_secs(2);
+const TRANSFER_RESERVE: Duration = Duration::from_secs(2);
 /// The last stage gets this much time even if the drain limit has passed.
-const LAST_STAGE: Duration = Duration::from_secs(2);
+const LAST_STAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same without a majority. Tasks that are still running then are waiting for the other nodes.
-const LAST_STAGE_ALONE: Duration = Duration::from_millis(500);
+const LAST_STAGE_TIMEOUT_NO_QUORUM: Duration = Duration::from_millis(500);
 
-const fn kind(name: &'static str) -> TaskKind {
+const fn task(name: &'static str) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop }
 }
 
 /// A running node.
 pub struct Node {
-    base: Base,
+    context: NodeContext,
     folder: DataFolder,
     endpoints: Endpoints,
     transport: Transport,
     groups: Groups,
-    steered: LedGroups,
+    handles: GroupHandles,
     cluster: Arc<ControlPort>,
-    live: Live,
-    leaving: Leaving,
+    is_live: IsLive,
+    leaving: ShutdownNotice,
 }
 
 impl Node {
@@ -85,79 +88,82 @@ impl Node {
     /// # Errors
     /// Why it cannot start, with its code.
     pub async fn start_with(clock: HubClock, settings: Settings) -> Result<Self, CodedError> {
-        let base = Base::new(settings, clock)?;
-        let mut undo = Undo::default();
-        let started = base.unless_failed(Box::pin(Self::assemble(base.clone(), &mut undo))).await;
+        let context = NodeContext::new(settings, clock)?;
+        let mut cleanup = Cleanup::default();
+        let started = context.unless_failed(Box::pin(Self::assemble(context.clone(), &mut cleanup))).await;
         if started.is_err() {
-            undo.run(&base).await;
+            cleanup.run(&context).await;
         }
         started
     }
 
     /// Starts the parts in order: addresses, identity, clock, groups, membership, and then everything that uses them. `undo`
     /// gets a step for each part that would outlive a failed start.
-    async fn assemble(mut base: Base, undo: &mut Undo) -> Result<Self, CodedError> {
-        let access = access::access(&base).await?;
-        let admission = Admission::new(&base, access::cluster_key(&base)?);
-        let mut folder = data_folder(&base)?;
-        let bound = address::bind(&base.config).await?;
-        let own_ports = bound.ports();
-        let (startup, startup_closed) = StartupPort::open(&base, &bound.rest)?;
+    async fn assemble(mut context: NodeContext, cleanup: &mut Cleanup) -> Result<Self, CodedError> {
+        let access = auth::access(&context).await?;
+        let admission = Admission::new(&context, auth::cluster_key(&context)?);
+        let mut folder = open_data_folder(&context)?;
+        let listeners = address::bind(&context.config).await?;
+        let own_ports = listeners.ports();
+        let (startup, startup_closed) = StartupServer::open(&context, &listeners.rest)?;
         // The cluster admits only nodes with the same database, so this node must know its own before it asks.
-        let database = postgres::look(&base, &folder).await?;
-        let mut known = admission.identity(&mut folder, &bound, &startup).await?;
-        let identity = known.identity.clone();
-        let Bound { rest, raft, place } = bound;
-        let endpoints = endpoints(&identity, &place);
-        base.tracer = spans::start(&base, endpoints.node_id)?;
+        let database = postgres::look(&context, &folder).await?;
+        let mut membership = admission.resolve_identity(&mut folder, &listeners, &startup).await?;
+        let identity = membership.identity.clone();
+        let Listeners { rest, raft, advertised } = listeners;
+        let endpoints = endpoints(&identity, &advertised);
+        context.tracer = span_export::start(&context, endpoints.node_id)?;
         let cluster_id = (identity.cluster.unwrap_or_default(), identity.generation);
-        let transport = admission.serve(raft, endpoints.node_id, cluster_id, &place.raft_addr);
-        undo.push(shut_down(transport.clone()));
-        stop_if_removed(&base, &transport);
+        let transport = admission.start_transport(raft, endpoints.node_id, cluster_id, &advertised.raft_addr);
+        cleanup.push(shut_down(transport.clone()));
+        stop_if_removed(&context, &transport);
         let peers = Peers::new(&transport);
-        set_clock(&base, &transport, &peers, std::mem::take(&mut known.nodes)).await;
-        folder.make_folders()?;
-        let groups = groups::open(&base, &folder, &transport, database, undo).await?;
-        known.check(groups.view.view().members.len())?;
-        found_cluster(&groups, &identity, &place).await?;
-        let identity = recovery::finish(&base, &groups, identity, &folder.register()).await?;
+        set_clock(&context, &transport, &peers, std::mem::take(&mut membership.nodes)).await;
+        folder.create_folders()?;
+        let groups = groups::open(&context, &folder, &transport, database, cleanup).await?;
+        membership.check(groups.view.view().members.len())?;
+        init_cluster(&groups, &identity, &advertised).await?;
+        let identity = recovery::finish(&context, &groups, identity, &folder.identity_writer()).await?;
         let alone = || is_alone(&groups.state.borrow(), &identity);
-        wait_for_date(&base.clock, endpoints.node_id, PATIENCE, alone, |reason| startup.say(reason)).await;
-        admission.announce(&groups, &transport, &identity, folder.register(), &place).await?;
-        keep_members(&base, &transport, &groups, &identity);
-        startup.say("waiting until a majority of the nodes that form the cluster votes");
-        votes::wait_for_majority(&base, &groups, &identity).await;
+        wait_for_date(&context.clock, endpoints.node_id, DATE_WAIT_TIMEOUT, alone, |reason| {
+            startup.report_waiting(reason)
+        })
+        .await;
+        admission.announce(&groups, &transport, &identity, folder.identity_writer(), &advertised).await?;
+        start_reconciler(&context, &transport, &groups, &identity);
+        startup.report_waiting("waiting until a majority of the nodes that form the cluster votes");
+        quorum::wait_for_majority(&context, &groups, &identity).await;
 
-        let claimed = claim::watch(&base, &transport, &groups, &identity);
-        let cache = cache::start(&base, &identity, &peers)?;
-        let (cluster, steered) = control(&base, &transport, &groups, &peers, &cache, claimed);
-        keep_time(&base, &endpoints, &groups, &peers, &steered)?;
-        let live = live(&peers);
-        follow_state(&base, &transport, &groups, &steered, &live, &cache)?;
-        let targets = targets(&base, own_ports, &groups);
-        let health = deliver(&base, &transport, &groups, &steered, &cluster, &cache, &targets)?;
+        let fenced = fence::watch(&context, &transport, &groups, &identity);
+        let cache = cache::start(&context, &identity, &peers)?;
+        let (cluster, handles) = control_port(&context, &transport, &groups, &peers, &cache, fenced);
+        start_clock_sync(&context, &endpoints, &groups, &peers, &handles)?;
+        let is_live = live(&peers);
+        start_state_watchers(&context, &transport, &groups, &handles, &is_live, &cache)?;
+        let targets = targets(&context, own_ports, &groups);
+        let health = start_delivery(&context, &transport, &groups, &handles, &cluster, &cache, &targets)?;
         let parts = api::Parts {
-            backups: backup::source(&base, &transport, &groups, folder.path()),
+            backups: backup::source(&context, &transport, &groups, folder.path()),
             store: Arc::clone(&groups.messages.store),
             transactions: Arc::clone(&groups.messages.transactions),
             audit: Arc::clone(&groups.messages.audit),
-            news: Arc::new(transactions::start(&base, endpoints.node_id, &groups, &targets)?),
+            notifier: Arc::new(transactions::start(&context, endpoints.node_id, &groups, &targets)?),
             cache: cache.port,
             control: groups.proposals(),
             state: groups.state.clone(),
             cluster: Arc::clone(&cluster) as Arc<dyn ClusterControl>,
             instances: health,
             breakers: Arc::new(groups.breakers.clone()),
-            neighbours: Arc::new(BreakerCalls::new(&transport)),
+            breaker_peers: Arc::new(BreakerRpc::new(&transport)),
             targets,
             access,
         };
         // The API takes over the listener once the startup port has sent its last answer.
         startup.close();
         let _closed = startup_closed.await;
-        let leaving = api::start(&base, parts, rest)?;
-        folder.announce(&endpoints)?;
-        Ok(Self { base, folder, endpoints, transport, groups, steered, cluster, live, leaving })
+        let leaving = api::start(&context, parts, rest)?;
+        folder.write_endpoints(&endpoints)?;
+        Ok(Self { context, folder, endpoints, transport, groups, handles, cluster, is_live, leaving })
     }
 
     /// The addresses at which this node can be reached.
@@ -175,93 +181,103 @@ impl Node {
     /// Hub time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        self.base.clock.now()
+        self.context.clock.now()
     }
 
     /// The background tasks.
     #[must_use]
     pub fn tasks(&self) -> Tasks {
-        self.base.tasks.clone()
+        self.context.tasks.clone()
     }
 
     /// Waits for a failure that stops the node.
-    pub async fn failed(&self) -> Failure {
-        self.base.tasks.failed().await
+    pub async fn failed(&self) -> TaskFailure {
+        self.context.tasks.failed().await
     }
 
     /// Stops the node within the drain limit: reports that it is not ready, waits briefly, ends its own work, hands over the
     /// leaderships, closes the connections and ends the rest. Stops at once if `orderly` is unset, as after a failure, or if
     /// the majority that the messages need is lost.
-    pub async fn stop(self, orderly: bool) {
-        self.cluster.stop_taking();
+    pub async fn stop(self, graceful: bool) {
+        self.cluster.mark_stopping();
         self.leaving.announce();
-        let deadline = self.base.clock.instant() + self.base.settings.now().node.drain_limit;
-        let last_stage = if !orderly {
-            self.stop_work_at_once(deadline).await;
-            LAST_STAGE
+        let deadline = self.context.clock.instant() + self.context.settings.current().node.drain_limit;
+        let last_stage = if !graceful {
+            self.abort_work(deadline).await;
+            LAST_STAGE_TIMEOUT
         } else if self.drain(deadline).await {
-            LAST_STAGE.max(deadline.saturating_duration_since(self.base.clock.instant()))
+            LAST_STAGE_TIMEOUT.max(deadline.saturating_duration_since(self.context.clock.instant()))
         } else {
             warn!("no majority: nothing can be finished or handed over, so this node stops at once");
-            self.stop_work_at_once(deadline).await;
-            LAST_STAGE_ALONE
+            self.abort_work(deadline).await;
+            LAST_STAGE_TIMEOUT_NO_QUORUM
         };
-        let Self { base, folder, transport, groups, steered, cluster, live, .. } = self;
-        base.stop(Stage::Base, base.clock.instant() + last_stage).await;
-        base.tasks.abort();
+        let Self { context, folder, transport, groups, handles, cluster, is_live, .. } = self;
+        context.stop_stage(Stage::Base, context.clock.instant() + last_stage).await;
+        context.tasks.abort();
         // The logs close only when nothing refers to the groups any more.
-        drop((steered, cluster, live));
+        drop((handles, cluster, is_live));
         groups.shutdown().await;
         transport.shutdown().await;
-        folder.withdraw();
+        folder.remove_endpoints();
         info!("stopped");
     }
 
     /// Ends running work in order. Returns `false` if that is impossible, because the majority is lost.
     async fn drain(&self, deadline: Instant) -> bool {
-        let Self { base, endpoints, steered, live, .. } = self;
+        let Self { context, endpoints, handles, is_live, .. } = self;
         let in_order = async {
-            let settings = base.settings.now();
+            let settings = context.settings.current();
             // Load balancers need a moment to notice that this node is not ready.
             let delay = settings.node.drain_delay.min(settings.node.drain_limit);
             tokio::time::sleep(delay).await;
-            let reserved = HAND_OVER.min(settings.node.drain_limit / 4);
-            base.stop(Stage::Work, deadline.checked_sub(reserved).unwrap_or(deadline)).await;
-            let hand_overs = steered.iter().map(|led| {
+            let reserved = TRANSFER_RESERVE.min(settings.node.drain_limit / 4);
+            context.stop_stage(Stage::Work, deadline.checked_sub(reserved).unwrap_or(deadline)).await;
+            let hand_overs = handles.iter().map(|led| {
                 let name = led.group.as_str();
-                hand_over(name, &*led.steered, endpoints.node_id, &**live, &*base.clock, deadline)
+                transfer_leadership(
+                    name,
+                    &*led.admin,
+                    endpoints.node_id,
+                    &**is_live,
+                    &*context.clock,
+                    deadline,
+                )
             });
             futures::future::join_all(hand_overs).await;
-            base.stop(Stage::Serve, deadline).await;
+            context.stop_stage(Stage::Serve, deadline).await;
         };
         tokio::select! {
             () = in_order => true,
-            () = steered.stuck() => false,
+            () = handles.wait_quorum_lost() => false,
         }
     }
 
     /// Ends running work without draining it.
-    async fn stop_work_at_once(&self, deadline: Instant) {
-        let deadline = deadline.min(self.base.clock.instant() + STOP_AT_ONCE);
-        tokio::join!(self.base.stop(Stage::Work, deadline), self.base.stop(Stage::Serve, deadline));
-        self.base.tasks.abort();
+    async fn abort_work(&self, deadline: Instant) {
+        let deadline = deadline.min(self.context.clock.instant() + ABORT_TIMEOUT);
+        tokio::join!(
+            self.context.stop_stage(Stage::Work, deadline),
+            self.context.stop_stage(Stage::Serve, deadline)
+        );
+        self.context.tasks.abort();
     }
 }
 
 /// Opens the data folder, if this node may start with it.
-fn data_folder(base: &Base) -> Result<DataFolder, CodedError> {
-    let folder = DataFolder::open(&base.config.node.data)?;
+fn open_data_folder(context: &NodeContext) -> Result<DataFolder, CodedError> {
+    let folder = DataFolder::open(&context.config.node.data)?;
     recovery::check(&folder)?;
-    folder.check_store(StoreKind::of(&base.config))?;
+    folder.check_store(StoreKind::from_config(&context.config))?;
     Ok(folder)
 }
 
-fn endpoints(identity: &Identity, place: &Place) -> Endpoints {
+fn endpoints(identity: &Identity, advertised: &AdvertisedAddrs) -> Endpoints {
     Endpoints {
         pid: std::process::id(),
         node_id: identity.node.unwrap_or_default(),
-        rest_url: place.rest_url.clone(),
-        raft_addr: place.raft_addr.clone(),
+        rest_url: advertised.rest_url.clone(),
+        raft_addr: advertised.raft_addr.clone(),
     }
 }
 
@@ -270,9 +286,9 @@ async fn shut_down(transport: Transport) {
 }
 
 /// Stops a node that was removed from its cluster.
-fn stop_if_removed(base: &Base, transport: &Transport) {
+fn stop_if_removed(context: &NodeContext, transport: &Transport) {
     let transport = transport.clone();
-    base.tasks.once(kind("expulsion"), |_| async move {
+    context.tasks.spawn_once(task("expulsion"), |_| async move {
         let refusal = transport.expelled().await;
         Err(CodedError::new(code::REMOVED, refusal.to_string()).into())
     });
@@ -280,33 +296,37 @@ fn stop_if_removed(base: &Base, transport: &Transport) {
 
 /// Sets hub time before anything takes a timestamp. A node whose wall clock is wrong uses the median of the others. No node waits
 /// here for a better clock, because the others may need its vote; a node that is alone waits later ([`wait_for_date`]).
-async fn set_clock(base: &Base, transport: &Transport, peers: &Peers, nodes: Nodes) {
+async fn set_clock(context: &NodeContext, transport: &Transport, peers: &Peers, nodes: NodeAddrs) {
     let me = transport.node();
     let others: Vec<NodeId> = nodes.iter().map(|(node, _)| *node).filter(|node| *node != me).collect();
     for (node, address) in &nodes {
-        transport.met(*node, address);
+        transport.record_verified_address(*node, address);
     }
-    let mut samples = peers.walls_of(others, WALL_CLOCKS).await;
-    let wall = base.clock.wall();
-    if let Some(reason) = wrong_clock(wall) {
+    let mut samples = peers.sample_clocks_of(others, CLOCK_SAMPLE_TIMEOUT).await;
+    let wall = context.clock.wall();
+    if let Some(reason) = implausible_clock(wall) {
         warn!("[{}] {reason}", code::CLOCK);
     }
-    samples.push(Sample { node: me, wall });
-    base.clock.begin(&samples, Timestamp::EPOCH);
+    samples.push(ClockSample { node: me, wall });
+    context.clock.reset(&samples, Timestamp::EPOCH);
 }
 
 /// Creates the groups on the first node of a cluster, with itself as the only member. This happens only once: a second time
 /// would create another cluster.
-async fn found_cluster(groups: &Groups, identity: &Identity, place: &Place) -> Result<(), CodedError> {
+async fn init_cluster(
+    groups: &Groups,
+    identity: &Identity,
+    advertised: &AdvertisedAddrs,
+) -> Result<(), CodedError> {
     if identity.established {
         return check_logs(groups).await;
     }
     if !identity.founder {
         return Ok(());
     }
-    groups.control.initialize(&place.raft_addr).await?;
+    groups.control.initialize(&advertised.raft_addr).await?;
     if let Some(messages) = &groups.messages.group {
-        messages.initialize(&place.raft_addr).await?;
+        messages.initialize(&advertised.raft_addr).await?;
     }
     Ok(())
 }
@@ -334,90 +354,99 @@ fn is_alone(state: &State, identity: &Identity) -> bool {
 }
 
 /// Starts the task that adds, promotes and removes members of the groups.
-fn keep_members(base: &Base, transport: &Transport, groups: &Groups, identity: &Identity) {
-    let options = KeeperOptions {
-        two_nodes: votes::second_vote(base, groups, identity),
-        remove_dead_after: base.settings.part(|now| now.raft.remove_dead_after),
-        database_id: Arc::clone(&base.database_id),
+fn start_reconciler(context: &NodeContext, transport: &Transport, groups: &Groups, identity: &Identity) {
+    let options = ReconcilerOptions {
+        two_nodes: quorum::second_voter_policy(context, groups, identity),
+        remove_dead_after: context.settings.select(|config| config.raft.remove_dead_after),
+        database_id: Arc::clone(&context.database_id),
     };
     let messages = groups.messages.group.as_ref();
-    let keeper = options.build(transport, &groups.control, messages, &groups.view, groups.cluster.clone());
-    base.tasks.once(kind("membership"), |_| keeper.run().map(Ok));
+    let reconciler =
+        options.build(transport, &groups.control, messages, &groups.view, groups.cluster.clone());
+    context.tasks.spawn_once(task("membership"), |_| reconciler.run().map(Ok));
 }
 
 /// The cluster as operators see it, and the groups whose leadership can be transferred.
-fn control(
-    base: &Base,
+fn control_port(
+    context: &NodeContext,
     transport: &Transport,
     groups: &Groups,
     peers: &Peers,
     cache: &Cache,
-    claimed: Claim,
-) -> (Arc<ControlPort>, LedGroups) {
-    let led = LedGroups {
-        control: led_group(base, Group::Control, &groups.control, &groups.proposals()),
+    fenced: FenceReason,
+) -> (Arc<ControlPort>, GroupHandles) {
+    let led = GroupHandles {
+        control: group_handle(context, Group::Control, &groups.control, &groups.proposals()),
         messages: groups.messages.group.as_ref().map(|group| {
-            led_group(base, Group::Messages, group, &(Arc::new(group.clone()) as Arc<dyn Replicator<_, _>>))
+            group_handle(
+                context,
+                Group::Messages,
+                group,
+                &(Arc::new(group.clone()) as Arc<dyn Replicator<_, _>>),
+            )
         }),
     };
-    let port = Arc::new(ControlPort::new(Parts {
+    let port = Arc::new(ControlPort::new(ControlPortParts {
         node: transport.node(),
         generation: transport.generation(),
         state: groups.state.clone(),
         proposals: groups.proposals(),
         groups: led.clone(),
-        peers: Arc::new(Known(peers.clone())),
-        clock: Arc::clone(&base.clock),
-        ids: Arc::clone(&base.ids),
-        store: cache.checks(groups.checks(base)),
-        claimed,
+        peers: Arc::new(TransportPeers(peers.clone())),
+        clock: Arc::clone(&context.clock),
+        ids: Arc::clone(&context.ids),
+        store: cache.checks(groups.checks(context)),
+        claimed: fenced,
     }));
     // The port holds the groups, and these hold the transport: a strong reference would keep all of them alive.
     let weak_port = Arc::downgrade(&port);
-    transport.tell_troubles(Arc::new(move || {
+    transport.set_troubles_source(Arc::new(move || {
         weak_port.upgrade().map(|port| port.readiness().troubles()).unwrap_or_default()
     }));
     (port, led)
 }
 
-fn led_group<M: StateMachine>(
-    base: &Base,
+fn group_handle<M: StateMachine>(
+    context: &NodeContext,
     name: Group,
     group: &hub_raft::Group<M>,
     proposals: &Arc<dyn Replicator<M::Command, M::Reply>>,
-) -> Led {
-    Led {
+) -> GroupHandle {
+    GroupHandle {
         group: name,
-        steered: Arc::new(Steering(group.clone())),
-        followed: follow(name, proposals, &base.time(), &base.tasks),
+        admin: Arc::new(GroupControl(group.clone())),
+        watch: watch_group(name, proposals, &context.dyn_clock(), &context.tasks),
     }
 }
 
 /// Asks the other nodes for their state and compares clocks with them.
-fn keep_time(
-    base: &Base,
+fn start_clock_sync(
+    context: &NodeContext,
     endpoints: &Endpoints,
     groups: &Groups,
     peers: &Peers,
-    steered: &LedGroups,
+    handles: &GroupHandles,
 ) -> Result<(), CodedError> {
     let asker = peers.clone();
     let members = groups.state.clone();
-    base.tasks.once(kind("peers"), |_| async move {
+    context.tasks.spawn_once(task("peers"), |_| async move {
         asker.run(move || members.borrow().members.keys().copied().collect()).await;
         Ok(())
     });
-    base.tasks.work(kind("time"), Follower { state: groups.state.clone(), clock: Arc::clone(&base.clock) });
+    context.tasks.spawn_worker(
+        task("time"),
+        ClockFollower { state: groups.state.clone(), clock: Arc::clone(&context.clock) },
+    );
     let state = groups.state.clone();
-    let sampler = Sampler {
+    let sampler = ClockSampler {
         node: endpoints.node_id,
-        clock: Arc::clone(&base.clock),
-        peers: Arc::new(Known(peers.clone())),
+        clock: Arc::clone(&context.clock),
+        peers: Arc::new(TransportPeers(peers.clone())),
         floor: Box::new(move || state.borrow().clock),
-        groups: steered.iter().map(|led| led.followed.seen.clone()).collect(),
+        groups: handles.iter().map(|led| led.watch.view.clone()).collect(),
     };
-    let metrics = SamplerMetrics::register(&base.registry).map_err(metrics)?;
-    base.tasks.once(kind("clock"), |_| async move {
+    let metrics = SamplerMetrics::register(&context.registry).map_err(metrics_error)?;
+    context.tasks.spawn_once(task("clock"), |_| async move {
         sampler.run(metrics).await;
         Ok(())
     });
@@ -425,70 +454,70 @@ fn keep_time(
 }
 
 /// Tells whether a node answered recently.
-fn live(peers: &Peers) -> Live {
+fn live(peers: &Peers) -> IsLive {
     let peers = peers.clone();
     Arc::new(move |node| peers.live().contains(&node))
 }
 
 /// Starts the tasks that react to changes of the control state. Some of them run only on the leader of the control group.
-fn follow_state(
-    base: &Base,
+fn start_state_watchers(
+    context: &NodeContext,
     transport: &Transport,
     groups: &Groups,
-    steered: &LedGroups,
-    live: &Live,
+    handles: &GroupHandles,
+    is_live: &IsLive,
     cache: &Cache,
 ) -> Result<(), CodedError> {
-    let led = steered.clone();
+    let led = handles.clone();
     let state = groups.cluster.clone();
-    drain::watch(&base.tasks, transport, state, led, Arc::clone(live), base.time());
-    standstill::tell(base, groups.cluster.clone());
-    let leadership = steered.control.followed.seen.clone();
-    incidents::log(base, transport.node(), leadership, groups.state.clone());
-    upgrade::follow(base, groups);
-    let shown = BreakerState::new(&base.registry, groups.state.clone()).map_err(metrics)?;
-    base.tasks.work(kind("breaker_state"), shown);
-    led::start(base, groups, steered);
-    copies::start(base, groups, steered, cache);
+    drain::watch(&context.tasks, transport, state, led, Arc::clone(is_live), context.dyn_clock());
+    restore_hold::watch(context, groups.cluster.clone());
+    let leadership = handles.control.watch.view.clone();
+    incidents::watch(context, transport.node(), leadership, groups.state.clone());
+    upgrade::watch(context, groups);
+    let shown = BreakerStateExporter::new(&context.registry, groups.state.clone()).map_err(metrics_error)?;
+    context.tasks.spawn_worker(task("breaker_state"), shown);
+    leader_tasks::start(context, groups, handles);
+    projections::start(context, groups, handles, cache);
     Ok(())
 }
 
 /// Decides which addresses may be called.
-fn targets(base: &Base, own_ports: [u16; 2], groups: &Groups) -> Targets {
-    let allowed = base.settings.part(|now| now.targets.allowed.clone());
-    let targets = Targets::new(allowed, own_ports, groups.state.clone());
-    targets.follow_names(&base.tasks, Arc::new(SystemResolver));
+fn targets(context: &NodeContext, own_ports: [u16; 2], groups: &Groups) -> TargetPolicy {
+    let allowed = context.settings.select(|config| config.targets.allowed.clone());
+    let targets = TargetPolicy::new(allowed, own_ports, groups.state.clone());
+    targets.spawn_resolver(&context.tasks, Arc::new(SystemResolver));
     targets
 }
 
 /// Starts the workers that call services, exports their metrics, and answers other nodes' questions about services.
-fn deliver(
-    base: &Base,
+fn start_delivery(
+    context: &NodeContext,
     transport: &Transport,
     groups: &Groups,
-    steered: &LedGroups,
+    handles: &GroupHandles,
     cluster: &Arc<ControlPort>,
     cache: &Cache,
-    targets: &Targets,
-) -> Result<Health, CodedError> {
+    targets: &TargetPolicy,
+) -> Result<HealthPorts, CodedError> {
     let ports = delivery::Ports {
         node: transport.node(),
         state: groups.state.clone(),
         control: groups.proposals(),
         cluster: Arc::clone(cluster) as Arc<dyn ClusterControl>,
-        neighbours: Arc::new(HealthCalls::new(transport)),
+        health_peers: Arc::new(HealthRpc::new(transport)),
         store: Arc::clone(&groups.messages.store),
         transactions: Arc::clone(&groups.messages.transactions),
         audit: Arc::clone(&groups.messages.audit),
-        leadership: steered.messages.as_ref().map(|led| led.followed.seen.clone()),
+        leadership: handles.messages.as_ref().map(|led| led.watch.view.clone()),
         queue: Arc::clone(&groups.messages.queue),
         targets: targets.clone(),
-        permits: cache.permits(base, groups.messages.group.is_some()),
+        permits: cache.permits(context, groups.messages.group.is_some()),
     };
-    gauges::start(base, groups, steered, cluster)?;
-    let health = delivery::start(base, &groups.delivery, ports)?;
-    transport.answer_health(Arc::clone(&health.answers));
-    transport.answer_breakers(Arc::new(groups.breakers.clone()));
+    gauges::start(context, groups, handles, cluster)?;
+    let health = delivery::start(context, &groups.delivery, ports)?;
+    transport.set_health_handler(Arc::clone(&health.responder));
+    transport.set_breaker_handler(Arc::new(groups.breakers.clone()));
     Ok(health)
 }
 
@@ -510,7 +539,7 @@ mod tests {
             joined_at: Timestamp::EPOCH,
         };
         let fresh = Identity::joiner(1, StoreKind::Embedded);
-        let founder = fresh.founding(7);
+        let founder = fresh.as_founder(7);
         let joiner = fresh.admitted(7, NodeId(2), 1);
         let mut state = State::default();
         assert!(is_alone(&state, &founder) && !is_alone(&state, &joiner));

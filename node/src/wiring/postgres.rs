@@ -7,110 +7,113 @@ use std::time::Duration;
 use hub_core::control::State;
 use hub_core::port::{Check, CheckStatus, Clock};
 use hub_node_workers::control_port::log_disk_check;
-use hub_node_workers::drained_queue::DrainedQueue;
+use hub_node_workers::drainable_queue::DrainableQueue;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::delivery::Handle;
 use hub_raft::Transport;
-use hub_storage::postgres::{self, Outbox, Ports, Prepared, Store, TransactionCopies, prepare};
+use hub_storage::postgres::{self, Outbox, PgTransactionProjection, Ports, Prepared, Store, prepare};
 use hub_storage::rabbitmq::Broker;
 use secrecy::SecretString;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::base::{Base, metrics};
-use super::message_plane::{Copies, MessagePlane};
+use super::context::{NodeContext, metrics_error};
+use super::message_plane::{MessagePlane, Projections};
 use super::rabbitmq;
-use crate::coded::CodedError;
-use crate::data_folder::{DataFolder, KnownDatabase};
-use crate::database::{refused, url_of};
+use crate::data_folder::{DataFolder, DatabasePin};
+use crate::database::{coded_error, url_of};
+use crate::error::CodedError;
 
 /// How long the start itself waits for the server. After that, the wait continues while the node runs.
-const FIRST: Duration = Duration::from_secs(5);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a later attempt: migrations may take a while.
-const ATTEMPT: Duration = Duration::from_secs(600);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The pause after a failed attempt, and between two checks of a server that works.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A server that takes longer than this to answer counts as unavailable.
-const ANSWER: Duration = Duration::from_secs(3);
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-const fn kind(name: &'static str, on_cancel: OnCancel) -> TaskKind {
+const fn task(name: &'static str, on_cancel: OnCancel) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel }
 }
 
 /// The state of the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Standing {
+enum DatabaseStatus {
     /// It has not answered since the start.
-    Waited(String),
+    Connecting(String),
     /// It answers; its version.
-    Answers(String),
+    Available(String),
     /// It works, but will soon stop accepting messages; its version, and why.
-    Warns(String, &'static str),
+    Warning(String, &'static str),
     /// It answers, but accepts no writes; its version.
     ReadOnly(String),
     /// It answers, but no message can be written; its version, and why.
-    Refuses(String, String),
+    WritesBlocked(String, String),
     /// It has answered before, but no longer does.
-    Silent(String),
+    Unreachable(String),
 }
 
-impl Standing {
+impl DatabaseStatus {
     fn check(&self) -> Check {
         let (status, detail) = match self {
-            Self::Waited(reason) => (CheckStatus::Failing, format!("waiting for PostgreSQL: {reason}")),
-            Self::Answers(version) => (CheckStatus::Ok, format!("PostgreSQL {version} answers")),
-            Self::Warns(version, why) => (
+            Self::Connecting(reason) => (CheckStatus::Failing, format!("waiting for PostgreSQL: {reason}")),
+            Self::Available(version) => (CheckStatus::Ok, format!("PostgreSQL {version} answers")),
+            Self::Warning(version, why) => (
                 CheckStatus::Degraded,
                 format!("PostgreSQL {version} answers; in a few days no message can be written: {why}"),
             ),
-            Self::Refuses(version, why) => {
+            Self::WritesBlocked(version, why) => {
                 (CheckStatus::Failing, format!("PostgreSQL {version} accepts no messages: {why}"))
             }
             Self::ReadOnly(version) => (
                 CheckStatus::Failing,
                 format!("PostgreSQL {version} takes no writes: it is a standby, or was made read-only"),
             ),
-            Self::Silent(reason) => (CheckStatus::Failing, format!("PostgreSQL does not answer: {reason}")),
+            Self::Unreachable(reason) => {
+                (CheckStatus::Failing, format!("PostgreSQL does not answer: {reason}"))
+            }
         };
         Check { name: "store", status, detail }
     }
 }
 
 /// How this node knows the database that holds its messages.
-struct Home {
-    known: KnownDatabase,
+struct DatabaseBinding {
+    pin: DatabasePin,
     /// Another database that the operator accepts.
     accepted: Option<Uuid>,
 }
 
-impl Home {
+impl DatabaseBinding {
     /// Refuses a database that does not hold the messages of this node.
     fn check(&self, found: &Prepared) -> Result<(), CodedError> {
-        self.known.check(Uuid::from_u128(found.id), found.copy, self.accepted)
+        self.pin.check(Uuid::from_u128(found.id), found.copy, self.accepted)
     }
 }
 
 /// The database as found at the start.
 pub struct Database {
     url: SecretString,
-    home: Home,
+    binding: DatabaseBinding,
     /// The server's version, if it answered.
-    found: Option<String>,
-    standing: watch::Sender<Standing>,
+    version: Option<String>,
+    status: watch::Sender<DatabaseStatus>,
 }
 
 /// Brings the database up to date, if one is configured and answers now.
 ///
 /// # Errors
 /// The database permanently refuses this hub, with a code. If it does not answer, the wait continues in the background.
-pub async fn look(base: &Base, folder: &DataFolder) -> Result<Option<Database>, CodedError> {
-    let Some(url) = &base.config.postgres.url else { return Ok(None) };
+pub async fn look(context: &NodeContext, folder: &DataFolder) -> Result<Option<Database>, CodedError> {
+    let Some(url) = &context.config.postgres.url else { return Ok(None) };
     let url = url_of(url);
-    let home = Home { known: folder.database(), accepted: base.config.postgres.accept_database };
-    let standing = watch::Sender::new(Standing::Waited("it was not asked yet".to_owned()));
-    let found = first_look(base, &url, &home, &standing).await?;
-    Ok(Some(Database { url, home, found, standing }))
+    let binding =
+        DatabaseBinding { pin: folder.database_pin(), accepted: context.config.postgres.accept_database };
+    let status = watch::Sender::new(DatabaseStatus::Connecting("it was not asked yet".to_owned()));
+    let version = try_prepare(context, &url, &binding, &status).await?;
+    Ok(Some(Database { url, binding, version, status }))
 }
 
 /// Creates the store and starts its tasks.
@@ -118,47 +121,54 @@ pub async fn look(base: &Base, folder: &DataFolder) -> Result<Option<Database>, 
 /// # Errors
 /// The broker permanently refuses this hub, with a code.
 pub async fn open(
-    base: &Base,
+    context: &NodeContext,
     database: Database,
     transport: &Transport,
     state: watch::Receiver<State>,
     slots: &Handle,
 ) -> Result<MessagePlane, CodedError> {
-    let Database { url, home, found, standing } = database;
+    let Database { url, binding, version, status } = database;
     let node = transport.node();
     let generation = transport.generation();
-    let room = transport.rooms().own();
-    let seen = standing.subscribe();
-    let copies = Copies {
-        breakers: Arc::new(postgres::Copies::new(&url, generation, base.time()).map_err(refused)?),
-        transactions: Arc::new(TransactionCopies::new(&url, generation, base.time()).map_err(refused)?),
+    let room = transport.headroom().own();
+    let seen = status.subscribe();
+    let copies = Projections {
+        breakers: Arc::new(
+            postgres::PgBreakerProjection::new(&url, generation, context.dyn_clock()).map_err(coded_error)?,
+        ),
+        transactions: Arc::new(
+            PgTransactionProjection::new(&url, generation, context.dyn_clock()).map_err(coded_error)?,
+        ),
     };
-    let broker = rabbitmq::open(base, node, &state).await?;
-    let outlet = broker.as_ref().map(Broker::outlet);
+    let broker = rabbitmq::open(context, node, &state).await?;
+    let outlet = broker.as_ref().map(Broker::publisher_handle);
     let ports = Ports {
         node,
-        clock: base.time(),
-        ids: Arc::clone(&base.ids),
+        clock: context.dyn_clock(),
+        ids: Arc::clone(&context.ids),
         slots: Arc::new(slots.clone()),
         outbox: outlet.clone().map(|outlet| Arc::new(outlet) as Arc<dyn Outbox>),
-        metrics: postgres::Metrics::register(&base.registry).map_err(metrics)?,
+        metrics: postgres::Metrics::register(&context.registry).map_err(metrics_error)?,
     };
-    let (service, store) = options(base, url.clone()).build(ports).map_err(refused)?;
-    base.tasks.once(kind("message_store", OnCancel::Finish), |tokens| async move {
+    let (service, store) = options(context, url.clone()).build(ports).map_err(coded_error)?;
+    context.tasks.spawn_once(task("message_store", OnCancel::Finish), |tokens| async move {
         Box::pin(service.run(tokens.soft)).await;
         Ok(())
     });
-    let id = Arc::clone(&base.database_id);
-    let watcher = Watcher { clock: base.time(), url, home, id, store: store.clone(), standing };
-    base.tasks.once(kind("database", OnCancel::Drop), |_| async move { Ok(watcher.run(found).await?) });
+    let id = Arc::clone(&context.database_id);
+    let watcher =
+        DatabaseMonitor { clock: context.dyn_clock(), url, binding, id, store: store.clone(), status };
+    context
+        .tasks
+        .spawn_once(task("database", OnCancel::Drop), |_| async move { Ok(watcher.run(version).await?) });
     let store = Arc::new(store);
     let queue = match broker {
-        Some(broker) => rabbitmq::attach(base, broker, &store),
+        Some(broker) => rabbitmq::attach(context, broker, &store),
         None => Arc::clone(&store) as _,
     };
-    let queue = Arc::new(DrainedQueue::new(queue, node, state));
+    let queue = Arc::new(DrainableQueue::new(queue, node, state));
     let checks = move || {
-        let broker = outlet.as_ref().map(rabbitmq::check);
+        let broker = outlet.as_ref().map(rabbitmq::readiness_check);
         let disk = log_disk_check(*room.borrow());
         std::iter::once(seen.borrow().check()).chain(broker).chain([disk]).collect()
     };
@@ -168,110 +178,114 @@ pub async fn open(
         store,
         queue,
         group: None,
-        copies: Some(copies),
+        projections: Some(copies),
         checks: Arc::new(checks),
     })
 }
 
 /// The server's version, if it answers now.
-async fn first_look(
-    base: &Base,
+async fn try_prepare(
+    context: &NodeContext,
     url: &SecretString,
-    home: &Home,
-    standing: &watch::Sender<Standing>,
+    binding: &DatabaseBinding,
+    standing: &watch::Sender<DatabaseStatus>,
 ) -> Result<Option<String>, CodedError> {
-    match prepare(url, base.clock.instant() + FIRST).await {
+    match prepare(url, context.clock.instant() + STARTUP_TIMEOUT).await {
         Ok(prepared) => {
-            home.check(&prepared)?;
-            told(&prepared, &base.database_id);
-            standing.send_replace(Standing::Answers(prepared.server.clone()));
+            binding.check(&prepared)?;
+            record_prepared(&prepared, &context.database_id);
+            standing.send_replace(DatabaseStatus::Available(prepared.server.clone()));
             Ok(Some(prepared.server))
         }
-        Err(error) if error.is_final() => Err(refused(error)),
+        Err(error) if error.is_permanent() => Err(coded_error(error)),
         Err(error) => {
             warn!(reason = %error, "waiting for the database; until it answers, this node is not ready");
-            standing.send_replace(Standing::Waited(error.to_string()));
+            standing.send_replace(DatabaseStatus::Connecting(error.to_string()));
             Ok(None)
         }
     }
 }
 
-fn options(base: &Base, url: SecretString) -> postgres::Options {
+fn options(context: &NodeContext, url: SecretString) -> postgres::Options {
     let mut options = postgres::Options::new(url);
-    options.connections = base.config.postgres.connections;
-    options.backlog = base.settings.part(|now| now.messages.backlog());
+    options.connections = context.config.postgres.connections;
+    options.backlog = context.settings.select(|now| now.messages.backlog());
     options
 }
 
-fn told(prepared: &Prepared, id: &OnceLock<u128>) {
+fn record_prepared(prepared: &Prepared, id: &OnceLock<u128>) {
     // The first id found is kept.
     let _first = id.set(prepared.id);
-    info!(version = prepared.server, migrations_applied = prepared.applied, "the database is up to date");
+    info!(
+        version = prepared.server,
+        migrations_applied = prepared.applied_migrations,
+        "the database is up to date"
+    );
 }
 
 /// Brings the database up to date as soon as it answers, then checks whether it still does.
-struct Watcher {
+struct DatabaseMonitor {
     clock: Arc<dyn Clock>,
     url: SecretString,
-    home: Home,
+    binding: DatabaseBinding,
     /// The id of the database, for the other nodes.
     id: Arc<OnceLock<u128>>,
     store: Store,
-    standing: watch::Sender<Standing>,
+    status: watch::Sender<DatabaseStatus>,
 }
 
-impl Watcher {
+impl DatabaseMonitor {
     /// Runs until the database permanently refuses this hub.
     async fn run(self, found: Option<String>) -> Result<(), CodedError> {
         let version = match found {
             Some(version) => version,
-            None => self.wait().await?,
+            None => self.wait_until_prepared().await?,
         };
         loop {
-            tokio::time::sleep(PAUSE).await;
-            let now = self.look(version.clone()).await;
-            self.tell(&now);
-            self.note(now);
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let now = self.poll(version.clone()).await;
+            self.log_status(&now);
+            self.set_status(now);
         }
     }
 
-    async fn look(&self, version: String) -> Standing {
-        if let Some(why) = self.store.trouble() {
-            return Standing::Refuses(version, why);
+    async fn poll(&self, version: String) -> DatabaseStatus {
+        if let Some(why) = self.store.write_problem() {
+            return DatabaseStatus::WritesBlocked(version, why);
         }
-        match self.store.takes_writes(self.clock.instant() + ANSWER).await {
+        match self.store.is_writable(self.clock.instant() + PING_TIMEOUT).await {
             Ok(true) => match self.store.warning() {
-                Some(why) => Standing::Warns(version, why),
-                None => Standing::Answers(version),
+                Some(why) => DatabaseStatus::Warning(version, why),
+                None => DatabaseStatus::Available(version),
             },
-            Ok(false) => Standing::ReadOnly(version),
-            Err(error) => Standing::Silent(error.to_string()),
+            Ok(false) => DatabaseStatus::ReadOnly(version),
+            Err(error) => DatabaseStatus::Unreachable(error.to_string()),
         }
     }
 
-    async fn wait(&self) -> Result<String, CodedError> {
+    async fn wait_until_prepared(&self) -> Result<String, CodedError> {
         loop {
-            match prepare(&self.url, self.clock.instant() + ATTEMPT).await {
+            match prepare(&self.url, self.clock.instant() + PREPARE_TIMEOUT).await {
                 Ok(prepared) => {
-                    self.home.check(&prepared)?;
-                    told(&prepared, &self.id);
-                    self.note(Standing::Answers(prepared.server.clone()));
+                    self.binding.check(&prepared)?;
+                    record_prepared(&prepared, &self.id);
+                    self.set_status(DatabaseStatus::Available(prepared.server.clone()));
                     return Ok(prepared.server);
                 }
-                Err(error) if error.is_final() => return Err(refused(error)),
+                Err(error) if error.is_permanent() => return Err(coded_error(error)),
                 Err(error) => {
-                    if self.note(Standing::Waited(error.to_string())) {
+                    if self.set_status(DatabaseStatus::Connecting(error.to_string())) {
                         warn!(reason = %error, "still waiting for the database");
                     }
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             }
         }
     }
 
     /// Logs one line for each change of state, but not for each new reason why the database does not answer.
-    fn tell(&self, now: &Standing) {
-        let before = self.standing.borrow().check().status;
+    fn log_status(&self, now: &DatabaseStatus) {
+        let before = self.status.borrow().check().status;
         let check = now.check();
         match (before, check.status) {
             (CheckStatus::Ok | CheckStatus::Degraded, CheckStatus::Failing) => {
@@ -285,8 +299,8 @@ impl Watcher {
     }
 
     /// Records the state; returns whether it has changed.
-    fn note(&self, now: Standing) -> bool {
-        self.standing.send_if_modified(|known| {
+    fn set_status(&self, now: DatabaseStatus) -> bool {
+        self.status.send_if_modified(|known| {
             let news = *known != now;
             if news {
                 *known = now;

@@ -8,15 +8,17 @@ use hub_core::id::NodeId;
 use hub_core::port::{Check, CheckStatus, DeliveryQueue};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_storage::rabbitmq::admin::Admin;
-use hub_storage::rabbitmq::{Broker, BuildError, Error, Options, Outlet, Ports, Rows, Standing};
+use hub_storage::rabbitmq::{
+    Broker, BrokerStatus, BuildError, Error, Options, OutboxStore, Ports, PublisherHandle,
+};
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::base::{Base, metrics};
-use crate::broker::{options, refused};
-use crate::coded::CodedError;
+use super::context::{NodeContext, metrics_error};
+use crate::broker::{coded_error, options};
+use crate::error::CodedError;
 
-const KIND: TaskKind = TaskKind {
+const TASK: TaskKind = TaskKind {
     name: "rabbitmq",
     stage: Stage::Base,
     on_error: OnError::StopNode,
@@ -28,13 +30,13 @@ const KIND: TaskKind = TaskKind {
 /// # Errors
 /// The broker permanently refuses this hub, with a code.
 pub(super) async fn open(
-    base: &Base,
+    context: &NodeContext,
     node: NodeId,
     state: &watch::Receiver<State>,
 ) -> Result<Option<Broker>, CodedError> {
-    let Some(options) = options(&base.config)? else { return Ok(None) };
-    match look(base, options.clone(), state).await {
-        Err(error) if error.is_lasting() => return Err(refused(error)),
+    let Some(options) = options(&context.config)? else { return Ok(None) };
+    match check_broker(context, options.clone(), state).await {
+        Err(error) if error.is_permanent() => return Err(coded_error(error)),
         Err(error) => {
             warn!(reason = chain(&error), "waiting for the broker; messages are accepted meanwhile")
         }
@@ -43,40 +45,44 @@ pub(super) async fn open(
     let services = state.clone();
     let ports = Ports {
         node,
-        clock: base.time(),
-        ids: Arc::clone(&base.ids),
-        metrics: base.registry.clone(),
+        clock: context.dyn_clock(),
+        ids: Arc::clone(&context.ids),
+        metrics: context.registry.clone(),
         services: Arc::new(move || services.borrow().services.keys().cloned().collect()),
     };
     options.build(ports).map(Some).map_err(|error| match error {
-        BuildError::Broker(error) => refused(error),
-        BuildError::Metrics(error) => metrics(error),
+        BuildError::Broker(error) => coded_error(error),
+        BuildError::Metrics(error) => metrics_error(error),
     })
 }
 
 /// Checks that the user has the rights, and that the queues of all known services can be declared. Each call has its own
 /// deadline, and the first that times out ends the check: however many queues there are, a wrong one is found while the
 /// broker answers.
-async fn look(base: &Base, options: Options, state: &watch::Receiver<State>) -> Result<(), Error> {
+async fn check_broker(
+    context: &NodeContext,
+    options: Options,
+    state: &watch::Receiver<State>,
+) -> Result<(), Error> {
     let services: Vec<_> = state.borrow().services.keys().cloned().collect();
     let mut admin = Admin::connect(options).await?;
-    admin.try_rights(base.ids.request_id()).await?;
+    admin.check_permissions(context.ids.request_id()).await?;
     for service in &services {
-        admin.set_up(service).await?;
+        admin.declare(service).await?;
     }
     admin.close().await;
     Ok(())
 }
 
 /// The delivery queue over the broker and a store that was built with its outlet.
-pub(super) fn attach<S: Rows + DeliveryQueue>(
-    base: &Base,
+pub(super) fn attach<S: OutboxStore + DeliveryQueue>(
+    context: &NodeContext,
     broker: Broker,
     store: &Arc<S>,
 ) -> Arc<dyn DeliveryQueue> {
     let (service, queue) = broker.attach(Arc::clone(store) as _, Arc::clone(store) as _);
-    let drain = base.tasks.tokens(Stage::Work).soft;
-    base.tasks.once(KIND, |tokens| async move {
+    let drain = context.tasks.tokens(Stage::Work).soft;
+    context.tasks.spawn_once(TASK, |tokens| async move {
         Box::pin(service.run(drain, tokens.soft)).await;
         Ok(())
     });
@@ -84,16 +90,16 @@ pub(super) fn attach<S: Rows + DeliveryQueue>(
 }
 
 /// The readiness check of the broker. While it is unavailable, messages are accepted, and delivered once it is back.
-pub(super) fn check(outlet: &Outlet) -> Check {
-    let (status, detail) = match outlet.standing() {
-        Standing::Works => (CheckStatus::Ok, "RabbitMQ answers".to_owned()),
-        Standing::Lacks(queues) => (
+pub(super) fn readiness_check(publisher: &PublisherHandle) -> Check {
+    let (status, detail) = match publisher.status() {
+        BrokerStatus::Healthy => (CheckStatus::Ok, "RabbitMQ answers".to_owned()),
+        BrokerStatus::Degraded(queues) => (
             CheckStatus::Degraded,
             format!(
                 "messages to some services are accepted, and delivered when their queue can be used: {queues}"
             ),
         ),
-        Standing::Silent(why) => (
+        BrokerStatus::Disconnected(why) => (
             CheckStatus::Degraded,
             format!("RabbitMQ does not answer: messages are accepted, and delivered when it does ({why})"),
         ),

@@ -8,14 +8,14 @@ use hub_core::id::NodeId;
 use hub_core::port::{Clock, ProposeError, Replicator, Submitted};
 use tracing::warn;
 
-use super::base::Base;
+use super::context::NodeContext;
 use super::groups::Groups;
-use crate::coded::CodedError;
-use crate::data_folder::{DataFolder, Register};
+use crate::data_folder::{DataFolder, IdentityWriter};
+use crate::error::CodedError;
 use crate::identity::{Identity, Recovery};
 
 /// Time limit for the first election: a node that is the only voter leads within moments.
-const LIMIT: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Refuses a folder whose recovery was interrupted.
 ///
@@ -41,10 +41,10 @@ pub fn check(folder: &DataFolder) -> Result<(), CodedError> {
 /// # Errors
 /// The group did not start, or the disk failed. The next start tries again.
 pub async fn finish(
-    base: &Base,
+    context: &NodeContext,
     groups: &Groups,
     identity: Identity,
-    register: &Register,
+    identity_writer: &IdentityWriter,
 ) -> Result<Identity, CodedError> {
     if identity.recovery != Some(Recovery::Rebuilt) {
         return Ok(identity);
@@ -52,13 +52,13 @@ pub async fn finish(
     let failed = |error: &dyn std::fmt::Display| {
         CodedError::new(code::INTERNAL, format!("the recovery could not be completed: {error}"))
     };
-    let deadline = base.clock.instant() + LIMIT;
+    let deadline = context.clock.instant() + ELECTION_TIMEOUT;
     groups.control.read_barrier(deadline).await.map_err(|error| failed(&error))?;
     let state = groups.view.view();
     let others: Vec<NodeId> =
         state.members.keys().copied().filter(|node| Some(*node) != identity.node).collect();
     for node in others {
-        let proposal = Submitted { request: base.ids.request_id(), command: Command::Remove { node } };
+        let proposal = Submitted { request: context.ids.request_id(), command: Command::Remove { node } };
         let done = groups.control.propose(proposal, deadline).await.map_err(|error| failed(&error))?;
         match done.reply {
             Reply::Refused(Refusal::NoNode) => {}
@@ -66,18 +66,22 @@ pub async fn finish(
             _ => warn!(%node, "the recovery leaves this node behind; it can only join as a new node"),
         }
     }
-    hold_transactions(base, groups, deadline).await.map_err(|error| failed(&error))?;
+    pause_transactions(context, groups, deadline).await.map_err(|error| failed(&error))?;
     let identity = identity.recovered();
-    register.save(&identity)?;
+    identity_writer.save(&identity)?;
     Ok(identity)
 }
 
 /// Pauses transactions, even if none is open here: the lost nodes may have known others, whose participants still hold locks.
 /// Once the participants run, an operator resumes transactions. The hub then asks the participants of the open ones whether they
 /// know a decision that was lost.
-async fn hold_transactions(base: &Base, groups: &Groups, deadline: Instant) -> Result<(), ProposeError> {
+async fn pause_transactions(
+    context: &NodeContext,
+    groups: &Groups,
+    deadline: Instant,
+) -> Result<(), ProposeError> {
     let pause = Command::Transaction(TransactionCommand::Pause { by: "recovery".into() });
-    let proposal = Submitted { request: base.ids.request_id(), command: pause };
+    let proposal = Submitted { request: context.ids.request_id(), command: pause };
     groups.control.propose(proposal, deadline).await?;
     let state = groups.view.view();
     if state.transactions.open() > 0 && state.formats < Formats::V0_2 {

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use hub_core::id::NodeId;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_node_workers::targets::Targets;
-use hub_node_workers::worker::transaction::{Gauges, News, Ports};
+use hub_node_workers::targets::TargetPolicy;
+use hub_node_workers::worker::transaction::{LocalNotifier, Ports, TransactionGauges};
 
-use super::base::{Base, metrics};
+use super::context::{NodeContext, metrics_error};
 use super::delivery::outbound;
 use super::groups::Groups;
-use crate::coded::CodedError;
+use crate::error::CodedError;
 
-const DRIVER: TaskKind = TaskKind {
+const DRIVER_TASK: TaskKind = TaskKind {
     name: "transactions",
     stage: Stage::Work,
     on_error: OnError::StopNode,
@@ -20,31 +20,36 @@ const DRIVER: TaskKind = TaskKind {
 };
 
 /// Clients may wait until the interface ends.
-const NEWS: TaskKind = TaskKind { name: "transaction_news", stage: Stage::Base, ..DRIVER };
+const NOTIFIER_TASK: TaskKind = TaskKind { name: "transaction_news", stage: Stage::Base, ..DRIVER_TASK };
 
 /// Starts the workers. Returns the reports that clients wait for.
 ///
 /// # Errors
 /// The client for calls to participants cannot be set up.
-pub fn start(base: &Base, node: NodeId, groups: &Groups, targets: &Targets) -> Result<News, CodedError> {
+pub fn start(
+    context: &NodeContext,
+    node: NodeId,
+    groups: &Groups,
+    targets: &TargetPolicy,
+) -> Result<LocalNotifier, CodedError> {
     let ports = Ports {
         node,
         registry: groups.state.clone(),
         control: groups.proposals(),
         store: Arc::clone(&groups.messages.transactions),
-        outbound: outbound(base, Arc::new(targets.clone()))?,
+        outbound: outbound(context, Arc::new(targets.clone()))?,
         breakers: groups.breakers.clone(),
-        clock: base.time(),
-        ids: Arc::clone(&base.ids),
-        tracer: base.tracer.clone(),
-        metrics: base.registry.clone(),
+        clock: context.dyn_clock(),
+        ids: Arc::clone(&context.ids),
+        tracer: context.tracer.clone(),
+        metrics: context.registry.clone(),
     };
-    let driver = ports.build().map_err(metrics)?;
-    let gauges = Gauges::new(groups.state.clone(), base.time()).map_err(metrics)?;
-    base.registry.register(Box::new(gauges)).map_err(metrics)?;
-    base.tasks.work(DRIVER, driver);
-    let news = News::new(groups.state.clone());
-    let bell = news.clone();
-    base.tasks.work(NEWS, bell);
-    Ok(news)
+    let driver = ports.build().map_err(metrics_error)?;
+    let gauges = TransactionGauges::new(groups.state.clone(), context.dyn_clock()).map_err(metrics_error)?;
+    context.registry.register(Box::new(gauges)).map_err(metrics_error)?;
+    context.tasks.spawn_worker(DRIVER_TASK, driver);
+    let notifier = LocalNotifier::new(groups.state.clone());
+    let worker = notifier.clone();
+    context.tasks.spawn_worker(NOTIFIER_TASK, worker);
+    Ok(notifier)
 }

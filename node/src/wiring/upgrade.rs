@@ -9,16 +9,16 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::base::Base;
+use super::context::NodeContext;
 use super::groups::Groups;
 
-const KIND: TaskKind =
+const TASK: TaskKind =
     TaskKind { name: "upgrade", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };
 
 /// Time limit for one attempt to finish.
-const FINISH: Duration = Duration::from_secs(10);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the next attempt, in which this node may learn that the upgrade is already finished.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Whether every node can read the newest formats, but they are not written yet.
 fn can_finish(state: &State) -> bool {
@@ -28,38 +28,41 @@ fn can_finish(state: &State) -> bool {
 }
 
 /// Starts watching.
-pub(super) fn follow(base: &Base, groups: &Groups) {
-    let (setting, mut by_itself) = watch::channel(false);
-    base.settings.follow(|now| now.raft.finish_upgrades, move |wanted| _ = setting.send_replace(*wanted));
-    let base = base.clone();
+pub(super) fn watch(context: &NodeContext, groups: &Groups) {
+    let (setting, mut automatic) = watch::channel(false);
+    context
+        .settings
+        .subscribe(|now| now.raft.finish_upgrades, move |wanted| _ = setting.send_replace(*wanted));
+    let context = context.clone();
     let control = groups.proposals();
     let mut state = groups.cluster.clone();
     let mut messages = groups.messages.group.clone();
-    base.tasks.clone().once(KIND, |_| async move {
+    context.tasks.clone().spawn_once(TASK, |_| async move {
         let mut formats = state.borrow().formats;
         loop {
             let found = state.borrow_and_update().clone();
             if found.formats != formats {
                 formats = found.formats;
-                info!("the upgrade is finished: every node has to run {} or newer", formats.since());
+                info!("the upgrade is finished: every node has to run {} or newer", formats.min_version());
             }
             if formats >= Formats::V0_2
                 && let Some(messages) = messages.take()
             {
                 messages.split_syncs().await;
             }
-            if *by_itself.borrow_and_update() && can_finish(&found) {
+            if *automatic.borrow_and_update() && can_finish(&found) {
                 let command = Command::FinishUpgrade(Formats::NEWEST);
-                let proposal = Submitted { request: base.ids.request_id(), command };
-                if let Err(error) = control.propose(proposal, base.clock.instant() + FINISH).await {
+                let proposal = Submitted { request: context.ids.request_id(), command };
+                if let Err(error) = control.propose(proposal, context.clock.instant() + PROPOSE_TIMEOUT).await
+                {
                     warn!(%error, "the upgrade could not be finished yet");
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
             }
             let changed = tokio::select! {
                 changed = state.changed() => changed,
-                changed = by_itself.changed() => changed,
+                changed = automatic.changed() => changed,
             };
             if changed.is_err() {
                 return Ok(());

@@ -83,11 +83,11 @@ impl IdSource for Ids {
         RequestId(Builder::from_random_bytes(self.with(|state| state.random.random())).into_uuid())
     }
 
-    fn below(&self, bound: u64) -> u64 {
+    fn random_below(&self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.with(|state| state.random.random_range(0..bound)) }
     }
 
-    fn secret(&self, bytes: &mut [u8]) {
+    fn fill_secret(&self, bytes: &mut [u8]) {
         fill(bytes);
     }
 }
@@ -134,8 +134,8 @@ mod tests {
     #[test]
     fn below_keeps_its_bound() {
         let ids = Ids::new();
-        assert_eq!(ids.below(0), 0);
-        assert!((0..1_000).all(|_| ids.below(3) < 3));
+        assert_eq!(ids.random_below(0), 0);
+        assert!((0..1_000).all(|_| ids.random_below(3) < 3));
     }
 
     #[test]
@@ -144,8 +144,8 @@ mod tests {
         assert_ne!(ids.request_id(), ids.request_id());
         let mut a = [0; 32];
         let mut b = [0; 32];
-        ids.secret(&mut a);
-        ids.secret(&mut b);
+        ids.fill_secret(&mut a);
+        ids.fill_secret(&mut b);
         assert_ne!(a, b);
     }
 }

@@ -2,8 +2,8 @@
 
 pub mod clock;
 pub mod control_port;
-pub mod drained_queue;
-mod dying;
+pub mod drainable_queue;
+mod failpoint;
 pub mod ids;
 pub mod lifecycle;
 pub mod targets;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hub_core::control::{Member, State};
-use hub_core::current::Current;
-use hub_core::registry::{AddressPolicy, Host, Refused, TargetUrl};
+use hub_core::registry::{AddressPolicy, BlockedAddress, Host, TargetUrl};
+use hub_core::reloadable::Reloadable;
 use ipnet::IpNet;
 use tokio::sync::watch;
 
@@ -24,22 +24,22 @@ const KIND: TaskKind = TaskKind {
 };
 
 /// How often the names of nodes are looked up.
-const LOOK: Duration = Duration::from_secs(10);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The single policy for registered URLs and for every connection.
 #[derive(Clone)]
-pub struct Targets {
-    allowed: Current<Vec<IpNet>>,
+pub struct TargetPolicy {
+    allowed: Reloadable<Vec<IpNet>>,
     own_ports: [u16; 2],
     members: watch::Receiver<State>,
-    /// The addresses of nodes that have a name, as [`Self::follow_names`] last found them.
-    named: Current<BTreeMap<String, Vec<IpAddr>>>,
+    /// The addresses of nodes that have a name, as [`Self::spawn_resolver`] last found them.
+    resolved: Reloadable<BTreeMap<String, Vec<IpAddr>>>,
     /// The places of the members, as they were last parsed.
-    places: Current<Vec<Places>>,
+    member_urls: Reloadable<Vec<MemberUrls>>,
 }
 
 /// The addresses at which a node is reached.
-struct Places {
+struct MemberUrls {
     of: Member,
     /// For clients.
     rest: Option<TargetUrl>,
@@ -47,7 +47,7 @@ struct Places {
     raft: Option<TargetUrl>,
 }
 
-impl Places {
+impl MemberUrls {
     fn of(member: &Member) -> Self {
         let raft = format!("http://{}", member.raft_addr).parse().ok();
         Self { of: member.clone(), rest: member.rest_url.parse().ok(), raft }
@@ -55,44 +55,49 @@ impl Places {
 }
 
 /// Where a node takes messages, below its URL for clients.
-const INTAKE: &str = "/api/v1/messages";
+const MESSAGES_PATH: &str = "/api/v1/messages";
 
 /// Whether a path leads to the node whose URL for clients has the path `own`. Behind a load balancer, any path outside `own` may
 /// lead to another service. If `own` is empty, any path may, except the one where the node takes messages.
 fn leads_to_node(path: &str, own: &str) -> bool {
-    path.strip_prefix(own)
-        .is_some_and(|rest| rest.is_empty() || rest == INTAKE || (!own.is_empty() && rest.starts_with('/')))
+    path.strip_prefix(own).is_some_and(|rest| {
+        rest.is_empty() || rest == MESSAGES_PATH || (!own.is_empty() && rest.starts_with('/'))
+    })
 }
 
-impl Targets {
+impl TargetPolicy {
     /// Creates the policy. `allowed` is as configured (empty: everything except loopback); `own_ports` are this node's, those
     /// of the other nodes are in the control state.
     #[must_use]
-    pub fn new(allowed: Current<Vec<IpNet>>, own_ports: [u16; 2], members: watch::Receiver<State>) -> Self {
-        Self { allowed, own_ports, members, named: BTreeMap::new().into(), places: Vec::new().into() }
+    pub fn new(
+        allowed: Reloadable<Vec<IpNet>>,
+        own_ports: [u16; 2],
+        members: watch::Receiver<State>,
+    ) -> Self {
+        Self { allowed, own_ports, members, resolved: BTreeMap::new().into(), member_urls: Vec::new().into() }
     }
 
     /// The places of all members. Each registration needs them, so they are parsed only after a change.
-    fn places(&self) -> Arc<Vec<Places>> {
-        let known = self.places.get();
+    fn member_urls(&self) -> Arc<Vec<MemberUrls>> {
+        let known = self.member_urls.get();
         let state = self.members.borrow();
-        if known.iter().map(|places| &places.of).eq(state.members.values()) {
+        if known.iter().map(|urls| &urls.of).eq(state.members.values()) {
             return known;
         }
-        self.places.set(state.members.values().map(Places::of).collect());
-        self.places.get()
+        self.member_urls.set(state.members.values().map(MemberUrls::of).collect());
+        self.member_urls.get()
     }
 
     /// Starts to look up the names of nodes. From then on, no other name leads to them either.
-    pub fn follow_names(&self, tasks: &Tasks, resolver: Arc<dyn Resolver>) {
+    pub fn spawn_resolver(&self, tasks: &Tasks, resolver: Arc<dyn Resolver>) {
         let targets = self.clone();
-        tasks.restarting(KIND, move |_| {
+        tasks.spawn_restarting(KIND, move |_| {
             let targets = targets.clone();
             let resolver = Arc::clone(&resolver);
             async move {
                 loop {
-                    targets.look_up(&*resolver).await;
-                    tokio::time::sleep(LOOK).await;
+                    targets.resolve_members(&*resolver).await;
+                    tokio::time::sleep(RESOLVE_INTERVAL).await;
                 }
             }
         });
@@ -100,11 +105,11 @@ impl Targets {
 
     /// Looks up the names under which nodes reach each other. The URL for clients may lead to a load balancer, which serves other
     /// services at the same address.
-    async fn look_up(&self, resolver: &dyn Resolver) {
-        let places: Vec<TargetUrl> = self.places().iter().filter_map(|places| places.raft.clone()).collect();
-        let known = &self.named.get();
-        let found = places.into_iter().filter_map(|place| match place.host {
-            Host::Name(name) => Some((name, place.port)),
+    async fn resolve_members(&self, resolver: &dyn Resolver) {
+        let urls: Vec<TargetUrl> = self.member_urls().iter().filter_map(|urls| urls.raft.clone()).collect();
+        let known = &self.resolved.get();
+        let found = urls.into_iter().filter_map(|node_url| match node_url.host {
+            Host::Name(name) => Some((name, node_url.port)),
             Host::Ip(_) => None,
         });
         let found = found.map(|(name, port)| async move {
@@ -116,19 +121,21 @@ impl Targets {
             (name, addresses)
         });
         let found = join_all(found).await;
-        self.named.set(found.into_iter().collect());
+        self.resolved.set(found.into_iter().collect());
     }
 
     /// Whether the URL names a node, at a port of that node.
     fn names_node(&self, target: &TargetUrl, name: &str) -> bool {
         let plain = |name: &str| name.trim_end_matches('.').to_owned();
-        let is_at = |place: &TargetUrl| {
-            let is_same = matches!(&place.host, Host::Name(own) if plain(own) == plain(name));
-            is_same && place.port == target.port
+        let is_at = |node_url: &TargetUrl| {
+            let is_same = matches!(&node_url.host, Host::Name(own) if plain(own) == plain(name));
+            is_same && node_url.port == target.port
         };
-        self.places().iter().any(|Places { rest, raft, .. }| {
+        self.member_urls().iter().any(|MemberUrls { rest, raft, .. }| {
             raft.as_ref().is_some_and(is_at)
-                || rest.as_ref().is_some_and(|place| is_at(place) && leads_to_node(&target.path, &place.path))
+                || rest
+                    .as_ref()
+                    .is_some_and(|node_url| is_at(node_url) && leads_to_node(&target.path, &node_url.path))
         })
     }
 
@@ -141,7 +148,9 @@ impl Targets {
         let address = match &url.host {
             Host::Ip(ip) => *ip,
             Host::Name(name) if name.trim_end_matches('.') == "localhost" => IpAddr::from([127, 0, 0, 1]),
-            Host::Name(name) if self.names_node(&url, name) => return Err(Refused::HubPort.to_string()),
+            Host::Name(name) if self.names_node(&url, name) => {
+                return Err(BlockedAddress::HubPort.to_string());
+            }
             Host::Name(_) => return Ok(()),
         };
         let address = SocketAddr::new(address, url.port);
@@ -156,13 +165,13 @@ impl Targets {
             policy.allowed.clone_from(&allowed);
         }
         policy.hub_ports.extend(self.own_ports);
-        for url in self.places().iter().flat_map(|places| [&places.rest, &places.raft]).flatten() {
+        for url in self.member_urls().iter().flat_map(|urls| [&urls.rest, &urls.raft]).flatten() {
             policy.hub_ports.push(url.port);
             if let Host::Ip(ip) = url.host {
                 policy.hub_addresses.push(ip);
             }
         }
-        policy.hub_addresses.extend(self.named.get().values().flatten());
+        policy.hub_addresses.extend(self.resolved.get().values().flatten());
         // Any address of this machine may lead to this node. This is checked only if the port is one of the hub's.
         if policy.hub_ports.contains(&address.port()) && UdpSocket::bind((address.ip(), 0)).is_ok() {
             policy.hub_addresses.push(address.ip());
@@ -171,7 +180,7 @@ impl Targets {
     }
 }
 
-impl Guard for Targets {
+impl Guard for TargetPolicy {
     fn permits(&self, address: SocketAddr) -> bool {
         self.policy(address).check(address).is_ok()
     }
@@ -185,13 +194,13 @@ mod tests {
 
     use super::*;
 
-    fn targets(allowed: &[&str]) -> Targets {
+    fn targets(allowed: &[&str]) -> TargetPolicy {
         with_node(allowed, "10.1.2.3:8300", "http://10.1.2.3:8200")
     }
 
-    fn with_node(allowed: &[&str], raft_addr: &str, rest_url: &str) -> Targets {
+    fn with_node(allowed: &[&str], raft_addr: &str, rest_url: &str) -> TargetPolicy {
         let allowed: Vec<IpNet> = allowed.iter().map(|net| net.parse().unwrap()).collect();
-        Targets::new(allowed.into(), [8210, 8310], watch::channel(state(raft_addr, rest_url)).1)
+        TargetPolicy::new(allowed.into(), [8210, 8310], watch::channel(state(raft_addr, rest_url)).1)
     }
 
     fn state(raft_addr: &str, rest_url: &str) -> State {
@@ -212,7 +221,7 @@ mod tests {
     #[test]
     fn a_node_that_moves_is_refused_at_its_new_address() {
         let (members, receiver) = watch::channel(state("10.1.2.3:8300", "http://10.1.2.3:8200"));
-        let targets = Targets::new(Vec::new().into(), [8210, 8310], receiver);
+        let targets = TargetPolicy::new(Vec::new().into(), [8210, 8310], receiver);
         let allowed =
             || ["http://10.1.2.3:8200", "http://10.1.2.4:8200"].map(|url| targets.check_url(url).is_ok());
         assert_eq!(allowed(), [false, true]);
@@ -257,7 +266,7 @@ mod tests {
             "https://example.org/hub",
             "https://example.org:443/hub/api",
         ] {
-            assert_eq!(named.check_url(refused), Err(Refused::HubPort.to_string()), "{refused}");
+            assert_eq!(named.check_url(refused), Err(BlockedAddress::HubPort.to_string()), "{refused}");
         }
         for fine in ["http://hub-2:9000", "http://hub-3:8300", "https://example.org/orders"] {
             assert_eq!(named.check_url(fine), Ok(()), "{fine}");
@@ -273,7 +282,7 @@ mod tests {
         ] {
             let named = with_node(&[], "hub-2:8300", own);
             assert_eq!(named.check_url(fine), Ok(()), "{fine} beside {own}");
-            assert_eq!(named.check_url(own), Err(Refused::HubPort.to_string()), "{own}");
+            assert_eq!(named.check_url(own), Err(BlockedAddress::HubPort.to_string()), "{own}");
         }
     }
 
@@ -282,7 +291,7 @@ mod tests {
         let named = with_node(&[], "hub-2:8300", "https://hub.example.org");
         for path in ["/api/v1/messages", "/api/v1/messages/"] {
             let url = format!("https://hub.example.org{path}");
-            assert_eq!(named.check_url(&url), Err(Refused::HubPort.to_string()), "{url}");
+            assert_eq!(named.check_url(&url), Err(BlockedAddress::HubPort.to_string()), "{url}");
         }
         for fine in ["https://hub.example.org/api/v1/orders", "https://example.org/api/v1/messages"] {
             assert_eq!(named.check_url(fine), Ok(()), "{fine}");
@@ -290,10 +299,10 @@ mod tests {
     }
 
     /// Knows one name, until its server fails.
-    struct Names(Result<(), ResolveError>);
+    struct FakeResolver(Result<(), ResolveError>);
 
     #[async_trait]
-    impl Resolver for Names {
+    impl Resolver for FakeResolver {
         async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, ResolveError> {
             self.0.clone()?;
             assert_eq!(host, "hub-2", "the URL for clients may lead to a load balancer");
@@ -306,12 +315,12 @@ mod tests {
         let named = with_node(&[], "hub-2:8300", "https://example.org");
         let permits = |port: u16| named.permits(([10, 1, 2, 9], port).into());
         assert!(permits(8300));
-        named.look_up(&Names(Ok(()))).await;
+        named.resolve_members(&FakeResolver(Ok(()))).await;
         assert!(!permits(8300) && !permits(8210) && permits(9000));
         let silent = ResolveError::Unavailable(Arc::new(std::io::ErrorKind::TimedOut.into()));
-        named.look_up(&Names(Err(silent))).await;
+        named.resolve_members(&FakeResolver(Err(silent))).await;
         assert!(!permits(8300), "the name server does not answer");
-        named.look_up(&Names(Err(ResolveError::NotFound))).await;
+        named.resolve_members(&FakeResolver(Err(ResolveError::NotFound))).await;
         assert!(permits(8300), "the node has gone");
     }
 }

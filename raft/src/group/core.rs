@@ -13,14 +13,14 @@ use prometheus::Registry;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::batcher::Batcher;
-use super::cut_off;
-use super::hold::Hold;
-use super::leadership::{self, Heard};
-use super::proposal::{Item, Kinds, Load};
-use super::read::ReadGate;
-use super::recall;
-use super::succession;
-use super::trim;
+use super::check_quorum;
+use super::fast_failover;
+use super::leadership::{self, LeaderContact};
+use super::log_purge;
+use super::log_regression_guard;
+use super::proposal::{ProposalLimiter, QueueItem, ReadableKinds};
+use super::read::ReadIndexQueue;
+use super::vote_hold::VoteHold;
 use crate::config::GroupOptions;
 use crate::consensus::Consensus;
 use crate::failure::{FirstFault, GroupFailure};
@@ -29,7 +29,7 @@ use crate::metrics::{GroupMetrics, LiveMetrics};
 use crate::network::{Network, Transport};
 use crate::proto as pb;
 use crate::spawn::Tasks;
-use crate::state_machine::{Adapter, AdapterParts, Applied, Encoded};
+use crate::state_machine::{Adapter, AdapterParts, AppliedReceiver, Encoded};
 use crate::type_config::{LeaderId, LogId, NodeAddr, StoredMembership};
 
 /// State shared by the parts of a group.
@@ -41,23 +41,23 @@ pub(crate) struct Core<M: StateMachine> {
     pub(crate) stamper: Option<Arc<dyn Stamper<M::Command>>>,
     pub(crate) metrics: Arc<GroupMetrics>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) applied: Applied,
-    pub(super) heard: Arc<Heard>,
-    pub(super) kinds: Kinds,
-    pub(super) load: Arc<Load>,
-    pub(super) queue: mpsc::UnboundedSender<Item<M::Command>>,
-    pub(super) reads: ReadGate,
+    pub(crate) applied: AppliedReceiver,
+    pub(super) leader_contact: Arc<LeaderContact>,
+    pub(super) readable_kinds: ReadableKinds,
+    pub(super) limiter: Arc<ProposalLimiter>,
+    pub(super) queue: mpsc::UnboundedSender<QueueItem<M::Command>>,
+    pub(super) reads: ReadIndexQueue,
     pub(crate) tasks: Tasks,
     pub(super) fault: FirstFault,
     pub(super) failure: watch::Sender<Option<GroupFailure>>,
     pub(super) stopping: AtomicBool,
     pub(super) log: LogHandle,
     /// The last entry that must be purged even if followers lack it.
-    pub(super) overdue: watch::Sender<u64>,
+    pub(super) force_purge_index: watch::Sender<u64>,
     /// Set if the next copy of the state is not for a follower.
-    pub(super) copy_apart: Arc<AtomicBool>,
+    pub(super) export_requested: Arc<AtomicBool>,
     pub(super) log_closed: Mutex<Option<oneshot::Receiver<()>>>,
-    pub(super) hold: Arc<Hold>,
+    pub(super) vote_hold: Arc<VoteHold>,
 }
 
 /// A replicated group over the state machine `M`. Cheap to clone.
@@ -96,59 +96,65 @@ impl<M: StateMachine> Group<M> {
             GroupMetrics::register(registry, &name).map_err(|error| OpenError::start(&name, error))?;
         let metrics = Arc::new(metrics);
         let (log, log_closed) = open_log(&options).await?;
-        let last = log.last();
-        let parts = AdapterParts::new(Arc::clone(&metrics), options.copies_dir.clone(), log.fault());
+        let last = log.last_log_id();
+        let parts = AdapterParts::new(Arc::clone(&metrics), options.snapshot_dir.clone(), log.fault());
         let running = Arc::clone(&parts.running);
         let members = Arc::clone(&parts.members);
-        let copy_apart = Arc::clone(&parts.copy_apart);
+        let export_requested = Arc::clone(&parts.export_requested);
         let adapter = Adapter::open(Box::new(Encoded(machine)), parts).await;
         let (adapter, applied) =
-            adapter.map_err(|source| OpenError::Io { path: options.copies_dir.clone(), source })?;
-        check_reach(&options, &log, &applied)?;
+            adapter.map_err(|source| OpenError::Io { path: options.snapshot_dir.clone(), source })?;
+        check_log_coverage(&options, &log, &applied)?;
         let log_handle = log.handle();
         let fault = log.fault();
-        let overdue = watch::Sender::new(0);
-        let raft = build(&options, transport, &metrics, overdue.subscribe(), log, adapter).await?;
-        let hold = Arc::new(Hold::open(&options.log_dir, last)?);
-        for (node, address) in others(&members, transport.node()) {
-            transport.inner.hint(node, &address);
+        let force_purge_index = watch::Sender::new(0);
+        let raft =
+            build_consensus(&options, transport, &metrics, force_purge_index.subscribe(), log, adapter)
+                .await?;
+        let vote_hold = Arc::new(VoteHold::open(&options.log_dir, last)?);
+        for (node, address) in other_members(&members, transport.node()) {
+            transport.inner.hint_address(node, &address);
         }
         // If this folder is an old copy, the node must not vote. So it asks before it takes part.
-        let answers = recall::ask_all(&transport.inner, &name).await;
-        for answer in answers.values() {
-            answer.apply(&name, &hold, last);
+        let responses = log_regression_guard::query_all(&transport.inner, &name).await;
+        for response in responses.values() {
+            response.apply(&name, &vote_hold, last);
         }
-        raft.allow_elections(!hold.is_held());
+        raft.allow_elections(!vote_hold.is_held());
         running.store(true, Ordering::Release);
         raft.run();
         let (queue, items) = mpsc::unbounded_channel();
         let (leadership_tx, leadership_rx) = watch::channel(Leadership::default());
-        let load = Load::new(options.max_waiting, options.max_waiting_bytes.clone(), metrics.waiting.clone());
+        let limiter = ProposalLimiter::new(
+            options.max_pending,
+            options.max_pending_bytes.clone(),
+            metrics.waiting.clone(),
+        );
         let core = Arc::new(Core {
             raft,
             transport: transport.clone(),
             clock: Arc::clone(&transport.inner.clock),
             stamper,
             leadership: leadership_rx,
-            heard: Arc::new(Heard::new(transport.inner.clock.instant())),
+            leader_contact: Arc::new(LeaderContact::new(transport.inner.clock.instant())),
             applied,
-            kinds: Kinds::default(),
-            load,
+            readable_kinds: ReadableKinds::default(),
+            limiter,
             queue,
-            reads: ReadGate::default(),
+            reads: ReadIndexQueue::default(),
             tasks: Tasks::new(),
             fault,
             failure: watch::Sender::new(None),
             stopping: AtomicBool::new(false),
             log: log_handle,
-            overdue,
-            copy_apart,
+            force_purge_index,
+            export_requested,
             log_closed: Mutex::new(Some(log_closed)),
-            hold,
+            vote_hold,
             metrics,
             options,
         });
-        core.start(items, leadership_tx, answers.into_keys().collect(), registry);
+        core.start(items, leadership_tx, responses.into_keys().collect(), registry);
         Ok(Self { core })
     }
 
@@ -210,21 +216,21 @@ impl<M: StateMachine> Group<M> {
 }
 
 /// Builds the consensus layer without running it. This also applies the entries that are known to be committed.
-async fn build(
+async fn build_consensus(
     options: &GroupOptions,
     transport: &Transport,
     metrics: &Arc<GroupMetrics>,
-    overdue: watch::Receiver<u64>,
+    force_purge_index: watch::Receiver<u64>,
     log: LogStore,
     adapter: Adapter,
 ) -> Result<Consensus, OpenError> {
     let fault = log.fault();
-    let config = options.openraft().map_err(|error| OpenError::start(&options.name, error))?;
+    let config = options.openraft_config().map_err(|error| OpenError::start(&options.name, error))?;
     let network = Network {
         transport: Arc::clone(&transport.inner),
         group: Arc::clone(&options.name),
         metrics: Arc::clone(metrics),
-        overdue,
+        force_purge_index,
     };
     let raft = Consensus::build(transport.node().0, config, network, log, adapter).await;
     raft.map_err(|error| OpenError::Start {
@@ -235,20 +241,24 @@ async fn build(
 }
 
 /// The other members of the group, with their last known addresses.
-fn others(members: &Mutex<StoredMembership>, me: NodeId) -> Vec<(NodeId, String)> {
+fn other_members(members: &Mutex<StoredMembership>, me: NodeId) -> Vec<(NodeId, String)> {
     let members = members.lock();
     let nodes = members.membership().nodes().filter(|(id, _)| **id != me.0);
     nodes.map(|(id, node)| (NodeId(*id), node.addr.clone())).collect()
 }
 
 /// Checks that the log reaches back to the last applied entry; otherwise the state could not be brought up to date.
-fn check_reach(options: &GroupOptions, log: &LogStore, applied: &Applied) -> Result<(), OpenError> {
+fn check_log_coverage(
+    options: &GroupOptions,
+    log: &LogStore,
+    applied: &AppliedReceiver,
+) -> Result<(), OpenError> {
     let applied = applied.borrow().as_ref().map(LogId::index);
     let path = options.log_dir.clone();
     match (log.purged_index(), applied) {
         (Some(purged), applied) if applied.is_none_or(|applied| applied < purged) => {
-            let reach = applied.map_or_else(|| "nowhere".to_owned(), |index| format!("to entry {index}"));
-            let detail = format!("it reaches {reach}, but the log begins after entry {purged}");
+            let progress = applied.map_or_else(|| "nowhere".to_owned(), |index| format!("to entry {index}"));
+            let detail = format!("it reaches {progress}, but the log begins after entry {purged}");
             Err(OpenError::Damaged { what: "state", path, detail })
         }
         // The node's votes and acknowledgements were in that log. Without them, it could vote a second time in the same term.
@@ -288,7 +298,7 @@ pub struct GroupStatus {
 impl GroupStatus {
     /// Whether the node is a member of the group.
     #[must_use]
-    pub fn knows(&self, node: NodeId) -> bool {
+    pub fn has_member(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)
     }
 }
@@ -296,35 +306,35 @@ impl GroupStatus {
 impl<M: StateMachine> Core<M> {
     fn start(
         self: &Arc<Self>,
-        items: mpsc::UnboundedReceiver<Item<M::Command>>,
+        items: mpsc::UnboundedReceiver<QueueItem<M::Command>>,
         leadership: watch::Sender<Leadership>,
         answered: BTreeSet<NodeId>,
         registry: &Registry,
     ) {
         let name = &self.options.name;
-        self.tasks.spawn(leadership::watch(Arc::clone(self), leadership));
-        self.tasks.spawn(cut_off::run(Arc::clone(self)));
-        self.tasks.spawn(recall::run(Arc::clone(self), answered));
-        self.tasks.spawn(succession::run(Arc::clone(self)));
+        self.tasks.spawn(leadership::watch_leadership(Arc::clone(self), leadership));
+        self.tasks.spawn(check_quorum::run(Arc::clone(self)));
+        self.tasks.spawn(log_regression_guard::run(Arc::clone(self), answered));
+        self.tasks.spawn(fast_failover::run(Arc::clone(self)));
         self.tasks.spawn(Batcher::new(Arc::clone(self), items).run());
-        self.tasks.spawn(trim::run(Arc::clone(self)));
+        self.tasks.spawn(log_purge::run(Arc::clone(self)));
         let core = Arc::downgrade(self);
         let handle = self.log.clone();
         let delay = self.options.log.mark_delay;
         self.tasks.spawn(async move {
-            if let Err(error) = handle.keep_mark(delay).await
+            if let Err(error) = handle.run_mark_sync(delay).await
                 && let Some(core) = core.upgrade()
             {
-                core.fault.note_io(&error);
+                core.fault.record_io(&error);
                 core.fail(format!("the log's synced mark cannot be written: {error}"));
             }
         });
-        self.log.with_stats(|stats| stats.show(&self.metrics.log_sync_seconds));
+        self.log.with_stats(|stats| stats.attach_histogram(&self.metrics.log_sync_seconds));
         let live = LiveMetrics::new(self.raft.metrics(), self.log.clone(), name);
         if let Err(error) = live.and_then(|live| registry.register(Box::new(live))) {
             tracing::error!(%error, group = %name, "cannot register the group's metrics");
         }
-        self.transport.inner.register(name, Arc::clone(self) as Arc<dyn crate::network::Endpoint>);
+        self.transport.inner.register(name, Arc::clone(self) as Arc<dyn crate::network::GroupEndpoint>);
     }
 
     /// Reports a fatal failure of the group.
@@ -342,7 +352,7 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Whether the group has stopped accepting proposals and reads.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_stopped(&self) -> bool {
         self.stopping.load(Ordering::Acquire) || self.failure.borrow().is_some()
     }
 

@@ -12,52 +12,54 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::batcher::retry_later;
 use super::core::Core;
-use super::proposal::{Outcome, Pending};
+use super::proposal::{Proposal, ProposalOutcome};
 use crate::proto as pb;
 
 /// Minimum timeout of a batch. Callers enforce their own deadlines.
-const SHORTEST: Duration = Duration::from_millis(50);
+const MIN_FORWARD_TIMEOUT: Duration = Duration::from_millis(50);
 
 impl<M: StateMachine> Core<M> {
     /// Sends a batch to the leader and reports the outcomes to its callers.
     pub(super) async fn forward(
         self: &Arc<Self>,
         leader: NodeId,
-        batch: Vec<Pending<M::Command>>,
-        place: OwnedSemaphorePermit,
+        batch: Vec<Proposal<M::Command>>,
+        permit: OwnedSemaphorePermit,
     ) {
         let now = self.clock.instant();
         let latest = batch.iter().map(|pending| pending.waiter.deadline).max().unwrap_or(now);
-        let limit = latest.saturating_duration_since(now).max(SHORTEST);
+        let limit = latest.saturating_duration_since(now).max(MIN_FORWARD_TIMEOUT);
         let request = pb::ProposeRequest {
             group: self.options.name.to_string(),
-            proposals: batch.iter().map(proposal_to).collect(),
+            proposals: batch.iter().map(proposal_to_proto).collect(),
             timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
         };
-        let client = self.transport.inner.calls(leader);
+        let client = self.transport.inner.client(leader);
         let answered = tokio::select! {
             answered = tokio::time::timeout(limit, client.propose(request)) => Some(answered),
-            () = self.replaced(leader), if self.options.repeat_unknown => None,
+            () = self.leader_replaced(leader), if self.options.retry_indeterminate => None,
         };
-        drop(place);
+        drop(permit);
         let Some(answered) = answered else {
-            self.doubt(batch, "the leader was replaced before it answered");
+            self.mark_indeterminate(batch, "the leader was replaced before it answered");
             return;
         };
         match answered {
-            Ok(Ok(reply)) => self.take_results(batch, reply.results),
+            Ok(Ok(reply)) => self.complete_forwarded(batch, reply.results),
             // The connection was never established.
-            Ok(Err(status)) if find_cause::<tonic::ConnectError>(&status).is_some() => self.not_sent(batch),
-            Ok(Err(status)) => {
-                self.doubt(batch, &format!("the leader's answer was lost: {}", status.message()))
+            Ok(Err(status)) if find_cause::<tonic::ConnectError>(&status).is_some() => {
+                self.requeue_unsent(batch)
             }
-            Err(_) => self.doubt(batch, "the leader did not answer in time"),
+            Ok(Err(status)) => {
+                self.mark_indeterminate(batch, &format!("the leader's answer was lost: {}", status.message()))
+            }
+            Err(_) => self.mark_indeterminate(batch, "the leader did not answer in time"),
         }
     }
 
     /// Returns when another node leads. The old leader may be frozen or cut off, and callers that can safely retry need not
     /// wait for it.
-    async fn replaced(&self, leader: NodeId) {
+    async fn leader_replaced(&self, leader: NodeId) {
         let mut leadership = self.leadership.clone();
         let other = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)).await.is_ok();
         if !other {
@@ -65,16 +67,20 @@ impl<M: StateMachine> Core<M> {
         }
     }
 
-    fn not_sent(self: &Arc<Self>, batch: Vec<Pending<M::Command>>) {
+    fn requeue_unsent(self: &Arc<Self>, batch: Vec<Proposal<M::Command>>) {
         for pending in &batch {
-            pending.waiter.ticket.take_back();
+            pending.waiter.write_state.mark_unsent();
         }
         retry_later(self, batch);
     }
 
-    fn take_results(self: &Arc<Self>, batch: Vec<Pending<M::Command>>, results: Vec<pb::ProposalResult>) {
+    fn complete_forwarded(
+        self: &Arc<Self>,
+        batch: Vec<Proposal<M::Command>>,
+        results: Vec<pb::ProposalResult>,
+    ) {
         if results.len() != batch.len() {
-            self.doubt(batch, "the leader returned the wrong number of results");
+            self.mark_indeterminate(batch, "the leader returned the wrong number of results");
             return;
         }
         let mut again = Vec::new();
@@ -82,22 +88,22 @@ impl<M: StateMachine> Core<M> {
         for (pending, result) in batch.into_iter().zip(results) {
             match result.result {
                 Some(pb::proposal_result::Result::Reply(pb::Reply { index, reply })) => {
-                    pending.waiter.end(Outcome::Done { index, reply });
+                    pending.waiter.complete(ProposalOutcome::Applied { index, reply });
                 }
-                Some(pb::proposal_result::Result::Refused(refused)) => match refusal(&refused) {
-                    Some(error) => pending.waiter.end(Outcome::Refused(error)),
+                Some(pb::proposal_result::Result::Refused(refused)) => match rejection_from_proto(&refused) {
+                    Some(error) => pending.waiter.complete(ProposalOutcome::Rejected(error)),
                     None => again.push(pending),
                 },
                 Some(pb::proposal_result::Result::Unknown(_)) | None => doubtful.push(pending),
             }
         }
-        self.not_sent(again);
-        self.doubt(doubtful, "the leader does not know the outcome");
+        self.requeue_unsent(again);
+        self.mark_indeterminate(doubtful, "the leader does not know the outcome");
     }
 }
 
 /// The error for the caller; `None` if the proposal should be retried on another node.
-fn refusal(refused: &pb::Refused) -> Option<ProposeError> {
+fn rejection_from_proto(refused: &pb::Refused) -> Option<ProposeError> {
     match refused.reason() {
         pb::refused::Reason::Overloaded => Some(ProposeError::Overloaded),
         pb::refused::Reason::TooLarge => {
@@ -108,7 +114,7 @@ fn refusal(refused: &pb::Refused) -> Option<ProposeError> {
     }
 }
 
-fn proposal_to<C: Command>(pending: &Pending<C>) -> pb::Proposal {
+fn proposal_to_proto<C: Command>(pending: &Proposal<C>) -> pb::Proposal {
     let request = pending.submitted.request;
     let mut command = BytesMut::new();
     pending.submitted.command.encode().write(request, &mut command);

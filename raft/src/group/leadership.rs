@@ -15,7 +15,7 @@ use crate::config::Profile;
 use crate::proto as pb;
 
 /// How long a leader is reported without evidence that a majority follows it. An ordinary election takes less time.
-pub(super) const fn patience(profile: Profile) -> Duration {
+pub(super) const fn leader_timeout(profile: Profile) -> Duration {
     match profile {
         Profile::Default | Profile::Fast => Duration::from_secs(2),
         Profile::Wan => Duration::from_secs(10),
@@ -23,76 +23,76 @@ pub(super) const fn patience(profile: Profile) -> Duration {
 }
 
 /// When the leader was last heard from, and whether it still has a majority.
-pub(super) struct Heard {
-    begin: Instant,
+pub(super) struct LeaderContact {
+    epoch: Instant,
     /// When the leader was last heard from, in milliseconds after `begin`.
-    millis: AtomicU64,
-    lost: AtomicBool,
+    last_contact_ms: AtomicU64,
+    quorum_lost: AtomicBool,
     /// The group accepts no more writes.
     closed: AtomicBool,
     /// The term whose leader reports that it has lost its majority; 0 if none does.
-    resigned: AtomicU64,
+    resigned_term: AtomicU64,
     /// Notified when `resigned` changes.
-    news: Notify,
+    resigned_changed: Notify,
     /// A question to the leader is pending.
-    asking: AtomicBool,
+    probe_in_flight: AtomicBool,
 }
 
-impl Heard {
+impl LeaderContact {
     pub(super) fn new(now: Instant) -> Self {
         Self {
-            begin: now,
-            millis: AtomicU64::new(0),
-            lost: AtomicBool::new(false),
+            epoch: now,
+            last_contact_ms: AtomicU64::new(0),
+            quorum_lost: AtomicBool::new(false),
             closed: AtomicBool::new(false),
-            resigned: AtomicU64::new(0),
-            news: Notify::new(),
-            asking: AtomicBool::new(false),
+            resigned_term: AtomicU64::new(0),
+            resigned_changed: Notify::new(),
+            probe_in_flight: AtomicBool::new(false),
         }
     }
 
     /// Records that the leader was heard from at `now`.
-    pub(super) fn note(&self, now: Instant) {
-        let millis = now.saturating_duration_since(self.begin).as_millis();
-        self.millis.fetch_max(u64::try_from(millis).unwrap_or(u64::MAX), Ordering::Relaxed);
+    pub(super) fn record(&self, now: Instant) {
+        let millis = now.saturating_duration_since(self.epoch).as_millis();
+        self.last_contact_ms.fetch_max(u64::try_from(millis).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Whether the leader (this node or another) has lost its majority or is gone, or the group is closed.
-    pub(super) fn is_lost(&self) -> bool {
-        self.lost.load(Ordering::Relaxed) || self.closed.load(Ordering::Relaxed)
+    pub(super) fn is_quorum_lost(&self) -> bool {
+        self.quorum_lost.load(Ordering::Relaxed) || self.closed.load(Ordering::Relaxed)
     }
 
     /// When the leader was last heard from.
-    pub(super) fn at(&self) -> Instant {
-        self.begin + Duration::from_millis(self.millis.load(Ordering::Relaxed))
+    pub(super) fn last_contact(&self) -> Instant {
+        self.epoch + Duration::from_millis(self.last_contact_ms.load(Ordering::Relaxed))
     }
 
     /// Claims the right to ask; `None` while another question is pending.
-    fn ask(self: &Arc<Self>) -> Option<Asked> {
-        (!self.asking.swap(true, Ordering::AcqRel)).then(|| Asked(Arc::clone(self)))
+    fn try_begin_probe(self: &Arc<Self>) -> Option<ProbeGuard> {
+        (!self.probe_in_flight.swap(true, Ordering::AcqRel)).then(|| ProbeGuard(Arc::clone(self)))
     }
 
     /// Records what the leader of `term` reports about itself.
-    fn answered(&self, term: u64, has_majority: bool) {
+    fn record_probe(&self, term: u64, has_majority: bool) {
         let resigned = if has_majority { 0 } else { term };
-        if self.resigned.swap(resigned, Ordering::Relaxed) != resigned {
-            self.news.notify_one();
+        if self.resigned_term.swap(resigned, Ordering::Relaxed) != resigned {
+            self.resigned_changed.notify_one();
         }
     }
 }
 
 /// A pending question. Dropping it allows the next one.
-struct Asked(Arc<Heard>);
+struct ProbeGuard(Arc<LeaderContact>);
 
-impl Drop for Asked {
+impl Drop for ProbeGuard {
     fn drop(&mut self) {
-        self.0.asking.store(false, Ordering::Release);
+        self.0.probe_in_flight.store(false, Ordering::Release);
     }
 }
 
 impl<M: StateMachine> Core<M> {
     /// The leadership according to openraft. A leader is ready once it has applied an entry of its own term.
-    pub(super) fn leadership_now(&self) -> Leadership {
+    pub(super) fn current_leadership(&self) -> Leadership {
         let metrics = self.raft.server_metrics();
         let (state, vote, leader) = {
             let metrics = metrics.borrow_watched();
@@ -106,7 +106,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Whether this node leads a group without other members. openraft's timer then has nothing to do: nobody needs heartbeats,
     /// and a leader starts no election.
-    fn leads_alone(&self) -> bool {
+    fn is_sole_member(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership().nodes().map(|(id, _)| *id);
@@ -124,45 +124,50 @@ impl<M: StateMachine> Core<M> {
         }
         if self.leading().is_none() {
             // A leader may still send heartbeats after it has lost its majority.
-            let resigned = self.heard.resigned.load(Ordering::Relaxed) == term;
-            return Some(if resigned { self.heard.begin } else { self.heard.at() });
+            let resigned = self.leader_contact.resigned_term.load(Ordering::Relaxed) == term;
+            return Some(if resigned {
+                self.leader_contact.epoch
+            } else {
+                self.leader_contact.last_contact()
+            });
         }
         let data = self.raft.data_metrics();
         let ago = data.borrow_watched().last_quorum_acked.map(|at| at.elapsed());
         let acked = ago.and_then(|ago| self.clock.instant().checked_sub(ago));
-        Some(acked.unwrap_or(self.heard.begin))
+        Some(acked.unwrap_or(self.leader_contact.epoch))
     }
 
     /// Asks the leader of `term` whether it still has a majority. A leader that has lost it reports no leader.
-    async fn ask_leader(&self, leader: NodeId, term: u64, limit: Duration) {
-        let client = self.transport.inner.calls(leader);
+    async fn probe_leader(&self, leader: NodeId, term: u64, limit: Duration) {
+        let client = self.transport.inner.client(leader);
         let Ok(Ok(reply)) = tokio::time::timeout(limit, client.status(pb::StatusRequest {})).await else {
             return;
         };
         let groups = reply.groups;
         if let Some(group) = groups.iter().find(|group| *group.group == *self.options.name) {
-            self.heard.answered(term, group.term != term || group.leader != 0);
+            self.leader_contact.record_probe(term, group.term != term || group.leader != 0);
         }
     }
 
     /// On a follower: asks the leader whether it still has a majority.
-    fn ask(self: &Arc<Self>, known: Leadership, limit: Duration) {
+    fn spawn_leader_probe(self: &Arc<Self>, known: Leadership, limit: Duration) {
         // A silent leader need not be asked.
-        let is_heard = self.clock.instant().saturating_duration_since(self.heard.at()) < limit;
+        let is_heard =
+            self.clock.instant().saturating_duration_since(self.leader_contact.last_contact()) < limit;
         let leader = known.leader.filter(|leader| is_heard && *leader != self.transport.node());
         if let Some(leader) = leader
-            && let Some(asked) = self.heard.ask()
+            && let Some(asked) = self.leader_contact.try_begin_probe()
         {
             let core = Arc::clone(self);
             self.tasks.spawn(async move {
-                core.ask_leader(leader, known.term, limit).await;
+                core.probe_leader(leader, known.term, limit).await;
                 drop(asked);
             });
         }
     }
 
     /// Why openraft itself has failed; `None` if it has not.
-    fn fatal(&self) -> Option<String> {
+    fn fatal_error(&self) -> Option<String> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.running_state.as_ref().err().map(ToString::to_string)
@@ -173,12 +178,12 @@ impl<M: StateMachine> Group<M> {
     /// Whether there has been no leader with a majority for longer than an election takes. Nothing can be written then.
     #[must_use]
     pub fn has_lost_majority(&self) -> bool {
-        self.core.heard.is_lost()
+        self.core.leader_contact.is_quorum_lost()
     }
 
     /// Refuses every write, as if there were no leader, until the process ends.
     pub fn close(&self) {
-        self.core.heard.closed.store(true, Ordering::Relaxed);
+        self.core.leader_contact.closed.store(true, Ordering::Relaxed);
     }
 }
 
@@ -187,16 +192,19 @@ impl<M: StateMachine> Group<M> {
 /// openraft names the last leader until another is elected, which never happens without a majority. So if a leader has been
 /// silent for long, or says that it has lost its majority, this reports that there is none. Silence causes no event, so it is
 /// checked periodically.
-pub(super) async fn watch<M: StateMachine>(core: Arc<Core<M>>, reported: watch::Sender<Leadership>) {
-    let patience = patience(core.options.profile);
+pub(super) async fn watch_leadership<M: StateMachine>(
+    core: Arc<Core<M>>,
+    reported: watch::Sender<Leadership>,
+) {
+    let patience = leader_timeout(core.options.profile);
     let mut servers = core.raft.server_metrics();
     let mut applied = core.applied.clone();
     let mut seen = Leadership::default();
     let mut since = core.clock.instant();
     loop {
         // The timer fires about a hundred times a second, which would keep an idle node busy.
-        core.raft.allow_ticks(!core.leads_alone());
-        let known = core.leadership_now();
+        core.raft.allow_ticks(!core.is_sole_member());
+        let known = core.current_leadership();
         let instant = core.clock.instant();
         if (known.term, known.leader) != (seen.term, seen.leader) {
             (seen, since) = (known, instant);
@@ -205,18 +213,18 @@ pub(super) async fn watch<M: StateMachine>(core: Arc<Core<M>>, reported: watch::
         let confirmed_at = core.confirmed_at(known.term).map_or(instant, |at| at.max(since));
         let left = patience.saturating_sub(instant.saturating_duration_since(confirmed_at));
         let is_lost = left.is_zero();
-        core.heard.lost.store(is_lost, Ordering::Relaxed);
+        core.leader_contact.quorum_lost.store(is_lost, Ordering::Relaxed);
         let nobody = Leadership { term: known.term, ..Leadership::default() };
-        report(&core, &reported, if is_lost { nobody } else { known });
-        core.ask(known, patience / 4);
+        publish_leadership(&core, &reported, if is_lost { nobody } else { known });
+        core.spawn_leader_probe(known, patience / 4);
         let alive = tokio::select! {
             changed = servers.changed() => changed.is_ok(),
             changed = applied.changed(), if led_not_ready => changed.is_ok(),
-            () = core.heard.news.notified() => true,
+            () = core.leader_contact.resigned_changed.notified() => true,
             () = tokio::time::sleep(if is_lost { patience / 32 } else { left.min(patience / 4) }) => true,
         };
         // openraft reports a failure before it closes its channels.
-        if let Some(reason) = core.fatal() {
+        if let Some(reason) = core.fatal_error() {
             core.fail(reason);
             return;
         }
@@ -227,7 +235,11 @@ pub(super) async fn watch<M: StateMachine>(core: Arc<Core<M>>, reported: watch::
     }
 }
 
-fn report<M: StateMachine>(core: &Core<M>, reported: &watch::Sender<Leadership>, now: Leadership) {
+fn publish_leadership<M: StateMachine>(
+    core: &Core<M>,
+    reported: &watch::Sender<Leadership>,
+    now: Leadership,
+) {
     let changed = reported.send_if_modified(|known| {
         let changed = *known != now;
         if changed && known.leader != now.leader {
@@ -247,9 +259,9 @@ mod tests {
 
     use super::*;
     use crate::config::GroupOptions;
-    use crate::network::Endpoint;
+    use crate::network::GroupEndpoint;
     use crate::state_machine::MemoryOptions;
-    use crate::testing::{Follower, transport, until};
+    use crate::testing::{FakeFollower, transport, wait_until};
     use crate::toy::Toy;
     use crate::type_config::NodeAddr;
 
@@ -257,17 +269,17 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "the test needs some instant")]
     fn what_was_heard_last_counts() {
         let begin = Instant::now();
-        let heard = Heard::new(begin);
-        assert_eq!(heard.at(), begin);
-        heard.note(begin + Duration::from_secs(2));
-        heard.note(begin + Duration::from_secs(1));
-        assert_eq!(heard.at(), begin + Duration::from_secs(2));
+        let heard = LeaderContact::new(begin);
+        assert_eq!(heard.last_contact(), begin);
+        heard.record(begin + Duration::from_secs(2));
+        heard.record(begin + Duration::from_secs(1));
+        assert_eq!(heard.last_contact(), begin + Duration::from_secs(2));
     }
 
     #[test]
     fn an_ordinary_election_is_over_before_a_leader_counts_as_lost() {
         for profile in [Profile::Default, Profile::Fast, Profile::Wan] {
-            assert!(patience(profile) > profile.failover(), "{profile:?}");
+            assert!(leader_timeout(profile) > profile.failover(), "{profile:?}");
         }
     }
 
@@ -276,19 +288,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (leader, here) = transport(1).await;
         let (other, there) = transport(2).await;
-        let follower = Arc::new(Follower { takes_entries: true, ..Follower::default() });
-        other.inner.register(&"toys".into(), Arc::clone(&follower) as Arc<dyn Endpoint>);
+        let follower = Arc::new(FakeFollower { accepts_entries: true, ..FakeFollower::default() });
+        other.inner.register(&"toys".into(), Arc::clone(&follower) as Arc<dyn GroupEndpoint>);
         let (machine, _) = MemoryOptions { dir: dir.path().join("state") }.build::<Toy>().unwrap();
         let options = GroupOptions::new("toys", dir.path().join("toys"));
         let group = Group::open(options, machine, &leader, None, &Registry::new()).await.unwrap();
         group.initialize(&here).await.unwrap();
-        until("a leader", async || group.status().leadership.ready).await;
+        wait_until("a leader", async || group.status().leadership.ready).await;
         // openraft reports its state whenever it has been woken.
         let mut reports = group.core.raft.metrics();
         let quiet = Duration::from_millis(200);
-        until("rest", async || tokio::time::timeout(quiet, reports.changed()).await.is_err()).await;
+        wait_until("rest", async || tokio::time::timeout(quiet, reports.changed()).await.is_err()).await;
         group.core.raft.add_learner(2, NodeAddr { addr: there }).await.unwrap();
-        until("heartbeats", async || follower.heartbeats.load(Ordering::Relaxed) > 10).await;
+        wait_until("heartbeats", async || follower.heartbeats.load(Ordering::Relaxed) > 10).await;
         other.shutdown().await;
         leader.shutdown().await;
         group.shutdown().await;
@@ -297,10 +309,10 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the test needs some instant")]
     fn there_is_one_question_at_a_time() {
-        let heard = Arc::new(Heard::new(Instant::now()));
-        let asked = heard.ask();
-        assert!(asked.is_some() && heard.ask().is_none());
+        let heard = Arc::new(LeaderContact::new(Instant::now()));
+        let asked = heard.try_begin_probe();
+        assert!(asked.is_some() && heard.try_begin_probe().is_none());
         drop(asked);
-        assert!(heard.ask().is_some());
+        assert!(heard.try_begin_probe().is_some());
     }
 }

@@ -1,27 +1,27 @@
 //! One replicated group: openraft, its log, a state machine, and the interface for callers.
 
 mod batcher;
-mod copy;
+mod check_quorum;
 mod core;
-mod cut_off;
 mod endpoint;
+mod export;
+mod fast_failover;
 mod forward;
-mod hold;
-mod lanes;
 mod leadership;
+mod log_purge;
+mod log_regression_guard;
 #[cfg(test)]
-mod old_copy;
+mod log_regression_tests;
 mod proposal;
+mod proposal_queue;
 mod read;
-mod recall;
 mod shutdown;
 #[cfg(test)]
-mod stuck_follower;
-mod succession;
+mod stuck_follower_tests;
 mod transfer;
-mod trim;
+mod vote_hold;
 
-pub(crate) use hold::accept;
+pub(crate) use vote_hold::accept_log_loss;
 
-pub use self::copy::{Copy, Copying};
 pub use self::core::{Group, GroupStatus};
+pub use self::export::{ExportedSnapshot, PendingExport};

@@ -8,29 +8,29 @@ use std::time::Instant;
 use async_trait::async_trait;
 use bytes::Bytes;
 use hub_core::codec::{Command, Envelope, Kind, Reply, decode_batch};
-use hub_core::current::Current;
 use hub_core::id::NodeId;
 use hub_core::port::{Committed, Leadership, ProposeError, ReadError, Replicator, StateMachine, Submitted};
+use hub_core::reloadable::Reloadable;
 use parking_lot::RwLock;
 use prometheus::IntGauge;
 use tokio::sync::oneshot;
 
-use super::batcher::MAX_ENTRY;
+use super::batcher::MAX_ENTRY_SIZE;
 use super::core::Group;
 
-// The states of a `Ticket`.
+// The states of a `WriteState`.
 const WAITING: u8 = 0;
 const SENT: u8 = 1;
-const DOUBTFUL: u8 = 2;
+const INDETERMINATE: u8 = 2;
 const CANCELLED: u8 = 3;
 
 /// Tracks whether a proposal may have been written. The caller and the batcher share it, so that a caller that gives up can tell.
 #[derive(Debug, Default)]
-pub(super) struct Ticket(AtomicU8);
+pub(super) struct WriteState(AtomicU8);
 
-impl Ticket {
+impl WriteState {
     /// Marks the proposal as about to be written or forwarded. Returns `false` if the caller has given up: drop it then.
-    pub(super) fn send(&self) -> bool {
+    pub(super) fn mark_sent(&self) -> bool {
         match self.0.compare_exchange(WAITING, SENT, Ordering::AcqRel, Ordering::Acquire) {
             Ok(_) => true,
             Err(state) => state != CANCELLED,
@@ -38,17 +38,18 @@ impl Ticket {
     }
 
     /// Records that this attempt certainly wrote nothing.
-    pub(super) fn take_back(&self) {
+    pub(super) fn mark_unsent(&self) {
         let _unless_moved_on = self.0.compare_exchange(SENT, WAITING, Ordering::AcqRel, Ordering::Acquire);
     }
 
     /// Records that the proposal may have been written. Only a reply can remove this doubt later.
-    pub(super) fn doubt(&self) {
-        let _unless_moved_on = self.0.compare_exchange(SENT, DOUBTFUL, Ordering::AcqRel, Ordering::Acquire);
+    pub(super) fn mark_indeterminate(&self) {
+        let _unless_moved_on =
+            self.0.compare_exchange(SENT, INDETERMINATE, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    pub(super) fn is_doubtful(&self) -> bool {
-        self.0.load(Ordering::Acquire) == DOUBTFUL
+    pub(super) fn is_indeterminate(&self) -> bool {
+        self.0.load(Ordering::Acquire) == INDETERMINATE
     }
 
     pub(super) fn is_cancelled(&self) -> bool {
@@ -63,20 +64,20 @@ impl Ticket {
 
 /// How a proposal ended.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum ProposalOutcome {
     /// Applied.
-    Done { index: u64, reply: Bytes },
+    Applied { index: u64, reply: Bytes },
     /// Certainly not written.
-    Refused(ProposeError),
+    Rejected(ProposeError),
     /// Certainly not written: this node does not lead. Only for proposals that another node forwarded here.
     NotLeader(Option<NodeId>),
     /// It may or may not have been written.
-    Unknown(String),
+    Indeterminate(String),
 }
 
 /// One proposal.
 #[derive(Debug)]
-pub(super) struct Pending<C> {
+pub(super) struct Proposal<C> {
     pub(super) submitted: Submitted<C>,
     pub(super) waiter: Waiter,
 }
@@ -84,8 +85,8 @@ pub(super) struct Pending<C> {
 /// The caller waiting for a proposal.
 #[derive(Debug)]
 pub(super) struct Waiter {
-    pub(super) ticket: Arc<Ticket>,
-    pub(super) reply: oneshot::Sender<Outcome>,
+    pub(super) write_state: Arc<WriteState>,
+    pub(super) reply: oneshot::Sender<ProposalOutcome>,
     pub(super) deadline: Instant,
     /// The proposal was forwarded by another node and is not forwarded again.
     pub(super) forwarded: bool,
@@ -93,9 +94,11 @@ pub(super) struct Waiter {
 
 impl Waiter {
     /// Reports the outcome. If an earlier attempt is in doubt, a refusal of this one does not remove the doubt.
-    pub(super) fn end(self, outcome: Outcome) {
+    pub(super) fn complete(self, outcome: ProposalOutcome) {
         let outcome = match outcome {
-            Outcome::Refused(error) if self.ticket.is_doubtful() => Outcome::Unknown(error.to_string()),
+            ProposalOutcome::Rejected(error) if self.write_state.is_indeterminate() => {
+                ProposalOutcome::Indeterminate(error.to_string())
+            }
             outcome => outcome,
         };
         drop(self.reply.send(outcome));
@@ -104,72 +107,72 @@ impl Waiter {
 
 /// Several proposals that are written all or not at all, in one term.
 #[derive(Debug)]
-pub(super) struct InTerm<C> {
+pub(super) struct AtomicProposal<C> {
     pub(super) term: u64,
     pub(super) submitted: Vec<Submitted<C>>,
-    pub(super) ticket: Arc<Ticket>,
-    pub(super) reply: GroupReply,
+    pub(super) write_state: Arc<WriteState>,
+    pub(super) reply: AtomicReplySender,
 }
 
 /// Receives the index of the group's entry, and the reply to each proposal.
-pub(super) type GroupReply = oneshot::Sender<Result<(u64, Vec<Bytes>), ProposeError>>;
+pub(super) type AtomicReplySender = oneshot::Sender<Result<(u64, Vec<Bytes>), ProposeError>>;
 
 /// An item in the batcher's queue.
 #[derive(Debug)]
-pub(super) enum Item<C> {
-    One(Pending<C>),
-    Together(InTerm<C>),
+pub(super) enum QueueItem<C> {
+    Single(Proposal<C>),
+    Atomic(AtomicProposal<C>),
 }
 
 /// Counts unanswered proposals and their bytes.
 #[derive(Debug)]
-pub(super) struct Load {
+pub(super) struct ProposalLimiter {
     count: AtomicUsize,
     bytes: AtomicUsize,
     max_count: usize,
-    max_bytes: Current<usize>,
+    max_bytes: Reloadable<usize>,
     gauge: IntGauge,
 }
 
 /// A proposal's share of the limits, released on drop.
 #[derive(Debug)]
-pub(super) struct Place {
-    load: Arc<Load>,
+pub(super) struct ProposalPermit {
+    limiter: Arc<ProposalLimiter>,
     bytes: usize,
 }
 
-impl Load {
-    pub(super) fn new(max_count: usize, max_bytes: Current<usize>, gauge: IntGauge) -> Arc<Self> {
+impl ProposalLimiter {
+    pub(super) fn new(max_count: usize, max_bytes: Reloadable<usize>, gauge: IntGauge) -> Arc<Self> {
         Arc::new(Self { count: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_count, max_bytes, gauge })
     }
 
     /// Admits a proposal, or returns `None` if a limit is reached.
-    pub(super) fn enter(self: &Arc<Self>, bytes: usize) -> Option<Place> {
+    pub(super) fn try_acquire(self: &Arc<Self>, bytes: usize) -> Option<ProposalPermit> {
         let count = self.count.fetch_add(1, Ordering::Relaxed);
         let total = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.gauge.inc();
-        let place = Place { load: Arc::clone(self), bytes };
+        let place = ProposalPermit { limiter: Arc::clone(self), bytes };
         (count < self.max_count && total < *self.max_bytes.get()).then_some(place)
     }
 }
 
-impl Drop for Place {
+impl Drop for ProposalPermit {
     fn drop(&mut self) {
-        self.load.count.fetch_sub(1, Ordering::Relaxed);
-        self.load.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        self.load.gauge.dec();
+        self.limiter.count.fetch_sub(1, Ordering::Relaxed);
+        self.limiter.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.limiter.gauge.dec();
     }
 }
 
 /// The kinds and versions of commands that are known to be readable. Only those go into the log: an unreadable command would
 /// permanently stop every node that applies it.
 #[derive(Debug, Default)]
-pub(super) struct Kinds(RwLock<BTreeSet<(Kind, u16)>>);
+pub(super) struct ReadableKinds(RwLock<BTreeSet<(Kind, u16)>>);
 
-impl Kinds {
+impl ReadableKinds {
     /// Whether this version can read all commands of an entry. Decodes the first command of each kind to find out.
-    pub(super) fn readable<C: Command>(&self, entry: &Bytes) -> bool {
-        let Some(fresh) = self.fresh(entry.clone()) else { return false };
+    pub(super) fn is_readable<C: Command>(&self, entry: &Bytes) -> bool {
+        let Some(fresh) = self.unchecked(entry.clone()) else { return false };
         if fresh.is_empty() {
             return true;
         }
@@ -183,7 +186,7 @@ impl Kinds {
 
     /// The kinds in an entry that have not been checked yet; usually none, and then nothing is allocated. `None` if the entry
     /// is not a sequence of envelopes.
-    fn fresh(&self, mut entry: Bytes) -> Option<Vec<(Kind, u16)>> {
+    fn unchecked(&self, mut entry: Bytes) -> Option<Vec<(Kind, u16)>> {
         let known = self.0.read();
         let mut fresh = Vec::new();
         while !entry.is_empty() {
@@ -213,34 +216,35 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
         deadline: Instant,
     ) -> Result<Committed<M::Reply>, ProposeError> {
         let core = &self.core;
-        if core.is_over() {
+        if core.is_stopped() {
             return Err(ProposeError::Stopped);
         }
         let bytes = proposal.command.size_hint();
-        if bytes > MAX_ENTRY {
+        if bytes > MAX_ENTRY_SIZE {
             return Err(ProposeError::TooLarge { bytes });
         }
-        if core.heard.is_lost() {
+        if core.leader_contact.is_quorum_lost() {
             return Err(ProposeError::NoLeader);
         }
-        let Some(_place) = core.load.enter(bytes) else { return Err(ProposeError::Overloaded) };
-        let ticket = Arc::new(Ticket::default());
-        let (answer, outcome) = oneshot::channel();
-        let waiter = Waiter { ticket: Arc::clone(&ticket), reply: answer, deadline, forwarded: false };
+        let Some(_place) = core.limiter.try_acquire(bytes) else { return Err(ProposeError::Overloaded) };
+        let write_state = Arc::new(WriteState::default());
+        let (response, outcome) = oneshot::channel();
+        let waiter =
+            Waiter { write_state: Arc::clone(&write_state), reply: response, deadline, forwarded: false };
         let timer = core.metrics.proposal_seconds.start_timer();
-        if core.queue.send(Item::One(Pending { submitted: proposal, waiter })).is_err() {
+        if core.queue.send(QueueItem::Single(Proposal { submitted: proposal, waiter })).is_err() {
             return Err(ProposeError::Stopped);
         }
         let ended = tokio::time::timeout_at(deadline.into(), outcome).await;
         timer.observe_duration();
         let error = match ended {
-            Ok(Ok(Outcome::Done { index, reply: bytes })) => return reply(index, &bytes),
-            Ok(Ok(Outcome::Refused(error))) => error,
-            Ok(Ok(Outcome::NotLeader(_))) => ProposeError::NoLeader,
-            Ok(Ok(Outcome::Unknown(reason))) => ProposeError::Unknown(reason),
+            Ok(Ok(ProposalOutcome::Applied { index, reply: bytes })) => return reply(index, &bytes),
+            Ok(Ok(ProposalOutcome::Rejected(error))) => error,
+            Ok(Ok(ProposalOutcome::NotLeader(_))) => ProposeError::NoLeader,
+            Ok(Ok(ProposalOutcome::Indeterminate(reason))) => ProposeError::Unknown(reason),
             // Nobody answered: the group has ended, or the deadline has passed.
-            Ok(Err(_)) if ticket.cancel() => ProposeError::Stopped,
-            Err(_) if ticket.cancel() => ProposeError::NoLeader,
+            Ok(Err(_)) if write_state.cancel() => ProposeError::Stopped,
+            Err(_) if write_state.cancel() => ProposeError::NoLeader,
             Ok(Err(_)) => ProposeError::Unknown("this node is stopping".to_owned()),
             Err(_) => ProposeError::Unknown("no answer before the deadline".to_owned()),
         };
@@ -257,28 +261,33 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
         deadline: Instant,
     ) -> Result<Vec<Committed<M::Reply>>, ProposeError> {
         let core = &self.core;
-        if core.is_over() {
+        if core.is_stopped() {
             return Err(ProposeError::Stopped);
         }
         if proposals.is_empty() {
             return Ok(Vec::new());
         }
-        if core.heard.is_lost() {
+        if core.leader_contact.is_quorum_lost() {
             return Err(ProposeError::LeadershipMoved);
         }
         let bytes = proposals.iter().map(|proposal| proposal.command.size_hint()).sum();
-        let Some(_place) = core.load.enter(bytes) else { return Err(ProposeError::Overloaded) };
-        let ticket = Arc::new(Ticket::default());
-        let (answer, outcome) = oneshot::channel();
-        let item = InTerm { term, submitted: proposals, ticket: Arc::clone(&ticket), reply: answer };
-        if core.queue.send(Item::Together(item)).is_err() {
+        let Some(_place) = core.limiter.try_acquire(bytes) else { return Err(ProposeError::Overloaded) };
+        let write_state = Arc::new(WriteState::default());
+        let (response, outcome) = oneshot::channel();
+        let item = AtomicProposal {
+            term,
+            submitted: proposals,
+            write_state: Arc::clone(&write_state),
+            reply: response,
+        };
+        if core.queue.send(QueueItem::Atomic(item)).is_err() {
             return Err(ProposeError::Stopped);
         }
         match tokio::time::timeout_at(deadline.into(), outcome).await {
             Ok(Ok(Ok((index, replies)))) => replies.iter().map(|bytes| reply(index, bytes)).collect(),
             Ok(Ok(Err(error))) => Err(error),
-            Ok(Err(_)) if ticket.cancel() => Err(ProposeError::Stopped),
-            Err(_) if ticket.cancel() => Err(ProposeError::LeadershipMoved),
+            Ok(Err(_)) if write_state.cancel() => Err(ProposeError::Stopped),
+            Err(_) if write_state.cancel() => Err(ProposeError::LeadershipMoved),
             _ => Err(ProposeError::Unknown("no answer before the deadline".to_owned())),
         }
     }
@@ -312,38 +321,38 @@ mod tests {
 
     #[test]
     fn a_caller_who_gives_up_knows_what_is_certain() {
-        let ticket = Ticket::default();
-        assert!(ticket.cancel(), "never sent");
-        assert!(!ticket.send(), "and never will be");
+        let write_state = WriteState::default();
+        assert!(write_state.cancel(), "never sent");
+        assert!(!write_state.mark_sent(), "and never will be");
 
-        let ticket = Ticket::default();
-        assert!(ticket.send());
-        ticket.take_back();
-        assert!(ticket.cancel(), "taken back");
+        let write_state = WriteState::default();
+        assert!(write_state.mark_sent());
+        write_state.mark_unsent();
+        assert!(write_state.cancel(), "taken back");
 
-        let ticket = Ticket::default();
-        assert!(ticket.send());
-        assert!(!ticket.cancel(), "on its way");
+        let write_state = WriteState::default();
+        assert!(write_state.mark_sent());
+        assert!(!write_state.cancel(), "on its way");
 
-        let ticket = Ticket::default();
-        assert!(ticket.send());
-        ticket.doubt();
-        assert!(ticket.send(), "may be asked again");
-        ticket.take_back();
-        assert!(!ticket.cancel(), "the first time stays in doubt");
+        let write_state = WriteState::default();
+        assert!(write_state.mark_sent());
+        write_state.mark_indeterminate();
+        assert!(write_state.mark_sent(), "may be asked again");
+        write_state.mark_unsent();
+        assert!(!write_state.cancel(), "the first time stays in doubt");
     }
 
     #[test]
     fn refuses_above_either_limit_and_recovers() {
-        let load = Load::new(2, 100.into(), IntGauge::new("a", "a").unwrap());
-        let first = load.enter(10).unwrap();
-        let second = load.enter(10).unwrap();
-        assert!(load.enter(10).is_none());
+        let load = ProposalLimiter::new(2, 100.into(), IntGauge::new("a", "a").unwrap());
+        let first = load.try_acquire(10).unwrap();
+        let second = load.try_acquire(10).unwrap();
+        assert!(load.try_acquire(10).is_none());
         drop(first);
         drop(second);
-        let large = load.enter(200).unwrap();
-        assert!(load.enter(1).is_none(), "bytes are full");
-        drop(large);
-        assert!(load.enter(1).is_some());
+        let pressure = load.try_acquire(200).unwrap();
+        assert!(load.try_acquire(1).is_none(), "bytes are full");
+        drop(pressure);
+        assert!(load.try_acquire(1).is_some());
     }
 }

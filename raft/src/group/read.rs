@@ -12,22 +12,22 @@ use super::core::Core;
 use crate::proto as pb;
 
 /// Time limit of one quorum check.
-const ROUND: Duration = Duration::from_secs(2);
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the next attempt.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Readers waiting for the next quorum check, and whether one is running.
 #[derive(Debug, Default)]
-pub(super) struct ReadGate(Mutex<Waiting>);
+pub(super) struct ReadIndexQueue(Mutex<ReadQueueState>);
 
 #[derive(Debug, Default)]
-struct Waiting {
-    asking: bool,
+struct ReadQueueState {
+    in_flight: bool,
     readers: Vec<oneshot::Sender<Result<u64, ReadError>>>,
 }
 
-impl ReadGate {
-    fn state(&self) -> parking_lot::MutexGuard<'_, Waiting> {
+impl ReadIndexQueue {
+    fn state(&self) -> parking_lot::MutexGuard<'_, ReadQueueState> {
         self.0.lock()
     }
 }
@@ -35,84 +35,84 @@ impl ReadGate {
 impl<M: StateMachine> Core<M> {
     /// The index that must be applied before a read. Waits for a quorum check that begins after the call.
     async fn read_index(self: &Arc<Self>, deadline: Instant) -> Result<u64, ReadError> {
-        let (reader, answer) = oneshot::channel();
+        let (reader, response) = oneshot::channel();
         let ask = {
             let mut waiting = self.reads.state();
             waiting.readers.push(reader);
-            !std::mem::replace(&mut waiting.asking, true)
+            !std::mem::replace(&mut waiting.in_flight, true)
         };
         if ask {
             let core = Arc::clone(self);
-            self.tasks.spawn(async move { core.ask_rounds().await });
+            self.tasks.spawn(async move { core.run_read_index_rounds().await });
         }
-        match tokio::time::timeout_at(deadline.into(), answer).await {
-            Ok(Ok(answer)) => answer,
+        match tokio::time::timeout_at(deadline.into(), response).await {
+            Ok(Ok(response)) => response,
             Ok(Err(_)) => Err(ReadError::Stopped),
             Err(_) => Err(ReadError::NoLeader),
         }
     }
 
     /// Repeats the quorum check while readers are waiting.
-    async fn ask_rounds(self: Arc<Self>) {
+    async fn run_read_index_rounds(self: Arc<Self>) {
         loop {
             // Requests that have already arrived join this check.
             tokio::task::yield_now().await;
             let readers = {
                 let mut waiting = self.reads.state();
                 waiting.readers.retain(|reader| !reader.is_closed());
-                waiting.asking = !waiting.readers.is_empty();
+                waiting.in_flight = !waiting.readers.is_empty();
                 std::mem::take(&mut waiting.readers)
             };
             if readers.is_empty() {
                 return;
             }
-            let answer = self.ask_once().await;
+            let response = self.request_read_index().await;
             // Wait for an election to end. Readers enforce their own deadlines.
-            if matches!(answer, Err(ReadError::NoLeader)) && !self.heard.is_lost() {
+            if matches!(response, Err(ReadError::NoLeader)) && !self.leader_contact.is_quorum_lost() {
                 self.reads.state().readers.extend(readers);
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
             }
             for reader in readers {
-                drop(reader.send(answer.clone()));
+                drop(reader.send(response.clone()));
             }
         }
     }
 
-    async fn ask_once(self: &Arc<Self>) -> Result<u64, ReadError> {
-        if self.is_over() {
+    async fn request_read_index(self: &Arc<Self>) -> Result<u64, ReadError> {
+        if self.is_stopped() {
             return Err(ReadError::Stopped);
         }
-        if self.heard.is_lost() {
+        if self.leader_contact.is_quorum_lost() {
             return Err(ReadError::NoLeader);
         }
         if self.leading().is_some() {
-            return self.ask_here(ROUND).await;
+            return self.local_read_index(READ_INDEX_TIMEOUT).await;
         }
         let leader = self.leadership.borrow().leader;
         match leader {
-            Some(leader) if leader != self.transport.node() => self.ask_there(leader).await,
+            Some(leader) if leader != self.transport.node() => self.remote_read_index(leader).await,
             _ => Err(ReadError::NoLeader),
         }
     }
 
     /// On the leader: asks a quorum to confirm that this node still leads. This sends heartbeats, which a leader without a
-    /// majority must not do ([`super::cut_off`]).
-    pub(super) async fn ask_here(&self, limit: Duration) -> Result<u64, ReadError> {
-        if self.heard.is_lost() {
+    /// majority must not do ([`super::check_quorum`]).
+    pub(super) async fn local_read_index(&self, limit: Duration) -> Result<u64, ReadError> {
+        if self.leader_contact.is_quorum_lost() {
             return Err(ReadError::NoLeader);
         }
         let asked = tokio::time::timeout(limit, self.raft.read_index()).await;
         asked.ok().flatten().ok_or(ReadError::NoLeader)
     }
 
-    async fn ask_there(&self, leader: NodeId) -> Result<u64, ReadError> {
-        let client = self.transport.inner.calls(leader);
+    async fn remote_read_index(&self, leader: NodeId) -> Result<u64, ReadError> {
+        let client = self.transport.inner.client(leader);
         let request = pb::ReadIndexRequest {
             group: self.options.name.to_string(),
-            timeout_ms: u32::try_from(ROUND.as_millis()).unwrap_or(u32::MAX),
+            timeout_ms: u32::try_from(READ_INDEX_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
         };
-        let asked = tokio::time::timeout(ROUND, client.read_index(request)).await;
+        let asked = tokio::time::timeout(READ_INDEX_TIMEOUT, client.read_index(request)).await;
         let reply = asked.map_err(|_| ReadError::NoLeader)?.map_err(|_| ReadError::NoLeader)?;
         match reply.result {
             Some(pb::read_index_reply::Result::LogId(id)) => Ok(id.index),
@@ -122,7 +122,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Waits until this node's state includes everything acknowledged by any node before the call.
     pub(super) async fn barrier(self: &Arc<Self>, deadline: Instant) -> Result<u64, ReadError> {
-        if self.is_over() {
+        if self.is_stopped() {
             return Err(ReadError::Stopped);
         }
         let index = self.read_index(deadline).await?;

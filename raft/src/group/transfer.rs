@@ -9,7 +9,7 @@ use super::core::{Core, Group};
 use crate::proto as pb;
 
 /// Time for one voter to take over before the next is tried.
-const ATTEMPT: Duration = Duration::from_secs(1);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<M: StateMachine> Group<M> {
     /// Hands leadership to `to`, or to the voter whose log is the most complete. Can be called on any node; returns when
@@ -19,42 +19,42 @@ impl<M: StateMachine> Group<M> {
     /// Leadership did not move before the deadline; it still may.
     pub async fn transfer(&self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, ClusterError> {
         if self.core.leading().is_some() {
-            return self.core.transfer_here(to, deadline).await;
+            return self.core.transfer_local(to, deadline).await;
         }
         let leader = self.core.leadership.borrow().leader;
         let leader = leader.ok_or(ClusterError::Propose(hub_core::port::ProposeError::NoLeader))?;
-        self.core.transfer_there(leader, to, deadline).await
+        self.core.transfer_remote(leader, to, deadline).await
     }
 }
 
 impl<M: StateMachine> Core<M> {
     /// Voters other than this node, the most complete logs first.
-    fn heirs(&self, to: Option<NodeId>) -> Vec<NodeId> {
+    fn transfer_candidates(&self, to: Option<NodeId>) -> Vec<NodeId> {
         let status = self.status();
         let me = self.transport.node();
-        let mut heirs: Vec<NodeId> = status
+        let mut candidates: Vec<NodeId> = status
             .voters
             .iter()
             .copied()
             .filter(|voter| *voter != me && to.is_none_or(|to| to == *voter))
             .collect();
-        heirs.sort_by_key(|voter| std::cmp::Reverse(status.matched.get(voter).copied().unwrap_or(0)));
-        heirs
+        candidates.sort_by_key(|voter| std::cmp::Reverse(status.matched.get(voter).copied().unwrap_or(0)));
+        candidates
     }
 
     /// Transfers leadership when this node is the leader.
-    pub(super) async fn transfer_here(
+    pub(super) async fn transfer_local(
         &self,
         to: Option<NodeId>,
         deadline: Instant,
     ) -> Result<NodeId, ClusterError> {
         let me = self.transport.node();
-        let heirs = self.heirs(to);
-        if heirs.is_empty() {
+        let candidates = self.transfer_candidates(to);
+        if candidates.is_empty() {
             return Err(ClusterError::Unsafe("there is no other voter".to_owned()));
         }
         let mut leadership = self.leadership.clone();
-        for heir in heirs.iter().cycle() {
+        for heir in candidates.iter().cycle() {
             let now = self.clock.instant();
             if now >= deadline {
                 break;
@@ -62,7 +62,8 @@ impl<M: StateMachine> Core<M> {
             let asked = self.raft.transfer_leader(heir.0).await;
             asked.map_err(|_| ClusterError::Propose(hub_core::port::ProposeError::Stopped))?;
             let moved = leadership.wait_for(|seen| seen.leader.is_some_and(|leader| leader != me));
-            if let Ok(Ok(seen)) = tokio::time::timeout_at(deadline.min(now + ATTEMPT).into(), moved).await
+            if let Ok(Ok(seen)) =
+                tokio::time::timeout_at(deadline.min(now + ATTEMPT_TIMEOUT).into(), moved).await
                 && let Some(leader) = seen.leader
             {
                 return Ok(leader);
@@ -71,7 +72,7 @@ impl<M: StateMachine> Core<M> {
         Err(ClusterError::Unfinished(format!("leadership of {} did not move", self.options.name)))
     }
 
-    async fn transfer_there(
+    async fn transfer_remote(
         &self,
         leader: NodeId,
         to: Option<NodeId>,
@@ -83,8 +84,8 @@ impl<M: StateMachine> Core<M> {
             transfer_to: to.map_or(0, |to| to.0),
             timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
         };
-        let client = self.transport.inner.calls(leader);
-        let unfinished = |why: String| ClusterError::Unfinished(why);
+        let client = self.transport.inner.client(leader);
+        let unfinished = |reason: String| ClusterError::Unfinished(reason);
         let answered = tokio::time::timeout_at(deadline.into(), client.transfer_leader(request)).await;
         let reply = answered
             .map_err(|_| unfinished("the leader did not answer in time".to_owned()))?

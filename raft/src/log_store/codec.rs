@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use raft_log::codeq::{Decode, Encode};
 
-use crate::proto::{self as pb, membership_from, membership_to};
+use crate::proto::{self as pb, membership_from_proto, membership_to_proto};
 use crate::type_config::{self as t, EntryBytes, LogId, Payload, Vote};
 
 /// Maximum payload size. A larger length means damage and must not cause an allocation.
@@ -123,7 +123,7 @@ impl Decode for DiskVote {
     }
 }
 
-fn put<W: io::Write>(writer: &mut W, kind: u8, body: &[u8]) -> io::Result<usize> {
+fn write_record<W: io::Write>(writer: &mut W, kind: u8, body: &[u8]) -> io::Result<usize> {
     let length = u32::try_from(body.len()).map_err(|_| invalid("payload is too large"))?;
     let head = kind.encode(&mut *writer)? + length.encode(&mut *writer)?;
     writer.write_all(body)?;
@@ -133,11 +133,13 @@ fn put<W: io::Write>(writer: &mut W, kind: u8, body: &[u8]) -> io::Result<usize>
 impl Encode for DiskPayload {
     fn encode<W: io::Write>(&self, mut writer: W) -> io::Result<usize> {
         match &self.0 {
-            Payload::Blank => put(&mut writer, BLANK, &[]),
-            Payload::Normal(EntryBytes(bytes)) => put(&mut writer, NORMAL, bytes),
-            Payload::Membership(membership) => {
-                put(&mut writer, MEMBERSHIP, &prost::Message::encode_to_vec(&membership_to(membership)))
-            }
+            Payload::Blank => write_record(&mut writer, BLANK, &[]),
+            Payload::Normal(EntryBytes(bytes)) => write_record(&mut writer, NORMAL, bytes),
+            Payload::Membership(membership) => write_record(
+                &mut writer,
+                MEMBERSHIP,
+                &prost::Message::encode_to_vec(&membership_to_proto(membership)),
+            ),
         }
     }
 }
@@ -157,7 +159,8 @@ impl Decode for DiskPayload {
             MEMBERSHIP => {
                 let message = <pb::Membership as prost::Message>::decode(body.as_slice())
                     .map_err(|error| invalid(&error.to_string()))?;
-                let membership = membership_from(&message).map_err(|error| invalid(&error.to_string()))?;
+                let membership =
+                    membership_from_proto(&message).map_err(|error| invalid(&error.to_string()))?;
                 Ok(Self(Payload::Membership(membership)))
             }
             _ => Err(invalid("unknown kind of payload")),

@@ -3,7 +3,7 @@
 //! `raft-log` syncs on its own thread. It could wait for more writes before each sync, but that would delay a single write.
 //! Instead, the callback of a sync starts the next one if appends are waiting, so nothing ever waits for a timer.
 //!
-//! Small syncs can go to a file of their own ([`Recent`]), which costs the disk less.
+//! Small syncs can go to a file of their own ([`RecentFile`]), which costs the disk less.
 
 use std::io;
 use std::path::Path;
@@ -20,20 +20,20 @@ use raft_log::codeq::OffsetSize;
 use tokio::sync::{Notify, oneshot};
 
 use super::codec::{DiskLogId, DiskPayload, DiskVote, NoUserData, payload_bytes};
-use super::mark::Mark;
-use super::recent::Recent;
+use super::mark::SyncedMark;
+use super::recent::RecentFile;
 use crate::failure::FirstFault;
 use crate::type_config::C;
 
 /// The types used by `raft-log`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Types;
+pub(super) struct LogTypes;
 
-impl raft_log::Types for Types {
+impl raft_log::Types for LogTypes {
     type LogId = DiskLogId;
     type LogPayload = DiskPayload;
     type Vote = DiskVote;
-    type Callback = Synced;
+    type Callback = SyncCallback;
     type UserData = NoUserData;
 
     fn log_index(log_id: &DiskLogId) -> u64 {
@@ -46,15 +46,15 @@ impl raft_log::Types for Types {
 }
 
 /// State shared by the store, its readers and the sync thread.
-pub(super) struct Shared {
-    log: RwLock<RaftLog<Types>>,
+pub(super) struct SharedLog {
+    log: RwLock<RaftLog<LogTypes>>,
     // Lock order: after `log`, never before it.
-    queue: Mutex<Queue>,
+    queue: Mutex<SyncQueue>,
     /// Where small syncs go, once that is allowed. Only the running sync uses it, so nothing waits for the lock.
-    recent: OnceLock<Mutex<Recent>>,
-    pub(super) mark: Mark,
+    recent: OnceLock<Mutex<RecentFile>>,
+    pub(super) mark: SyncedMark,
     /// Notified when the mark has moved, when something was written that waits for a sync, and when the log is closed.
-    pub(super) marked: Arc<Notify>,
+    pub(super) mark_changed: Arc<Notify>,
     pub(super) stats: SyncStats,
     pub(super) fault: FirstFault,
     /// Lets tests simulate a failing disk.
@@ -65,7 +65,7 @@ pub(super) struct Shared {
 }
 
 #[derive(Default)]
-struct Queue {
+struct SyncQueue {
     syncing: bool,
     waiting: Vec<IOFlushed<C>>,
     failed: Option<(io::ErrorKind, String)>,
@@ -76,8 +76,8 @@ struct Queue {
 pub(crate) struct SyncStats {
     syncs: AtomicU64,
     micros: AtomicU64,
-    longest: AtomicU64,
-    shown: OnceLock<Histogram>,
+    max_micros: AtomicU64,
+    histogram: OnceLock<Histogram>,
 }
 
 impl SyncStats {
@@ -85,15 +85,15 @@ impl SyncStats {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.syncs.fetch_add(1, Ordering::Relaxed);
         self.micros.fetch_add(micros, Ordering::Relaxed);
-        self.longest.fetch_max(micros, Ordering::Relaxed);
-        if let Some(shown) = self.shown.get() {
+        self.max_micros.fetch_max(micros, Ordering::Relaxed);
+        if let Some(shown) = self.histogram.get() {
             shown.observe(took.as_secs_f64());
         }
     }
 
     /// Also records every future sync in this histogram.
-    pub(crate) fn show(&self, histogram: &Histogram) {
-        self.shown.get_or_init(|| histogram.clone());
+    pub(crate) fn attach_histogram(&self, histogram: &Histogram) {
+        self.histogram.get_or_init(|| histogram.clone());
     }
 
     /// The number of syncs, their total duration, and the longest one since the last call.
@@ -101,21 +101,21 @@ impl SyncStats {
         (
             self.syncs.load(Ordering::Relaxed),
             Duration::from_micros(self.micros.load(Ordering::Relaxed)),
-            Duration::from_micros(self.longest.swap(0, Ordering::Relaxed)),
+            Duration::from_micros(self.max_micros.swap(0, Ordering::Relaxed)),
         )
     }
 }
 
-impl Shared {
+impl SharedLog {
     /// Also returns a receiver that closes together with the log's files.
-    pub(super) fn new(log: RaftLog<Types>, mark: Mark) -> (Arc<Self>, oneshot::Receiver<()>) {
+    pub(super) fn new(log: RaftLog<LogTypes>, mark: SyncedMark) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (open, closed) = oneshot::channel();
         let shared = Arc::new(Self {
             log: RwLock::new(log),
             queue: Mutex::default(),
             recent: OnceLock::new(),
             mark,
-            marked: Arc::new(Notify::new()),
+            mark_changed: Arc::new(Notify::new()),
             stats: SyncStats::default(),
             fault: FirstFault::default(),
             #[cfg(test)]
@@ -125,26 +125,26 @@ impl Shared {
         (shared, closed)
     }
 
-    pub(super) fn read(&self) -> RwLockReadGuard<'_, RaftLog<Types>> {
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, RaftLog<LogTypes>> {
         self.log.read()
     }
 
     /// Runs `change` on the log, and syncs it if `flushed` is given; `flushed` is called when the sync has ended.
     pub(super) fn write(
         self: &Arc<Self>,
-        change: impl FnOnce(&mut RaftLog<Types>) -> io::Result<()>,
+        change: impl FnOnce(&mut RaftLog<LogTypes>) -> io::Result<()>,
         flushed: Option<IOFlushed<C>>,
     ) -> io::Result<()> {
-        self.try_write(change, flushed).inspect_err(|error| self.fault.note_io(error))
+        self.try_write(change, flushed).inspect_err(|error| self.fault.record_io(error))
     }
 
     fn try_write(
         self: &Arc<Self>,
-        change: impl FnOnce(&mut RaftLog<Types>) -> io::Result<()>,
+        change: impl FnOnce(&mut RaftLog<LogTypes>) -> io::Result<()>,
         flushed: Option<IOFlushed<C>>,
     ) -> io::Result<()> {
         let mut log = self.log.write();
-        self.check()?;
+        self.check_failed()?;
         change(&mut log)?;
         let Some(flushed) = flushed else { return Ok(()) };
         let mut queue = self.queue.lock();
@@ -159,7 +159,7 @@ impl Shared {
     }
 
     /// Syncs anything that was written without requesting a sync.
-    pub(super) fn sync_rest(self: &Arc<Self>) -> io::Result<()> {
+    pub(super) fn sync_pending(self: &Arc<Self>) -> io::Result<()> {
         // An empty append returns the end of the log.
         let mut end = 0;
         self.write(|log| log.append([]).map(|last| end = last.end().0), None)?;
@@ -172,17 +172,17 @@ impl Shared {
             return Ok(());
         }
         let dir = self.read().config().wal.dir.clone();
-        let recent = Recent::create(Path::new(&dir))?;
+        let recent = RecentFile::create(Path::new(&dir))?;
         self.recent.get_or_init(|| Mutex::new(recent));
         Ok(())
     }
 
-    fn recent(&self) -> Option<MutexGuard<'_, Recent>> {
+    fn recent(&self) -> Option<MutexGuard<'_, RecentFile>> {
         self.recent.get().map(|recent| recent.lock())
     }
 
     /// Fails if an earlier error has ended this log.
-    pub(super) fn check(&self) -> io::Result<()> {
+    pub(super) fn check_failed(&self) -> io::Result<()> {
         match &self.queue.lock().failed {
             Some((kind, text)) => Err(io::Error::new(*kind, text.clone())),
             None => Ok(()),
@@ -192,18 +192,22 @@ impl Shared {
     #[expect(clippy::disallowed_methods, reason = "measures how long the disk takes")]
     fn start_sync(
         self: &Arc<Self>,
-        mut log: RwLockWriteGuard<'_, RaftLog<Types>>,
+        mut log: RwLockWriteGuard<'_, RaftLog<LogTypes>>,
         batch: Vec<IOFlushed<C>>,
     ) -> io::Result<()> {
         // An empty append returns the end of the log.
-        let end = log.append([])?.end().0;
-        let syncs_log = self.recent().is_none_or(|mut recent| recent.begin(&log, end));
-        let callback =
-            Synced { shared: Some(Arc::clone(self)), batch, end, started: std::time::Instant::now() };
+        let complete = log.append([])?.end().0;
+        let syncs_log = self.recent().is_none_or(|mut recent| recent.begin(&log, complete));
+        let callback = SyncCallback {
+            shared: Some(Arc::clone(self)),
+            batch,
+            complete,
+            started: std::time::Instant::now(),
+        };
         log.flush(syncs_log, Some(callback))
     }
 
-    fn sync_ended(
+    fn on_sync_complete(
         self: &Arc<Self>,
         batch: Vec<IOFlushed<C>>,
         end: u64,
@@ -219,7 +223,7 @@ impl Shared {
         // The mark moves before the sync is reported, so that every acknowledged entry is below it.
         match result.and_then(|()| self.mark.advance(end)) {
             Ok(()) => {
-                self.marked.notify_one();
+                self.mark_changed.notify_one();
                 for flushed in batch {
                     flushed.io_completed(Ok(()));
                 }
@@ -245,7 +249,7 @@ impl Shared {
 
     /// Ends the log. A failed sync must not be retried, because the kernel may already have dropped the unwritten data.
     fn fail(&self, error: &io::Error, batch: Vec<IOFlushed<C>>) {
-        self.fault.note_io(error);
+        self.fault.record_io(error);
         tracing::error!(%error, "log sync failed, the group stops");
         let waiting = {
             let mut queue = self.queue.lock();
@@ -258,38 +262,38 @@ impl Shared {
     }
 }
 
-impl Drop for Shared {
+impl Drop for SharedLog {
     fn drop(&mut self) {
-        self.marked.notify_one();
+        self.mark_changed.notify_one();
     }
 }
 
 /// The callback of a sync, called by the sync thread.
-pub(super) struct Synced {
-    shared: Option<Arc<Shared>>,
+pub(super) struct SyncCallback {
+    shared: Option<Arc<SharedLog>>,
     batch: Vec<IOFlushed<C>>,
-    end: u64,
+    complete: u64,
     started: std::time::Instant,
 }
 
-impl raft_log::Callback for Synced {
+impl raft_log::Callback for SyncCallback {
     #[expect(clippy::disallowed_methods, reason = "measures how long the disk takes")]
     fn send(mut self, result: io::Result<()>) {
-        let end = self.end;
+        let end = self.complete;
         let started = self.started;
-        self.end(|shared, batch| {
+        self.complete(|shared, batch| {
             let result =
                 result.and_then(|()| shared.recent().map_or(Ok(()), |mut recent| recent.finish(end)));
             let took = std::time::Instant::now().saturating_duration_since(started);
-            shared.sync_ended(batch, end, took, result);
+            shared.on_sync_complete(batch, end, took, result);
         });
     }
 }
 
-impl Synced {
-    fn end(&mut self, tell: impl FnOnce(&Arc<Shared>, Vec<IOFlushed<C>>)) {
+impl SyncCallback {
+    fn complete(&mut self, notify: impl FnOnce(&Arc<SharedLog>, Vec<IOFlushed<C>>)) {
         let Some(shared) = self.shared.take() else { return };
-        tell(&shared, std::mem::take(&mut self.batch));
+        notify(&shared, std::mem::take(&mut self.batch));
         // Closing the log joins this thread, so another thread must do it.
         if let Some(last) = Arc::into_inner(shared) {
             std::thread::spawn(move || drop(last));
@@ -297,11 +301,11 @@ impl Synced {
     }
 }
 
-impl Drop for Synced {
+impl Drop for SyncCallback {
     /// If the sync thread has ended before this sync ran, its callers must not wait forever.
     fn drop(&mut self) {
         let error = io::Error::other("the log's writer has ended");
-        self.end(|shared, batch| shared.fail(&error, batch));
+        self.complete(|shared, batch| shared.fail(&error, batch));
     }
 }
 
@@ -327,8 +331,8 @@ mod tests {
         let batch = vec![IOFlushed::signal(done)];
         #[expect(clippy::disallowed_methods, reason = "the test needs some instant")]
         let started = std::time::Instant::now();
-        drop(Synced { shared: Some(Arc::clone(&shared)), batch, end: 1, started });
+        drop(SyncCallback { shared: Some(Arc::clone(&shared)), batch, complete: 1, started });
         assert!(wait.await.unwrap().is_err());
-        assert!(shared.check().is_err(), "nothing is written after it");
+        assert!(shared.check_failed().is_err(), "nothing is written after it");
     }
 }

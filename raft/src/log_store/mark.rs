@@ -14,15 +14,15 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The file's name within the log folder.
-pub(super) const FILE: &str = "synced";
+pub(super) const FILE_NAME: &str = "synced";
 const MAGIC: [u8; 8] = *b"MHSYNC\x00\x01";
-const SLOT: usize = 32;
+const SLOT_SIZE: usize = 32;
 /// Slots are in different sectors, so that one torn sector cannot destroy both.
 const SLOT_STRIDE: u64 = 4096;
 
 /// The open mark file.
 #[derive(Debug)]
-pub(super) struct Mark {
+pub(super) struct SyncedMark {
     file: File,
     sequence: AtomicU64,
     offset: AtomicU64,
@@ -32,10 +32,10 @@ pub(super) struct Mark {
     slot: AtomicU64,
 }
 
-impl Mark {
+impl SyncedMark {
     /// Opens or creates the file, and reads the newest valid slot.
     pub(super) fn open(dir: &Path) -> io::Result<Self> {
-        let path = dir.join(FILE);
+        let path = dir.join(FILE_NAME);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
         let read = |slot| read_slot(&file, slot).map(|(sequence, offset)| (sequence, offset, slot));
         let newest = [0, 1].into_iter().filter_map(read).max();
@@ -83,8 +83,8 @@ impl Mark {
     }
 }
 
-fn encode_slot(sequence: u64, offset: u64) -> [u8; SLOT] {
-    let mut slot = [0; SLOT];
+fn encode_slot(sequence: u64, offset: u64) -> [u8; SLOT_SIZE] {
+    let mut slot = [0; SLOT_SIZE];
     let (body, checksum) = slot.split_at_mut(24);
     for (to, from) in
         body.iter_mut().zip(MAGIC.into_iter().chain(sequence.to_be_bytes()).chain(offset.to_be_bytes()))
@@ -98,7 +98,7 @@ fn encode_slot(sequence: u64, offset: u64) -> [u8; SLOT] {
 }
 
 fn read_slot(file: &File, slot: u64) -> Option<(u64, u64)> {
-    let mut bytes = [0; SLOT];
+    let mut bytes = [0; SLOT_SIZE];
     file.read_exact_at(&mut bytes, slot * SLOT_STRIDE).ok()?;
     let word = |at: usize| Some(u64::from_be_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
     let checksum = u32::from_be_bytes(bytes.get(24..28)?.try_into().ok()?);
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn survives_a_torn_slot_and_never_steps_back() {
         let dir = tempfile::tempdir().unwrap();
-        let mark = Mark::open(dir.path()).unwrap();
+        let mark = SyncedMark::open(dir.path()).unwrap();
         assert_eq!(mark.offset(), 0);
         mark.advance(100).unwrap();
         mark.advance(50).unwrap();
@@ -127,15 +127,15 @@ mod tests {
         mark.sync().unwrap();
         let torn = mark.slot.load(Ordering::Acquire) ^ 1;
         drop(mark);
-        let mark = Mark::open(dir.path()).unwrap();
+        let mark = SyncedMark::open(dir.path()).unwrap();
         assert_eq!(mark.offset(), 400);
         mark.file.write_all_at(&[9; 5], torn * SLOT_STRIDE + 20).unwrap();
         drop(mark);
-        let mark = Mark::open(dir.path()).unwrap();
+        let mark = SyncedMark::open(dir.path()).unwrap();
         assert_eq!(mark.offset(), 100, "the durable slot remains");
         mark.advance(500).unwrap();
         drop(mark);
-        assert_eq!(Mark::open(dir.path()).unwrap().offset(), 500);
+        assert_eq!(SyncedMark::open(dir.path()).unwrap().offset(), 500);
     }
 
     #[test]

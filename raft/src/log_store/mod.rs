@@ -19,5 +19,5 @@ mod tests;
 pub(crate) use codec::payload_bytes;
 pub(crate) use flush::SyncStats;
 pub use open::{LogOptions, OpenError};
-pub use rebuild::{Rebuild, Remains};
-pub(crate) use store::{LogHandle, LogStore, Surplus};
+pub use rebuild::{Rebuild, RecoveredLog};
+pub(crate) use store::{LogHandle, LogStore, PurgeableChunks};

@@ -13,8 +13,8 @@ use raft_log::codeq::OffsetSize;
 use raft_log::{RaftLog, RaftWalTypes};
 use tokio::sync::oneshot;
 
-use super::flush::{Shared, Types};
-use super::mark::Mark;
+use super::flush::{LogTypes, SharedLog};
+use super::mark::SyncedMark;
 use super::recent::{self, Tail};
 use crate::durable;
 
@@ -99,15 +99,15 @@ impl OpenError {
 pub(super) fn open(
     dir: &Path,
     options: &LogOptions,
-) -> Result<(Arc<Shared>, oneshot::Receiver<()>), OpenError> {
+) -> Result<(Arc<SharedLog>, oneshot::Receiver<()>), OpenError> {
     let io_error = |source| OpenError::Io { path: dir.to_owned(), source };
     std::fs::create_dir_all(dir).map_err(io_error)?;
-    let mark = Mark::open(dir).map_err(io_error)?;
+    let mark = SyncedMark::open(dir).map_err(io_error)?;
     let config = config(dir, options);
     let tail = Tail::read(dir).map_err(io_error)?;
-    check(dir, &config, &mark, &tail)?;
+    verify_log(dir, &config, &mark, &tail)?;
     let mut log =
-        RaftLog::<Types>::open(Arc::new(config)).map_err(|error| damaged(dir, error.to_string()))?;
+        RaftLog::<LogTypes>::open(Arc::new(config)).map_err(|error| damaged(dir, error.to_string()))?;
     let end = log.append([]).map_err(io_error)?.end().0;
     if end < mark.offset() {
         return Err(damaged(
@@ -117,7 +117,7 @@ pub(super) fn open(
     }
     // A killed process may have left entries that are not synced yet. From here on, this node acknowledges them.
     log.flush(true, None).and_then(|()| log.wait_worker_idle()).map_err(io_error)?;
-    Ok(Shared::new(log, mark))
+    Ok(SharedLog::new(log, mark))
 }
 
 fn damaged(dir: &Path, detail: String) -> OpenError {
@@ -146,13 +146,18 @@ fn config(dir: &Path, options: &LogOptions) -> raft_log::Config {
 
 /// Reads every record once. If the first unreadable record is above the mark and in the last file with content, it was never
 /// acknowledged, and the file is cut there. Anywhere else it is damage, and nothing is changed.
-fn check(dir: &Path, config: &raft_log::Config, mark: &Mark, tail: &Tail) -> Result<(), OpenError> {
-    let Scan { bad, chunks, .. } = restore(dir, config, mark, tail)?;
-    let Some(Bad { chunk, at, reason }) = bad else { return Ok(()) };
+fn verify_log(
+    dir: &Path,
+    config: &raft_log::Config,
+    mark: &SyncedMark,
+    tail: &Tail,
+) -> Result<(), OpenError> {
+    let Scan { first_bad, chunks, .. } = restore_tail(dir, config, mark, tail)?;
+    let Some(BadRecord { chunk, offset, reason }) = first_bad else { return Ok(()) };
     let mark = mark.offset();
-    if at < mark {
+    if offset < mark {
         let detail =
-            format!("no record can be read at byte {at}, but it was synced up to byte {mark}: {reason}");
+            format!("no record can be read at byte {offset}, but it was synced up to byte {mark}: {reason}");
         return Err(damaged(dir, detail));
     }
     // The next file is created before this one is synced, and written only afterwards. If it is still empty, opening the log
@@ -163,12 +168,12 @@ fn check(dir: &Path, config: &raft_log::Config, mark: &Mark, tail: &Tail) -> Res
     if !chunks.iter().filter(|later| **later > chunk).all(is_empty) {
         return Err(damaged(
             dir,
-            format!("no record can be read at byte {at}, and a later file has content: {reason}"),
+            format!("no record can be read at byte {offset}, and a later file has content: {reason}"),
         ));
     }
-    tracing::warn!(at, %reason, "cutting the torn tail of the log, which was never acknowledged");
+    tracing::warn!(at = offset, %reason, "cutting the torn tail of the log, which was never acknowledged");
     let path = PathBuf::from(config.wal.chunk_path(chunk));
-    cut(&path, at - chunk.offset()).map_err(|source| OpenError::Io { path, source })
+    truncate_file(&path, offset - chunk.offset()).map_err(|source| OpenError::Io { path, source })
 }
 
 /// The result of reading all records of a log.
@@ -176,40 +181,46 @@ struct Scan {
     /// The end of the last readable record.
     end: u64,
     /// The first unreadable record.
-    bad: Option<Bad>,
+    first_bad: Option<BadRecord>,
     /// The files, in order.
     chunks: Vec<ChunkId>,
 }
 
-struct Bad {
+struct BadRecord {
     chunk: ChunkId,
-    at: u64,
+    offset: u64,
     reason: String,
 }
 
 /// Restores what a power failure has taken from the log, and reads all records.
-fn restore(dir: &Path, config: &raft_log::Config, mark: &Mark, tail: &Tail) -> Result<Scan, OpenError> {
+fn restore_tail(
+    dir: &Path,
+    config: &raft_log::Config,
+    mark: &SyncedMark,
+    tail: &Tail,
+) -> Result<Scan, OpenError> {
     let io_error = |source| OpenError::Io { path: dir.to_owned(), source };
     let found = scan(dir, config)?;
     // The log was synced up to the beginning of the tail, even if the mark is older.
     mark.advance(tail.from).map_err(io_error)?;
-    let end = found.bad.as_ref().map_or(found.end, |bad| bad.at);
+    let end = found.first_bad.as_ref().map_or(found.end, |bad| bad.offset);
     let is_longer = tail.restore(&config.wal, &found.chunks, end).map_err(io_error)?;
     if is_longer { scan(dir, config) } else { Ok(found) }
 }
 
 fn scan(dir: &Path, config: &raft_log::Config) -> Result<Scan, OpenError> {
     let io_error = |source| OpenError::Io { path: dir.to_owned(), source };
-    let lock = ChunkedWal::<RaftWalTypes<Types>>::acquire_lock(&config.wal).map_err(io_error)?;
-    let chunks = ChunkedWal::<RaftWalTypes<Types>>::load_chunk_ids(&config.wal, &lock).map_err(io_error)?;
+    let lock = ChunkedWal::<RaftWalTypes<LogTypes>>::acquire_lock(&config.wal).map_err(io_error)?;
+    let chunks =
+        ChunkedWal::<RaftWalTypes<LogTypes>>::load_chunk_ids(&config.wal, &lock).map_err(io_error)?;
     let mut end = 0;
-    let mut bad = None;
-    ChunkedWal::<RaftWalTypes<Types>>::dump_records(&config.wal, &lock, |chunk, index, record| {
+    let mut first_bad = None;
+    ChunkedWal::<RaftWalTypes<LogTypes>>::dump_records(&config.wal, &lock, |chunk, index, record| {
         match record {
             Ok((segment, _)) => end = chunk.offset() + segment.end().0,
-            Err(error) if bad.is_none() => {
-                let at = if index == 0 { chunk.offset() } else { end };
-                bad = Some(Bad { chunk, at, reason: error.to_string() });
+            Err(error) if first_bad.is_none() => {
+                let offset = if index == 0 { chunk.offset() } else { end };
+                first_bad = Some(BadRecord { chunk, offset, reason: error.to_string() });
             }
             Err(_) => {}
         }
@@ -217,7 +228,7 @@ fn scan(dir: &Path, config: &raft_log::Config) -> Result<Scan, OpenError> {
     })
     .map_err(io_error)?;
     drop(lock);
-    Ok(Scan { end, bad, chunks })
+    Ok(Scan { end, first_bad, chunks })
 }
 
 /// Makes a damaged log usable: cuts it before the first unreadable record, even if that was synced, and removes the mark and
@@ -226,34 +237,34 @@ pub(super) fn salvage(dir: &Path, options: &LogOptions, act: bool) -> Result<Opt
     let io_error = |source| OpenError::Io { path: dir.to_owned(), source };
     std::fs::create_dir_all(dir).map_err(io_error)?;
     let config = config(dir, options);
-    let mark = Mark::open(dir).map_err(io_error)?;
+    let mark = SyncedMark::open(dir).map_err(io_error)?;
     let (tail, unread) = match Tail::read(dir) {
         Ok(tail) => (tail, None),
         Err(error) => (Tail::default(), Some(format!("its newest entries may be lost: {error}"))),
     };
-    let Scan { end, bad, chunks } = restore(dir, &config, &mark, &tail)?;
-    let end = bad.as_ref().map_or(end, |bad| bad.at);
+    let Scan { end, first_bad, chunks } = restore_tail(dir, &config, &mark, &tail)?;
+    let end = first_bad.as_ref().map_or(end, |first_bad| first_bad.offset);
     let mark = mark.offset();
     let lost = (end < mark).then(|| format!("bytes {end} to {mark} are lost, although they were synced"));
     let lost = lost.or(unread);
     if !act {
         return Ok(lost);
     }
-    if let Some(Bad { chunk, at, .. }) = bad {
+    if let Some(BadRecord { chunk, offset, .. }) = first_bad {
         for later in chunks.into_iter().filter(|other| *other > chunk) {
             std::fs::remove_file(config.wal.chunk_path(later)).map_err(io_error)?;
         }
-        cut(Path::new(&config.wal.chunk_path(chunk)), at - chunk.offset()).map_err(io_error)?;
+        truncate_file(Path::new(&config.wal.chunk_path(chunk)), offset - chunk.offset()).map_err(io_error)?;
     }
     if lost.is_some() {
-        std::fs::remove_file(dir.join(super::mark::FILE)).map_err(io_error)?;
-        durable::remove(dir, recent::FILE).map_err(io_error)?;
+        std::fs::remove_file(dir.join(super::mark::FILE_NAME)).map_err(io_error)?;
+        durable::remove(dir, recent::FILE_NAME).map_err(io_error)?;
     }
     std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error)?;
     Ok(lost)
 }
 
-fn cut(path: &Path, length: u64) -> io::Result<()> {
+fn truncate_file(path: &Path, length: u64) -> io::Result<()> {
     if length == 0 {
         // If even the first record is torn, the file holds nothing.
         std::fs::remove_file(path)?;

@@ -14,15 +14,15 @@ use openraft::type_config::TypeConfigExt;
 use raft_log::api::raft_log_writer::RaftLogWriter;
 
 use super::codec::{DiskLogId, DiskPayload, DiskVote};
-use super::flush::Shared;
+use super::flush::SharedLog;
 use super::open::{LogOptions, OpenError, open, salvage};
-use crate::group::accept;
+use crate::group::accept_log_loss;
 use crate::state_machine::read_mark;
 use crate::type_config::{C, LogId, Membership, NodeAddr, Payload, Vote, log_id};
 
 /// What is left of a group in one node's folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remains {
+pub struct RecoveredLog {
     /// The voters known to this node, with their addresses.
     pub voters: BTreeMap<NodeId, String>,
     /// The last entry that is left: in the log, or applied to the state.
@@ -45,17 +45,21 @@ impl Rebuild {
     ///
     /// # Errors
     /// The disk fails, or the folder is in use.
-    pub fn survey(&self) -> Result<Remains, OpenError> {
+    pub fn inspect(&self) -> Result<RecoveredLog, OpenError> {
         let lost = salvage(&self.log_dir, &LogOptions::default(), false)?;
         if lost.is_some() {
             // A damaged log cannot be opened.
             let (applied, membership) = self.applied()?;
             let last_index = applied.map_or(0, |id| id.index());
-            return Ok(Remains { voters: names(&membership), last_index, lost });
+            return Ok(RecoveredLog { voters: voter_addresses(&membership), last_index, lost });
         }
         let (shared, _closed) = open(&self.log_dir, &LogOptions::default())?;
         let (last, membership) = self.read(&shared)?;
-        Ok(Remains { voters: names(&membership), last_index: last.map_or(0, |id| id.index()), lost })
+        Ok(RecoveredLog {
+            voters: voter_addresses(&membership),
+            last_index: last.map_or(0, |id| id.index()),
+            lost,
+        })
     }
 
     /// Cuts off what cannot be read, and makes `node` the only voter, in a term later than any before. Everything left counts
@@ -63,9 +67,9 @@ impl Rebuild {
     ///
     /// # Errors
     /// The disk fails, or the folder is in use.
-    pub async fn rebuild(self, node: NodeId) -> Result<Remains, OpenError> {
+    pub async fn rebuild(self, node: NodeId) -> Result<RecoveredLog, OpenError> {
         let lost = salvage(&self.log_dir, &LogOptions::default(), true)?;
-        accept(&self.log_dir)?;
+        accept_log_loss(&self.log_dir)?;
         let (shared, closed) = open(&self.log_dir, &LogOptions::default())?;
         let (last, membership) = self.read(&shared)?;
         let (applied, _) = self.applied()?;
@@ -78,7 +82,7 @@ impl Rebuild {
         let only = Membership::new(vec![BTreeSet::from([node.0])], nodes)
             .map_err(|error| OpenError::start(self.log_dir.display(), error))?;
         let (done, wait) = C::oneshot();
-        let change = |log: &mut raft_log::RaftLog<super::flush::Types>| {
+        let change = |log: &mut raft_log::RaftLog<super::flush::LogTypes>| {
             log.save_vote(DiskVote::from(&Vote::new_committed(term, node.0)))?;
             // The state may be ahead of the log: skip the entries missing from the log.
             let end = log.log_state().last().map(|last| last.index);
@@ -93,7 +97,11 @@ impl Rebuild {
         wait.await.map_err(|error| OpenError::start(self.log_dir.display(), error))?.map_err(io_error)?;
         drop(shared);
         let _closed = closed.await;
-        Ok(Remains { voters: names(&membership), last_index: last.map_or(0, |id| id.index()), lost })
+        Ok(RecoveredLog {
+            voters: voter_addresses(&membership),
+            last_index: last.map_or(0, |id| id.index()),
+            lost,
+        })
     }
 
     fn applied(&self) -> Result<(Option<LogId>, Membership), OpenError> {
@@ -104,7 +112,7 @@ impl Rebuild {
     }
 
     /// The last entry of the log or the state, whichever is later, and the last membership.
-    fn read(&self, shared: &Shared) -> Result<(Option<LogId>, Membership), OpenError> {
+    fn read(&self, shared: &SharedLog) -> Result<(Option<LogId>, Membership), OpenError> {
         let (applied, mut membership) = self.applied()?;
         let log = shared.read();
         let state = log.log_state();
@@ -130,7 +138,7 @@ impl Rebuild {
     }
 }
 
-fn names(membership: &Membership) -> BTreeMap<NodeId, String> {
+fn voter_addresses(membership: &Membership) -> BTreeMap<NodeId, String> {
     let address = |node| membership.get_node(&node).map(|found| found.addr.clone()).unwrap_or_default();
     membership.voter_ids().map(|node| (NodeId(node), address(node))).collect()
 }

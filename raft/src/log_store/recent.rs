@@ -17,62 +17,62 @@ use raft_log::RaftLog;
 use raft_log::chunked_wal::{ChunkId, Config};
 use rustix::fs::OFlags;
 
-use super::flush::Types;
+use super::flush::LogTypes;
 use crate::durable;
 
 /// The file's name within the log folder.
-pub(super) const FILE: &str = "recent";
+pub(super) const FILE_NAME: &str = "recent";
 const MAGIC: [u8; 8] = *b"MHRCNT\x00\x01";
 /// Size of everything before the bytes.
-const HEADER: usize = 28;
+const HEADER_SIZE: usize = 28;
 /// The smallest unit that a disk writes.
-const SECTOR: usize = 512;
+const SECTOR_SIZE: usize = 512;
 /// Size of the file.
-const SIZE: usize = 64 << 10;
+const FILE_SIZE: usize = 64 << 10;
 /// Maximum size of a record. For larger ones, a sync of the log itself costs hardly more.
-const RECORD: usize = 2 << 10;
+const MAX_RECORD_SIZE: usize = 2 << 10;
 
 /// Writes that bypass the page cache need memory with this alignment.
 #[repr(align(512))]
-struct Buffer([u8; RECORD]);
+struct AlignedBuffer([u8; MAX_RECORD_SIZE]);
 
 /// The open file. One sync runs at a time: [`Self::begin`], then [`Self::finish`].
-pub(super) struct Recent {
+pub(super) struct RecentFile {
     file: File,
-    buffer: Box<Buffer>,
+    buffer: Box<AlignedBuffer>,
     /// The newest file of the log, from which the bytes are read back, and its offset in the log.
     source: Option<(File, u64)>,
     /// The log is durable up to this offset.
     durable: u64,
     /// Where the next record begins.
-    at: usize,
+    write_offset: usize,
     /// The last entry that had been purged when the last sync began.
     purged: Option<u64>,
     /// Whether the running sync is one of the log's own files.
     syncs_log: bool,
 }
 
-impl Recent {
+impl RecentFile {
     /// Creates the file, or empties it: everything in the log must be durable. The first sync goes to the log. Blocks.
     pub(super) fn create(dir: &Path) -> io::Result<Self> {
-        let path = dir.join(FILE);
+        let path = dir.join(FILE_NAME);
         let plain = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
         // Written once as a whole, so that later writes change neither its length nor its place on the disk.
-        plain.write_all_at(&vec![0; SIZE], 0)?;
+        plain.write_all_at(&vec![0; FILE_SIZE], 0)?;
         plain.sync_all()?;
         File::open(dir)?.sync_all()?;
-        let buffer = Box::new(Buffer([0; RECORD]));
+        let buffer = Box::new(AlignedBuffer([0; MAX_RECORD_SIZE]));
         let flags = OFlags::DIRECT.bits().cast_signed();
         let direct = OpenOptions::new().write(true).custom_flags(flags).open(&path);
         // Some file systems refuse to write single sectors directly. Then write through the page cache.
-        let (sector, _) = buffer.0.split_at(SECTOR);
+        let (sector, _) = buffer.0.split_at(SECTOR_SIZE);
         let probed = direct.and_then(|file| file.write_all_at(sector, 0).map(|()| file));
         let file = probed.unwrap_or(plain);
-        Ok(Self { file, buffer, source: None, durable: 0, at: 0, purged: None, syncs_log: true })
+        Ok(Self { file, buffer, source: None, durable: 0, write_offset: 0, purged: None, syncs_log: true })
     }
 
     /// Begins a sync of the log up to its end. Returns whether its own files must be synced.
-    pub(super) fn begin(&mut self, log: &RaftLog<Types>, end: u64) -> bool {
+    pub(super) fn begin(&mut self, log: &RaftLog<LogTypes>, end: u64) -> bool {
         let config = &log.config().wal;
         // The log begins a new file as soon as one has reached this size.
         let full = config.chunk_max_size() as u64;
@@ -85,8 +85,9 @@ impl Recent {
         // The log deletes purged files only after a sync of its own.
         let purged = log.log_state().purged().map(|id| id.index);
         let is_purged = std::mem::replace(&mut self.purged, purged) != purged;
-        let length = self.lacking(end);
-        let has_room = length <= RECORD - HEADER && self.at + space(length) <= SIZE;
+        let length = self.unsynced_bytes(end);
+        let has_room =
+            length <= MAX_RECORD_SIZE - HEADER_SIZE && self.write_offset + record_size(length) <= FILE_SIZE;
         self.syncs_log = !is_known || is_purged || !has_room;
         self.syncs_log
     }
@@ -94,38 +95,38 @@ impl Recent {
     /// Ends this sync: the log has been written up to `end`. Makes that durable, unless the log's own files were synced.
     pub(super) fn finish(&mut self, end: u64) -> io::Result<()> {
         if self.syncs_log {
-            (self.durable, self.at) = (end, 0);
+            (self.durable, self.write_offset) = (end, 0);
             return Ok(());
         }
-        let length = self.lacking(end);
+        let length = self.unsynced_bytes(end);
         if length == 0 {
             return Ok(());
         }
         let (source, start) = self.source.as_ref().ok_or(io::ErrorKind::NotFound)?;
-        let (head, body) = self.buffer.0.split_at_mut(HEADER);
+        let (head, body) = self.buffer.0.split_at_mut(HEADER_SIZE);
         let (bytes, _) = body.split_at_mut_checked(length).ok_or(io::ErrorKind::InvalidInput)?;
         source.read_exact_at(bytes, self.durable - start)?;
-        head.copy_from_slice(&header(self.durable, bytes));
-        let (record, _) = self.buffer.0.split_at(space(length));
-        self.file.write_all_at(record, self.at as u64)?;
+        head.copy_from_slice(&encode_header(self.durable, bytes));
+        let (record, _) = self.buffer.0.split_at(record_size(length));
+        self.file.write_all_at(record, self.write_offset as u64)?;
         self.file.sync_data()?;
-        (self.durable, self.at) = (end, self.at + record.len());
+        (self.durable, self.write_offset) = (end, self.write_offset + record.len());
         Ok(())
     }
 
     /// How many bytes of a log that ends at `end` are not durable yet.
-    fn lacking(&self, end: u64) -> usize {
+    fn unsynced_bytes(&self, end: u64) -> usize {
         usize::try_from(end.saturating_sub(self.durable)).unwrap_or(usize::MAX)
     }
 }
 
 /// The size of a record with this many bytes.
-const fn space(length: usize) -> usize {
-    (HEADER + length).next_multiple_of(SECTOR)
+const fn record_size(length: usize) -> usize {
+    (HEADER_SIZE + length).next_multiple_of(SECTOR_SIZE)
 }
 
 /// The header of a record with these bytes, which begin at offset `from` of the log.
-fn header(from: u64, bytes: &[u8]) -> Vec<u8> {
+fn encode_header(from: u64, bytes: &[u8]) -> Vec<u8> {
     let mut header = [MAGIC, from.to_be_bytes(), (bytes.len() as u64).to_be_bytes()].concat();
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&header), bytes);
     header.extend(checksum.to_be_bytes());
@@ -143,19 +144,19 @@ pub(super) struct Tail {
 impl Tail {
     /// Reads the file, if there is one.
     pub(super) fn read(dir: &Path) -> io::Result<Self> {
-        Ok(Self::of(&durable::read(&dir.join(FILE))?.unwrap_or_default()))
+        Ok(Self::parse(&durable::read(&dir.join(FILE_NAME))?.unwrap_or_default()))
     }
 
-    fn of(mut file: &[u8]) -> Self {
+    fn parse(mut file: &[u8]) -> Self {
         let mut tail = Self::default();
-        while let Some((from, bytes)) = record(file) {
+        while let Some((from, bytes)) = parse_record(file) {
             if tail.bytes.is_empty() {
                 tail.from = from;
             } else if from != tail.from + tail.bytes.len() as u64 {
                 break;
             }
             tail.bytes.extend_from_slice(bytes);
-            file = file.get(space(bytes.len())..).unwrap_or_default();
+            file = file.get(record_size(bytes.len())..).unwrap_or_default();
         }
         tail
     }
@@ -184,13 +185,13 @@ impl Tail {
 }
 
 /// The record at the beginning: its offset in the log, and its bytes.
-fn record(file: &[u8]) -> Option<(u64, &[u8])> {
-    let (head, rest) = file.split_at_checked(HEADER)?;
+fn parse_record(file: &[u8]) -> Option<(u64, &[u8])> {
+    let (head, rest) = file.split_at_checked(HEADER_SIZE)?;
     let number = |at: usize| Some(u64::from_be_bytes(head.get(at..at + 8)?.try_into().ok()?));
     let from = number(8)?;
     let length = usize::try_from(number(16)?).ok()?;
     let bytes = rest.get(..length)?;
-    (header(from, bytes) == head).then_some((from, bytes))
+    (encode_header(from, bytes) == head).then_some((from, bytes))
 }
 
 #[cfg(test)]
@@ -200,8 +201,8 @@ mod tests {
     #[test]
     fn records_are_frozen_and_older_ones_do_not_continue_newer_ones() {
         let record = |from, bytes: &[u8]| {
-            let mut record = [header(from, bytes), bytes.to_vec()].concat();
-            record.resize(space(bytes.len()), 0xEE);
+            let mut record = [encode_header(from, bytes), bytes.to_vec()].concat();
+            record.resize(record_size(bytes.len()), 0xEE);
             record
         };
         let file = [record(6, b"second"), record(12, b" third")].concat();
@@ -211,12 +212,12 @@ mod tests {
         );
         assert_eq!(file[24..28], crc32c::crc32c_append(crc32c::crc32c(&file[..24]), b"second").to_be_bytes());
         assert_eq!((&file[28..34], file.len()), (&b"second"[..], 1_024));
-        assert_eq!(Tail::of(&file), Tail { from: 6, bytes: b"second third".to_vec() });
+        assert_eq!(Tail::parse(&file), Tail { from: 6, bytes: b"second third".to_vec() });
 
         // The log was synced up to 18, and the first record of the next round has replaced the first one of the last.
         let mut file = [record(18, b"fourth"), record(12, b" third")].concat();
-        assert_eq!(Tail::of(&file), Tail { from: 18, bytes: b"fourth".to_vec() });
+        assert_eq!(Tail::parse(&file), Tail { from: 18, bytes: b"fourth".to_vec() });
         file[30] ^= 1;
-        assert_eq!(Tail::of(&file), Tail::default());
+        assert_eq!(Tail::parse(&file), Tail::default());
     }
 }

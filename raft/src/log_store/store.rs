@@ -18,31 +18,31 @@ use raft_log::api::raft_log_writer::RaftLogWriter;
 use tokio::sync::{Notify, oneshot};
 
 use super::codec::{DiskLogId, DiskPayload, payload_bytes};
-use super::flush::{Shared, SyncStats};
+use super::flush::{SharedLog, SyncStats};
 use super::open::{LogOptions, OpenError, open};
 use crate::failure::FirstFault;
 use crate::type_config::{C, Entry, LogId, Vote};
 
 /// Maximum bytes read for one append message, or at a time for apply. A larger entry is read alone.
-const READ_BYTES: usize = 2 << 20;
+const MAX_READ_BYTES: usize = 2 << 20;
 
 /// The log of one group.
 pub(crate) struct LogStore {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
 }
 
 /// A handle that the group keeps after openraft has taken ownership of the store.
 #[derive(Clone)]
 pub(crate) struct LogHandle {
-    shared: Weak<Shared>,
-    marked: Arc<Notify>,
+    shared: Weak<SharedLog>,
+    mark_changed: Arc<Notify>,
 }
 
 /// The oldest files of a log that has grown too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Surplus {
+pub(crate) struct PurgeableChunks {
     /// The last entry in these files.
-    pub(crate) last: u64,
+    pub(crate) last_index: u64,
     /// Their total size.
     pub(crate) bytes: u64,
 }
@@ -59,7 +59,7 @@ impl LogStore {
     }
 
     /// The last entry, even if it has been purged.
-    pub(crate) fn last(&self) -> Option<LogId> {
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
         let log = self.shared.read();
         let state = log.log_state();
         state.last().or_else(|| state.purged()).copied().map(LogId::from)
@@ -78,7 +78,10 @@ impl LogStore {
     }
 
     pub(crate) fn handle(&self) -> LogHandle {
-        LogHandle { shared: Arc::downgrade(&self.shared), marked: Arc::clone(&self.shared.marked) }
+        LogHandle {
+            shared: Arc::downgrade(&self.shared),
+            mark_changed: Arc::clone(&self.shared.mark_changed),
+        }
     }
 
     /// Makes every future sync fail.
@@ -88,9 +91,9 @@ impl LogStore {
     }
 
     /// Changes the log, and waits until the change is durable.
-    async fn synced(
+    async fn write_and_sync(
         &self,
-        change: impl FnOnce(&mut raft_log::RaftLog<super::flush::Types>) -> io::Result<()>,
+        change: impl FnOnce(&mut raft_log::RaftLog<super::flush::LogTypes>) -> io::Result<()>,
     ) -> io::Result<()> {
         let (done, wait) = C::oneshot();
         self.shared.write(change, Some(IOFlushed::signal(done)))?;
@@ -101,14 +104,14 @@ impl LogStore {
 impl LogHandle {
     /// Makes the synced mark durable `delay` after it has moved, until the log is closed. Also syncs the commit position if no
     /// append has done so within `delay`: a node that restarts without the others must know what was committed.
-    pub(crate) async fn keep_mark(self, delay: Duration) -> io::Result<()> {
+    pub(crate) async fn run_mark_sync(self, delay: Duration) -> io::Result<()> {
         loop {
-            self.marked.notified().await;
+            self.mark_changed.notified().await;
             let before = self.shared.upgrade().map(|shared| shared.mark.offset());
             tokio::time::sleep(delay).await;
             let Some(shared) = self.shared.upgrade() else { return Ok(()) };
             if before == Some(shared.mark.offset()) {
-                shared.sync_rest()?;
+                shared.sync_pending()?;
             }
             tokio::task::spawn_blocking(move || shared.mark.sync()).await.map_err(io::Error::other)??;
         }
@@ -120,7 +123,7 @@ impl LogHandle {
     }
 
     /// The files to delete when the total exceeds `most` bytes: enough to leave at most `rest`.
-    pub(crate) fn surplus(&self, most: u64, rest: u64) -> Option<Surplus> {
+    pub(crate) fn chunks_over_limit(&self, most: u64, rest: u64) -> Option<PurgeableChunks> {
         let shared = self.shared.upgrade()?;
         let log = shared.read();
         let all = log.on_disk_size();
@@ -134,15 +137,18 @@ impl LogHandle {
                 break;
             }
             left = left.saturating_sub(file.size);
-            surplus = file.log_state.last().map(|last| Surplus { last: last.index, bytes: all - left });
+            surplus = file
+                .log_state
+                .last()
+                .map(|last| PurgeableChunks { last_index: last.index, bytes: all - left });
         }
         surplus
     }
 
     /// The oldest files that hold `bytes` together, or all that can be deleted if they hold less.
-    pub(crate) fn oldest(&self, bytes: u64) -> Option<Surplus> {
+    pub(crate) fn oldest_chunks(&self, bytes: u64) -> Option<PurgeableChunks> {
         let rest = self.shared.upgrade()?.read().on_disk_size().saturating_sub(bytes);
-        self.surplus(rest, rest).filter(|_| bytes > 0)
+        self.chunks_over_limit(rest, rest).filter(|_| bytes > 0)
     }
 
     pub(crate) fn with_stats<T>(&self, read: impl FnOnce(&SyncStats) -> T) -> Option<T> {
@@ -154,7 +160,7 @@ impl RaftLogStorage<C> for LogStore {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> Result<LogState<C>, io::Error> {
-        self.shared.check()?;
+        self.shared.check_failed()?;
         let log = self.shared.read();
         let state = log.log_state();
         Ok(LogState {
@@ -168,12 +174,12 @@ impl RaftLogStorage<C> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.synced(|log| log.save_vote(vote.into()).map(drop)).await
+        self.write_and_sync(|log| log.save_vote(vote.into()).map(drop)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let Some(committed) = committed.as_ref().map(DiskLogId::from) else { return Ok(()) };
-        // This is synced with the next write, or by `keep_mark`. If it is lost, the node merely applies fewer entries until the
+        // This is synced with the next write, or by `run_mark_sync`. If it is lost, the node merely applies fewer entries until the
         // leader reports the commit position again.
         let written = self.shared.write(
             |log| {
@@ -184,7 +190,7 @@ impl RaftLogStorage<C> for LogStore {
             },
             None,
         );
-        self.shared.marked.notify_one();
+        self.shared.mark_changed.notify_one();
         written
     }
 
@@ -213,11 +219,11 @@ impl RaftLogStorage<C> for LogStore {
             return Ok(());
         }
         if committed.is_some_and(|committed| committed >= next) {
-            self.shared.fault.note(code::CONTRADICTED);
+            self.shared.fault.record(code::CONTRADICTED);
             let detail = format!("the leader has other entries from {next} on, which were committed here");
             return Err(io::Error::other(detail));
         }
-        self.synced(|log| log.truncate(next).map(drop)).await
+        self.write_and_sync(|log| log.truncate(next).map(drop)).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
@@ -229,7 +235,7 @@ impl RaftLogStorage<C> for LogStore {
 /// Reads entries back: for followers, for apply, and at start.
 #[derive(Clone)]
 pub(crate) struct LogReader {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
 }
 
 impl LogReader {
@@ -273,7 +279,7 @@ impl RaftLogReader<C> for LogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read(start, end, READ_BYTES)
+        self.read(start, end, MAX_READ_BYTES)
     }
 
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + Send
@@ -281,7 +287,7 @@ impl RaftLogReader<C> for LogReader {
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
         let (start, end) = bounds(&range);
-        let pages = Pages { reader: self.clone(), next: start, end, page: VecDeque::new() };
+        let pages = PagedEntries { reader: self.clone(), next: start, end, page: VecDeque::new() };
         futures::stream::iter(pages)
     }
 
@@ -291,19 +297,19 @@ impl RaftLogReader<C> for LogReader {
 }
 
 /// Iterates over entries and reads them a page at a time, so that a long backlog is never entirely in memory.
-struct Pages {
+struct PagedEntries {
     reader: LogReader,
     next: u64,
     end: u64,
     page: VecDeque<Entry>,
 }
 
-impl Iterator for Pages {
+impl Iterator for PagedEntries {
     type Item = Result<Entry, io::Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.page.is_empty() && self.next < self.end {
-            match self.reader.read(self.next, self.end, READ_BYTES) {
+            match self.reader.read(self.next, self.end, MAX_READ_BYTES) {
                 Ok(page) => self.page = page.into(),
                 Err(error) => {
                     self.end = self.next;

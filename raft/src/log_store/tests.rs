@@ -29,7 +29,7 @@ use crate::toy::Toy;
 use crate::type_config::{C, Entry, EntryBytes, Payload, Vote, log_id};
 
 /// Time limit for a log's folder to become free.
-const FREE: Duration = Duration::from_secs(30);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Builder;
 
@@ -68,7 +68,7 @@ async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = Entry>) {
 
 async fn close(log: LogStore, closed: tokio::sync::oneshot::Receiver<()>) {
     drop(log);
-    assert!(tokio::time::timeout(FREE, closed).await.unwrap().is_err(), "ends without a value");
+    assert!(tokio::time::timeout(UNLOCK_TIMEOUT, closed).await.unwrap().is_err(), "ends without a value");
 }
 
 async fn count(log: &mut LogStore) -> usize {
@@ -76,7 +76,7 @@ async fn count(log: &mut LogStore) -> usize {
 }
 
 /// A log of ten acknowledged entries, closed.
-async fn ten(dir: &Path) -> PathBuf {
+async fn log_of_ten_entries(dir: &Path) -> PathBuf {
     let (mut log, closed) = open(dir).unwrap();
     log.save_vote(&Vote::new_committed(1, 1)).await.unwrap();
     for index in 0..10 {
@@ -96,7 +96,7 @@ fn chunks(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// A copy of the folder, as the next process would find it if this one were killed.
-fn copy(dir: &Path) -> TempDir {
+fn copy_dir(dir: &Path) -> TempDir {
     let copy = tempfile::tempdir().unwrap();
     for file in fs::read_dir(dir).unwrap().map(|file| file.unwrap().path()) {
         fs::copy(&file, copy.path().join(file.file_name().unwrap())).unwrap();
@@ -121,14 +121,14 @@ async fn what_is_committed_is_never_cut_off() {
 async fn what_is_committed_reaches_the_disk_when_nothing_is_appended_after_it() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _closed) = open(dir.path()).unwrap();
-    let keeper = log.handle().keep_mark(Duration::from_millis(1));
-    tokio::pin!(keeper);
+    let reconciler = log.handle().run_mark_sync(Duration::from_millis(1));
+    tokio::pin!(reconciler);
     log.save_vote(&Vote::new_committed(1, 1)).await.unwrap();
     append(&mut log, [entry(0, "first"), entry(1, "second")]).await;
     log.save_committed(Some(log_id(1, 1, 1))).await.unwrap();
     let found = async {
         loop {
-            let copy = copy(dir.path());
+            let copy = copy_dir(dir.path());
             // A copy made during a write may be refused.
             if let Ok((mut log, _closed)) = open(copy.path())
                 && log.read_committed().await.unwrap() == Some(log_id(1, 1, 1))
@@ -139,12 +139,12 @@ async fn what_is_committed_reaches_the_disk_when_nothing_is_appended_after_it() 
         }
     };
     tokio::select! {
-        ended = &mut keeper => panic!("the keeper has ended: {ended:?}"),
-        found = tokio::time::timeout(FREE, found) => found.unwrap(),
+        ended = &mut reconciler => panic!("the keeper has ended: {ended:?}"),
+        found = tokio::time::timeout(UNLOCK_TIMEOUT, found) => found.unwrap(),
     }
 }
 
-fn damaged(dir: &Path) {
+fn assert_damaged(dir: &Path) {
     match open(dir).map(drop) {
         Err(error @ OpenError::Damaged { .. }) => assert_eq!(error.code(), code::DAMAGED),
         other => panic!("expected damage: {other:?}"),
@@ -154,7 +154,7 @@ fn damaged(dir: &Path) {
 #[tokio::test]
 async fn finds_again_what_was_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
-    ten(dir.path()).await;
+    log_of_ten_entries(dir.path()).await;
     let (mut log, _closed) = open(dir.path()).unwrap();
     assert_eq!(count(&mut log).await, 10);
     let vote = log.get_log_reader().await.read_vote().await.unwrap();
@@ -165,7 +165,7 @@ async fn finds_again_what_was_acknowledged() {
 #[tokio::test]
 async fn a_tail_that_was_never_acknowledged_is_cut() {
     let dir = tempfile::tempdir().unwrap();
-    let chunk = ten(dir.path()).await;
+    let chunk = log_of_ten_entries(dir.path()).await;
     let whole = fs::metadata(&chunk).unwrap().len();
     // Every way a write can be cut short: half a header, a header with half a body, garbage, zeros.
     for tail in [&[0, 0][..], &[0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1], &[0xEE; 700], &[0; 4096]] {
@@ -185,13 +185,13 @@ async fn a_tail_that_was_never_acknowledged_is_cut() {
 #[tokio::test]
 async fn a_torn_tail_is_cut_if_the_files_after_it_were_never_written_to() {
     let dir = tempfile::tempdir().unwrap();
-    let chunk = ten(dir.path()).await;
+    let chunk = log_of_ten_entries(dir.path()).await;
     OpenOptions::new().append(true).open(&chunk).unwrap().write_all(&[0xEE; 700]).unwrap();
     let names = Config::new(dir.path().display());
     let later = [1 << 20, 2 << 20].map(|start| names.chunk_path(ChunkId(start)));
     fs::write(&later[0], b"").unwrap();
     fs::write(&later[1], b"x").unwrap();
-    damaged(dir.path());
+    assert_damaged(dir.path());
     fs::write(&later[1], b"").unwrap();
     let (mut log, _closed) = open(dir.path()).unwrap();
     assert_eq!(count(&mut log).await, 10);
@@ -201,23 +201,23 @@ async fn a_torn_tail_is_cut_if_the_files_after_it_were_never_written_to() {
 #[tokio::test]
 async fn a_log_shorter_than_the_mark_is_damaged_and_stays_so() {
     let dir = tempfile::tempdir().unwrap();
-    let chunk = ten(dir.path()).await;
+    let chunk = log_of_ten_entries(dir.path()).await;
     let whole = fs::metadata(&chunk).unwrap().len();
     for lost in [1, 7, whole / 2, whole] {
         let file = OpenOptions::new().write(true).open(&chunk).unwrap();
         file.set_len(whole - lost).unwrap();
         drop(file);
-        damaged(dir.path());
-        damaged(dir.path());
+        assert_damaged(dir.path());
+        assert_damaged(dir.path());
     }
     fs::remove_file(&chunk).unwrap();
-    damaged(dir.path());
+    assert_damaged(dir.path());
 }
 
 #[tokio::test]
 async fn no_flipped_byte_goes_unnoticed() {
     let dir = tempfile::tempdir().unwrap();
-    let chunk = ten(dir.path()).await;
+    let chunk = log_of_ten_entries(dir.path()).await;
     let bytes = fs::read(&chunk).unwrap();
     for at in 0..bytes.len() {
         let file = OpenOptions::new().write(true).open(&chunk).unwrap();
@@ -232,18 +232,18 @@ async fn no_flipped_byte_goes_unnoticed() {
 #[tokio::test]
 async fn an_overwritten_tail_with_whole_records_behind_it_is_damaged() {
     let dir = tempfile::tempdir().unwrap();
-    let chunk = ten(dir.path()).await;
+    let chunk = log_of_ten_entries(dir.path()).await;
     let mut file = OpenOptions::new().write(true).open(&chunk).unwrap();
     let middle = file.metadata().unwrap().len() / 2;
     file.seek(SeekFrom::Start(middle)).unwrap();
     file.write_all(&[0; 40]).unwrap();
     drop(file);
-    damaged(dir.path());
+    assert_damaged(dir.path());
 }
 
 /// A copy of the folder as a loss of power leaves it: the log's newest file holds only what was synced there, and then `rest`.
 fn after_power_loss(dir: &Path, rest: &[u8]) -> TempDir {
-    let copy = copy(dir);
+    let copy = copy_dir(dir);
     let tail = Tail::read(copy.path()).unwrap();
     let newest = chunks(copy.path()).pop().unwrap();
     let start = Config::parse_chunk_file_name(newest.file_name().unwrap().to_str().unwrap()).unwrap();
@@ -357,7 +357,7 @@ async fn a_log_that_ends_before_its_small_syncs_is_damaged_and_can_be_salvaged()
             fs::remove_file(copy.path().join("synced")).unwrap();
             let file = OpenOptions::new().write(true).open(&chunks(copy.path())[0]).unwrap();
             file.set_len(file.metadata().unwrap().len() - 1).unwrap();
-            damaged(copy.path());
+            assert_damaged(copy.path());
         }
         assert!(salvage(copy.path(), &LogOptions::default(), true).unwrap().is_some());
         assert_eq!(count(&mut open(copy.path()).unwrap().0).await, usize::from(is_unreadable));
@@ -433,15 +433,15 @@ async fn a_log_that_is_too_large_says_what_has_to_go() {
         || fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum();
     let all: u64 = bytes();
     let handle = log.handle();
-    assert_eq!(handle.surplus(all, 0), None);
-    let excess = handle.surplus(20_000, 20_000).unwrap();
-    let surplus = handle.surplus(20_000, 10_000).unwrap();
-    assert!(excess.last < surplus.last, "{excess:?}, {surplus:?}");
+    assert_eq!(handle.chunks_over_limit(all, 0), None);
+    let excess = handle.chunks_over_limit(20_000, 20_000).unwrap();
+    let surplus = handle.chunks_over_limit(20_000, 10_000).unwrap();
+    assert!(excess.last_index < surplus.last_index, "{excess:?}, {surplus:?}");
     assert!(surplus.bytes >= all - 20_000, "{surplus:?} of {all}");
-    log.purge(log_id(1, 1, surplus.last)).await.unwrap();
+    log.purge(log_id(1, 1, surplus.last_index)).await.unwrap();
     append(&mut log, [entry(200, "z")]).await;
-    assert_eq!(handle.surplus(20_000, 10_000), None);
-    assert_eq!(count(&mut log).await as u64, 200 - surplus.last);
+    assert_eq!(handle.chunks_over_limit(20_000, 10_000), None);
+    assert_eq!(count(&mut log).await as u64, 200 - surplus.last_index);
     close(log, closed).await;
     // Half of the limit, a file that is not full, and the mark.
     assert!((6_000..20_000).contains(&bytes()), "{} bytes are left", bytes());
@@ -451,8 +451,8 @@ async fn a_log_that_is_too_large_says_what_has_to_go() {
 async fn reads_for_followers_are_bounded() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _closed) = open(dir.path()).unwrap();
-    let large = "l".repeat(900_000);
-    append(&mut log, (0..10).map(|index| entry(index, &large))).await;
+    let pressure = "l".repeat(900_000);
+    append(&mut log, (0..10).map(|index| entry(index, &pressure))).await;
     let mut reader = log.get_log_reader().await;
     assert_eq!(reader.limited_get_log_entries(0, 10).await.unwrap().len(), 2);
     append(&mut log, [entry(10, &"h".repeat(3_000_000))]).await;

@@ -9,12 +9,12 @@ use hub_core::id::NodeId;
 use hub_tls::Tls;
 use tonic::Status;
 
-use crate::network::{ClusterKey, HandshakeError, Refusal, joiner_channel};
+use crate::network::{ClusterKey, HandshakeError, Refusal, join_channel};
 use crate::proto::{self as pb, HubClient};
 
 /// The information that a node sends when it asks to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Card {
+pub struct JoinRequest {
     /// Its id, if it was admitted before.
     pub node: Option<NodeId>,
     /// The cluster it belongs to, if it was admitted before.
@@ -37,7 +37,7 @@ pub struct Card {
 
 /// The answer to a node that was admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinResponse {
     /// Its id.
     pub node: NodeId,
     /// The cluster.
@@ -50,7 +50,7 @@ pub struct Joined {
 
 /// The node found at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ProbedNode {
     /// Its cluster; `None` if it has not joined one yet.
     pub cluster: Option<u128>,
     /// Its id there.
@@ -64,7 +64,7 @@ pub struct Seen {
 pub enum JoinError {
     /// No node answers, or there is no leader: try again.
     #[error("{0}")]
-    Later(String),
+    Unavailable(String),
     /// The two sides have different keys.
     #[error("the other side does not have this cluster's key")]
     WrongKey,
@@ -93,7 +93,7 @@ pub enum JoinError {
 
 /// Sends requests to a cluster from outside it.
 #[derive(Clone, Debug)]
-pub struct Joiner {
+pub struct JoinClient {
     /// The key of the cluster.
     pub key: ClusterKey,
     /// Encrypts the traffic between nodes.
@@ -102,8 +102,8 @@ pub struct Joiner {
     pub boot: u128,
 }
 
-fn later(status: &Status) -> JoinError {
-    JoinError::Later(status.message().to_owned())
+fn unavailable(status: &Status) -> JoinError {
+    JoinError::Unavailable(status.message().to_owned())
 }
 
 impl From<HandshakeError> for JoinError {
@@ -115,41 +115,41 @@ impl From<HandshakeError> for JoinError {
             HandshakeError::Refused(Refusal::IdentityTaken) => Self::IdentityTaken,
             HandshakeError::Refused(Refusal::Removed) => Self::Removed,
             HandshakeError::Refused(Refusal::OldGeneration) => Self::OldGeneration,
-            error => Self::Later(chain(&error)),
+            error => Self::Unavailable(chain(&error)),
         }
     }
 }
 
 /// Reads a 128-bit id; 0 if the bytes are not one.
-pub(super) fn id_from(bytes: &[u8]) -> u128 {
+pub(super) fn id_from_bytes(bytes: &[u8]) -> u128 {
     bytes.try_into().map_or(0, u128::from_be_bytes)
 }
 
-pub(super) fn id_to(id: u128) -> Bytes {
+pub(super) fn id_to_bytes(id: u128) -> Bytes {
     Bytes::copy_from_slice(&id.to_be_bytes())
 }
 
-impl Joiner {
+impl JoinClient {
     /// Asks which node is at `peer`, and which cluster it belongs to.
     ///
     /// # Errors
     /// The node does not answer, or refuses this one.
-    pub async fn probe(&self, peer: &str, limit: Duration) -> Result<Seen, JoinError> {
+    pub async fn probe(&self, peer: &str, limit: Duration) -> Result<ProbedNode, JoinError> {
         let asked = tokio::time::timeout(limit, async {
-            let channel = joiner_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await?;
+            let channel = join_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await?;
             let reply = HubClient::new(channel).status(pb::StatusRequest {}).await;
-            reply.map_err(|status| later(&status))
+            reply.map_err(|status| unavailable(&status))
         });
-        let reply = asked.await.map_err(|_| JoinError::Later("no answer in time".to_owned()))??;
-        let cluster = Some(id_from(&reply.cluster)).filter(|cluster| *cluster != 0);
-        Ok(Seen { cluster, node: NodeId(reply.node), generation: reply.generation })
+        let reply = asked.await.map_err(|_| JoinError::Unavailable("no answer in time".to_owned()))??;
+        let cluster = Some(id_from_bytes(&reply.cluster)).filter(|cluster| *cluster != 0);
+        Ok(ProbedNode { cluster, node: NodeId(reply.node), generation: reply.generation })
     }
 
     /// Asks a node without a cluster to wait for the one that `founder` creates. `false` if it does not agree.
     pub async fn promise(&self, peer: &str, founder: &str, limit: Duration) -> bool {
         let asked = tokio::time::timeout(limit, async {
             let channel =
-                joiner_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await.ok()?;
+                join_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await.ok()?;
             let request = pb::PromiseRequest { founder: founder.to_owned() };
             HubClient::new(channel).promise(request).await.ok()
         });
@@ -160,51 +160,56 @@ impl Joiner {
     ///
     /// # Errors
     /// See [`JoinError`].
-    pub async fn join(&self, peer: &str, card: &Card, limit: Duration) -> Result<Joined, JoinError> {
+    pub async fn join(
+        &self,
+        peer: &str,
+        card: &JoinRequest,
+        limit: Duration,
+    ) -> Result<JoinResponse, JoinError> {
         let asked = tokio::time::timeout(limit, async {
             let node = card.node.unwrap_or_default();
             let cluster = card.cluster.unwrap_or(0);
             let channel =
-                joiner_channel(peer, (&self.key, &self.tls), node, self.boot, (cluster, card.generation))
+                join_channel(peer, (&self.key, &self.tls), node, self.boot, (cluster, card.generation))
                     .await?;
             let request = pb::JoinRequest {
                 node: node.0,
-                incarnation: id_to(card.incarnation),
+                incarnation: id_to_bytes(card.incarnation),
                 raft_addr: card.raft_addr.clone(),
                 rest_url: card.rest_url.clone(),
                 version: card.version.clone(),
-                cluster: card.cluster.map(id_to).unwrap_or_default(),
+                cluster: card.cluster.map(id_to_bytes).unwrap_or_default(),
                 hops: 0,
                 timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
                 database: card.database,
-                database_id: card.database_id.map(id_to).unwrap_or_default(),
+                database_id: card.database_id.map(id_to_bytes).unwrap_or_default(),
             };
             let reply = HubClient::new(channel).join(request).await;
-            reply.map_err(|status| later(&status))
+            reply.map_err(|status| unavailable(&status))
         });
-        let reply = asked.await.map_err(|_| JoinError::Later("no answer in time".to_owned()))??;
+        let reply = asked.await.map_err(|_| JoinError::Unavailable("no answer in time".to_owned()))??;
         match reply.result {
-            Some(pb::join_reply::Result::Joined(joined)) => Ok(Joined {
+            Some(pb::join_reply::Result::Joined(joined)) => Ok(JoinResponse {
                 node: NodeId(joined.node),
-                cluster: id_from(&joined.cluster),
+                cluster: id_from_bytes(&joined.cluster),
                 generation: joined.generation,
                 nodes: joined.nodes.into_iter().map(|node| (NodeId(node.id), node.addr)).collect(),
             }),
-            Some(pb::join_reply::Result::Refused(refused)) => Err(refusal(&refused)),
-            None => Err(JoinError::Later("the answer is empty".to_owned())),
+            Some(pb::join_reply::Result::Refused(refused)) => Err(rejection_from_proto(&refused)),
+            None => Err(JoinError::Unavailable("the answer is empty".to_owned())),
         }
     }
 }
 
-fn refusal(refused: &pb::JoinRefused) -> JoinError {
+fn rejection_from_proto(refused: &pb::JoinRefused) -> JoinError {
     use pb::join_refused::Reason;
     match refused.reason() {
         Reason::IdentityTaken => JoinError::IdentityTaken,
         Reason::OtherCluster => JoinError::OtherCluster,
         Reason::Removed => JoinError::Removed,
         Reason::OtherStore => JoinError::OtherStore,
-        Reason::NoLeader => JoinError::Later(format!("no leader: {}", refused.detail)),
+        Reason::NoLeader => JoinError::Unavailable(format!("no leader: {}", refused.detail)),
         Reason::Invalid => JoinError::Invalid(refused.detail.clone()),
-        Reason::Unknown => JoinError::Later(refused.detail.clone()),
+        Reason::Unknown => JoinError::Unavailable(refused.detail.clone()),
     }
 }

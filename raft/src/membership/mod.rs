@@ -1,11 +1,11 @@
 //! Membership of the groups: nodes join as learners and become voters automatically, and the group `messages` follows the
 //! group `control`.
 
-mod admitter;
+mod downtime;
 mod join;
-mod keeper;
-mod silence;
+mod join_handler;
+mod reconciler;
 
-pub use admitter::ControlGroup;
-pub use join::{Card, JoinError, Joined, Joiner, Seen};
-pub use keeper::{Keeper, KeeperOptions};
+pub use join::{JoinClient, JoinError, JoinRequest, JoinResponse, ProbedNode};
+pub use join_handler::ControlGroup;
+pub use reconciler::{MembershipReconciler, ReconcilerOptions};

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hub_core::breaker::{Cause, Counts, Sight};
+use hub_core::breaker::{Cause, Counts, WindowSnapshot};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::outlier::{Cooldown, CooldownCause};
-use hub_core::port::{BreakerNeighbours, BreakerView, CheckResult, LiveBreaker, Unreported, Window};
+use hub_core::port::{BreakerPeers, BreakerView, CheckResult, LiveBreaker, PeerQueryError, PeerWindow};
 use hub_core::time::Timestamp;
 use tonic::{Code, Status};
 
@@ -19,9 +19,9 @@ use crate::proto::window::Verdict;
 
 /// Asks other nodes. Cheap to clone.
 #[derive(Clone)]
-pub struct BreakerCalls(Transport);
+pub struct BreakerRpc(Transport);
 
-impl BreakerCalls {
+impl BreakerRpc {
     /// Creates a client that uses this transport.
     #[must_use]
     pub fn new(transport: &Transport) -> Self {
@@ -30,13 +30,13 @@ impl BreakerCalls {
 }
 
 #[async_trait]
-impl BreakerNeighbours for BreakerCalls {
-    async fn window(&self, node: NodeId, service: &ServiceName, limit: Duration) -> Window {
-        let client = self.0.inner.calls(node);
+impl BreakerPeers for BreakerRpc {
+    async fn window(&self, node: NodeId, service: &ServiceName, limit: Duration) -> PeerWindow {
+        let client = self.0.inner.client(node);
         let call = client.see_window(pb::WindowRequest { service: service.to_string() });
         match tokio::time::timeout(limit, call).await {
-            Ok(answer) => told(answer),
-            Err(_) => Window::Unreachable,
+            Ok(response) => window_from_reply(response),
+            Err(_) => PeerWindow::Unreachable,
         }
     }
 
@@ -45,34 +45,37 @@ impl BreakerNeighbours for BreakerCalls {
         node: NodeId,
         service: &ServiceName,
         limit: Duration,
-    ) -> Result<BTreeMap<InstanceId, CheckResult>, Unreported> {
-        let client = self.0.inner.calls(node);
+    ) -> Result<BTreeMap<InstanceId, CheckResult>, PeerQueryError> {
+        let client = self.0.inner.client(node);
         let call = client.see_checks(pb::ChecksRequest { service: service.to_string() });
         match tokio::time::timeout(limit, call).await {
-            Ok(answer) => health::told(answer),
-            Err(_) => Err(Unreported::Unreachable),
+            Ok(response) => health::checks_from_reply(response),
+            Err(_) => Err(PeerQueryError::Unreachable),
         }
     }
 }
 
-fn told(answer: Result<pb::WindowReply, Status>) -> Window {
-    match answer {
-        Ok(pb::WindowReply { window: Some(window) }) => Window::Seen(window_from(&window)),
-        Ok(pb::WindowReply { window: None }) => Window::Unused,
-        Err(status) if status.code() == Code::Unimplemented => Window::Unsaid,
-        Err(_) => Window::Unreachable,
+fn window_from_reply(response: Result<pb::WindowReply, Status>) -> PeerWindow {
+    match response {
+        Ok(pb::WindowReply { window: Some(window) }) => PeerWindow::Reported(window_from_proto(&window)),
+        Ok(pb::WindowReply { window: None }) => PeerWindow::Unused,
+        Err(status) if status.code() == Code::Unimplemented => PeerWindow::Unsupported,
+        Err(_) => PeerWindow::Unreachable,
     }
 }
 
 /// Answers another node's question.
-pub(super) fn seen(breakers: &dyn BreakerView, request: &pb::WindowRequest) -> pb::WindowReply {
+pub(super) fn handle_window_request(
+    breakers: &dyn BreakerView,
+    request: &pb::WindowRequest,
+) -> pb::WindowReply {
     let live = request.service.parse().ok().and_then(|service| breakers.live(&service));
-    pb::WindowReply { window: live.as_ref().map(window_to) }
+    pb::WindowReply { window: live.as_ref().map(window_to_proto) }
 }
 
-fn cooldown_to(instance: Option<&InstanceId>, cooldown: Cooldown) -> pb::Rest {
+fn cooldown_to_proto(instance: Option<&InstanceId>, cooldown: Cooldown) -> pb::Rest {
     let cause = match cooldown.cause {
-        CooldownCause::Asked => WhyRest::Asked,
+        CooldownCause::Throttled => WhyRest::Asked,
         CooldownCause::HubFault => WhyRest::HubFault,
     };
     pb::Rest {
@@ -82,15 +85,15 @@ fn cooldown_to(instance: Option<&InstanceId>, cooldown: Cooldown) -> pb::Rest {
     }
 }
 
-fn cooldown_from(rest: &pb::Rest) -> Cooldown {
+fn cooldown_from_proto(rest: &pb::Rest) -> Cooldown {
     let cause = match rest.cause() {
-        WhyRest::Asked => CooldownCause::Asked,
+        WhyRest::Asked => CooldownCause::Throttled,
         WhyRest::HubFault => CooldownCause::HubFault,
     };
     Cooldown { until: Timestamp::from_millis(rest.until_ms), cause }
 }
 
-fn window_to(live: &LiveBreaker) -> pb::Window {
+fn window_to_proto(live: &LiveBreaker) -> pb::Window {
     let millis = |time: Option<Timestamp>| time.map(Timestamp::as_millis);
     let verdict = match live.verdict {
         None => Verdict::Healthy,
@@ -98,7 +101,7 @@ fn window_to(live: &LiveBreaker) -> pb::Window {
         Some(Cause::FailureRate) => Verdict::FailureRate,
         Some(Cause::SlowRate) => Verdict::SlowRate,
     };
-    let Sight { counts, streak_began, bad_since, last_success, last_failure } = live.sight;
+    let WindowSnapshot { counts, streak_began, bad_since, last_success, last_failure } = live.window;
     pb::Window {
         verdict: verdict.into(),
         since_ms: millis(live.since),
@@ -114,13 +117,13 @@ fn window_to(live: &LiveBreaker) -> pb::Window {
         rests: live
             .cooldowns
             .iter()
-            .map(|(instance, cooldown)| cooldown_to(Some(instance), *cooldown))
+            .map(|(instance, cooldown)| cooldown_to_proto(Some(instance), *cooldown))
             .collect(),
-        rest: live.cooldown.map(|cooldown| cooldown_to(None, cooldown)),
+        rest: live.cooldown.map(|cooldown| cooldown_to_proto(None, cooldown)),
     }
 }
 
-fn window_from(window: &pb::Window) -> LiveBreaker {
+fn window_from_proto(window: &pb::Window) -> LiveBreaker {
     let time = |millis: Option<i64>| millis.map(Timestamp::from_millis);
     let verdict = match window.verdict() {
         Verdict::Healthy => None,
@@ -132,7 +135,7 @@ fn window_from(window: &pb::Window) -> LiveBreaker {
     LiveBreaker {
         verdict,
         since: time(window.since_ms),
-        sight: Sight {
+        window: WindowSnapshot {
             counts: Counts { calls, failures, slow, consecutive },
             streak_began: time(window.streak_began_ms),
             bad_since: time(window.bad_since_ms),
@@ -143,9 +146,9 @@ fn window_from(window: &pb::Window) -> LiveBreaker {
         cooldowns: window
             .rests
             .iter()
-            .filter_map(|rest| Some((rest.instance.parse().ok()?, cooldown_from(rest))))
+            .filter_map(|rest| Some((rest.instance.parse().ok()?, cooldown_from_proto(rest))))
             .collect(),
-        cooldown: window.rest.as_ref().map(cooldown_from),
+        cooldown: window.rest.as_ref().map(cooldown_from_proto),
     }
 }
 
@@ -157,7 +160,7 @@ mod tests {
     fn a_window_arrives_as_it_was() {
         let at = |millis| Some(Timestamp::from_millis(millis));
         let counts = Counts { calls: 9, failures: 5, slow: 2, consecutive: 3 };
-        let full = Sight {
+        let full = WindowSnapshot {
             counts,
             streak_began: at(-1),
             bad_since: at(2),
@@ -165,28 +168,31 @@ mod tests {
             last_failure: at(1_800_000_000_000),
         };
         let verdicts = [None, Some(Cause::Consecutive), Some(Cause::FailureRate), Some(Cause::SlowRate)];
-        for (verdict, sight) in verdicts.into_iter().zip([Sight::default(), full, full, full]) {
+        for (verdict, window) in verdicts.into_iter().zip([WindowSnapshot::default(), full, full, full]) {
             let cooldown = |millis, cause| Cooldown { until: Timestamp::from_millis(millis), cause };
             let live = LiveBreaker {
                 verdict,
-                since: sight.bad_since,
-                sight,
+                since: window.bad_since,
+                window,
                 limit: 200,
                 cooldowns: vec![("a".parse().unwrap(), cooldown(7, CooldownCause::HubFault))],
-                cooldown: verdict.map(|_| cooldown(8, CooldownCause::Asked)),
+                cooldown: verdict.map(|_| cooldown(8, CooldownCause::Throttled)),
             };
-            let reply = pb::WindowReply { window: Some(window_to(&live)) };
-            assert_eq!(told(Ok(reply)), Window::Seen(live));
+            let reply = pb::WindowReply { window: Some(window_to_proto(&live)) };
+            assert_eq!(window_from_reply(Ok(reply)), PeerWindow::Reported(live));
         }
     }
 
     #[test]
     fn a_missing_window_is_reported_with_its_reason() {
-        assert_eq!(told(Ok(pb::WindowReply { window: None })), Window::Unused);
-        assert_eq!(told(Err(Status::unimplemented("an older version"))), Window::Unsaid);
+        assert_eq!(window_from_reply(Ok(pb::WindowReply { window: None })), PeerWindow::Unused);
+        assert_eq!(
+            window_from_reply(Err(Status::unimplemented("an older version"))),
+            PeerWindow::Unsupported
+        );
         for status in [Status::unavailable("starting"), Status::cancelled("gone"), Status::internal("broken")]
         {
-            assert_eq!(told(Err(status)), Window::Unreachable);
+            assert_eq!(window_from_reply(Err(status)), PeerWindow::Unreachable);
         }
     }
 }

@@ -28,13 +28,13 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tonic::{Code, Request, Status};
 
-use super::SNAPSHOT_PART;
-use super::dial::Lane;
-use super::transport::Inner;
+use super::SNAPSHOT_PART_SIZE;
+use super::dial::TrafficClass;
+use super::transport::TransportInner;
 use crate::metrics::GroupMetrics;
 use crate::proto::raft_client::RaftClient;
 use crate::proto::{self as pb, Malformed};
-use crate::state_machine::{CopyFile, SnapshotSource};
+use crate::state_machine::{SnapshotSource, TempSnapshot};
 use crate::type_config::{C, LeaderId, LogId, NodeAddr, Vote};
 
 type Client = RaftClient<tonic::transport::Channel>;
@@ -42,41 +42,41 @@ type Client = RaftClient<tonic::transport::Channel>;
 /// Creates the clients of one group.
 #[derive(Clone)]
 pub(crate) struct Network {
-    pub(crate) transport: Arc<Inner>,
+    pub(crate) transport: Arc<TransportInner>,
     pub(crate) group: Arc<str>,
     pub(crate) metrics: Arc<GroupMetrics>,
     /// The last entry that must be purged now. openraft purges none that it may still send on an open stream.
-    pub(crate) overdue: watch::Receiver<u64>,
+    pub(crate) force_purge_index: watch::Receiver<u64>,
 }
 
 /// A client of one group for one node, on one lane.
-pub(crate) struct Peer {
+pub(crate) struct PeerClient {
     network: Network,
     target: NodeId,
-    lane: Lane,
+    lane: TrafficClass,
 }
 
 impl RaftNetworkFactory<C> for Network {
-    type Network = Peer;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &NodeAddr) -> Peer {
-        self.peer(target, node, Lane::Append)
+    async fn new_client(&mut self, target: u64, node: &NodeAddr) -> PeerClient {
+        self.peer(target, node, TrafficClass::Append)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeAddr) -> Peer {
-        self.peer(target, node, Lane::Heartbeat)
+    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeAddr) -> PeerClient {
+        self.peer(target, node, TrafficClass::Heartbeat)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, node: &NodeAddr) -> Peer {
-        self.peer(target, node, Lane::Snapshot)
+    async fn new_snapshot_client(&mut self, target: u64, node: &NodeAddr) -> PeerClient {
+        self.peer(target, node, TrafficClass::Snapshot)
     }
 }
 
 impl Network {
-    fn peer(&self, target: u64, node: &NodeAddr, lane: Lane) -> Peer {
+    fn peer(&self, target: u64, node: &NodeAddr, class: TrafficClass) -> PeerClient {
         let target = NodeId(target);
-        self.transport.hint(target, &node.addr);
-        Peer { network: self.clone(), target, lane }
+        self.transport.hint_address(target, &node.addr);
+        PeerClient { network: self.clone(), target, lane: class }
     }
 }
 
@@ -93,20 +93,20 @@ fn malformed(error: Malformed) -> RPCError<C> {
     RPCError::Network(NetworkError::from_string(error))
 }
 
-impl Peer {
-    fn client(&self, lane: Lane) -> Client {
+impl PeerClient {
+    fn client(&self, class: TrafficClass) -> Client {
         // Looked up for each call, because the connection is replaced when the node's address changes.
-        let channel = self.network.transport.channel(self.target, lane);
+        let channel = self.network.transport.channel(self.target, class);
         RaftClient::new(channel)
-            .max_decoding_message_size(pb::MAX_MESSAGE)
-            .max_encoding_message_size(pb::MAX_MESSAGE)
+            .max_decoding_message_size(pb::MAX_MESSAGE_SIZE)
+            .max_encoding_message_size(pb::MAX_MESSAGE_SIZE)
     }
 
     fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<C> {
         Timeout { action, id: self.network.transport.node.0, target: self.target.0, timeout }
     }
 
-    async fn within<T>(
+    async fn call_with_timeout<T>(
         &self,
         action: RPCTypes,
         limit: Duration,
@@ -122,47 +122,48 @@ impl Peer {
     fn vote_request(&self, request: &VoteRequest<C>) -> pb::VoteRequest {
         pb::VoteRequest {
             group: self.network.group.to_string(),
-            vote: Some(pb::vote_to(&request.vote)),
-            last_log_id: request.last_log_id.as_ref().map(pb::log_id_to),
+            vote: Some(pb::vote_to_proto(&request.vote)),
+            last_log_id: request.last_log_id.as_ref().map(pb::log_id_to_proto),
             leadership_transfer: request.leadership_transfer,
         }
     }
 
     /// Sends one request at a time and waits for its answer: for heartbeats.
-    fn one_by_one<'s, S>(&'s self, input: S, limit: Duration) -> Answers<'s>
+    fn send_sequentially<'s, S>(&'s self, input: S, limit: Duration) -> ResponseStream<'s>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
     {
-        let answers = futures::stream::unfold(Some(input), move |input| async move {
+        let responses = futures::stream::unfold(Some(input), move |input| async move {
             let mut input = input?;
-            let request = pb::append_request_to(&self.network.group, input.next().await?);
-            let mut client = self.client(Lane::Heartbeat);
-            let reply = self.within(RPCTypes::AppendEntries, limit, client.heartbeat(request)).await;
-            let result = reply.and_then(|reply| pb::append_reply_from(&reply).map_err(malformed));
+            let request = pb::append_request_to_proto(&self.network.group, input.next().await?);
+            let mut client = self.client(TrafficClass::Heartbeat);
+            let reply =
+                self.call_with_timeout(RPCTypes::AppendEntries, limit, client.heartbeat(request)).await;
+            let result = reply.and_then(|reply| pb::append_reply_from_proto(&reply).map_err(malformed));
             let more = matches!(result, Ok(Ok(_))).then_some(input);
             Some((result, more))
         });
-        answers.boxed()
+        responses.boxed()
     }
 }
 
-type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>;
+type ResponseStream<'s> = BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>;
 
 /// Opening a stream may include connecting, so it gets this long even if the heartbeat interval is short.
-const OPEN_STREAM: Duration = Duration::from_secs(2);
+const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl NetStreamAppend<C> for Peer {
+impl NetStreamAppend<C> for PeerClient {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<Answers<'s>, RPCError<C>>>
+    ) -> BoxFuture<'s, Result<ResponseStream<'s>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            if self.lane == Lane::Heartbeat {
-                return Ok(self.one_by_one(input, option.hard_ttl()));
+            if self.lane == TrafficClass::Heartbeat {
+                return Ok(self.send_sequentially(input, option.hard_ttl()));
             }
             // Take a request before connecting: after a node was unreachable, openraft pauses in this call. If the connection
             // were refused first, openraft would retry without a pause for as long as the node is away.
@@ -170,78 +171,80 @@ impl NetStreamAppend<C> for Peer {
             let matched = first.prev_log_id.as_ref().map(LogId::index);
             let group = Arc::clone(&self.network.group);
             let requests = futures::stream::iter([first]).chain(input);
-            let requests = requests.map(move |request| pb::append_request_to(&group, request));
-            let (requests, sending) = endable(requests.boxed());
+            let requests = requests.map(move |request| pb::append_request_to_proto(&group, request));
+            let (requests, sending) = abortable(requests.boxed());
             let mut client = self.client(self.lane);
             let call = client.append(Request::new(requests));
-            let replies = self.within(RPCTypes::AppendEntries, OPEN_STREAM, call).await?;
-            let answers = replies.map(|reply| match reply {
-                Ok(reply) => pb::append_reply_from(&reply).map_err(malformed),
+            let replies = self.call_with_timeout(RPCTypes::AppendEntries, OPEN_STREAM_TIMEOUT, call).await?;
+            let responses = replies.map(|reply| match reply {
+                Ok(reply) => pb::append_reply_from_proto(&reply).map_err(malformed),
                 Err(status) => Err(rpc_error(&status)),
             });
-            let mut overdue = self.network.overdue.clone();
+            let mut force_purge_index = self.network.force_purge_index.clone();
             // Nothing that had to be purged before is sent on a new stream.
-            overdue.mark_unchanged();
-            Ok(Appending { answers: answers.boxed(), _sending: sending, matched, overdue }.answers())
+            force_purge_index.mark_unchanged();
+            Ok(AppendStream { responses: responses.boxed(), _abort: sending, matched, force_purge_index }
+                .responses())
         })
     }
 }
 
 /// The requests of one stream that are still to be sent.
-struct Requests {
-    left: Mutex<Option<BoxStream<'static, pb::AppendRequest>>>,
-    reader: AtomicWaker,
+struct PendingRequests {
+    remaining: Mutex<Option<BoxStream<'static, pb::AppendRequest>>>,
+    waker: AtomicWaker,
 }
 
-impl Requests {
+impl PendingRequests {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<Option<pb::AppendRequest>> {
-        self.reader.register(cx.waker());
-        let mut left = self.left.lock();
+        self.waker.register(cx.waker());
+        let mut left = self.remaining.lock();
         left.as_mut().map_or(Poll::Ready(None), |left| left.poll_next_unpin(cx))
     }
 }
 
 /// Ends the requests when it is dropped.
-struct Sending(Arc<Requests>);
+struct AbortOnDrop(Arc<PendingRequests>);
 
-impl Drop for Sending {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
-        let left = self.0.left.lock().take();
+        let left = self.0.remaining.lock().take();
         drop(left);
-        self.0.reader.wake();
+        self.0.waker.wake();
     }
 }
 
 /// Lets requests end at any time. Otherwise the connection goes on reading them after the answers have ended, and by then
 /// openraft may have purged their entries.
-fn endable(
+fn abortable(
     requests: BoxStream<'static, pb::AppendRequest>,
-) -> (impl Stream<Item = pb::AppendRequest> + Send + 'static, Sending) {
-    let requests = Arc::new(Requests { left: Mutex::new(Some(requests)), reader: AtomicWaker::new() });
-    let sending = Sending(Arc::clone(&requests));
+) -> (impl Stream<Item = pb::AppendRequest> + Send + 'static, AbortOnDrop) {
+    let requests =
+        Arc::new(PendingRequests { remaining: Mutex::new(Some(requests)), waker: AtomicWaker::new() });
+    let sending = AbortOnDrop(Arc::clone(&requests));
     (futures::stream::poll_fn(move |cx| requests.poll(cx)), sending)
 }
 
 /// An open stream of entries.
-struct Appending<'s> {
-    answers: Answers<'s>,
+struct AppendStream<'s> {
+    responses: ResponseStream<'s>,
     /// Dropped with the stream.
-    _sending: Sending,
+    _abort: AbortOnDrop,
     /// The last entry that the follower is known to have.
     matched: Option<u64>,
-    overdue: watch::Receiver<u64>,
+    force_purge_index: watch::Receiver<u64>,
 }
 
-impl<'s> Appending<'s> {
+impl<'s> AppendStream<'s> {
     /// The follower's answers. The requests end before openraft learns of an error.
-    fn answers(self) -> Answers<'s> {
-        let answers = futures::stream::unfold(Some(self), |stream| async move {
+    fn responses(self) -> ResponseStream<'s> {
+        let responses = futures::stream::unfold(Some(self), |stream| async move {
             let mut stream = stream?;
             let answer = tokio::select! {
                 // An answer that has arrived may show that the follower has those entries by now.
                 biased;
-                answer = stream.answers.next() => answer?,
-                () = overtaken(&mut stream.overdue, stream.matched) => {
+                answer = stream.responses.next() => answer?,
+                () = purge_forced(&mut stream.force_purge_index, stream.matched) => {
                     Err(RPCError::Network(NetworkError::from_string("the follower is too far behind")))
                 }
             };
@@ -254,26 +257,26 @@ impl<'s> Appending<'s> {
             };
             Some((answer, next))
         });
-        answers.boxed()
+        responses.boxed()
     }
 }
 
 /// Waits until entries after `matched` must be purged.
-async fn overtaken(overdue: &mut watch::Receiver<u64>, matched: Option<u64>) {
-    while overdue.changed().await.is_ok() {
-        if Some(*overdue.borrow_and_update()) > matched {
+async fn purge_forced(force_purge_index: &mut watch::Receiver<u64>, matched: Option<u64>) {
+    while force_purge_index.changed().await.is_ok() {
+        if Some(*force_purge_index.borrow_and_update()) > matched {
             return;
         }
     }
     std::future::pending().await
 }
 
-impl NetVote<C> for Peer {
+impl NetVote<C> for PeerClient {
     async fn vote(&mut self, rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
-        let mut client = self.client(Lane::Heartbeat);
+        let mut client = self.client(TrafficClass::Heartbeat);
         let call = client.vote(self.vote_request(&rpc));
-        let reply = self.within(RPCTypes::Vote, option.soft_ttl(), call).await?;
-        pb::vote_reply_from(&reply).map_err(malformed)
+        let reply = self.call_with_timeout(RPCTypes::Vote, option.soft_ttl(), call).await?;
+        pb::vote_reply_from_proto(&reply).map_err(malformed)
     }
 
     async fn pre_vote(
@@ -281,38 +284,40 @@ impl NetVote<C> for Peer {
         rpc: VoteRequest<C>,
         option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
-        let mut client = self.client(Lane::Heartbeat);
+        let mut client = self.client(TrafficClass::Heartbeat);
         let call = client.pre_vote(self.vote_request(&rpc));
-        let reply = self.within(RPCTypes::Vote, option.soft_ttl(), call).await?;
-        pb::vote_reply_from(&reply).map_err(malformed)
+        let reply = self.call_with_timeout(RPCTypes::Vote, option.soft_ttl(), call).await?;
+        pb::vote_reply_from_proto(&reply).map_err(malformed)
     }
 }
 
-impl NetTransferLeader<C> for Peer {
+impl NetTransferLeader<C> for PeerClient {
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<C>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
-        let mut client = self.client(Lane::Heartbeat);
+        let mut client = self.client(TrafficClass::Heartbeat);
         let call = client.transfer(pb::TransferRequest {
             group: self.network.group.to_string(),
-            from_leader: Some(pb::vote_to(req.from_leader())),
+            from_leader: Some(pb::vote_to_proto(req.from_leader())),
             to: *req.to_node_id(),
-            last_log_id: req.last_log_id().map(pb::log_id_to),
+            last_log_id: req.last_log_id().map(pb::log_id_to_proto),
         });
-        let reply = self.within(RPCTypes::TransferLeader, option.soft_ttl().max(OPEN_STREAM), call).await?;
-        pb::transfer_reply_from(&reply, req.from_leader()).map_err(malformed)
+        let reply = self
+            .call_with_timeout(RPCTypes::TransferLeader, option.soft_ttl().max(OPEN_STREAM_TIMEOUT), call)
+            .await?;
+        pb::transfer_reply_from_proto(&reply, req.from_leader()).map_err(malformed)
     }
 }
 
-impl NetBackoff<C> for Peer {
+impl NetBackoff<C> for PeerClient {
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
     }
 }
 
-impl NetSnapshot<C> for Peer {
+impl NetSnapshot<C> for PeerClient {
     type SnapshotData = SnapshotSource;
 
     async fn full_snapshot(
@@ -330,13 +335,13 @@ impl NetSnapshot<C> for Peer {
     }
 }
 
-impl Peer {
+impl PeerClient {
     /// Checks that the node answers. Writing a copy of the state may take minutes, so none is written for an absent node, no
     /// matter how often openraft retries.
-    async fn answers(&self) -> Result<(), RPCError<C>> {
-        let client = self.network.transport.calls(self.target);
+    async fn ping(&self) -> Result<(), RPCError<C>> {
+        let client = self.network.transport.client(self.target);
         let call = client.wall_clock(pb::WallClockRequest {}).map_ok(tonic::Response::new);
-        self.within(RPCTypes::InstallSnapshot, OPEN_STREAM, call).await.map(drop)
+        self.call_with_timeout(RPCTypes::InstallSnapshot, OPEN_STREAM_TIMEOUT, call).await.map(drop)
     }
 
     async fn send_snapshot(
@@ -348,7 +353,7 @@ impl Peer {
         let SnapshotSource::Export(export) = snapshot.snapshot else {
             return Err(NetworkError::from_string("there is no copy of the state to send").into());
         };
-        self.answers().await?;
+        self.ping().await?;
         let copy = export.await.map_err(NetworkError::from_string)?;
         let AppliedMark { index, opaque } = &copy.file.mark;
         if *index < snapshot.meta.last_log_id.as_ref().map_or(0, LogId::index) {
@@ -357,7 +362,7 @@ impl Peer {
         let state = pb::AppliedState::decode(opaque.clone()).map_err(|error| NetworkError::new(&error))?;
         let header = pb::SnapshotHeader {
             group: self.network.group.to_string(),
-            vote: Some(pb::vote_to(&vote)),
+            vote: Some(pb::vote_to_proto(&vote)),
             state: Some(state),
             bytes: copy.file.bytes,
             crc32c: copy.file.crc32c,
@@ -365,16 +370,19 @@ impl Peer {
         // Allow for at least 2 MiB/s.
         let limit = limit + Duration::from_secs(copy.file.bytes >> 21);
         tracing::info!(group = %self.network.group, to = %self.target, bytes = copy.file.bytes, index, "sending a snapshot");
-        let mut client = self.client(Lane::Snapshot);
-        let call = client.snapshot(Request::new(parts(header, copy)));
-        let reply = self.within(RPCTypes::InstallSnapshot, limit, call).await?;
+        let mut client = self.client(TrafficClass::Snapshot);
+        let call = client.snapshot(Request::new(snapshot_parts(header, copy)));
+        let reply = self.call_with_timeout(RPCTypes::InstallSnapshot, limit, call).await?;
         self.network.metrics.snapshots_sent.inc();
-        Ok(SnapshotResponse::new(pb::vote_from(reply.vote.as_ref()).map_err(malformed)?))
+        Ok(SnapshotResponse::new(pb::vote_from_proto(reply.vote.as_ref()).map_err(malformed)?))
     }
 }
 
 /// The header, then the file. If reading fails, the stream ends early, and the receiver notices the wrong length.
-fn parts(header: pb::SnapshotHeader, copy: Arc<CopyFile>) -> impl Stream<Item = pb::SnapshotPart> + Send {
+fn snapshot_parts(
+    header: pb::SnapshotHeader,
+    copy: Arc<TempSnapshot>,
+) -> impl Stream<Item = pb::SnapshotPart> + Send {
     use pb::snapshot_part::Part;
     let part = |part| pb::SnapshotPart { part: Some(part) };
     let file = futures::stream::unfold((None, copy), move |(file, copy)| async move {
@@ -388,7 +396,7 @@ fn parts(header: pb::SnapshotHeader, copy: Arc<CopyFile>) -> impl Stream<Item = 
     futures::stream::once(async move { part(Part::Header(header)) }).chain(file)
 }
 
-async fn open(copy: &CopyFile) -> Option<tokio::fs::File> {
+async fn open(copy: &TempSnapshot) -> Option<tokio::fs::File> {
     match tokio::fs::File::open(&copy.file.path).await {
         Ok(file) => Some(file),
         Err(error) => {
@@ -399,11 +407,11 @@ async fn open(copy: &CopyFile) -> Option<tokio::fs::File> {
 }
 
 async fn read_part(file: &mut tokio::fs::File) -> Option<Bytes> {
-    let mut data = BytesMut::with_capacity(SNAPSHOT_PART);
+    let mut data = BytesMut::with_capacity(SNAPSHOT_PART_SIZE);
     loop {
         match file.read_buf(&mut data).await {
             Ok(0) => break,
-            Ok(_) if data.len() >= SNAPSHOT_PART => break,
+            Ok(_) if data.len() >= SNAPSHOT_PART_SIZE => break,
             Ok(_) => {}
             Err(error) => {
                 tracing::error!(%error, "cannot read the copy of the state");
@@ -423,39 +431,47 @@ mod tests {
 
     /// A stream whose follower has entry 5 and is silent.
     fn silent(
-        overdue: &watch::Sender<u64>,
-    ) -> (impl Stream<Item = pb::AppendRequest> + use<>, Appending<'static>) {
-        let (requests, sending) = endable(futures::stream::pending().boxed());
-        let answers = futures::stream::pending().boxed();
-        (requests, Appending { answers, _sending: sending, matched: Some(5), overdue: overdue.subscribe() })
+        force_purge_index: &watch::Sender<u64>,
+    ) -> (impl Stream<Item = pb::AppendRequest> + use<>, AppendStream<'static>) {
+        let (requests, sending) = abortable(futures::stream::pending().boxed());
+        let responses = futures::stream::pending().boxed();
+        (
+            requests,
+            AppendStream {
+                responses,
+                _abort: sending,
+                matched: Some(5),
+                force_purge_index: force_purge_index.subscribe(),
+            },
+        )
     }
 
     #[tokio::test]
     async fn a_stream_ends_when_entries_must_be_purged_that_its_follower_lacks() {
-        let overdue = watch::Sender::new(0);
-        let (mut requests, appending) = silent(&overdue);
-        let mut answers = appending.answers();
-        overdue.send_replace(5);
-        assert!(answers.next().now_or_never().is_none(), "it has that one");
+        let force_purge_index = watch::Sender::new(0);
+        let (mut requests, appending) = silent(&force_purge_index);
+        let mut responses = appending.responses();
+        force_purge_index.send_replace(5);
+        assert!(responses.next().now_or_never().is_none(), "it has that one");
         assert!(requests.next().now_or_never().is_none());
-        overdue.send_replace(6);
-        assert!(matches!(answers.next().await, Some(Err(RPCError::Network(_)))));
+        force_purge_index.send_replace(6);
+        assert!(matches!(responses.next().await, Some(Err(RPCError::Network(_)))));
         assert_eq!(requests.next().now_or_never(), Some(None), "no entry is read any more");
-        assert!(answers.next().await.is_none());
+        assert!(responses.next().await.is_none());
     }
 
     #[tokio::test]
     async fn a_follower_that_goes_on_is_left_alone() {
-        let overdue = watch::Sender::new(0);
+        let force_purge_index = watch::Sender::new(0);
         // Repeated, because a choice at random between the answer and the purge would often be right.
         for _ in 0..16 {
-            let (_requests, appending) = silent(&overdue);
+            let (_requests, appending) = silent(&force_purge_index);
             let answer = futures::stream::iter([Ok(Ok(Some(log_id(1, 1, 9))))]);
-            let answers = answer.chain(futures::stream::pending()).boxed();
-            let mut answers = Appending { answers, ..appending }.answers();
-            overdue.send_replace(9);
-            assert!(matches!(answers.next().await, Some(Ok(Ok(Some(_))))));
-            assert!(answers.next().now_or_never().is_none());
+            let responses = answer.chain(futures::stream::pending()).boxed();
+            let mut responses = AppendStream { responses, ..appending }.responses();
+            force_purge_index.send_replace(9);
+            assert!(matches!(responses.next().await, Some(Ok(Ok(Some(_))))));
+            assert!(responses.next().now_or_never().is_none());
         }
     }
 

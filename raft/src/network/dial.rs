@@ -4,23 +4,23 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use hub_core::id::NodeId;
-use hub_tls::{Mode, Spoken, Stream, Tls, is_unspoken};
+use hub_tls::{Mode, Stream, Tls, WireProtocol, is_silent_close};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use super::ending::Ending;
-use super::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, Hello, Purpose, Refusal};
-use super::key::{ClusterKey, Form};
-use super::transport::Inner;
+use super::cancellable::CancellableStream;
+use super::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, Hello, PeerRole, Refusal};
+use super::key::{ClusterKey, KeyForm};
+use super::transport::TransportInner;
 
 /// A node that does not accept a connection within this time counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Kinds of traffic. Each has its own connection, so that none waits behind another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Lane {
+pub(super) enum TrafficClass {
     /// Entries.
     Append,
     /// Heartbeats, votes and transfers.
@@ -28,72 +28,77 @@ pub(super) enum Lane {
     /// Snapshots.
     Snapshot,
     /// Forwarded proposals, reads, and everything else.
-    Calls,
+    Unary,
 }
 
 /// The credentials and encryption settings of a caller.
 #[derive(Clone, Copy)]
-pub(super) struct Caller<'a> {
+pub(super) struct Dialer<'a> {
     pub(super) key: &'a ClusterKey,
     pub(super) tls: &'a Tls,
     pub(super) hello: &'a Hello,
 }
 
-impl Caller<'_> {
-    /// Opens a connection and performs the handshake. `plain_lately`: the other side recently spoke only plain text.
+impl Dialer<'_> {
+    /// Opens a connection and performs the handshake. `was_plaintext`: the other side recently spoke only plain text.
     ///
     /// Falls back from TLS to plain text only if the settings allow it and the other side does not support TLS, never because
     /// the node is away or its certificate is wrong.
-    async fn dial(&self, address: &str, plain_lately: bool) -> Result<Stream, HandshakeError> {
+    async fn dial(&self, address: &str, was_plaintext: bool) -> Result<Stream, HandshakeError> {
         let mode = self.tls.mode();
-        let first = mode.dials(plain_lately);
+        let first = mode.dial_protocol(was_plaintext);
         match self.attempt(address, first).await {
             // Try TLS again first, because a node that is stopping or starting ends a connection in the same way.
-            Err(HandshakeError::NoTls) if mode.takes(Spoken::Plain) => {
-                match self.attempt(address, Spoken::Tls).await {
-                    Err(HandshakeError::NoTls) => self.attempt(address, Spoken::Plain).await,
+            Err(HandshakeError::NoTls) if mode.accepts(WireProtocol::Plain) => {
+                match self.attempt(address, WireProtocol::Tls).await {
+                    Err(HandshakeError::NoTls) => self.attempt(address, WireProtocol::Plain).await,
                     outcome => outcome,
                 }
             }
             Err(HandshakeError::Refused(Refusal::NotEncrypted))
-                if first == Spoken::Plain && mode != Mode::Off =>
+                if first == WireProtocol::Plain && mode != Mode::Off =>
             {
-                self.attempt(address, Spoken::Tls).await
+                self.attempt(address, WireProtocol::Tls).await
             }
             outcome => outcome,
         }
     }
 
     /// If the keys differ, asks again for the clean form: the difference may be only in the characters around the key.
-    async fn attempt(&self, address: &str, spoken: Spoken) -> Result<Stream, HandshakeError> {
-        let differing = match self.connect(address, spoken, Form::Written).await {
+    async fn attempt(&self, address: &str, protocol: WireProtocol) -> Result<Stream, HandshakeError> {
+        let differing = match self.connect(address, protocol, KeyForm::Verbatim).await {
             Err(error @ HandshakeError::Refused(Refusal::WrongKey)) => error,
             outcome => return outcome,
         };
-        match self.connect(address, spoken, Form::Clean).await {
+        match self.connect(address, protocol, KeyForm::Trimmed).await {
             // An earlier version does not know this request.
             Err(HandshakeError::Io(_) | HandshakeError::Timeout) => Err(differing),
             outcome => outcome,
         }
     }
 
-    async fn connect(&self, address: &str, spoken: Spoken, form: Form) -> Result<Stream, HandshakeError> {
+    async fn connect(
+        &self,
+        address: &str,
+        protocol: WireProtocol,
+        form: KeyForm,
+    ) -> Result<Stream, HandshakeError> {
         let connect = TcpStream::connect(address);
         let connected =
             tokio::time::timeout(CONNECT_TIMEOUT, connect).await.map_err(|_| HandshakeError::Timeout)?;
         let stream = connected?;
         stream.set_nodelay(true)?;
-        let mut stream = match spoken {
-            Spoken::Plain => Stream::Plain(stream),
-            Spoken::Tls => {
+        let mut stream = match protocol {
+            WireProtocol::Plain => Stream::Plain(stream),
+            WireProtocol::Tls => {
                 let encrypted = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.tls.connect(stream)).await;
-                encrypted
-                    .map_err(|_| HandshakeError::Timeout)?
-                    .map_err(|error| if is_unspoken(&error) { HandshakeError::NoTls } else { error.into() })?
+                encrypted.map_err(|_| HandshakeError::Timeout)?.map_err(|error| {
+                    if is_silent_close(&error) { HandshakeError::NoTls } else { error.into() }
+                })?
             }
         };
-        let binding = stream.binding()?;
-        handshake::call(&mut stream, (self.key, form), self.hello, &binding).await?;
+        let binding = stream.channel_binding()?;
+        handshake::client_handshake(&mut stream, (self.key, form), self.hello, &binding).await?;
         Ok(stream)
     }
 }
@@ -110,7 +115,7 @@ fn endpoint() -> Endpoint {
 }
 
 /// A connection to a member, opened on first use. Each attempt looks up the address.
-pub(super) fn channel(transport: Weak<Inner>, to: NodeId) -> Channel {
+pub(super) fn channel(transport: Weak<TransportInner>, to: NodeId) -> Channel {
     endpoint().connect_with_connector_lazy(service_fn(move |_| {
         let transport = Weak::clone(&transport);
         async move {
@@ -122,11 +127,11 @@ pub(super) fn channel(transport: Weak<Inner>, to: NodeId) -> Channel {
             let address = transport
                 .address(to)
                 .ok_or_else(|| std::io::Error::other(format!("the address of node {to} is unknown")))?;
-            if let Some(refusal) = transport.rests(to) {
+            if let Some(refusal) = transport.recent_rejection(to) {
                 return Err(refusal.into());
             }
             let hello = Hello {
-                purpose: Purpose::Member,
+                role: PeerRole::Member,
                 from: transport.node,
                 to,
                 boot: transport.boot,
@@ -134,18 +139,18 @@ pub(super) fn channel(transport: Weak<Inner>, to: NodeId) -> Channel {
                 generation: transport.generation,
             };
             let encryption = &transport.encryption;
-            let caller = Caller { key: &transport.key, tls: &encryption.tls, hello: &hello };
-            let plain_lately = encryption.plain_lately(to, transport.clock.instant());
-            match caller.dial(&address, plain_lately).await {
+            let caller = Dialer { key: &transport.key, tls: &encryption.tls, hello: &hello };
+            let was_plaintext = encryption.was_plaintext(to, transport.clock.instant());
+            match caller.dial(&address, was_plaintext).await {
                 Ok(stream) => {
-                    transport.refused(to, None);
-                    encryption.met(to, stream.spoken(), transport.clock.instant());
-                    Ok(TokioIo::new(Ending::new(stream, transport.tasks.ended(), ())))
+                    transport.record_rejection(to, None);
+                    encryption.record_success(to, stream.protocol(), transport.clock.instant());
+                    Ok(TokioIo::new(CancellableStream::new(stream, transport.tasks.cancelled(), ())))
                 }
                 Err(error) => {
-                    encryption.missed(to, &error, transport.clock.instant());
+                    encryption.record_failure(to, &error, transport.clock.instant());
                     if let HandshakeError::Refused(refusal) = &error {
-                        transport.refused(to, Some(*refusal));
+                        transport.record_rejection(to, Some(*refusal));
                     }
                     Err(error)
                 }
@@ -155,15 +160,15 @@ pub(super) fn channel(transport: Weak<Inner>, to: NodeId) -> Channel {
 }
 
 /// A connection from a node that is not a member yet, or does not know which node it calls.
-pub(crate) async fn joiner_channel(
+pub(crate) async fn join_channel(
     address: &str,
     (key, tls): (&ClusterKey, &Tls),
     from: NodeId,
     boot: u128,
     (cluster, generation): (u128, u64),
 ) -> Result<Channel, HandshakeError> {
-    let hello = Hello { purpose: Purpose::Joiner, from, to: NodeId(0), boot, cluster, generation };
-    let mut stream = Some(Caller { key, tls, hello: &hello }.dial(address, false).await?);
+    let hello = Hello { role: PeerRole::Joiner, from, to: NodeId(0), boot, cluster, generation };
+    let mut stream = Some(Dialer { key, tls, hello: &hello }.dial(address, false).await?);
     let connector = service_fn(move |_| {
         let stream = stream.take().map(TokioIo::new);
         async move { stream.ok_or_else(|| std::io::Error::other("connection is closed")) }

@@ -6,29 +6,29 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::id::NodeId;
-use hub_core::repeats::Repeats;
-use hub_tls::{Mode, Spoken, Tls};
+use hub_core::log_throttle::LogThrottle;
+use hub_tls::{Mode, Tls, WireProtocol};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::handshake::HandshakeError;
-use super::transport::Inner;
+use super::transport::TransportInner;
 
 /// How long to skip the TLS attempt for a node that speaks only plain text. Each attempt would cost an extra connection.
-const LATELY: Duration = Duration::from_secs(60);
+const PLAINTEXT_TTL: Duration = Duration::from_secs(60);
 
 /// What this node knows about other nodes' encryption.
 #[derive(Debug)]
-pub(super) struct Encryption {
+pub(super) struct PeerTlsState {
     pub(super) tls: Arc<Tls>,
     plain: Mutex<HashMap<NodeId, Instant>>,
     /// The nodes with which the latest TLS handshake failed, and why.
     failures: Mutex<HashMap<NodeId, String>>,
-    untold: Repeats<NodeId>,
+    log_limiter: LogThrottle<NodeId>,
 }
 
-impl Encryption {
+impl PeerTlsState {
     pub(super) fn new(tls: Arc<Tls>) -> Self {
-        Self { tls, plain: Mutex::default(), failures: Mutex::default(), untold: Repeats::default() }
+        Self { tls, plain: Mutex::default(), failures: Mutex::default(), log_limiter: LogThrottle::default() }
     }
 
     fn plain(&self) -> MutexGuard<'_, HashMap<NodeId, Instant>> {
@@ -40,26 +40,26 @@ impl Encryption {
     }
 
     /// Whether a node recently spoke only plain text.
-    pub(super) fn plain_lately(&self, node: NodeId, now: Instant) -> bool {
-        self.plain().get(&node).is_some_and(|at| now.saturating_duration_since(*at) < LATELY)
+    pub(super) fn was_plaintext(&self, node: NodeId, now: Instant) -> bool {
+        self.plain().get(&node).is_some_and(|at| now.saturating_duration_since(*at) < PLAINTEXT_TTL)
     }
 
     /// Records a successful handshake with a node.
-    pub(super) fn met(&self, node: NodeId, spoken: Spoken, now: Instant) {
+    pub(super) fn record_success(&self, node: NodeId, protocol: WireProtocol, now: Instant) {
         self.failures().remove(&node);
         if self.tls.mode() != Mode::Allow {
             return;
         }
         let mut plain = self.plain();
-        match spoken {
-            Spoken::Tls => drop(plain.remove(&node)),
-            Spoken::Plain => {
+        match protocol {
+            WireProtocol::Tls => drop(plain.remove(&node)),
+            WireProtocol::Plain => {
                 let before = plain.get(&node).copied();
                 if before.is_none() {
                     tracing::info!(%node, "node does not support TLS: traffic to it is not encrypted");
                 }
                 // Count from the first time, so that TLS is tried again no matter how often the node is called.
-                if before.is_none_or(|at| now.saturating_duration_since(at) >= LATELY) {
+                if before.is_none_or(|at| now.saturating_duration_since(at) >= PLAINTEXT_TTL) {
                     plain.insert(node, now);
                 }
             }
@@ -67,7 +67,7 @@ impl Encryption {
     }
 
     /// Records a failed connection to a node, which may come back with other settings.
-    pub(super) fn missed(&self, node: NodeId, error: &HandshakeError, now: Instant) {
+    pub(super) fn record_failure(&self, node: NodeId, error: &HandshakeError, now: Instant) {
         self.plain().remove(&node);
         match error {
             HandshakeError::Tls(reason) => self.failures().insert(node, reason.clone()),
@@ -76,14 +76,14 @@ impl Encryption {
         if !matches!(error, HandshakeError::Tls(_) | HandshakeError::NoTls) {
             return;
         }
-        match self.untold.may_tell(node, now) {
+        match self.log_limiter.should_log(node, now) {
             Some(unsaid) => tracing::warn!(%node, %error, unsaid, "no encrypted connection to a node"),
             None => tracing::debug!(%node, %error, "no encrypted connection to a node"),
         }
     }
 }
 
-impl Inner {
+impl TransportInner {
     /// This node's mode of encryption between nodes.
     pub(crate) fn tls_mode(&self) -> Mode {
         self.encryption.tls.mode()
@@ -96,7 +96,7 @@ impl Inner {
 
     /// Records another node's mode. If it could only speak plain text before, reconnects, so that future traffic is
     /// encrypted.
-    pub(crate) fn hear_tls_mode(&self, node: NodeId, mode: Mode) {
+    pub(crate) fn record_tls_mode(&self, node: NodeId, mode: Mode) {
         if mode != Mode::Off && self.encryption.plain().remove(&node).is_some() {
             self.disconnect(node);
         }
@@ -105,11 +105,11 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
-    use hub_tls::Purpose;
+    use hub_tls::PortKind;
 
     use super::*;
 
-    fn allowing() -> Encryption {
+    fn allowing() -> PeerTlsState {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str, text: &str| {
             let path = folder.path().join(name);
@@ -120,7 +120,7 @@ mod tests {
         let key = path("node.key", include_str!("../../../cli/tests/fixtures/tls/server.key"));
         let authorities = path("ca.pem", include_str!("../../../cli/tests/fixtures/tls/authority.pem"));
         let files = hub_tls::Files { certificate, key, authorities: Some(authorities) };
-        Encryption::new(Arc::new(Tls::open(Mode::Allow, Purpose::Peers, files).unwrap()))
+        PeerTlsState::new(Arc::new(Tls::open(Mode::Allow, PortKind::Peers, files).unwrap()))
     }
 
     #[test]
@@ -130,16 +130,16 @@ mod tests {
         let node = NodeId(2);
         let known = allowing();
         let at = |seconds| begin + Duration::from_secs(seconds);
-        assert!(!known.plain_lately(node, at(0)));
-        known.met(node, Spoken::Plain, at(0));
-        known.met(node, Spoken::Plain, at(50));
-        assert!(known.plain_lately(node, at(59)) && !known.plain_lately(node, at(60)));
-        known.met(node, Spoken::Plain, at(61));
-        assert!(known.plain_lately(node, at(62)));
-        known.missed(node, &HandshakeError::Timeout, at(63));
-        assert!(!known.plain_lately(node, at(63)));
-        known.met(node, Spoken::Plain, at(64));
-        known.met(node, Spoken::Tls, at(65));
-        assert!(!known.plain_lately(node, at(65)));
+        assert!(!known.was_plaintext(node, at(0)));
+        known.record_success(node, WireProtocol::Plain, at(0));
+        known.record_success(node, WireProtocol::Plain, at(50));
+        assert!(known.was_plaintext(node, at(59)) && !known.was_plaintext(node, at(60)));
+        known.record_success(node, WireProtocol::Plain, at(61));
+        assert!(known.was_plaintext(node, at(62)));
+        known.record_failure(node, &HandshakeError::Timeout, at(63));
+        assert!(!known.was_plaintext(node, at(63)));
+        known.record_success(node, WireProtocol::Plain, at(64));
+        known.record_success(node, WireProtocol::Tls, at(65));
+        assert!(!known.was_plaintext(node, at(65)));
     }
 }

@@ -18,23 +18,23 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hub_core::id::NodeId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::key::{ClusterKey, Form};
+use super::key::{ClusterKey, KeyForm};
 
 /// Time limit for a connection to authenticate.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const MAGIC: &[u8; 4] = b"MHP\x01";
-const NONCE: usize = 32;
-const HELLO: usize = 4 + 1 + 8 + 8 + 16 + 16 + 8 + NONCE;
-const PROOF: usize = 32;
+const NONCE_SIZE: usize = 32;
+const HELLO_SIZE: usize = 4 + 1 + 8 + 8 + 16 + 16 + 8 + NONCE_SIZE;
+const PROOF_SIZE: usize = 32;
 /// How an HTTP server begins its answer to a hello. A node begins with random bytes.
-const HTTP: &[u8] = b"HTTP/1.";
+const HTTP_PREFIX: &[u8] = b"HTTP/1.";
 /// Added to the purpose by a caller that did not recognise the written form of the server's key. Earlier versions refuse it.
-const CLEAN: u8 = 0x80;
+const TRIMMED_KEY_FLAG: u8 = 0x80;
 
 /// What the caller wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum PeerRole {
     /// The caller is a member and may do everything.
     Member,
     /// The caller knows the key, but is not a member yet or does not know which node it calls. It may join and ask for the
@@ -45,7 +45,7 @@ pub(crate) enum Purpose {
 /// The first message: identifies the caller and the node it wants to reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
-    pub(crate) purpose: Purpose,
+    pub(crate) role: PeerRole,
     /// The caller; 0 if it has no id.
     pub(crate) from: NodeId,
     /// The node that the caller wants to reach; 0 for any node.
@@ -144,7 +144,7 @@ pub enum HandshakeError {
     NoTls,
     /// The caller ended the connection instead of proving the key, as it does when it does not know this node's key.
     #[error("the other side ended the handshake: it probably does not have this cluster's key")]
-    Unproven,
+    Unauthenticated,
     /// The other side did not answer in time.
     #[error("the other side did not answer in time")]
     Timeout,
@@ -157,14 +157,14 @@ impl From<std::io::Error> for HandshakeError {
 }
 
 impl Hello {
-    fn encode(&self, nonce: &[u8; NONCE], form: Form) -> BytesMut {
-        let mut out = BytesMut::with_capacity(HELLO + NONCE);
+    fn encode(&self, nonce: &[u8; NONCE_SIZE], form: KeyForm) -> BytesMut {
+        let mut out = BytesMut::with_capacity(HELLO_SIZE + NONCE_SIZE);
         out.put_slice(MAGIC);
-        let purpose = match self.purpose {
-            Purpose::Member => 1,
-            Purpose::Joiner => 2,
+        let purpose = match self.role {
+            PeerRole::Member => 1,
+            PeerRole::Joiner => 2,
         };
-        out.put_u8(if form == Form::Clean { purpose | CLEAN } else { purpose });
+        out.put_u8(if form == KeyForm::Trimmed { purpose | TRIMMED_KEY_FLAG } else { purpose });
         out.put_u64(self.from.0);
         out.put_u64(self.to.0);
         out.put_u128(self.boot);
@@ -174,37 +174,37 @@ impl Hello {
         out
     }
 
-    fn decode(bytes: &[u8; HELLO]) -> Result<(Self, Form), Refusal> {
+    fn decode(bytes: &[u8; HELLO_SIZE]) -> Result<(Self, KeyForm), Refusal> {
         let mut bytes = Bytes::copy_from_slice(bytes);
         if bytes.split_to(4) != MAGIC.as_slice() {
             return Err(Refusal::Protocol);
         }
-        let purpose = bytes.get_u8();
-        let form = if purpose & CLEAN == 0 { Form::Written } else { Form::Clean };
-        let purpose = match purpose & !CLEAN {
-            1 => Purpose::Member,
-            2 => Purpose::Joiner,
+        let role = bytes.get_u8();
+        let form = if role & TRIMMED_KEY_FLAG == 0 { KeyForm::Verbatim } else { KeyForm::Trimmed };
+        let role = match role & !TRIMMED_KEY_FLAG {
+            1 => PeerRole::Member,
+            2 => PeerRole::Joiner,
             _ => return Err(Refusal::Protocol),
         };
         let from = NodeId(bytes.get_u64());
         let to = NodeId(bytes.get_u64());
         let boot = bytes.get_u128();
         let cluster = bytes.get_u128();
-        Ok((Self { purpose, from, to, boot, cluster, generation: bytes.get_u64() }, form))
+        Ok((Self { role, from, to, boot, cluster, generation: bytes.get_u64() }, form))
     }
 }
 
-fn nonce() -> Result<[u8; NONCE], HandshakeError> {
-    let mut nonce = [0; NONCE];
+fn nonce() -> Result<[u8; NONCE_SIZE], HandshakeError> {
+    let mut nonce = [0; NONCE_SIZE];
     aws_lc_rs::rand::fill(&mut nonce).map_err(|_| std::io::Error::other("no random numbers"))?;
     Ok(nonce)
 }
 
 /// The caller's side. `form` selects the form of its key that the server must prove. `binding` is a secret known only to the
 /// two ends of an encrypted connection.
-pub(super) async fn call<S: AsyncRead + AsyncWrite + Unpin>(
+pub(super) async fn client_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
-    (key, form): (&ClusterKey, Form),
+    (key, form): (&ClusterKey, KeyForm),
     hello: &Hello,
     binding: &[u8],
 ) -> Result<(), HandshakeError> {
@@ -213,24 +213,24 @@ pub(super) async fn call<S: AsyncRead + AsyncWrite + Unpin>(
         stream.write_all(&transcript).await?;
         stream.flush().await?;
         transcript.put_slice(binding);
-        let mut answer = [0; NONCE + PROOF];
-        let (start, rest) = answer.split_at_mut(HTTP.len());
+        let mut response = [0; NONCE_SIZE + PROOF_SIZE];
+        let (start, rest) = response.split_at_mut(HTTP_PREFIX.len());
         stream.read_exact(start).await?;
-        if start == HTTP {
+        if start == HTTP_PREFIX {
             return Err(Refusal::Http.into());
         }
         stream.read_exact(rest).await?;
-        let (theirs, proof) = answer.split_at(NONCE);
+        let (theirs, proof) = response.split_at(NONCE_SIZE);
         transcript.put_slice(theirs);
-        let proof: [u8; PROOF] = proof.try_into().map_err(|_| Refusal::Protocol)?;
-        let key = key.known(b"server", &transcript, &proof).ok_or(Refusal::WrongKey)?;
-        stream.write_all(&key.prove(b"caller", &transcript)).await?;
+        let proof: [u8; PROOF_SIZE] = proof.try_into().map_err(|_| Refusal::Protocol)?;
+        let key = key.find_secret(b"server", &transcript, &proof).ok_or(Refusal::WrongKey)?;
+        stream.write_all(&key.sign(b"caller", &transcript)).await?;
         stream.flush().await?;
-        let mut verdict = [0; 1 + PROOF];
+        let mut verdict = [0; 1 + PROOF_SIZE];
         stream.read_exact(&mut verdict).await?;
         let [code, proof @ ..] = verdict;
         transcript.put_u8(code);
-        if !key.check(b"verdict", &transcript, &proof) {
+        if !key.verify(b"verdict", &transcript, &proof) {
             return Err(Refusal::WrongKey.into());
         }
         match code {
@@ -242,43 +242,43 @@ pub(super) async fn call<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// The server's side. `judge` decides whether to admit a caller that has the key.
-pub(super) async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
+pub(super) async fn server_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     key: &ClusterKey,
     binding: &[u8],
-    judge: impl FnOnce(&Hello) -> Result<(), Refusal>,
+    authorize: impl FnOnce(&Hello) -> Result<(), Refusal>,
 ) -> Result<Hello, HandshakeError> {
     let exchange = async {
-        let mut bytes = [0; HELLO];
+        let mut bytes = [0; HELLO_SIZE];
         stream.read_exact(&mut bytes).await?;
         let (hello, form) = Hello::decode(&bytes)?;
-        let may_ask_again = form == Form::Written && key.has_clean();
+        let may_ask_again = form == KeyForm::Verbatim && key.has_trimmed();
         let key = key.own(form);
         let mine = nonce()?;
         let mut transcript = BytesMut::from(bytes.as_slice());
         transcript.put_slice(binding);
         transcript.put_slice(&mine);
         let mut out = BytesMut::from(mine.as_slice());
-        out.put_slice(&key.prove(b"server", &transcript));
+        out.put_slice(&key.sign(b"server", &transcript));
         stream.write_all(&out).await?;
         stream.flush().await?;
-        let mut proof = [0; PROOF];
+        let mut proof = [0; PROOF_SIZE];
         stream.read_exact(&mut proof).await.map_err(|error| match error.kind() {
             // The caller may still recognise the clean form of the key.
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if !may_ask_again => {
-                HandshakeError::Unproven
+                HandshakeError::Unauthenticated
             }
             _ => error.into(),
         })?;
-        if !key.check(b"caller", &transcript, &proof) {
+        if !key.verify(b"caller", &transcript, &proof) {
             // Send nothing to a stranger: it already knows that the keys differ.
             return Err(Refusal::WrongKey.into());
         }
-        let verdict = judge(&hello);
+        let verdict = authorize(&hello);
         let code = verdict.err().map_or(0, Refusal::code);
         transcript.put_u8(code);
         let mut out = BytesMut::from([code].as_slice());
-        out.put_slice(&key.prove(b"verdict", &transcript));
+        out.put_slice(&key.sign(b"verdict", &transcript));
         stream.write_all(&out).await?;
         stream.flush().await?;
         verdict?;
@@ -294,7 +294,7 @@ mod tests {
     fn hello() -> Hello {
         let from = NodeId(2);
         let to = NodeId(1);
-        Hello { purpose: Purpose::Member, from, to, boot: 7, cluster: 9, generation: 1 }
+        Hello { role: PeerRole::Member, from, to, boot: 7, cluster: 9, generation: 1 }
     }
 
     async fn meet(
@@ -306,9 +306,10 @@ mod tests {
         let caller = ClusterKey::new(caller.as_bytes());
         let server = ClusterKey::new(server.as_bytes());
         let hello = hello();
-        let call = async move { call(&mut left, (&caller, Form::Written), &hello, b"").await };
-        let answer = async move { answer(&mut right, &server, b"", |_| verdict).await };
-        tokio::join!(call, answer)
+        let call =
+            async move { client_handshake(&mut left, (&caller, KeyForm::Verbatim), &hello, b"").await };
+        let response = async move { server_handshake(&mut right, &server, b"", |_| verdict).await };
+        tokio::join!(call, response)
     }
 
     #[tokio::test]
@@ -323,16 +324,16 @@ mod tests {
         let (called, answered) = meet("key", "other", Ok(())).await;
         assert!(matches!(called, Err(HandshakeError::Refused(Refusal::WrongKey))));
         assert!(answered.is_err());
-        assert!(matches!(answered, Err(HandshakeError::Unproven)), "the called node knows why");
+        assert!(matches!(answered, Err(HandshakeError::Unauthenticated)), "the called node knows why");
     }
 
     #[tokio::test]
     async fn an_http_server_is_not_taken_for_a_node_with_another_key() {
         let (mut left, mut right) = tokio::io::duplex(1_024);
         let key = ClusterKey::new(b"key");
-        let answer = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
-        right.write_all(answer).await.unwrap();
-        let called = call(&mut left, (&key, Form::Written), &hello(), b"").await;
+        let response = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+        right.write_all(response).await.unwrap();
+        let called = client_handshake(&mut left, (&key, KeyForm::Verbatim), &hello(), b"").await;
         assert!(matches!(called, Err(HandshakeError::Refused(Refusal::Http))));
     }
 
@@ -346,8 +347,8 @@ mod tests {
                 let (mut left, mut right) = tokio::io::duplex(1_024);
                 let hello = hello();
                 let (called, answered) = tokio::join!(
-                    call(&mut left, (caller, Form::Written), &hello, b""),
-                    answer(&mut right, server, b"", |_| Ok(()))
+                    client_handshake(&mut left, (caller, KeyForm::Verbatim), &hello, b""),
+                    server_handshake(&mut right, server, b"", |_| Ok(()))
                 );
                 called.unwrap();
                 assert_eq!(answered.unwrap(), hello);
@@ -359,23 +360,23 @@ mod tests {
     async fn a_key_that_was_written_with_more_around_it_is_the_same() {
         let key = |text: &str| ClusterKey::new(text.as_bytes());
         let clean = key("key");
-        let quoted = key("'key'").clean(key("key"));
-        let ended = key("key\r").clean(key("key"));
+        let quoted = key("'key'").trimmed(key("key"));
+        let ended = key("key\r").trimmed(key("key"));
         // An earlier version knows only the written form.
         let earlier = key("'key'");
         for (caller, server, form) in [
-            (&earlier, &quoted, Form::Written),
-            (&quoted, &earlier, Form::Written),
-            (&quoted, &quoted, Form::Written),
-            (&quoted, &clean, Form::Written),
-            (&clean, &quoted, Form::Clean),
-            (&ended, &quoted, Form::Clean),
+            (&earlier, &quoted, KeyForm::Verbatim),
+            (&quoted, &earlier, KeyForm::Verbatim),
+            (&quoted, &quoted, KeyForm::Verbatim),
+            (&quoted, &clean, KeyForm::Verbatim),
+            (&clean, &quoted, KeyForm::Trimmed),
+            (&ended, &quoted, KeyForm::Trimmed),
         ] {
             let (mut left, mut right) = tokio::io::duplex(1_024);
             let hello = hello();
             let (called, answered) = tokio::join!(
-                call(&mut left, (caller, form), &hello, b""),
-                answer(&mut right, server, b"", |_| Ok(()))
+                client_handshake(&mut left, (caller, form), &hello, b""),
+                server_handshake(&mut right, server, b"", |_| Ok(()))
             );
             called.unwrap();
             assert_eq!(answered.unwrap(), hello);
@@ -397,8 +398,8 @@ mod tests {
         let key = ClusterKey::new(b"key");
         let hello = hello();
         let (called, answered) = tokio::join!(
-            call(&mut left, (&key, Form::Written), &hello, b"one connection"),
-            answer(&mut right, &key, b"another", |_| Ok(()))
+            client_handshake(&mut left, (&key, KeyForm::Verbatim), &hello, b"one connection"),
+            server_handshake(&mut right, &key, b"another", |_| Ok(()))
         );
         assert!(matches!(called, Err(HandshakeError::Refused(Refusal::WrongKey))));
         assert!(answered.is_err());
@@ -408,11 +409,11 @@ mod tests {
     async fn a_recorded_caller_cannot_be_replayed() {
         let key = ClusterKey::new(b"key");
         let (mut left, mut right) = tokio::io::duplex(1_024);
-        let transcript = hello().encode(&[1; NONCE], Form::Written);
-        let stale = key.own(Form::Written).prove(b"caller", &transcript);
+        let transcript = hello().encode(&[1; NONCE_SIZE], KeyForm::Verbatim);
+        let stale = key.own(KeyForm::Verbatim).sign(b"caller", &transcript);
         left.write_all(&transcript).await.unwrap();
         left.write_all(&stale).await.unwrap();
-        let answered = answer(&mut right, &key, b"", |_| Ok(())).await;
+        let answered = server_handshake(&mut right, &key, b"", |_| Ok(())).await;
         assert!(matches!(answered, Err(HandshakeError::Refused(Refusal::WrongKey))));
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::id::{InstanceId, NodeId, ServiceName};
-use hub_core::port::{CheckResult, HealthAnswers, HealthNeighbours, HeartbeatError, Unreported};
+use hub_core::port::{CheckResult, HealthPeers, HealthResponder, HeartbeatError, PeerQueryError};
 use hub_core::registry::Health;
 use hub_core::time::Timestamp;
 use tonic::{Code, Status};
@@ -17,9 +17,9 @@ use crate::proto::heartbeat_reply::Result as Heard;
 
 /// Asks other nodes. Cheap to clone.
 #[derive(Clone)]
-pub struct HealthCalls(Transport);
+pub struct HealthRpc(Transport);
 
-impl HealthCalls {
+impl HealthRpc {
     /// Creates a client that uses this transport.
     #[must_use]
     pub fn new(transport: &Transport) -> Self {
@@ -28,7 +28,7 @@ impl HealthCalls {
 }
 
 #[async_trait]
-impl HealthNeighbours for HealthCalls {
+impl HealthPeers for HealthRpc {
     async fn heartbeat(
         &self,
         node: NodeId,
@@ -37,7 +37,7 @@ impl HealthNeighbours for HealthCalls {
         deadline: Instant,
     ) -> Result<(), HeartbeatError> {
         let request = pb::HeartbeatRequest { service: service.to_string(), instance: instance.to_string() };
-        let client = self.0.inner.calls(node);
+        let client = self.0.inner.client(node);
         let Ok(Ok(reply)) = tokio::time::timeout_at(deadline.into(), client.heartbeat(request)).await else {
             return Err(HeartbeatError::NoLeader);
         };
@@ -62,50 +62,53 @@ impl HealthNeighbours for HealthCalls {
             instance: instance.to_string(),
             url: url.to_owned(),
         };
-        let client = self.0.inner.calls(node);
+        let client = self.0.inner.client(node);
         let reply = tokio::time::timeout(limit, client.check(request)).await.ok()?.ok()?;
-        health(reply.health())
+        health_from_proto(reply.health())
     }
 }
 
 /// Reports the last results of this node's checks of a service.
-pub(super) fn reported(answers: &dyn HealthAnswers, request: &pb::ChecksRequest) -> pb::ChecksReply {
-    let checks = request.service.parse().map(|service| answers.last_checks(&service)).unwrap_or_default();
-    pb::ChecksReply { checks: checks.iter().map(check_to).collect() }
+pub(super) fn handle_checks_request(
+    responses: &dyn HealthResponder,
+    request: &pb::ChecksRequest,
+) -> pb::ChecksReply {
+    let checks = request.service.parse().map(|service| responses.last_checks(&service)).unwrap_or_default();
+    pb::ChecksReply { checks: checks.iter().map(check_to_proto).collect() }
 }
 
-fn check_to((instance, check): (&InstanceId, &CheckResult)) -> pb::LastCheck {
+fn check_to_proto((instance, check): (&InstanceId, &CheckResult)) -> pb::LastCheck {
     pb::LastCheck {
         instance: instance.to_string(),
         at_ms: check.at.as_millis(),
         took_ms: check.took_ms,
-        health: said(check.seen).into(),
+        health: health_to_proto(check.observed).into(),
         detail: check.detail.to_string(),
     }
 }
 
-fn check_from(check: &pb::LastCheck) -> Option<(InstanceId, CheckResult)> {
+fn check_from_proto(check: &pb::LastCheck) -> Option<(InstanceId, CheckResult)> {
     let result = CheckResult {
         at: Timestamp::from_millis(check.at_ms),
         took_ms: check.took_ms,
-        seen: health(check.health()),
+        observed: health_from_proto(check.health()),
         detail: check.detail.as_str().into(),
     };
     Some((check.instance.parse().ok()?, result))
 }
 
 /// Reads another node's report.
-pub(super) fn told(
-    answer: Result<pb::ChecksReply, Status>,
-) -> Result<BTreeMap<InstanceId, CheckResult>, Unreported> {
-    match answer {
-        Ok(reply) => Ok(reply.checks.iter().filter_map(check_from).collect()),
-        Err(status) if status.code() == Code::Unimplemented => Err(Unreported::Unsaid),
-        Err(_) => Err(Unreported::Unreachable),
+pub(super) fn checks_from_reply(
+    response: Result<pb::ChecksReply, Status>,
+) -> Result<BTreeMap<InstanceId, CheckResult>, PeerQueryError> {
+    match response {
+        Ok(reply) => Ok(reply.checks.iter().filter_map(check_from_proto).collect()),
+        Err(status) if status.code() == Code::Unimplemented => Err(PeerQueryError::Unsupported),
+        Err(_) => Err(PeerQueryError::Unreachable),
     }
 }
 
-const fn said(seen: Option<Health>) -> Said {
+const fn health_to_proto(seen: Option<Health>) -> Said {
     match seen {
         None => Said::CannotSay,
         Some(Health::Passing) => Said::Passing,
@@ -114,7 +117,7 @@ const fn said(seen: Option<Health>) -> Said {
     }
 }
 
-const fn health(said: Said) -> Option<Health> {
+const fn health_from_proto(said: Said) -> Option<Health> {
     match said {
         Said::CannotSay => None,
         Said::Passing => Some(Health::Passing),
@@ -124,9 +127,12 @@ const fn health(said: Said) -> Option<Health> {
 }
 
 /// Handles a heartbeat that another node received.
-pub(super) fn heard(answers: &dyn HealthAnswers, request: &pb::HeartbeatRequest) -> pb::HeartbeatReply {
+pub(super) fn handle_heartbeat(
+    responses: &dyn HealthResponder,
+    request: &pb::HeartbeatRequest,
+) -> pb::HeartbeatReply {
     let result = match (request.service.parse(), request.instance.parse()) {
-        (Ok(service), Ok(instance)) => answers.heartbeat(&service, &instance),
+        (Ok(service), Ok(instance)) => responses.heartbeat(&service, &instance),
         _ => Err(HeartbeatError::Unknown),
     };
     let result = match result {
@@ -139,12 +145,15 @@ pub(super) fn heard(answers: &dyn HealthAnswers, request: &pb::HeartbeatRequest)
 }
 
 /// Gives another node a second opinion.
-pub(super) async fn checked(answers: &dyn HealthAnswers, request: &pb::CheckRequest) -> pb::CheckReply {
+pub(super) async fn handle_check_request(
+    responses: &dyn HealthResponder,
+    request: &pb::CheckRequest,
+) -> pb::CheckReply {
     let seen = match (request.service.parse(), request.instance.parse()) {
-        (Ok(service), Ok(instance)) => answers.check(&service, &instance, &request.url).await,
+        (Ok(service), Ok(instance)) => responses.check(&service, &instance, &request.url).await,
         _ => None,
     };
-    pb::CheckReply { health: said(seen).into() }
+    pb::CheckReply { health: health_to_proto(seen).into() }
 }
 
 #[cfg(test)]
@@ -153,24 +162,27 @@ mod tests {
 
     #[test]
     fn the_last_checks_arrive_as_they_were() {
-        let seen = [None, Some(Health::Passing), Some(Health::Warning), Some(Health::Critical)];
-        let check = |(at, seen): (u8, Option<Health>)| {
+        let observed = [None, Some(Health::Passing), Some(Health::Warning), Some(Health::Critical)];
+        let check = |(at, observed): (u8, Option<Health>)| {
             let result = CheckResult {
                 at: Timestamp::from_millis(i64::from(at)),
                 took_ms: 7,
-                seen,
+                observed,
                 detail: "answered 429".into(),
             };
             (format!("i{at}").parse().unwrap(), result)
         };
-        let checks: BTreeMap<InstanceId, CheckResult> = (0..).zip(seen).map(check).collect();
-        let reply = pb::ChecksReply { checks: checks.iter().map(check_to).collect() };
-        assert_eq!(told(Ok(reply)), Ok(checks));
+        let checks: BTreeMap<InstanceId, CheckResult> = (0..).zip(observed).map(check).collect();
+        let reply = pb::ChecksReply { checks: checks.iter().map(check_to_proto).collect() };
+        assert_eq!(checks_from_reply(Ok(reply)), Ok(checks));
     }
 
     #[test]
     fn a_node_that_reports_no_checks_is_not_taken_for_one_without_checks() {
-        assert_eq!(told(Err(Status::unimplemented("an older version"))), Err(Unreported::Unsaid));
-        assert_eq!(told(Err(Status::unavailable("starting"))), Err(Unreported::Unreachable));
+        assert_eq!(
+            checks_from_reply(Err(Status::unimplemented("an older version"))),
+            Err(PeerQueryError::Unsupported)
+        );
+        assert_eq!(checks_from_reply(Err(Status::unavailable("starting"))), Err(PeerQueryError::Unreachable));
     }
 }

@@ -10,62 +10,62 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::transport::server::Connected;
 
-use super::ending::Ending;
-use super::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, Purpose, Refusal};
-use super::transport::Inner;
+use super::cancellable::CancellableStream;
+use super::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, PeerRole, Refusal};
+use super::transport::TransportInner;
 
 /// Maximum number of connections in the handshake at the same time; more are closed at once.
-const MAX_UNPROVEN: usize = 64;
+const MAX_PENDING_HANDSHAKES: usize = 64;
 
 /// The node at the other end of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Peer {
+pub(super) struct PeerIdentity {
     pub(super) node: NodeId,
-    pub(super) purpose: Purpose,
+    pub(super) role: PeerRole,
 }
 
 /// An admitted caller, counted as present while this exists.
-pub(super) struct Entered {
-    peer: Peer,
-    transport: Arc<Inner>,
+pub(super) struct ConnectionGuard {
+    peer: PeerIdentity,
+    transport: Arc<TransportInner>,
 }
 
-impl Entered {
+impl ConnectionGuard {
     /// Decides whether to admit a caller that has the key. The returned future completes when the connection must end.
     fn new(
-        transport: &Arc<Inner>,
+        transport: &Arc<TransportInner>,
         hello: &handshake::Hello,
     ) -> Result<(Self, WaitForCancellationFutureOwned), handshake::Refusal> {
-        let ended = transport.enter(hello)?;
-        let peer = Peer { node: hello.from, purpose: hello.purpose };
+        let ended = transport.admit_connection(hello)?;
+        let peer = PeerIdentity { node: hello.from, role: hello.role };
         Ok((Self { peer, transport: Arc::clone(transport) }, ended))
     }
 }
 
-impl Drop for Entered {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.transport.left(&self.peer);
+        self.transport.connection_closed(&self.peer);
     }
 }
 
 /// An authenticated connection opened by another node.
-pub(super) type PeerStream = Ending<Entered>;
+pub(super) type PeerStream = CancellableStream<ConnectionGuard>;
 
 impl Connected for PeerStream {
-    type ConnectInfo = Peer;
+    type ConnectInfo = PeerIdentity;
 
-    fn connect_info(&self) -> Peer {
+    fn connect_info(&self) -> PeerIdentity {
         self.guard().peer
     }
 }
 
 /// Accepts connections until cancelled. Each handshake runs in its own task.
 pub(super) async fn accept(
-    transport: Arc<Inner>,
+    transport: Arc<TransportInner>,
     listener: TcpListener,
     proven: mpsc::Sender<io::Result<PeerStream>>,
 ) {
-    let places = Arc::new(Semaphore::new(MAX_UNPROVEN));
+    let addresses = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
     loop {
         let (stream, address) = match listener.accept().await {
             Ok((stream, from)) => (stream, from.ip().to_canonical()),
@@ -76,16 +76,16 @@ pub(super) async fn accept(
                 continue;
             }
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+        let Ok(place) = Arc::clone(&addresses).try_acquire_owned() else {
             tracing::warn!("too many unauthenticated connections, closing one");
             continue;
         };
         let transport = Arc::clone(&transport);
         let proven = proven.clone();
         transport.tasks.clone().spawn(async move {
-            match prove(&transport, stream).await {
+            match authenticate(&transport, stream).await {
                 Ok(stream) => drop(proven.send(Ok(stream)).await),
-                Err(error) => report(&transport, address, &error),
+                Err(error) => log_rejection(&transport, address, &error),
             }
             drop(place);
         });
@@ -93,10 +93,10 @@ pub(super) async fn accept(
 }
 
 /// Logs a refusal. Limits the rate, because a refused node retries many times a second.
-fn report(transport: &Inner, address: IpAddr, error: &HandshakeError) {
+fn log_rejection(transport: &TransportInner, address: IpAddr, error: &HandshakeError) {
     let refusal = match error {
         HandshakeError::Refused(refusal) => Some(*refusal),
-        HandshakeError::Unproven => Some(Refusal::WrongKey),
+        HandshakeError::Unauthenticated => Some(Refusal::WrongKey),
         _ => None,
     };
     // These refusals are normal while nodes come and go: they show callers which node is where.
@@ -104,29 +104,32 @@ fn report(transport: &Inner, address: IpAddr, error: &HandshakeError) {
         tracing::debug!(%address, %error, "refused a connection from a node");
         return;
     }
-    match transport.strangers.may_tell(refusal, transport.clock.instant()) {
+    match transport.rejection_log_limiter.should_log(refusal, transport.clock.instant()) {
         Some(0) => tracing::warn!(%address, %error, "refused a connection from a node"),
         Some(unsaid) => tracing::warn!(%address, %error, unsaid, "refusing connections from nodes"),
         None => tracing::debug!(%address, %error, "refused a connection from a node"),
     }
 }
 
-async fn prove(transport: &Arc<Inner>, stream: TcpStream) -> Result<PeerStream, HandshakeError> {
+async fn authenticate(
+    transport: &Arc<TransportInner>,
+    stream: TcpStream,
+) -> Result<PeerStream, HandshakeError> {
     stream.set_nodelay(true)?;
     let tls = &transport.encryption.tls;
     let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await;
     let mut stream = accepted.map_err(|_| HandshakeError::Timeout)??;
-    let binding = stream.binding()?;
-    let spoken = stream.spoken();
+    let binding = stream.channel_binding()?;
+    let protocol = stream.protocol();
     let mut entered = None;
     let judge = |hello: &handshake::Hello| {
-        if !tls.mode().takes(spoken) {
+        if !tls.mode().accepts(protocol) {
             return Err(Refusal::NotEncrypted);
         }
-        entered = Some(Entered::new(transport, hello)?);
+        entered = Some(ConnectionGuard::new(transport, hello)?);
         Ok(())
     };
-    handshake::answer(&mut stream, &transport.key, &binding, judge).await?;
+    handshake::server_handshake(&mut stream, &transport.key, &binding, judge).await?;
     let (guard, ended) = entered.ok_or(HandshakeError::Timeout)?;
-    Ok(Ending::new(stream, ended, guard))
+    Ok(CancellableStream::new(stream, ended, guard))
 }

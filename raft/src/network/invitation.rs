@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use hub_core::id::NodeId;
 
-use super::dial::joiner_channel;
-use super::transport::Inner;
+use super::dial::join_channel;
+use super::transport::TransportInner;
 use crate::proto::{self as pb, HubClient};
 
 /// Time limit for one invitation, and the pause after it.
-const LIMIT: Duration = Duration::from_millis(500);
+const INVITE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sent by a cluster that expects one of its members here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,25 +37,25 @@ impl From<pb::InviteRequest> for Invitation {
     }
 }
 
-impl Inner {
+impl TransportInner {
     /// Invites the node found at the address of `node`. The rate is limited, no matter how often this is called.
     pub(super) fn invite(self: &Arc<Self>, node: NodeId) {
         let Some(address) = self.address(node).filter(|_| self.inviting(node, true)) else { return };
         let inner = Arc::clone(self);
         self.tasks.spawn(async move {
-            let sent = tokio::time::timeout(LIMIT, send(&inner, node, &address)).await;
+            let sent = tokio::time::timeout(INVITE_TIMEOUT, send(&inner, node, &address)).await;
             tracing::debug!(%node, %address, ?sent, "another node is at this node's address");
-            tokio::time::sleep(LIMIT).await;
+            tokio::time::sleep(INVITE_TIMEOUT).await;
             inner.inviting(node, false);
         });
     }
 }
 
-async fn send(inner: &Inner, node: NodeId, address: &str) -> Result<(), String> {
+async fn send(inner: &TransportInner, node: NodeId, address: &str) -> Result<(), String> {
     let channel =
-        joiner_channel(address, (&inner.key, &inner.encryption.tls), NodeId(0), inner.boot, (0, 0)).await;
+        join_channel(address, (&inner.key, &inner.encryption.tls), NodeId(0), inner.boot, (0, 0)).await;
     let nodes =
-        inner.places().into_iter().map(|(id, addr)| pb::NodeInfo { id: id.0, addr: addr.to_string() });
+        inner.addresses().into_iter().map(|(id, addr)| pb::NodeInfo { id: id.0, addr: addr.to_string() });
     let request = pb::InviteRequest {
         cluster: inner.cluster.to_be_bytes().to_vec().into(),
         name: inner.cluster_name.to_string(),

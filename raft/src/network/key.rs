@@ -14,17 +14,17 @@ pub(super) struct Secret(hmac::Key);
 #[derive(Clone)]
 pub struct ClusterKey {
     own: Secret,
-    clean: Option<Secret>,
+    trimmed: Option<Secret>,
     others: Vec<Secret>,
 }
 
 /// Which form of its key a server proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum KeyForm {
     /// As written.
-    Written,
+    Verbatim,
     /// Without surrounding characters.
-    Clean,
+    Trimmed,
 }
 
 impl std::fmt::Debug for ClusterKey {
@@ -37,7 +37,7 @@ impl ClusterKey {
     /// Creates a key from the bytes of `CLUSTER_KEY`.
     #[must_use]
     pub fn new(secret: &[u8]) -> Self {
-        Self { own: Secret(hmac::Key::new(hmac::HMAC_SHA256, secret)), clean: None, others: Vec::new() }
+        Self { own: Secret(hmac::Key::new(hmac::HMAC_SHA256, secret)), trimmed: None, others: Vec::new() }
     }
 
     /// Derives the default key from `SECRET_KEY` when `CLUSTER_KEY` is not set. Neither key can be recovered from the use of
@@ -52,38 +52,38 @@ impl ClusterKey {
     #[must_use]
     pub fn or(mut self, other: Self) -> Self {
         self.others.push(other.own);
-        self.others.extend(other.clean);
+        self.others.extend(other.trimmed);
         self
     }
 
     /// Adds `clean` as the clean form of this key.
     #[must_use]
-    pub fn clean(self, clean: Self) -> Self {
-        Self { clean: Some(clean.own), ..self }
+    pub fn trimmed(self, clean: Self) -> Self {
+        Self { trimmed: Some(clean.own), ..self }
     }
 
     /// Whether the clean form differs from the written one.
-    pub(super) const fn has_clean(&self) -> bool {
-        self.clean.is_some()
+    pub(super) const fn has_trimmed(&self) -> bool {
+        self.trimmed.is_some()
     }
 
     /// The secret that this node proves to its callers.
-    pub(super) fn own(&self, form: Form) -> &Secret {
-        self.clean.as_ref().filter(|_| form == Form::Clean).unwrap_or(&self.own)
+    pub(super) fn own(&self, form: KeyForm) -> &Secret {
+        self.trimmed.as_ref().filter(|_| form == KeyForm::Trimmed).unwrap_or(&self.own)
     }
 
     /// The secret that a proof was made with, if this key contains it.
-    pub(super) fn known(&self, label: &[u8], transcript: &[u8], proof: &[u8; 32]) -> Option<&Secret> {
+    pub(super) fn find_secret(&self, label: &[u8], transcript: &[u8], proof: &[u8; 32]) -> Option<&Secret> {
         std::iter::once(&self.own)
-            .chain(&self.clean)
+            .chain(&self.trimmed)
             .chain(&self.others)
-            .find(|secret| secret.check(label, transcript, proof))
+            .find(|secret| secret.verify(label, transcript, proof))
     }
 }
 
 impl Secret {
     /// Proves possession of the key, bound to `label` and `transcript`.
-    pub(super) fn prove(&self, label: &[u8], transcript: &[u8]) -> [u8; 32] {
+    pub(super) fn sign(&self, label: &[u8], transcript: &[u8]) -> [u8; 32] {
         let mut context = hmac::Context::with_key(&self.0);
         context.update(label);
         context.update(transcript);
@@ -93,7 +93,7 @@ impl Secret {
     }
 
     /// Checks a proof, in constant time.
-    pub(super) fn check(&self, label: &[u8], transcript: &[u8], proof: &[u8; 32]) -> bool {
+    pub(super) fn verify(&self, label: &[u8], transcript: &[u8], proof: &[u8; 32]) -> bool {
         let message = [label, transcript].concat();
         hmac::verify(&self.0, &message, proof).is_ok()
     }

@@ -1,35 +1,35 @@
 //! Communication between nodes: one listener for both groups, connections that are authenticated before they carry any data,
 //! and openraft's network on top of them.
 
-mod book;
+mod address_book;
 mod breaker;
+mod cancellable;
 mod client;
-mod copies;
+mod connected_peers;
 mod dial;
 mod encryption;
-mod ending;
 mod handshake;
+mod headroom;
 mod health;
 mod incoming;
 mod invitation;
 mod key;
-mod presence;
-mod rooms;
+mod repair;
 mod server;
 mod transport;
 
-pub use breaker::BreakerCalls;
+pub use breaker::BreakerRpc;
 pub(crate) use client::Network;
-pub use copies::CopyCalls;
-pub(crate) use dial::joiner_channel;
+pub(crate) use dial::join_channel;
 pub use handshake::{HandshakeError, Refusal};
-pub use health::HealthCalls;
+pub use headroom::HeadroomTracker;
+pub use health::HealthRpc;
 pub use invitation::Invitation;
 pub use key::ClusterKey;
-pub use rooms::Rooms;
-pub(crate) use server::{Admission, Endpoint, Parts};
-pub(crate) use transport::Inner;
-pub use transport::{Promise, Transport, TransportOptions, Troubles};
+pub use repair::RepairRpc;
+pub(crate) use server::{GroupEndpoint, JoinService, SnapshotParts};
+pub(crate) use transport::TransportInner;
+pub use transport::{BootstrapPromiseFn, Transport, TransportOptions, TroublesFn};
 
 /// Size of one part of a snapshot.
-pub(crate) const SNAPSHOT_PART: usize = 512 << 10;
+pub(crate) const SNAPSHOT_PART_SIZE: usize = 512 << 10;

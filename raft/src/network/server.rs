@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use hub_core::id::NodeId;
-use hub_core::membership::room::Room;
+use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::Trouble;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
@@ -15,21 +15,21 @@ use openraft::raft::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::handshake::Purpose;
+use super::handshake::PeerRole;
 use super::health;
-use super::incoming::Peer;
-use super::transport::Inner;
-use super::{breaker, copies};
+use super::incoming::PeerIdentity;
+use super::transport::TransportInner;
+use super::{breaker, repair};
 use crate::proto::raft_server::Raft;
 use crate::proto::{self as pb, Hub, Malformed};
 use crate::type_config::C;
 
 /// Parts of a snapshot as they arrive.
-pub(crate) type Parts = BoxStream<'static, Result<bytes::Bytes, Status>>;
+pub(crate) type SnapshotParts = BoxStream<'static, Result<bytes::Bytes, Status>>;
 
 /// The server's interface to one group.
 #[async_trait]
-pub(crate) trait Endpoint: Send + Sync {
+pub(crate) trait GroupEndpoint: Send + Sync {
     fn append(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<C>>,
@@ -38,7 +38,11 @@ pub(crate) trait Endpoint: Send + Sync {
     async fn vote(&self, request: VoteRequest<C>) -> Result<VoteResponse<C>, Status>;
     async fn pre_vote(&self, request: VoteRequest<C>) -> Result<VoteResponse<C>, Status>;
     async fn transfer(&self, request: TransferLeaderRequest<C>) -> Result<TransferLeaderResponse<C>, Status>;
-    async fn snapshot(&self, header: pb::SnapshotHeader, parts: Parts) -> Result<pb::SnapshotReply, Status>;
+    async fn snapshot(
+        &self,
+        header: pb::SnapshotHeader,
+        parts: SnapshotParts,
+    ) -> Result<pb::SnapshotReply, Status>;
     async fn propose(&self, request: pb::ProposeRequest) -> Result<pb::ProposeReply, Status>;
     async fn read_index(&self, request: pb::ReadIndexRequest) -> Result<pb::ReadIndexReply, Status>;
     async fn hand_over(&self, request: pb::CommandRequest) -> Result<pb::CommandReply, Status>;
@@ -49,13 +53,13 @@ pub(crate) trait Endpoint: Send + Sync {
 
 /// Handles requests to join.
 #[async_trait]
-pub(crate) trait Admission: Send + Sync {
+pub(crate) trait JoinService: Send + Sync {
     async fn join(&self, request: pb::JoinRequest) -> pb::JoinReply;
 }
 
 #[derive(Clone)]
-pub(super) struct Service {
-    pub(super) transport: Arc<Inner>,
+pub(super) struct PeerService {
+    pub(super) transport: Arc<TransportInner>,
 }
 
 impl From<Malformed> for Status {
@@ -64,16 +68,16 @@ impl From<Malformed> for Status {
     }
 }
 
-impl Service {
-    fn group(&self, name: &str) -> Result<Arc<dyn Endpoint>, Status> {
+impl PeerService {
+    fn group(&self, name: &str) -> Result<Arc<dyn GroupEndpoint>, Status> {
         self.transport
             .group(name)
             .ok_or_else(|| Status::failed_precondition(format!("group {name} is not open here")))
     }
 
-    fn member<T>(request: &Request<T>) -> Result<(), Status> {
-        match request.extensions().get::<Peer>() {
-            Some(Peer { purpose: Purpose::Member, .. }) => Ok(()),
+    fn require_member<T>(request: &Request<T>) -> Result<(), Status> {
+        match request.extensions().get::<PeerIdentity>() {
+            Some(PeerIdentity { role: PeerRole::Member, .. }) => Ok(()),
             _ => Err(Status::permission_denied("only members may make this call")),
         }
     }
@@ -81,21 +85,21 @@ impl Service {
 
 fn vote_request(request: &pb::VoteRequest) -> Result<VoteRequest<C>, Malformed> {
     Ok(VoteRequest {
-        vote: pb::vote_from(request.vote.as_ref())?,
-        last_log_id: request.last_log_id.as_ref().map(pb::log_id_from),
+        vote: pb::vote_from_proto(request.vote.as_ref())?,
+        last_log_id: request.last_log_id.as_ref().map(pb::log_id_from_proto),
         leadership_transfer: request.leadership_transfer,
     })
 }
 
 #[async_trait]
-impl Raft for Service {
+impl Raft for PeerService {
     type AppendStream = BoxStream<'static, Result<pb::AppendReply, Status>>;
 
     async fn append(
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let mut stream = request.into_inner();
         let service = self.clone();
         // Do not wait for a message here: the caller sends nothing until it has received the header of the response.
@@ -105,14 +109,14 @@ impl Raft for Service {
             // An unreadable message ends the stream, and therefore the answers.
             let requests =
                 futures::stream::once(async { Ok(first) }).chain(stream).scan((), |(), request| {
-                    let request = request.and_then(|request| Ok(pb::append_request_from(request)?));
+                    let request = request.and_then(|request| Ok(pb::append_request_from_proto(request)?));
                     if let Err(status) = &request {
                         tracing::debug!(%status, "append stream ended");
                     }
                     futures::future::ready(request.ok())
                 });
             let replies = group.append(requests.boxed());
-            Ok::<_, Status>(replies.map_ok(|result| pb::append_reply_to(&result)))
+            Ok::<_, Status>(replies.map_ok(|result| pb::append_reply_to_proto(&result)))
         });
         Ok(Response::new(replies.try_flatten().boxed()))
     }
@@ -121,38 +125,38 @@ impl Raft for Service {
         &self,
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendReply>, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
-        let result = group.heartbeat(pb::append_request_from(request)?).await?;
-        Ok(Response::new(pb::append_reply_to(&result)))
+        let result = group.heartbeat(pb::append_request_from_proto(request)?).await?;
+        Ok(Response::new(pb::append_reply_to_proto(&result)))
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let request = request.into_inner();
         let reply = self.group(&request.group)?.vote(vote_request(&request)?).await?;
-        Ok(Response::new(pb::vote_reply_to(&reply)))
+        Ok(Response::new(pb::vote_reply_to_proto(&reply)))
     }
 
     async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let request = request.into_inner();
         let reply = self.group(&request.group)?.pre_vote(vote_request(&request)?).await?;
-        Ok(Response::new(pb::vote_reply_to(&reply)))
+        Ok(Response::new(pb::vote_reply_to_proto(&reply)))
     }
 
     async fn transfer(
         &self,
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::TransferReply>, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
-        let from = pb::vote_from(request.from_leader.as_ref())?;
-        let last = request.last_log_id.as_ref().map(pb::log_id_from);
+        let from = pb::vote_from_proto(request.from_leader.as_ref())?;
+        let last = request.last_log_id.as_ref().map(pb::log_id_from_proto);
         let reply = group.transfer(TransferLeaderRequest::new(from, request.to, last)).await?;
-        Ok(Response::new(pb::transfer_reply_to(&reply)))
+        Ok(Response::new(pb::transfer_reply_to_proto(&reply)))
     }
 
     async fn snapshot(
@@ -160,7 +164,7 @@ impl Raft for Service {
         request: Request<Streaming<pb::SnapshotPart>>,
     ) -> Result<Response<pb::SnapshotReply>, Status> {
         use pb::snapshot_part::Part;
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let mut stream = request.into_inner();
         let Some(pb::SnapshotPart { part: Some(Part::Header(header)) }) = stream.message().await? else {
             return Err(Status::invalid_argument("a snapshot starts with its header"));
@@ -175,23 +179,23 @@ impl Raft for Service {
 }
 
 #[async_trait]
-impl Hub for Service {
+impl Hub for PeerService {
     async fn propose(&self, request: Request<pb::ProposeRequest>) -> Result<pb::ProposeReply, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
         group.propose(request).await
     }
 
     async fn read_index(&self, request: Request<pb::ReadIndexRequest>) -> Result<pb::ReadIndexReply, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
         group.read_index(request).await
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<pb::JoinReply, Status> {
-        let admission = self.transport.admission.get();
+        let admission = self.transport.join_service.get();
         let admission =
             admission.ok_or_else(|| Status::unavailable("this node does not admit other nodes yet"))?;
         Ok(admission.join(request.into_inner()).await)
@@ -203,9 +207,9 @@ impl Hub for Service {
     }
 
     async fn copy(&self, request: Request<pb::CopyRequest>) -> Result<pb::CopyReply, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let copies = self.transport.copies()?;
-        Ok(copies::copied(&copies, &request.into_inner()).await)
+        Ok(repair::handle_copy_request(&copies, &request.into_inner()).await)
     }
 
     async fn promise(&self, request: Request<pb::PromiseRequest>) -> Result<pb::PromiseReply, Status> {
@@ -214,13 +218,13 @@ impl Hub for Service {
     }
 
     async fn recall(&self, request: Request<pb::RecallRequest>) -> Result<pb::RecallReply, Status> {
-        Self::member(&request)?;
-        let node = request.extensions().get::<Peer>().map_or(NodeId(0), |peer| peer.node);
+        Self::require_member(&request)?;
+        let node = request.extensions().get::<PeerIdentity>().map_or(NodeId(0), |peer| peer.node);
         self.group(&request.into_inner().group)?.recall(node).await
     }
 
     async fn wall_clock(&self, request: Request<pb::WallClockRequest>) -> Result<pb::WallClockReply, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         Ok(pb::WallClockReply { wall_ms: self.transport.clock.wall().as_millis() })
     }
 
@@ -232,7 +236,7 @@ impl Hub for Service {
             generation: self.transport.generation,
             version: self.transport.version.to_string(),
             groups: self.transport.groups().iter().map(|group| group.status()).collect(),
-            disk_low: self.transport.rooms.now() > Room::Enough,
+            disk_low: self.transport.headroom.current() > DiskHeadroom::Enough,
             tls: self.transport.tls_mode().as_str().to_owned(),
             leaving: self.transport.leaving.load(Ordering::Relaxed),
             troubles: self.transport.troubles().into_iter().map(trouble).collect(),
@@ -243,33 +247,33 @@ impl Hub for Service {
         &self,
         request: Request<pb::CommandRequest>,
     ) -> Result<pb::CommandReply, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
         group.hand_over(request).await
     }
 
     async fn heartbeat(&self, request: Request<pb::HeartbeatRequest>) -> Result<pb::HeartbeatReply, Status> {
-        Self::member(&request)?;
-        let answers = self.transport.health_answers()?;
-        Ok(health::heard(&*answers, &request.into_inner()))
+        Self::require_member(&request)?;
+        let responses = self.transport.health_handler()?;
+        Ok(health::handle_heartbeat(&*responses, &request.into_inner()))
     }
 
     async fn check(&self, request: Request<pb::CheckRequest>) -> Result<pb::CheckReply, Status> {
-        Self::member(&request)?;
-        let answers = self.transport.health_answers()?;
-        Ok(health::checked(&*answers, &request.into_inner()).await)
+        Self::require_member(&request)?;
+        let responses = self.transport.health_handler()?;
+        Ok(health::handle_check_request(&*responses, &request.into_inner()).await)
     }
 
     async fn see_window(&self, request: Request<pb::WindowRequest>) -> Result<pb::WindowReply, Status> {
-        Self::member(&request)?;
+        Self::require_member(&request)?;
         let breakers = self.transport.breakers()?;
-        Ok(breaker::seen(&*breakers, &request.into_inner()))
+        Ok(breaker::handle_window_request(&*breakers, &request.into_inner()))
     }
 
     async fn see_checks(&self, request: Request<pb::ChecksRequest>) -> Result<pb::ChecksReply, Status> {
-        Self::member(&request)?;
-        let answers = self.transport.health_answers()?;
-        Ok(health::reported(&*answers, &request.into_inner()))
+        Self::require_member(&request)?;
+        let responses = self.transport.health_handler()?;
+        Ok(health::handle_checks_request(&*responses, &request.into_inner()))
     }
 }

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use hub_core::id::NodeId;
-use hub_core::port::{BreakerView, Clock, HealthAnswers, MessageCopies, Trouble};
-use hub_core::repeats::Repeats;
+use hub_core::log_throttle::LogThrottle;
+use hub_core::port::{BreakerView, Clock, HealthResponder, MessageReplicas, Trouble};
 use hub_tls::Tls;
 use parking_lot::{Mutex, RwLock};
 use tokio::net::TcpListener;
@@ -18,22 +18,22 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::Status;
 use tonic::transport::{Channel, Server};
 
-use super::book::Book;
-use super::dial::{self, Lane};
-use super::encryption::Encryption;
-use super::handshake::{Hello, Purpose, Refusal};
-use super::incoming::{Peer, accept};
+use super::address_book::AddressBook;
+use super::connected_peers::{ConnectedPeer, ConnectedPeers};
+use super::dial::{self, TrafficClass};
+use super::encryption::PeerTlsState;
+use super::handshake::{Hello, PeerRole, Refusal};
+use super::headroom::HeadroomTracker;
+use super::incoming::{PeerIdentity, accept};
 use super::invitation::Invitation;
 use super::key::ClusterKey;
-use super::presence::{Presence, Present};
-use super::rooms::Rooms;
-use super::server::{Admission, Endpoint, Service};
+use super::server::{GroupEndpoint, JoinService, PeerService};
 use crate::proto::raft_server::RaftServer;
-use crate::proto::{HubClient, HubServer, MAX_MESSAGE};
+use crate::proto::{HubClient, HubServer, MAX_MESSAGE_SIZE};
 use crate::spawn::Tasks;
 
 /// Pause after a node has refused this one.
-const REST: Duration = Duration::from_millis(250);
+const REJECTION_BACKOFF: Duration = Duration::from_millis(250);
 
 /// How this node presents itself to others.
 #[derive(Clone, Debug)]
@@ -59,13 +59,13 @@ pub struct TransportOptions {
 }
 
 /// Promises to wait for the cluster of this founder; `false` if another founder already has the promise.
-pub type Promise = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+pub type BootstrapPromiseFn = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Tells what is wrong with this node.
-pub type Troubles = Arc<dyn Fn() -> Vec<Trouble> + Send + Sync>;
+pub type TroublesFn = Arc<dyn Fn() -> Vec<Trouble> + Send + Sync>;
 
 /// State shared by the parts of the transport.
-pub(crate) struct Inner {
+pub(crate) struct TransportInner {
     pub(super) key: ClusterKey,
     pub(crate) cluster: u128,
     pub(crate) generation: u64,
@@ -75,55 +75,55 @@ pub(crate) struct Inner {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) tasks: Tasks,
     pub(super) cluster_name: Arc<str>,
-    pub(super) encryption: Encryption,
+    pub(super) encryption: PeerTlsState,
     address: Arc<str>,
-    book: Book,
-    gate: RwLock<Gate>,
-    pub(crate) presence: Presence,
-    channels: Mutex<HashMap<(NodeId, Lane), Channel>>,
-    groups: RwLock<HashMap<Arc<str>, Arc<dyn Endpoint>>>,
-    pub(super) admission: OnceLock<Arc<dyn Admission>>,
-    health: Mutex<Option<Arc<dyn HealthAnswers>>>,
+    address_book: AddressBook,
+    members: RwLock<KnownMembers>,
+    pub(crate) connected: ConnectedPeers,
+    channels: Mutex<HashMap<(NodeId, TrafficClass), Channel>>,
+    groups: RwLock<HashMap<Arc<str>, Arc<dyn GroupEndpoint>>>,
+    pub(super) join_service: OnceLock<Arc<dyn JoinService>>,
+    health: Mutex<Option<Arc<dyn HealthResponder>>>,
     breakers: Mutex<Option<Arc<dyn BreakerView>>>,
-    copies: Mutex<Option<Arc<dyn MessageCopies>>>,
-    pub(crate) rooms: Rooms,
+    copies: Mutex<Option<Arc<dyn MessageReplicas>>>,
+    pub(crate) headroom: HeadroomTracker,
     /// This node is about to stop.
     pub(crate) leaving: AtomicBool,
     refusals: Mutex<HashMap<NodeId, (Refusal, Instant)>>,
     inviting: Mutex<BTreeSet<NodeId>>,
-    promises: OnceLock<Promise>,
-    troubles: OnceLock<Troubles>,
+    promise_fn: OnceLock<BootstrapPromiseFn>,
+    troubles: OnceLock<TroublesFn>,
     invited: watch::Sender<Option<Invitation>>,
     /// Limits the log lines about refused callers.
-    pub(super) strangers: Repeats<Option<Refusal>>,
+    pub(super) rejection_log_limiter: LogThrottle<Option<Refusal>>,
     expelled: watch::Sender<Option<Refusal>>,
 }
 
 /// The members of the cluster as known to this node. Ids only increase and are never reused, so an assigned id that is no
 /// longer known belongs to a removed node.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Gate {
-    last: NodeId,
-    known: BTreeSet<NodeId>,
+struct KnownMembers {
+    highest_id: NodeId,
+    ids: BTreeSet<NodeId>,
 }
 
-impl Gate {
+impl KnownMembers {
     fn is_removed(&self, node: NodeId) -> bool {
-        node <= self.last && !self.known.contains(&node)
+        node <= self.highest_id && !self.ids.contains(&node)
     }
 }
 
 /// The transport of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct Transport {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<TransportInner>,
 }
 
 impl TransportOptions {
     /// Starts serving on `listener`. Groups answer as soon as they are opened.
     #[must_use]
     pub fn build(self, listener: TcpListener, clock: Arc<dyn Clock>) -> Transport {
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(TransportInner {
             key: self.key,
             cluster: self.cluster,
             generation: self.generation,
@@ -133,25 +133,25 @@ impl TransportOptions {
             clock,
             tasks: Tasks::new(),
             cluster_name: self.cluster_name,
-            encryption: Encryption::new(self.tls),
+            encryption: PeerTlsState::new(self.tls),
             address: self.address,
-            book: Book::default(),
-            gate: RwLock::default(),
-            presence: Presence::new(),
+            address_book: AddressBook::default(),
+            members: RwLock::default(),
+            connected: ConnectedPeers::new(),
             channels: Mutex::default(),
             groups: RwLock::default(),
-            admission: OnceLock::new(),
+            join_service: OnceLock::new(),
             health: Mutex::default(),
             breakers: Mutex::default(),
             copies: Mutex::default(),
-            rooms: Rooms::new(),
+            headroom: HeadroomTracker::new(),
             leaving: AtomicBool::new(false),
             refusals: Mutex::default(),
             inviting: Mutex::default(),
-            promises: OnceLock::new(),
+            promise_fn: OnceLock::new(),
             troubles: OnceLock::new(),
             invited: watch::Sender::new(None),
-            strangers: Repeats::default(),
+            rejection_log_limiter: LogThrottle::default(),
             expelled: watch::Sender::new(None),
         });
         serve(&inner, listener);
@@ -159,10 +159,10 @@ impl TransportOptions {
     }
 }
 
-fn serve(inner: &Arc<Inner>, listener: TcpListener) {
+fn serve(inner: &Arc<TransportInner>, listener: TcpListener) {
     let (proven, incoming) = mpsc::channel(16);
     inner.tasks.spawn(accept(Arc::clone(inner), listener, proven));
-    let service = Service { transport: Arc::clone(inner) };
+    let service = PeerService { transport: Arc::clone(inner) };
     let server = Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(2)))
         .http2_keepalive_timeout(Some(Duration::from_secs(3)))
@@ -171,7 +171,7 @@ fn serve(inner: &Arc<Inner>, listener: TcpListener) {
         .max_concurrent_streams(4_096)
         // After a freeze, a node finds many calls whose callers have given up.
         .http2_max_pending_accept_reset_streams(Some(4_096))
-        .add_service(RaftServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE))
+        .add_service(RaftServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE))
         .add_service(HubServer(service));
     inner.tasks.spawn(async move {
         if let Err(error) = server.serve_with_incoming(ReceiverStream::new(incoming)).await {
@@ -180,43 +180,43 @@ fn serve(inner: &Arc<Inner>, listener: TcpListener) {
     });
 }
 
-impl Inner {
+impl TransportInner {
     /// Decides whether to admit a caller that has the key, and counts it. The returned future completes when its connections
     /// must end.
-    pub(super) fn enter(&self, hello: &Hello) -> Result<WaitForCancellationFutureOwned, Refusal> {
+    pub(super) fn admit_connection(&self, hello: &Hello) -> Result<WaitForCancellationFutureOwned, Refusal> {
         if self.cluster == 0 && hello.cluster != 0 {
             return Err(Refusal::NotReady);
         }
         // Node ids mean nothing across clusters, so the cluster is checked first. Its nodes then invite this one.
-        let stranger = hello.cluster == 0 && hello.purpose == Purpose::Joiner;
-        if hello.cluster != self.cluster && !stranger {
+        let foreign = hello.cluster == 0 && hello.role == PeerRole::Joiner;
+        if hello.cluster != self.cluster && !foreign {
             return Err(Refusal::OtherCluster);
         }
         if hello.to != NodeId(0) && hello.to != self.node {
             return Err(Refusal::WrongNode);
         }
-        if !stranger {
+        if !foreign {
             self.check_generation(hello.generation)?;
         }
         if hello.from != NodeId(0) && hello.from == self.node && hello.boot != self.boot {
             return Err(Refusal::IdentityTaken);
         }
         if hello.from == NodeId(0) {
-            let joins = hello.purpose == Purpose::Joiner;
-            return if joins { Ok(self.tasks.ended()) } else { Err(Refusal::Protocol) };
+            let joins = hello.role == PeerRole::Joiner;
+            return if joins { Ok(self.tasks.cancelled()) } else { Err(Refusal::Protocol) };
         }
         // Lock the presence first, so that a node removed at this moment is found among those present.
-        let mut all = self.presence.nodes();
-        if self.gate.read().is_removed(hello.from) {
+        let mut all = self.connected.nodes();
+        if self.members.read().is_removed(hello.from) {
             return Err(Refusal::Removed);
         }
-        let fresh = || Present { boot: hello.boot, connections: 0, ended: self.tasks.child() };
+        let fresh = || ConnectedPeer { boot: hello.boot, connections: 0, cancel: self.tasks.child_token() };
         let present = all.entry(hello.from).or_insert_with(fresh);
         if present.boot != hello.boot {
             return Err(Refusal::IdentityTaken);
         }
         present.connections += 1;
-        Ok(present.ended.clone().cancelled_owned())
+        Ok(present.cancel.clone().cancelled_owned())
     }
 
     fn check_generation(&self, theirs: u64) -> Result<(), Refusal> {
@@ -236,39 +236,39 @@ impl Inner {
     }
 
     /// Sets the members of the cluster and the highest id ever assigned. Ends the connections of removed nodes.
-    pub(crate) fn admit_only(&self, last: NodeId, known: BTreeSet<NodeId>) {
-        let gate = Gate { last, known };
-        let present = self.presence.nodes();
-        if *self.gate.read() == gate {
+    pub(crate) fn set_members(&self, highest_id: NodeId, ids: BTreeSet<NodeId>) {
+        let gate = KnownMembers { highest_id, ids };
+        let present = self.connected.nodes();
+        if *self.members.read() == gate {
             return;
         }
         if gate.is_removed(self.node) {
             self.expel(Refusal::Removed);
         }
         let removed = present.iter().filter(|(node, _)| gate.is_removed(**node));
-        removed.for_each(|(_, present)| present.ended.cancel());
-        self.book.keep(|node| !gate.is_removed(node));
+        removed.for_each(|(_, present)| present.cancel.cancel());
+        self.address_book.retain(|node| !gate.is_removed(node));
         self.channels.lock().retain(|(to, _), _| !gate.is_removed(*to));
-        *self.gate.write() = gate;
+        *self.members.write() = gate;
     }
 
     /// Records that an admitted connection has ended.
-    pub(super) fn left(&self, peer: &Peer) {
-        self.presence.left(peer.node);
+    pub(super) fn connection_closed(&self, peer: &PeerIdentity) {
+        self.connected.connection_closed(peer.node);
     }
 
     pub(crate) fn address(&self, node: NodeId) -> Option<Arc<str>> {
-        self.book.address(node)
+        self.address_book.address(node)
     }
 
     /// Sets an address from the membership, which is used only if no newer one is known.
-    pub(crate) fn hint(&self, node: NodeId, address: &str) {
-        self.book.hint(node, address);
+    pub(crate) fn hint_address(&self, node: NodeId, address: &str) {
+        self.address_book.hint(node, address);
     }
 
     /// Records the address announced by a node that has proven its identity.
-    pub(crate) fn hear_address(&self, node: NodeId, address: &str) {
-        if self.book.say(node, address) {
+    pub(crate) fn record_announced_address(&self, node: NodeId, address: &str) {
+        if self.address_book.set_announced(node, address) {
             tracing::info!(%node, address, "node has a new address");
             self.disconnect(node);
         }
@@ -280,8 +280,8 @@ impl Inner {
     }
 
     /// All known nodes and their addresses.
-    pub(crate) fn places(&self) -> Vec<(NodeId, Arc<str>)> {
-        let mut all = self.book.all();
+    pub(crate) fn addresses(&self) -> Vec<(NodeId, Arc<str>)> {
+        let mut all = self.address_book.all();
         all.push((self.node, Arc::clone(&self.address)));
         all
     }
@@ -294,7 +294,7 @@ impl Inner {
 
     /// Whether this node promises to wait for the cluster of `founder`.
     pub(super) fn promise(&self, founder: &str) -> bool {
-        let promise = self.promises.get().filter(|_| self.cluster == 0);
+        let promise = self.promise_fn.get().filter(|_| self.cluster == 0);
         promise.is_some_and(|promise| promise(founder))
     }
 
@@ -306,24 +306,28 @@ impl Inner {
     }
 
     /// A connection to `node` for one kind of traffic. It is opened on first use, and reopened when it breaks.
-    pub(super) fn channel(self: &Arc<Self>, node: NodeId, lane: Lane) -> Channel {
+    pub(super) fn channel(self: &Arc<Self>, node: NodeId, class: TrafficClass) -> Channel {
         let mut channels = self.channels.lock();
-        channels.entry((node, lane)).or_insert_with(|| dial::channel(Arc::downgrade(self), node)).clone()
+        channels.entry((node, class)).or_insert_with(|| dial::channel(Arc::downgrade(self), node)).clone()
     }
 
     /// A client for plain calls to a node.
-    pub(crate) fn calls(self: &Arc<Self>, node: NodeId) -> HubClient {
-        HubClient::new(self.channel(node, Lane::Calls))
+    pub(crate) fn client(self: &Arc<Self>, node: NodeId) -> HubClient {
+        HubClient::new(self.channel(node, TrafficClass::Unary))
     }
 
     /// Sets the handler of requests to join. Can be called only once.
-    pub(crate) fn admit_by(&self, admission: Arc<dyn Admission>) -> Result<(), Arc<dyn Admission>> {
-        self.admission.set(admission)
+    pub(crate) fn set_join_service(
+        &self,
+        admission: Arc<dyn JoinService>,
+    ) -> Result<(), Arc<dyn JoinService>> {
+        self.join_service.set(admission)
     }
 
-    pub(super) fn health_answers(&self) -> Result<Arc<dyn HealthAnswers>, Status> {
-        let answers = self.health.lock().clone();
-        answers.ok_or_else(|| Status::unavailable("this node does not answer questions about instances yet"))
+    pub(super) fn health_handler(&self) -> Result<Arc<dyn HealthResponder>, Status> {
+        let responses = self.health.lock().clone();
+        responses
+            .ok_or_else(|| Status::unavailable("this node does not answer questions about instances yet"))
     }
 
     pub(super) fn breakers(&self) -> Result<Arc<dyn BreakerView>, Status> {
@@ -331,7 +335,7 @@ impl Inner {
         breakers.ok_or_else(|| Status::unavailable("this node does not answer questions about targets yet"))
     }
 
-    pub(super) fn copies(&self) -> Result<Arc<dyn MessageCopies>, Status> {
+    pub(super) fn copies(&self) -> Result<Arc<dyn MessageReplicas>, Status> {
         let copies = self.copies.lock().clone();
         copies.ok_or_else(|| Status::unavailable("this node does not provide copies of messages"))
     }
@@ -341,18 +345,18 @@ impl Inner {
         self.troubles.get().map(|troubles| troubles()).unwrap_or_default()
     }
 
-    pub(crate) fn group(&self, name: &str) -> Option<Arc<dyn Endpoint>> {
+    pub(crate) fn group(&self, name: &str) -> Option<Arc<dyn GroupEndpoint>> {
         self.groups.read().get(name).cloned()
     }
 
-    pub(crate) fn groups(&self) -> Vec<Arc<dyn Endpoint>> {
+    pub(crate) fn groups(&self) -> Vec<Arc<dyn GroupEndpoint>> {
         let groups = self.groups.read();
         let mut named: Vec<_> = groups.iter().collect();
         named.sort_by_key(|(name, _)| Arc::clone(name));
         named.into_iter().map(|(_, group)| Arc::clone(group)).collect()
     }
 
-    pub(crate) fn register(&self, name: &Arc<str>, endpoint: Arc<dyn Endpoint>) {
+    pub(crate) fn register(&self, name: &Arc<str>, endpoint: Arc<dyn GroupEndpoint>) {
         self.groups.write().insert(Arc::clone(name), endpoint);
     }
 
@@ -361,13 +365,13 @@ impl Inner {
     }
 
     /// Why a node has just refused this one; it would do so again.
-    pub(super) fn rests(&self, node: NodeId) -> Option<Refusal> {
+    pub(super) fn recent_rejection(&self, node: NodeId) -> Option<Refusal> {
         let (refusal, at) = self.refusals.lock().get(&node).copied()?;
-        (self.clock.instant().saturating_duration_since(at) < REST).then_some(refusal)
+        (self.clock.instant().saturating_duration_since(at) < REJECTION_BACKOFF).then_some(refusal)
     }
 
     /// Records and logs whether a node refuses this one. Logs only changes, not every attempt.
-    pub(super) fn refused(self: &Arc<Self>, node: NodeId, refusal: Option<Refusal>) {
+    pub(super) fn record_rejection(self: &Arc<Self>, node: NodeId, refusal: Option<Refusal>) {
         if matches!(refusal, Some(Refusal::NotReady | Refusal::OtherCluster)) {
             self.invite(node);
         }
@@ -409,22 +413,22 @@ impl Transport {
     /// Sets a node's address from the replicated state. An address announced by the node itself takes precedence until the
     /// replicated one changes.
     pub fn set_address(&self, node: NodeId, address: &str) {
-        if self.inner.book.write(node, address) {
+        if self.inner.address_book.set_replicated(node, address) {
             self.inner.disconnect(node);
         }
     }
 
     /// Records that a node was reached at this address and has proven its identity.
-    pub fn met(&self, node: NodeId, address: &str) {
+    pub fn record_verified_address(&self, node: NodeId, address: &str) {
         if node != self.node() && node != NodeId(0) {
-            self.inner.hear_address(node, address);
+            self.inner.record_announced_address(node, address);
         }
     }
 
     /// Sets the function that promises, while this node has no cluster, to wait for that of a founder. Can be called only
     /// once.
-    pub fn promise_by(&self, promise: Promise) {
-        if self.inner.promises.set(promise).is_err() {
+    pub fn set_promise_handler(&self, promise: BootstrapPromiseFn) {
+        if self.inner.promise_fn.set(promise).is_err() {
             tracing::error!("the function for promises is already set");
         }
     }
@@ -436,22 +440,22 @@ impl Transport {
     }
 
     /// Sets the component that answers other nodes' questions about instances, until shutdown.
-    pub fn answer_health(&self, answers: Arc<dyn HealthAnswers>) {
-        *self.inner.health.lock() = Some(answers);
+    pub fn set_health_handler(&self, responses: Arc<dyn HealthResponder>) {
+        *self.inner.health.lock() = Some(responses);
     }
 
     /// Sets the component that answers other nodes' questions about targets, until shutdown.
-    pub fn answer_breakers(&self, breakers: Arc<dyn BreakerView>) {
+    pub fn set_breaker_handler(&self, breakers: Arc<dyn BreakerView>) {
         *self.inner.breakers.lock() = Some(breakers);
     }
 
     /// Sets the component that gives other nodes intact copies of messages, until shutdown.
-    pub fn answer_copies(&self, copies: Arc<dyn MessageCopies>) {
+    pub fn set_repair_handler(&self, copies: Arc<dyn MessageReplicas>) {
         *self.inner.copies.lock() = Some(copies);
     }
 
     /// Sets the function that tells the other nodes what is wrong with this one. Can be called only once.
-    pub fn tell_troubles(&self, troubles: Troubles) {
+    pub fn set_troubles_source(&self, troubles: TroublesFn) {
         if self.inner.troubles.set(troubles).is_err() {
             tracing::error!("the function for troubles is already set");
         }
@@ -459,8 +463,8 @@ impl Transport {
 
     /// The disk space of the nodes.
     #[must_use]
-    pub fn rooms(&self) -> &Rooms {
-        &self.inner.rooms
+    pub fn headroom(&self) -> &HeadroomTracker {
+        &self.inner.headroom
     }
 
     /// The cluster's generation.

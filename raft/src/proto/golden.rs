@@ -19,7 +19,7 @@ fn applied_state_is_frozen() {
     )
     .unwrap();
     let stored = StoredMembership::new(Some(t::log_id(3, 1, 7)), membership);
-    let state = state_to(Some(&t::log_id(4, 2, 300)), &stored);
+    let state = state_to_proto(Some(&t::log_id(4, 2, 300)), &stored);
     let bytes = state.encode_to_vec();
     assert_eq!(
         hex(&bytes),
@@ -27,5 +27,5 @@ fn applied_state_is_frozen() {
             .replace(' ', "")
     );
     let decoded = AppliedState::decode(bytes.as_slice()).unwrap();
-    assert_eq!(state_from(&decoded).unwrap(), (Some(t::log_id(4, 2, 300)), stored));
+    assert_eq!(state_from_proto(&decoded).unwrap(), (Some(t::log_id(4, 2, 300)), stored));
 }

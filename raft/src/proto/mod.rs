@@ -7,11 +7,12 @@ mod golden;
 mod unary;
 
 pub(crate) use convert::{
-    Malformed, append_reply_from, append_reply_to, append_request_from, append_request_to, log_id_from,
-    log_id_to, membership_from, membership_to, state_from, state_to, transfer_reply_from, transfer_reply_to,
-    vote_from, vote_reply_from, vote_reply_to, vote_to,
+    Malformed, append_reply_from_proto, append_reply_to_proto, append_request_from_proto,
+    append_request_to_proto, log_id_from_proto, log_id_to_proto, membership_from_proto, membership_to_proto,
+    state_from_proto, state_to_proto, transfer_reply_from_proto, transfer_reply_to_proto, vote_from_proto,
+    vote_reply_from_proto, vote_reply_to_proto, vote_to_proto,
 };
-pub(crate) use unary::MAX_MESSAGE;
+pub(crate) use unary::MAX_MESSAGE_SIZE;
 
 #[expect(
     unreachable_pub,

@@ -12,15 +12,15 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 /// Maximum size of a message between nodes.
-pub(crate) const MAX_MESSAGE: usize = 32 << 20;
+pub(crate) const MAX_MESSAGE_SIZE: usize = 32 << 20;
 
 /// An encoded reply that is on its way.
-pub(super) type Reply<'a> = BoxFuture<'a, Result<Response<Bytes>, Status>>;
+pub(super) type ReplyFuture<'a> = BoxFuture<'a, Result<Response<Bytes>, Status>>;
 
 /// Passes encoded messages on as they are.
-struct Raw;
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -35,7 +35,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -45,7 +45,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -63,26 +63,26 @@ pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
 }
 
 /// Sends an encoded request to `path`.
-pub(super) fn call(channel: &Channel, path: &'static str, request: Bytes) -> Reply<'static> {
+pub(super) fn call(channel: &Channel, path: &'static str, request: Bytes) -> ReplyFuture<'static> {
     let mut client = tonic::client::Grpc::new(channel.clone())
-        .max_encoding_message_size(MAX_MESSAGE)
-        .max_decoding_message_size(MAX_MESSAGE);
+        .max_encoding_message_size(MAX_MESSAGE_SIZE)
+        .max_decoding_message_size(MAX_MESSAGE_SIZE);
     Box::pin(async move {
         client
             .ready()
             .await
             .map_err(|error| Status::unknown(format!("the channel is not ready: {error}")))?;
-        client.unary(Request::new(request), PathAndQuery::from_static(path), Raw).await
+        client.unary(Request::new(request), PathAndQuery::from_static(path), RawCodec).await
     })
 }
 
 /// Reads a request, and sends what `answer` replies to it.
 pub(super) async fn serve<'a>(
     request: http::Request<Body>,
-    answer: impl FnMut(Request<Bytes>) -> Reply<'a>,
+    response: impl FnMut(Request<Bytes>) -> ReplyFuture<'a>,
 ) -> http::Response<Body> {
-    let mut server = tonic::server::Grpc::new(Raw).max_decoding_message_size(MAX_MESSAGE);
-    server.unary(tower::service_fn(answer), request).await
+    let mut server = tonic::server::Grpc::new(RawCodec).max_decoding_message_size(MAX_MESSAGE_SIZE);
+    server.unary(tower::service_fn(response), request).await
 }
 
 /// Defines the trait of a service, its client and its server.
@@ -109,7 +109,7 @@ macro_rules! unary_service {
         pub(crate) struct $server<S>(pub(crate) S);
 
         impl<S: $service> $server<S> {
-            fn answer<'a>(&'a self, path: &'a str, request: tonic::Request<bytes::Bytes>) -> unary::Reply<'a> {
+            fn answer<'a>(&'a self, path: &'a str, request: tonic::Request<bytes::Bytes>) -> unary::ReplyFuture<'a> {
                 Box::pin(async move {
                     let (metadata, extensions, message) = request.into_parts();
                     let reply = match path {
@@ -160,7 +160,7 @@ mod tests {
         let (one, _) = transport(1).await;
         let (_two, address) = transport(2).await;
         one.set_address(NodeId(2), &address);
-        let client = one.inner.calls(NodeId(2));
+        let client = one.inner.client(NodeId(2));
         assert_eq!(client.status(crate::proto::StatusRequest {}).await.unwrap().node, 2);
         let path = format!("/{}/Later", <crate::proto::HubServer<()> as tonic::server::NamedService>::NAME);
         let refused = call(&client.0, path.leak(), Bytes::new()).await.unwrap_err();

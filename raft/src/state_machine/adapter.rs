@@ -17,22 +17,22 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 
-use super::checkpoint::{Begun, Kept};
-use super::copy::{CopyFile, Export, SnapshotSource, clean_folder};
-use super::encoded::{Answered, ApplyError, EncodedEntry, EncodedMachine};
-use super::mark::{mark_of, read_mark};
+use super::checkpoint::{LatestSnapshot, SnapshotBuilder};
+use super::encoded::{ApplyError, ApplyOutput, EncodedEntry, EncodedMachine};
+use super::mark::{mark_from_meta, read_mark};
+use super::snapshot::{Export, SnapshotSource, TempSnapshot, reset_snapshot_dir};
 use crate::failure::FirstFault;
 use crate::log_store::payload_bytes;
 use crate::metrics::GroupMetrics;
-use crate::proto::state_to;
+use crate::proto::state_to_proto;
 use crate::type_config::{self, C, EntryBytes, LogId, Payload, SnapshotMeta, StoredMembership};
 
 /// Maximum size of one call of the machine's `apply`. A single larger entry is applied alone.
-const BATCH_COMMANDS: usize = 1_000;
-const BATCH_BYTES: usize = 1 << 20;
+const MAX_APPLY_COMMANDS: usize = 1_000;
+const MAX_APPLY_BYTES: usize = 1 << 20;
 
 /// The last entry applied on this node, for tasks that wait for it.
-pub(crate) type Applied = watch::Receiver<Option<LogId>>;
+pub(crate) type AppliedReceiver = watch::Receiver<Option<LogId>>;
 
 /// The parts of an adapter other than the machine.
 pub(crate) struct AdapterParts {
@@ -40,9 +40,9 @@ pub(crate) struct AdapterParts {
     /// Set once openraft runs. Before that, a snapshot is requested only for its mark.
     pub(crate) running: Arc<AtomicBool>,
     /// The folder for copies.
-    pub(crate) copies: PathBuf,
+    pub(crate) snapshot_dir: PathBuf,
     /// The next copy is not for a follower: a new one is made, and it is not kept.
-    pub(crate) copy_apart: Arc<AtomicBool>,
+    pub(crate) export_requested: Arc<AtomicBool>,
     /// Records the first error.
     pub(crate) fault: FirstFault,
     /// Receives the members of the group.
@@ -65,7 +65,7 @@ pub(crate) struct Adapter {
     parts: AdapterParts,
     applied: watch::Sender<Option<LogId>>,
     membership: StoredMembership,
-    kept: Kept,
+    latest: LatestSnapshot,
 }
 
 impl Adapter {
@@ -73,16 +73,18 @@ impl Adapter {
     pub(crate) async fn open(
         mut machine: Box<dyn EncodedMachine>,
         parts: AdapterParts,
-    ) -> Result<(Self, Applied), io::Error> {
-        clean_folder(&parts.copies)?;
+    ) -> Result<(Self, AppliedReceiver), io::Error> {
+        reset_snapshot_dir(&parts.snapshot_dir)?;
         let (applied, membership) = read_mark(&machine.applied())?;
         // Only entries known to be durable may be purged from the log.
-        let kept = Kept::default();
-        Begun::new(machine.begin_checkpoint().await, kept.clone(), parts.fault.clone()).finish().await?;
+        let latest = LatestSnapshot::default();
+        SnapshotBuilder::new(machine.begin_checkpoint().await, latest.clone(), parts.fault.clone())
+            .finish()
+            .await?;
         let (applied, watch) = watch::channel(applied);
         let machine = Exclusive(Mutex::new(machine));
-        parts.tell(&membership);
-        Ok((Self { machine, parts, applied, membership, kept }, watch))
+        parts.publish_membership(&membership);
+        Ok((Self { machine, parts, applied, membership, latest }, watch))
     }
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<C>>) -> Result<(), io::Error> {
@@ -90,13 +92,13 @@ impl Adapter {
         let mut entries = Vec::with_capacity(batch.len());
         let mut responders: Vec<Option<ApplyResponder<C>>> = Vec::with_capacity(batch.len());
         for (entry, responder) in batch {
-            entries.push(self.take(entry, responder.is_some()));
+            entries.push(self.convert_entry(entry, responder.is_some()));
             responders.push(responder);
         }
-        let opaque = Bytes::from(state_to(Some(&last), &self.membership).encode_to_vec());
+        let opaque = Bytes::from(state_to_proto(Some(&last), &self.membership).encode_to_vec());
         let mark = AppliedMark { index: last.index(), opaque };
         let applied = self.machine.get().apply(entries, mark).await;
-        let Answered { replies, skipped } = applied.map_err(|error| self.parts.not_applied(error))?;
+        let ApplyOutput { replies, skipped } = applied.map_err(|error| self.parts.apply_error(error))?;
         self.parts.metrics.skipped.inc_by(skipped);
         self.applied.send_replace(Some(last));
         for (responder, replies) in responders.into_iter().zip(replies) {
@@ -108,19 +110,19 @@ impl Adapter {
     }
 
     /// Converts an entry for the machine. A membership change takes effect here.
-    fn take(&mut self, entry: type_config::Entry, wanted: bool) -> EncodedEntry {
+    fn convert_entry(&mut self, entry: type_config::Entry, wants_replies: bool) -> EncodedEntry {
         let index = entry.log_id.index();
         let term = entry.log_id.committed_leader_id().term;
         let commands = match entry.payload {
             Payload::Blank => None,
             Payload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                self.parts.tell(&self.membership);
+                self.parts.publish_membership(&self.membership);
                 None
             }
             Payload::Normal(EntryBytes(bytes)) => Some(bytes),
         };
-        EncodedEntry { index, term, commands, wanted }
+        EncodedEntry { index, term, commands, wants_replies }
     }
 
     /// Stores what is applied.
@@ -130,18 +132,18 @@ impl Adapter {
 
     /// A copy at least as new as the last applied entry or the last checkpoint, so that the log reaches back to it. It is
     /// written while something waits for it, and entries continue to be applied meanwhile.
-    fn make_copy(&mut self) -> (SnapshotMeta, Export) {
-        let apart = self.parts.copy_apart.swap(false, Ordering::AcqRel);
-        if !apart && let Some(copy) = self.kept.copy() {
+    fn export_snapshot(&mut self) -> (SnapshotMeta, Export) {
+        let apart = self.parts.export_requested.swap(false, Ordering::AcqRel);
+        if !apart && let Some(copy) = self.latest.export() {
             return copy;
         }
         let meta =
             SnapshotMeta { last_log_id: *self.applied.borrow(), last_membership: self.membership.clone() };
-        let export = self.machine.get().export(&self.parts.copies);
-        let export = async move { Ok(Arc::new(CopyFile { file: export.await.map_err(Arc::new)? })) };
+        let export = self.machine.get().export(&self.parts.snapshot_dir);
+        let export = async move { Ok(Arc::new(TempSnapshot { file: export.await.map_err(Arc::new)? })) };
         let copy = (meta, export.boxed().shared());
         if !apart {
-            self.kept.keep(copy.clone());
+            self.latest.set_export(copy.clone());
         }
         copy
     }
@@ -149,30 +151,30 @@ impl Adapter {
 
 impl AdapterParts {
     /// The parts of a group that does not run yet and whose members are unknown.
-    pub(crate) fn new(metrics: Arc<GroupMetrics>, copies: PathBuf, fault: FirstFault) -> Self {
-        let (running, copy_apart, members) = Default::default();
-        Self { metrics, running, copies, copy_apart, fault, members }
+    pub(crate) fn new(metrics: Arc<GroupMetrics>, snapshot_dir: PathBuf, fault: FirstFault) -> Self {
+        let (running, export_requested, members) = Default::default();
+        Self { metrics, running, snapshot_dir, export_requested, fault, members }
     }
 
-    fn tell(&self, membership: &StoredMembership) {
+    fn publish_membership(&self, membership: &StoredMembership) {
         *self.members.lock() = membership.clone();
     }
 
-    fn not_applied(&self, error: ApplyError) -> io::Error {
+    fn apply_error(&self, error: ApplyError) -> io::Error {
         match error {
-            ApplyError::Unreadable { index, error } => self.unreadable(index, &error),
-            ApplyError::Failed(error) => self.failed(error),
-            ApplyError::Miscounted(text) => io::Error::other(text),
+            ApplyError::Unreadable { index, error } => self.decode_error(index, &error),
+            ApplyError::Failed(error) => self.machine_error(error),
+            ApplyError::ReplyCountMismatch(text) => io::Error::other(text),
         }
     }
 
-    fn failed(&self, error: StateMachineError) -> io::Error {
+    fn machine_error(&self, error: StateMachineError) -> io::Error {
         self.fault.machine_failed(error)
     }
 
-    fn unreadable(&self, index: u64, error: &CodecError) -> io::Error {
+    fn decode_error(&self, index: u64, error: &CodecError) -> io::Error {
         let newer = matches!(error, CodecError::Unknown { .. });
-        self.fault.note(if newer { code::NEWER_DATA } else { code::DAMAGED });
+        self.fault.record(if newer { code::NEWER_DATA } else { code::DAMAGED });
         let text = format!("log entry {index} cannot be applied: {error}");
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
@@ -180,7 +182,7 @@ impl AdapterParts {
 
 impl RaftStateMachine<C> for Adapter {
     type SnapshotData = SnapshotSource;
-    type SnapshotBuilder = Begun;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         Ok((*self.applied.borrow(), self.membership.clone()))
@@ -201,11 +203,11 @@ impl RaftStateMachine<C> for Adapter {
             };
             let mut bytes = payload_bytes(&first.0.payload);
             let mut batch = vec![first];
-            while batch.len() < BATCH_COMMANDS && bytes < BATCH_BYTES {
+            while batch.len() < MAX_APPLY_COMMANDS && bytes < MAX_APPLY_BYTES {
                 let Some(Some(next)) = entries.next().now_or_never() else { break };
                 let next = next?;
                 bytes += payload_bytes(&next.0.payload);
-                if bytes > BATCH_BYTES {
+                if bytes > MAX_APPLY_BYTES {
                     carried = Some(next);
                     break;
                 }
@@ -216,8 +218,12 @@ impl RaftStateMachine<C> for Adapter {
         }
     }
 
-    async fn get_snapshot_builder(&mut self) -> Begun {
-        Begun::new(self.machine.get().begin_checkpoint().await, self.kept.clone(), self.parts.fault.clone())
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder::new(
+            self.machine.get().begin_checkpoint().await,
+            self.latest.clone(),
+            self.parts.fault.clone(),
+        )
     }
 
     async fn install_snapshot(
@@ -230,12 +236,12 @@ impl RaftStateMachine<C> for Adapter {
             SnapshotSource::Export(export) => export.await.map_err(io::Error::other)?,
             SnapshotSource::Mark => return Err(io::Error::other("a mark alone cannot be installed")),
         };
-        let file = SnapshotFile { mark: mark_of(meta), ..copy.file.clone() };
+        let file = SnapshotFile { mark: mark_from_meta(meta), ..copy.file.clone() };
         let installed = self.machine.get().install(file).await;
-        installed.map_err(|error| self.parts.failed(error))?;
+        installed.map_err(|error| self.parts.machine_error(error))?;
         self.membership = meta.last_membership.clone();
-        self.parts.tell(&self.membership);
-        self.kept.reach(meta.clone());
+        self.parts.publish_membership(&self.membership);
+        self.latest.advance(meta.clone());
         self.applied.send_replace(meta.last_log_id);
         self.parts.metrics.snapshots_installed.inc();
         Ok(())
@@ -251,10 +257,10 @@ impl RaftStateMachine<C> for Adapter {
             return Ok(None);
         }
         if self.parts.running.load(Ordering::Acquire) {
-            let (meta, copy) = self.make_copy();
+            let (meta, copy) = self.export_snapshot();
             return Ok(Some(Snapshot { meta, snapshot: SnapshotSource::Export(copy) }));
         }
-        let meta = self.kept.checkpoint();
+        let meta = self.latest.checkpoint();
         Ok(meta.last_log_id.is_some().then_some(Snapshot { meta, snapshot: SnapshotSource::Mark }))
     }
 }

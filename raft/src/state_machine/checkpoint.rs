@@ -7,76 +7,80 @@ use hub_core::port::{Checkpoint, StateMachineError};
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
 use parking_lot::Mutex;
 
-use super::copy::{Export, SnapshotSource};
-use super::mark::meta_of;
+use super::mark::meta_from_mark;
+use super::snapshot::{Export, SnapshotSource};
 use crate::failure::FirstFault;
 use crate::type_config::{C, LeaderId, NodeAddr, SnapshotMeta};
 
 /// The newest checkpoint, and a copy for followers that is at least as new. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct Kept(Arc<Mutex<Newest>>);
+pub(super) struct LatestSnapshot(Arc<Mutex<LatestState>>);
 
 #[derive(Default)]
-struct Newest {
+struct LatestState {
     checkpoint: SnapshotMeta,
-    copy: Option<(SnapshotMeta, Export)>,
+    export: Option<(SnapshotMeta, Export)>,
 }
 
-impl Kept {
+impl LatestSnapshot {
     pub(super) fn checkpoint(&self) -> SnapshotMeta {
         self.0.lock().checkpoint.clone()
     }
 
     /// Notes that the state is durable up to `meta`. An older copy is now useless, because the log may soon be purged beyond it.
-    pub(super) fn reach(&self, meta: SnapshotMeta) {
+    pub(super) fn advance(&self, meta: SnapshotMeta) {
         let mut newest = self.0.lock();
         // A copy of the leader's state may have been installed while the checkpoint was written.
         if meta.last_log_id > newest.checkpoint.last_log_id {
-            newest.copy.take_if(|(copy, _)| copy.last_log_id < meta.last_log_id);
+            newest.export.take_if(|(copy, _)| copy.last_log_id < meta.last_log_id);
             newest.checkpoint = meta;
         }
     }
 
     /// The copy, unless writing it has failed.
-    pub(super) fn copy(&self) -> Option<(SnapshotMeta, Export)> {
-        self.0.lock().copy.clone().filter(|(_, export)| !matches!(export.peek(), Some(Err(_))))
+    pub(super) fn export(&self) -> Option<(SnapshotMeta, Export)> {
+        self.0.lock().export.clone().filter(|(_, export)| !matches!(export.peek(), Some(Err(_))))
     }
 
     /// Keeps a copy of all that is applied.
-    pub(super) fn keep(&self, copy: (SnapshotMeta, Export)) {
-        self.0.lock().copy = Some(copy);
+    pub(super) fn set_export(&self, copy: (SnapshotMeta, Export)) {
+        self.0.lock().export = Some(copy);
     }
 }
 
 /// A checkpoint that has begun. When it ends, it tells openraft how far the log may be purged.
-pub(crate) struct Begun {
+pub(crate) struct SnapshotBuilder {
     /// The mutex lets openraft share this between threads, although the future is not `Sync`.
-    rest: Mutex<Option<io::Result<Checkpoint>>>,
-    kept: Kept,
+    pending: Mutex<Option<io::Result<Checkpoint>>>,
+    latest: LatestSnapshot,
     fault: FirstFault,
 }
 
-impl Begun {
-    pub(super) fn new(rest: Result<Checkpoint, StateMachineError>, kept: Kept, fault: FirstFault) -> Self {
-        Self { rest: Mutex::new(Some(rest.map_err(|error| fault.machine_failed(error)))), kept, fault }
+impl SnapshotBuilder {
+    pub(super) fn new(
+        rest: Result<Checkpoint, StateMachineError>,
+        latest: LatestSnapshot,
+        fault: FirstFault,
+    ) -> Self {
+        Self { pending: Mutex::new(Some(rest.map_err(|error| fault.machine_failed(error)))), latest, fault }
     }
 
     pub(super) async fn finish(&mut self) -> io::Result<()> {
-        let rest = self.rest.get_mut().take();
+        let rest = self.pending.get_mut().take();
         let rest = rest.ok_or_else(|| io::Error::other("a checkpoint can be reported only once"))??;
         if let Some(mark) = rest.await.map_err(|error| self.fault.machine_failed(error))? {
-            self.kept.reach(meta_of(&mark)?);
+            self.latest.advance(meta_from_mark(&mark)?);
         }
         Ok(())
     }
 }
 
-impl RaftSnapshotBuilder<C> for Begun {
+impl RaftSnapshotBuilder<C> for SnapshotBuilder {
     type SnapshotData = SnapshotSource;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot<LeaderId, u64, NodeAddr, SnapshotSource>> {
         self.finish().await?;
-        Ok(Snapshot { meta: self.kept.checkpoint(), snapshot: SnapshotSource::Mark })
+        Ok(Snapshot { meta: self.latest.checkpoint(), snapshot: SnapshotSource::Mark })
     }
 }
 
@@ -85,7 +89,7 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::state_machine::mark_of;
+    use crate::state_machine::mark_from_meta;
     use crate::type_config::log_id;
 
     fn meta(index: u64) -> SnapshotMeta {
@@ -93,21 +97,25 @@ mod tests {
     }
 
     /// What openraft learns from a checkpoint that ends at this index, or without a promise.
-    async fn reported(kept: &Kept, index: Option<u64>) -> SnapshotMeta {
-        let rest = std::future::ready(Ok(index.map(|index| mark_of(&meta(index))))).boxed();
-        Begun::new(Ok(rest), kept.clone(), FirstFault::default()).build_snapshot().await.unwrap().meta
+    async fn reported(kept: &LatestSnapshot, index: Option<u64>) -> SnapshotMeta {
+        let rest = std::future::ready(Ok(index.map(|index| mark_from_meta(&meta(index))))).boxed();
+        SnapshotBuilder::new(Ok(rest), kept.clone(), FirstFault::default())
+            .build_snapshot()
+            .await
+            .unwrap()
+            .meta
     }
 
     #[tokio::test]
     async fn a_checkpoint_never_goes_back_and_only_a_newer_one_ends_the_copy() {
-        let kept = Kept::default();
+        let kept = LatestSnapshot::default();
         assert_eq!(reported(&kept, None).await.last_log_id, None);
-        kept.keep((meta(5), std::future::pending().boxed().shared()));
+        kept.set_export((meta(5), std::future::pending().boxed().shared()));
         for index in [Some(5), None, Some(4)] {
             assert_eq!(reported(&kept, index).await, meta(5));
-            assert!(kept.copy().is_some());
+            assert!(kept.export().is_some());
         }
         assert_eq!(reported(&kept, Some(6)).await, meta(6));
-        assert!(kept.copy().is_none());
+        assert!(kept.export().is_none());
     }
 }

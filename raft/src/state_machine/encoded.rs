@@ -19,11 +19,11 @@ pub(crate) struct EncodedEntry {
     /// The output of `encode_batch`; `None` for an entry of the consensus layer itself.
     pub(crate) commands: Option<Bytes>,
     /// Whether a caller waits for the replies.
-    pub(crate) wanted: bool,
+    pub(crate) wants_replies: bool,
 }
 
 /// The results of a batch of entries.
-pub(crate) struct Answered {
+pub(crate) struct ApplyOutput {
     /// The replies to each entry; empty if no caller waits for them.
     pub(crate) replies: Vec<Replies>,
     /// Commands that were skipped as ignorable.
@@ -37,7 +37,7 @@ pub(crate) enum ApplyError {
     /// The machine failed.
     Failed(StateMachineError),
     /// The machine broke its contract.
-    Miscounted(&'static str),
+    ReplyCountMismatch(&'static str),
 }
 
 /// The `StateMachine` port without its type parameters.
@@ -47,7 +47,7 @@ pub(crate) trait EncodedMachine: Send {
         &mut self,
         entries: Vec<EncodedEntry>,
         mark: AppliedMark,
-    ) -> BoxFuture<'_, Result<Answered, ApplyError>>;
+    ) -> BoxFuture<'_, Result<ApplyOutput, ApplyError>>;
     fn begin_checkpoint(&mut self) -> BoxFuture<'_, Result<Checkpoint, StateMachineError>>;
     fn export(&mut self, dir: &Path) -> BoxFuture<'static, Result<SnapshotFile, StateMachineError>>;
     fn install(&mut self, file: SnapshotFile) -> BoxFuture<'_, Result<(), StateMachineError>>;
@@ -70,7 +70,7 @@ fn decode<M: StateMachine>(entry: EncodedEntry) -> Result<(Entry<M::Command>, Ve
 }
 
 /// Inserts the replies to skipped commands at their original positions.
-fn weave<R: Reply>(skipped: &[bool], replies: Vec<R>) -> Replies {
+fn merge_skipped_replies<R: Reply>(skipped: &[bool], replies: Vec<R>) -> Replies {
     let mut replies = replies.into_iter();
     skipped
         .iter()
@@ -84,28 +84,32 @@ impl<M: StateMachine> Encoded<M> {
         &mut self,
         encoded: Vec<EncodedEntry>,
         mark: AppliedMark,
-    ) -> Result<Answered, ApplyError> {
+    ) -> Result<ApplyOutput, ApplyError> {
         let mut entries = Vec::with_capacity(encoded.len());
         let mut wanted = Vec::with_capacity(encoded.len());
         for entry in encoded {
-            let is_wanted = entry.wanted;
+            let is_wanted = entry.wants_replies;
             let (entry, skipped) = decode::<M>(entry)?;
             wanted.push((entry.commands.len(), skipped, is_wanted));
             entries.push(entry);
         }
-        let answers = self.0.apply(entries, mark).await.map_err(ApplyError::Failed)?;
-        if answers.len() != wanted.len() {
+        let responses = self.0.apply(entries, mark).await.map_err(ApplyError::Failed)?;
+        if responses.len() != wanted.len() {
             let text = "state machine returned the wrong number of entries";
-            return Err(ApplyError::Miscounted(text));
+            return Err(ApplyError::ReplyCountMismatch(text));
         }
-        let mut answered = Answered { replies: Vec::with_capacity(answers.len()), skipped: 0 };
-        for ((commands, skipped, is_wanted), replies) in wanted.into_iter().zip(answers) {
+        let mut answered = ApplyOutput { replies: Vec::with_capacity(responses.len()), skipped: 0 };
+        for ((commands, skipped, is_wanted), replies) in wanted.into_iter().zip(responses) {
             if replies.len() != commands {
                 let text = "state machine returned the wrong number of replies";
-                return Err(ApplyError::Miscounted(text));
+                return Err(ApplyError::ReplyCountMismatch(text));
             }
             answered.skipped += skipped.iter().filter(|skipped| **skipped).count() as u64;
-            answered.replies.push(if is_wanted { weave(&skipped, replies) } else { Replies::new() });
+            answered.replies.push(if is_wanted {
+                merge_skipped_replies(&skipped, replies)
+            } else {
+                Replies::new()
+            });
         }
         Ok(answered)
     }
@@ -120,7 +124,7 @@ impl<M: StateMachine> EncodedMachine for Encoded<M> {
         &mut self,
         entries: Vec<EncodedEntry>,
         mark: AppliedMark,
-    ) -> BoxFuture<'_, Result<Answered, ApplyError>> {
+    ) -> BoxFuture<'_, Result<ApplyOutput, ApplyError>> {
         self.apply_all(entries, mark).boxed()
     }
 

@@ -14,12 +14,12 @@ use hub_core::port::{
 };
 use tokio::sync::{Mutex, watch};
 
-use super::files;
+use super::snapshot_format;
 use crate::durable;
 use crate::log_store::OpenError;
 
-const FILE: &str = "state.snapshot";
-static NEXT_COPY: AtomicU64 = AtomicU64::new(0);
+const FILE_NAME: &str = "state.snapshot";
+static NEXT_EXPORT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Where an in-memory machine stores its snapshots.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ impl MemoryOptions {
     pub fn build<M: MemoryMachine>(self) -> Result<(MemoryState<M>, View<M>), OpenError> {
         let io_error = |path: &Path, source| OpenError::Io { path: path.to_owned(), source };
         std::fs::create_dir_all(&self.dir).map_err(|error| io_error(&self.dir, error))?;
-        let path = self.dir.join(FILE);
+        let path = self.dir.join(FILE_NAME);
         let found = durable::read(&path).map_err(|error| io_error(&path, error))?;
         let (machine, mark) = match found {
             None => (M::default(), AppliedMark::default()),
@@ -53,7 +53,7 @@ impl MemoryOptions {
 }
 
 fn load<M: MemoryMachine>(bytes: Bytes) -> Result<(M, AppliedMark), String> {
-    let (mark, body) = files::decode(bytes).map_err(|error| error.to_string())?;
+    let (mark, body) = snapshot_format::decode(bytes).map_err(|error| error.to_string())?;
     let machine = M::decode(body).map_err(|error| error.to_string())?;
     Ok((machine, mark))
 }
@@ -105,7 +105,7 @@ impl<M: MemoryMachine> View<M> {
     /// A receiver of the states alone, for callers that wait for changes. It is never older than a state that this handle has
     /// already returned.
     #[must_use]
-    pub fn follow(&self) -> watch::Receiver<M::View> {
+    pub fn subscribe(&self) -> watch::Receiver<M::View> {
         self.states.clone()
     }
 
@@ -176,7 +176,7 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
         let mark = self.mark.clone();
         let machine = self.machine.clone();
         let write = blocking("checkpoint", move || {
-            durable::write_durably(&dir, FILE, &files::encode(&mark, &machine.encode()))?;
+            durable::write_durably(&dir, FILE_NAME, &snapshot_format::encode(&mark, &machine.encode()))?;
             *saved = Some(mark);
             Ok(saved.clone())
         });
@@ -189,9 +189,9 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
     ) -> impl Future<Output = Result<SnapshotFile, StateMachineError>> + Send + 'static + use<M> {
         let mark = self.mark.clone();
         let machine = self.machine.clone();
-        let path = dir.join(format!("export-{}", NEXT_COPY.fetch_add(1, Ordering::Relaxed)));
+        let path = dir.join(format!("export-{}", NEXT_EXPORT_ID.fetch_add(1, Ordering::Relaxed)));
         blocking("export", move || {
-            let bytes = files::encode(&mark, &machine.encode());
+            let bytes = snapshot_format::encode(&mark, &machine.encode());
             std::fs::write(&path, &bytes)?;
             Ok(SnapshotFile { path, mark, bytes: bytes.len() as u64, crc32c: crc32c::crc32c(&bytes) })
         })
@@ -211,7 +211,7 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
                 Ok(loaded) => loaded,
                 Err(detail) => return Ok(Err(detail)),
             };
-            durable::write_durably(&dir, FILE, &bytes)?;
+            durable::write_durably(&dir, FILE_NAME, &bytes)?;
             *saved = Some(loaded.1.clone());
             Ok(Ok(loaded))
         });

@@ -1,17 +1,17 @@
 //! Lets openraft drive a core `StateMachine`, and implements the in-memory machine with its snapshot files.
 
 mod adapter;
-mod alone;
 mod checkpoint;
-mod copy;
 mod encoded;
-mod files;
 mod mark;
 mod memory;
+mod single_member;
+mod snapshot;
+mod snapshot_format;
 
-pub(crate) use adapter::{Adapter, AdapterParts, Applied};
-pub use alone::alone;
-pub(crate) use copy::{CopyFile, Export, Incoming, SnapshotSource};
+pub(crate) use adapter::{Adapter, AdapterParts, AppliedReceiver};
 pub(crate) use encoded::Encoded;
-pub(crate) use mark::{mark_of, read_mark};
+pub(crate) use mark::{mark_from_meta, read_mark};
 pub use memory::{MemoryOptions, MemoryState, View};
+pub use single_member::with_single_member;
+pub(crate) use snapshot::{Export, IncomingSnapshot, SnapshotSource, TempSnapshot};

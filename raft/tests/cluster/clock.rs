@@ -6,10 +6,10 @@ use hub_core::port::Clock;
 use hub_core::time::Timestamp;
 
 /// The clocks of this machine.
-pub(crate) struct Real;
+pub(crate) struct SystemClock;
 
 #[expect(clippy::disallowed_methods, reason = "the tests run on real clocks")]
-impl Clock for Real {
+impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
         self.wall()
     }

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use hub_core::id::NodeId;
 use hub_core::port::{ProposeError, ReadError, Replicator};
-use hub_raft::{Card, ClusterKey, JoinError, Joiner};
+use hub_raft::{ClusterKey, JoinClient, JoinError, JoinRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::{
-    CLUSTER, LONG, Node, Plan, key, later, random, set, spawn, stop_all, three, until, voters,
+    CLUSTER, Node, NodeConfig, TEST_TIMEOUT, deadline_in, key, random, set, spawn, stop_all, three_nodes,
+    wait_for_voters, wait_until,
 };
 
 fn take(nodes: &mut Vec<Node>, id: NodeId) -> Node {
@@ -21,7 +22,7 @@ fn take(nodes: &mut Vec<Node>, id: NodeId) -> Node {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_answered_is_lost_or_done_twice_when_leaders_stop() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = three(dir.path(), |_| {}).await;
+    let mut nodes = three_nodes(dir.path(), |_| {}).await;
     for round in 0..2 {
         let leader = nodes[0].leader().await;
         let writers: Vec<_> = nodes
@@ -33,8 +34,8 @@ async fn nothing_answered_is_lost_or_done_twice_when_leaders_stop() {
                     for number in 0..20 {
                         let key = format!("{round} {node} {writer} {number}");
                         // On a busy machine, an election may take so long that writes are refused.
-                        let done = until("an answer", || async {
-                            let done = toys.propose(set(&key, "value"), later(LONG / 2)).await;
+                        let done = wait_until("an answer", || async {
+                            let done = toys.propose(set(&key, "value"), deadline_in(TEST_TIMEOUT / 2)).await;
                             Some(done).filter(|done| *done != Err(ProposeError::NoLeader))
                         })
                         .await;
@@ -51,7 +52,7 @@ async fn nothing_answered_is_lost_or_done_twice_when_leaders_stop() {
         let peers: Vec<String> = nodes.iter().map(Node::address).collect();
         nodes.push(Node::join(plan, &peers).await);
         for node in &nodes {
-            node.toys.read_barrier(later(LONG)).await.unwrap();
+            node.toys.read_barrier(deadline_in(TEST_TIMEOUT)).await.unwrap();
             let keys = node.toy.view().keys;
             assert_eq!(keys.len(), (round + 1) * 800);
             assert!(keys.values().all(|(_, count)| *count == 1), "a repeat was treated as a new request");
@@ -63,7 +64,7 @@ async fn nothing_answered_is_lost_or_done_twice_when_leaders_stop() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_away_catches_up_by_log() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = three(dir.path(), |_| {}).await;
+    let mut nodes = three_nodes(dir.path(), |_| {}).await;
     let leader = nodes[0].leader().await;
     let away = nodes.iter().map(Node::id).find(|id| *id != leader).unwrap();
     let plan = take(&mut nodes, away).stop().await;
@@ -81,7 +82,7 @@ async fn a_node_that_was_away_catches_up_by_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_away_is_called_with_pauses() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = three(dir.path(), |_| {}).await;
+    let mut nodes = three_nodes(dir.path(), |_| {}).await;
     let leader = nodes[0].leader().await;
     let away = nodes.iter().map(Node::id).find(|id| *id != leader).unwrap();
     let plan = take(&mut nodes, away).stop().await;
@@ -105,7 +106,7 @@ async fn calls_in_two_seconds(address: &str) -> u32 {
 }
 
 /// The number of state copies in the folders of these nodes.
-fn copies(nodes: &[Node]) -> usize {
+fn snapshot_files(nodes: &[Node]) -> usize {
     let folders = nodes.iter().map(|node| node.plan.dir.join("toys").join("copies"));
     folders.map(|folder| std::fs::read_dir(folder).unwrap().count()).sum()
 }
@@ -113,7 +114,7 @@ fn copies(nodes: &[Node]) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_away_for_long_catches_up_by_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = three(dir.path(), |options| {
+    let mut nodes = three_nodes(dir.path(), |options| {
         options.checkpoint_every = 50;
         options.keep_entries = 10;
     })
@@ -123,21 +124,23 @@ async fn a_node_that_was_away_for_long_catches_up_by_snapshot() {
     let away = take(&mut nodes, away);
     let had = away.toys.status().last_log_index;
     let plan = away.stop().await;
-    let large = "x".repeat(4_000);
+    let pressure = "x".repeat(4_000);
     for number in 0..400 {
-        nodes[0].set(&format!("key {number}"), &large).await.unwrap();
+        nodes[0].set(&format!("key {number}"), &pressure).await.unwrap();
     }
     for node in &nodes {
-        until("the log purged past it", || async { (node.toys.status().purged_index > had).then_some(()) })
-            .await;
+        wait_until("the log purged past it", || async {
+            (node.toys.status().purged_index > had).then_some(())
+        })
+        .await;
     }
     assert!(calls_in_two_seconds(&plan.card.raft_addr).await > 0, "it is called while it is away");
-    assert_eq!(copies(&nodes), 0, "none is made for a node that does not answer");
+    assert_eq!(snapshot_files(&nodes), 0, "none is made for a node that does not answer");
     let peers: Vec<String> = nodes.iter().map(Node::address).collect();
     let back = Node::join(plan, &peers).await;
     assert_eq!(back.count("key 399").await, 1);
     // The group counts it a moment after the state has arrived.
-    until("an installed copy counted", || async {
+    wait_until("an installed copy counted", || async {
         (back.counter("hub_raft_snapshots_installed_total") >= 1.0).then_some(())
     })
     .await;
@@ -153,7 +156,7 @@ async fn a_node_that_was_away_for_long_catches_up_by_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_wait_for_an_election_and_are_refused_at_once_when_there_can_be_none() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = three(dir.path(), |options| options.max_waiting = 1).await;
+    let mut nodes = three_nodes(dir.path(), |options| options.max_pending = 1).await;
     let leader = nodes[0].leader().await;
     let leader = take(&mut nodes, leader);
     let last = nodes.remove(0);
@@ -161,16 +164,17 @@ async fn writes_wait_for_an_election_and_are_refused_at_once_when_there_can_be_n
     leader.stop().await;
     assert!(!last.toys.has_lost_majority(), "the leader was heard a moment ago");
     // While one proposal waits, there is no room for another.
-    let first = last.toys.propose(set("never", "value"), later(LONG));
-    let second = last.toys.propose(set("never", "value"), later(LONG));
+    let first = last.toys.propose(set("never", "value"), deadline_in(TEST_TIMEOUT));
+    let second = last.toys.propose(set("never", "value"), deadline_in(TEST_TIMEOUT));
     let (first, second) =
-        tokio::time::timeout(LONG / 4, async { tokio::join!(first, second) }).await.unwrap();
+        tokio::time::timeout(TEST_TIMEOUT / 4, async { tokio::join!(first, second) }).await.unwrap();
     assert_eq!((first, second), (Err(ProposeError::NoLeader), Err(ProposeError::Overloaded)));
     assert!(last.toys.has_lost_majority());
     let refused = async {
-        let write = last.toys.propose(set("never", "value"), later(LONG)).await;
-        let together = last.toys.propose_in_term(1, vec![set("never", "value")], later(LONG)).await;
-        (write, together, last.toys.read_barrier(later(LONG)).await)
+        let write = last.toys.propose(set("never", "value"), deadline_in(TEST_TIMEOUT)).await;
+        let together =
+            last.toys.propose_in_term(1, vec![set("never", "value")], deadline_in(TEST_TIMEOUT)).await;
+        (write, together, last.toys.read_barrier(deadline_in(TEST_TIMEOUT)).await)
     };
     let refused = tokio::time::timeout(Duration::from_secs(1), refused).await.unwrap();
     assert_eq!(
@@ -184,11 +188,11 @@ async fn writes_wait_for_an_election_and_are_refused_at_once_when_there_can_be_n
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_does_not_believe_in_a_leader_without_a_majority() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = three(dir.path(), |_| {}).await;
+    let mut nodes = three_nodes(dir.path(), |_| {}).await;
     let peers: Vec<String> = nodes.iter().map(Node::address).collect();
-    nodes.push(Node::join(Plan::new(dir.path().join("d")), &peers).await);
+    nodes.push(Node::join(NodeConfig::new(dir.path().join("d")), &peers).await);
     for node in &nodes {
-        voters(node, 4).await;
+        wait_for_voters(node, 4).await;
     }
     let leader = nodes[0].leader().await;
     let leader = take(&mut nodes, leader);
@@ -196,11 +200,11 @@ async fn a_follower_does_not_believe_in_a_leader_without_a_majority() {
     let term = leader.toys.leadership().term;
     stop_all(nodes).await;
     for node in [&follower, &leader] {
-        until("no leader", || async { node.toys.leadership().leader.is_none().then_some(()) }).await;
+        wait_until("no leader", || async { node.toys.leadership().leader.is_none().then_some(()) }).await;
         assert!(node.toys.has_lost_majority());
     }
     assert_eq!(follower.toys.leadership().term, term, "the leader was not replaced");
-    let write = follower.toys.propose(set("never", "value"), later(LONG));
+    let write = follower.toys.propose(set("never", "value"), deadline_in(TEST_TIMEOUT));
     let write = tokio::time::timeout(Duration::from_secs(1), write).await.unwrap();
     assert_eq!(write, Err(ProposeError::NoLeader));
     stop_all(vec![leader, follower]).await;
@@ -210,15 +214,15 @@ async fn a_follower_does_not_believe_in_a_leader_without_a_majority() {
 async fn whoever_is_left_of_a_lost_majority_knows_no_leader() {
     for leads in [false, true] {
         let dir = tempfile::tempdir().unwrap();
-        let mut nodes = three(dir.path(), |_| {}).await;
+        let mut nodes = three_nodes(dir.path(), |_| {}).await;
         let leader = nodes[0].leader().await;
         let left = nodes.iter().map(Node::id).find(|id| (*id == leader) == leads).unwrap();
         let left = take(&mut nodes, left);
         stop_all(nodes).await;
-        until("no leader", || async { left.toys.leadership().leader.is_none().then_some(()) }).await;
+        wait_until("no leader", || async { left.toys.leadership().leader.is_none().then_some(()) }).await;
         assert!(!left.toys.leadership().ready);
         // Nothing was sent anywhere, and the error says so.
-        let refused = left.toys.propose(set("never", "value"), later(Duration::from_millis(500))).await;
+        let refused = left.toys.propose(set("never", "value"), deadline_in(Duration::from_millis(500))).await;
         assert_eq!(refused, Err(ProposeError::NoLeader), "led before: {leads}");
         left.stop().await;
     }
@@ -227,9 +231,9 @@ async fn whoever_is_left_of_a_lost_majority_knows_no_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_leader_stays_known() {
     let dir = tempfile::tempdir().unwrap();
-    let nodes = three(dir.path(), |_| {}).await;
+    let nodes = three_nodes(dir.path(), |_| {}).await;
     let changes = || nodes.iter().map(|node| node.counter("hub_raft_leader_changes_total")).sum::<f64>();
-    until("quiet", || async {
+    wait_until("quiet", || async {
         let before = changes();
         // Longer than a silent leader still counts. A busy machine may still cause an election.
         tokio::time::sleep(Duration::from_secs(4)).await;
@@ -239,8 +243,8 @@ async fn an_idle_leader_stays_known() {
     stop_all(nodes).await;
 }
 
-fn card(node: Option<NodeId>, cluster: Option<u128>) -> Card {
-    Card {
+fn join_request(node: Option<NodeId>, cluster: Option<u128>) -> JoinRequest {
+    JoinRequest {
         node,
         cluster,
         generation: u64::from(cluster.is_some()),
@@ -258,9 +262,9 @@ fn card(node: Option<NodeId>, cluster: Option<u128>) -> Card {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_comes_back_to_a_lost_majority_is_told_so_at_once() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = three(dir.path(), |_| {}).await;
+    let mut nodes = three_nodes(dir.path(), |_| {}).await;
     nodes.remove(2).stop().await;
-    let led = until("a leader in the eyes of both", || async {
+    let led = wait_until("a leader in the eyes of both", || async {
         let seen = [&nodes[0], &nodes[1]].map(|node| node.control.leadership().leader);
         seen[0].filter(|leader| seen[1] == Some(*leader) && nodes.iter().any(|node| node.id() == *leader))
     })
@@ -268,37 +272,43 @@ async fn a_leader_that_comes_back_to_a_lost_majority_is_told_so_at_once() {
     let leader = nodes.remove(nodes.iter().position(|node| node.id() == led).unwrap());
     let last = nodes.remove(0);
     let plan = leader.stop().await;
-    let joiner = Joiner { key: key(), tls: Arc::default(), boot: random() };
-    let answer = joiner.join(&last.address(), &plan.card, LONG).await;
-    let Err(JoinError::Later(why)) = &answer else { panic!("{answer:?}") };
-    assert!(why.starts_with("no leader"), "{why}");
+    let join_client = JoinClient { key: key(), tls: Arc::default(), boot: random() };
+    let response = join_client.join(&last.address(), &plan.card, TEST_TIMEOUT).await;
+    let Err(JoinError::Unavailable(reason)) = &response else { panic!("{response:?}") };
+    assert!(reason.starts_with("no leader"), "{reason}");
     last.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strangers_are_kept_out() {
     let dir = tempfile::tempdir().unwrap();
-    let node = Node::found(Plan::new(dir.path().join("a"))).await;
+    let node = Node::bootstrap(NodeConfig::new(dir.path().join("a"))).await;
     let address = node.address();
-    let ask = async |key: ClusterKey, card: Card| {
-        Joiner { key, tls: Arc::default(), boot: random() }.join(&address, &card, LONG).await
+    let ask = async |key: ClusterKey, request: JoinRequest| {
+        JoinClient { key, tls: Arc::default(), boot: random() }.join(&address, &request, TEST_TIMEOUT).await
     };
-    assert_eq!(ask(ClusterKey::new(b"another key"), card(None, None)).await, Err(JoinError::WrongKey));
-    assert_eq!(ask(key(), card(None, Some(!*CLUSTER))).await, Err(JoinError::OtherCluster));
-    assert_eq!(ask(key(), card(Some(node.id()), Some(*CLUSTER))).await, Err(JoinError::IdentityTaken));
-    assert_eq!(ask(key(), card(Some(NodeId(99)), Some(*CLUSTER))).await, Err(JoinError::Removed));
-    let old = Card { generation: 0, ..card(Some(NodeId(99)), Some(*CLUSTER)) };
+    assert_eq!(
+        ask(ClusterKey::new(b"another key"), join_request(None, None)).await,
+        Err(JoinError::WrongKey)
+    );
+    assert_eq!(ask(key(), join_request(None, Some(!*CLUSTER))).await, Err(JoinError::OtherCluster));
+    assert_eq!(
+        ask(key(), join_request(Some(node.id()), Some(*CLUSTER))).await,
+        Err(JoinError::IdentityTaken)
+    );
+    assert_eq!(ask(key(), join_request(Some(NodeId(99)), Some(*CLUSTER))).await, Err(JoinError::Removed));
+    let old = JoinRequest { generation: 0, ..join_request(Some(NodeId(99)), Some(*CLUSTER)) };
     assert_eq!(ask(key(), old).await, Err(JoinError::OldGeneration));
     // A caller that does not follow the protocol gets no answer, and the connection ends.
     let mut stream = TcpStream::connect(&address).await.unwrap();
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     stream.write_all(&[0; 200]).await.unwrap();
-    let mut answer = Vec::new();
-    let ended = tokio::time::timeout(LONG, stream.read_to_end(&mut answer)).await.unwrap();
-    assert!(ended.is_err() || answer.is_empty(), "{answer:?}");
+    let mut response = Vec::new();
+    let ended = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_end(&mut response)).await.unwrap();
+    assert!(ended.is_err() || response.is_empty(), "{response:?}");
     // A connection that sends nothing is closed too.
     let mut silent = TcpStream::connect(&address).await.unwrap();
-    let ended = tokio::time::timeout(LONG, silent.read(&mut [0; 1])).await.unwrap();
+    let ended = tokio::time::timeout(TEST_TIMEOUT, silent.read(&mut [0; 1])).await.unwrap();
     assert!(matches!(ended, Ok(0) | Err(_)));
     assert_eq!(node.view.view().members.len(), 1);
     node.stop().await;

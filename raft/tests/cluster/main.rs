@@ -8,7 +8,7 @@
 
 mod clock;
 mod faults;
-mod lone;
+mod single_node;
 mod support;
-mod three;
+mod three_nodes;
 mod toy;

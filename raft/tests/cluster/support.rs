@@ -10,25 +10,25 @@ use hub_core::control::{Command, Machine};
 use hub_core::id::{NodeId, RequestId};
 use hub_core::port::{Clock, Committed, ProposeError, Replicator, Submitted};
 use hub_raft::{
-    Card, ClusterKey, ControlGroup, Group, GroupOptions, JoinError, Joined, Joiner, KeeperOptions,
-    MemoryOptions, MemoryState, Transport, TransportOptions, View,
+    ClusterKey, ControlGroup, Group, GroupOptions, JoinClient, JoinError, JoinRequest, JoinResponse,
+    MemoryOptions, MemoryState, ReconcilerOptions, Transport, TransportOptions, View,
 };
 use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-use crate::clock::Real;
-use crate::toy::{Before, Set, Toy};
+use crate::clock::SystemClock;
+use crate::toy::{PreviousCount, Set, Toy};
 
 /// Generous: these tests run on loaded machines.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Different in each process, because the port of a stopped node may now belong to a node of another test.
 pub(crate) static CLUSTER: LazyLock<u128> = LazyLock::new(random);
 const KEY: &[u8] = b"the key of the tests";
 
-pub(crate) fn later(after: Duration) -> Instant {
-    Real.instant() + after
+pub(crate) fn deadline_in(after: Duration) -> Instant {
+    SystemClock.instant() + after
 }
 
 pub(crate) fn key() -> ClusterKey {
@@ -47,13 +47,16 @@ pub(crate) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 's
 }
 
 /// Repeats the question until there is an answer.
-pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
-    let deadline = later(LONG);
+pub(crate) async fn wait_until<T, F: Future<Output = Option<T>>>(
+    what: &str,
+    mut ask: impl FnMut() -> F,
+) -> T {
+    let deadline = deadline_in(TEST_TIMEOUT);
     loop {
-        if let Some(answer) = ask().await {
-            return answer;
+        if let Some(response) = ask().await {
+            return response;
         }
-        assert!(Real.instant() < deadline, "{what} did not happen");
+        assert!(SystemClock.instant() < deadline, "{what} did not happen");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -66,16 +69,16 @@ pub(crate) fn set(key: &str, value: &str) -> Submitted<Set> {
 
 /// How a node is started.
 #[derive(Clone)]
-pub(crate) struct Plan {
+pub(crate) struct NodeConfig {
     pub(crate) dir: PathBuf,
-    pub(crate) card: Card,
+    pub(crate) card: JoinRequest,
     pub(crate) toys: fn(&mut GroupOptions),
-    pub(crate) keeper: KeeperOptions,
+    pub(crate) keeper: ReconcilerOptions,
 }
 
-impl Plan {
+impl NodeConfig {
     pub(crate) fn new(dir: PathBuf) -> Self {
-        let card = Card {
+        let card = JoinRequest {
             node: None,
             cluster: None,
             generation: 1,
@@ -86,12 +89,12 @@ impl Plan {
             database: false,
             database_id: None,
         };
-        Self { dir, card, toys: |_| {}, keeper: KeeperOptions::default() }
+        Self { dir, card, toys: |_| {}, keeper: ReconcilerOptions::default() }
     }
 }
 
 pub(crate) struct Node {
-    pub(crate) plan: Plan,
+    pub(crate) plan: NodeConfig,
     pub(crate) transport: Transport,
     pub(crate) control: ControlGroup,
     pub(crate) toys: Group<MemoryState<Toy>>,
@@ -101,30 +104,30 @@ pub(crate) struct Node {
     keeper: JoinHandle<()>,
 }
 
-async fn listen(card: &mut Card) -> TcpListener {
+async fn listen(card: &mut JoinRequest) -> TcpListener {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     card.raft_addr = listener.local_addr().unwrap().to_string();
     listener
 }
 
-async fn let_in(joiner: &Joiner, card: &Card, peers: &[String]) -> NodeId {
-    let joined = until("joining", || ask_to_join(joiner, card, peers));
+async fn join_with_retry(join_client: &JoinClient, card: &JoinRequest, peers: &[String]) -> NodeId {
+    let joined = wait_until("joining", || try_join(join_client, card, peers));
     joined.await.node
 }
 
-async fn ask_to_join(joiner: &Joiner, card: &Card, peers: &[String]) -> Option<Joined> {
+async fn try_join(join_client: &JoinClient, card: &JoinRequest, peers: &[String]) -> Option<JoinResponse> {
     for peer in peers {
-        match joiner.join(peer, card, Duration::from_secs(10)).await {
+        match join_client.join(peer, card, Duration::from_secs(10)).await {
             Ok(joined) => return Some(joined),
             // Right after a stop the others may still see the old connections.
-            Err(JoinError::Later(_) | JoinError::IdentityTaken) => {}
+            Err(JoinError::Unavailable(_) | JoinError::IdentityTaken) => {}
             Err(error) => panic!("not admitted: {error}"),
         }
     }
     None
 }
 
-fn admit(card: &Card) -> Submitted<Command> {
+fn admit(card: &JoinRequest) -> Submitted<Command> {
     let command = Command::Admit {
         node: card.node,
         incarnation: card.incarnation,
@@ -137,7 +140,7 @@ fn admit(card: &Card) -> Submitted<Command> {
 
 impl Node {
     /// The first node of a cluster.
-    pub(crate) async fn found(mut plan: Plan) -> Self {
+    pub(crate) async fn bootstrap(mut plan: NodeConfig) -> Self {
         let listener = listen(&mut plan.card).await;
         (plan.card.node, plan.card.cluster) = (Some(NodeId(1)), Some(*CLUSTER));
         let node = Self::open(plan, listener, random()).await;
@@ -146,39 +149,44 @@ impl Node {
         let found =
             Submitted { request: RequestId(Uuid::nil()), command: Command::Found { cluster: *CLUSTER } };
         for proposal in [found, admit(&node.plan.card)] {
-            node.control.propose(proposal, later(LONG)).await.unwrap();
+            node.control.propose(proposal, deadline_in(TEST_TIMEOUT)).await.unwrap();
         }
         node
     }
 
     /// A node that joins, or returns, possibly at another address.
-    pub(crate) async fn join(mut plan: Plan, peers: &[String]) -> Self {
+    pub(crate) async fn join(mut plan: NodeConfig, peers: &[String]) -> Self {
         let listener = listen(&mut plan.card).await;
-        let joiner = Joiner { key: key(), tls: Arc::default(), boot: random() };
+        let join_client = JoinClient { key: key(), tls: Arc::default(), boot: random() };
         if plan.card.node.is_none() {
-            plan.card.node = Some(let_in(&joiner, &plan.card, peers).await);
+            plan.card.node = Some(join_with_retry(&join_client, &plan.card, peers).await);
             plan.card.cluster = Some(*CLUSTER);
-            return Self::open(plan, listener, joiner.boot).await;
+            return Self::open(plan, listener, join_client.boot).await;
         }
-        let node = Self::open(plan, listener, joiner.boot).await;
-        until("being known again", || async {
+        let node = Self::open(plan, listener, join_client.boot).await;
+        wait_until("being known again", || async {
             // The node may be elected before the others know its address; then it must be asked itself.
             if node.control.leadership().leader == Some(node.id()) {
-                return node.control.propose(admit(&node.plan.card), later(LONG)).await.ok().map(drop);
+                return node
+                    .control
+                    .propose(admit(&node.plan.card), deadline_in(TEST_TIMEOUT))
+                    .await
+                    .ok()
+                    .map(drop);
             }
-            ask_to_join(&joiner, &node.plan.card, peers).await.map(drop)
+            try_join(&join_client, &node.plan.card, peers).await.map(drop)
         })
         .await;
         node
     }
 
     /// A lone node that restarts.
-    pub(crate) async fn reopen(mut plan: Plan) -> Self {
+    pub(crate) async fn reopen(mut plan: NodeConfig) -> Self {
         let listener = listen(&mut plan.card).await;
         Self::open(plan, listener, random()).await
     }
 
-    async fn open(plan: Plan, listener: TcpListener, boot: u128) -> Self {
+    async fn open(plan: NodeConfig, listener: TcpListener, boot: u128) -> Self {
         let node = plan.card.node.unwrap();
         let version = "0.1.0".into();
         let options = TransportOptions {
@@ -192,7 +200,7 @@ impl Node {
             address: plan.card.raft_addr.as_str().into(),
             tls: Arc::default(),
         };
-        let transport = options.build(listener, Arc::new(Real));
+        let transport = options.build(listener, Arc::new(SystemClock));
         let registry = Registry::new();
         let memory = |name: &str| MemoryOptions { dir: plan.dir.join(name).join("state") };
         let (machine, view) = memory("control").build::<Machine>().unwrap();
@@ -202,9 +210,10 @@ impl Node {
         let mut options = GroupOptions::new("toys", plan.dir.join("toys"));
         (plan.toys)(&mut options);
         let toys = Group::open(options, machine, &transport, None, &registry).await.unwrap();
-        let keeper = plan.keeper.clone().build(&transport, &control, Some(&toys), &view, view.follow());
-        let keeper = spawn(keeper.run());
-        Self { plan, transport, control, toys, view, toy, registry, keeper }
+        let reconciler =
+            plan.keeper.clone().build(&transport, &control, Some(&toys), &view, view.subscribe());
+        let reconciler = spawn(reconciler.run());
+        Self { plan, transport, control, toys, view, toy, registry, keeper: reconciler }
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -216,7 +225,7 @@ impl Node {
     }
 
     /// Stops without notifying the others, like a kill; returns what is needed to start again.
-    pub(crate) async fn stop(self) -> Plan {
+    pub(crate) async fn stop(self) -> NodeConfig {
         self.keeper.abort();
         drop(self.keeper.await);
         self.transport.shutdown().await;
@@ -225,18 +234,18 @@ impl Node {
         self.plan
     }
 
-    pub(crate) async fn set(&self, key: &str, value: &str) -> Result<Committed<Before>, ProposeError> {
-        self.toys.propose(set(key, value), later(LONG)).await
+    pub(crate) async fn set(&self, key: &str, value: &str) -> Result<Committed<PreviousCount>, ProposeError> {
+        self.toys.propose(set(key, value), deadline_in(TEST_TIMEOUT)).await
     }
 
     /// How many times the key was set, read after a barrier.
     pub(crate) async fn count(&self, key: &str) -> u64 {
-        self.toys.read_barrier(later(LONG)).await.unwrap();
+        self.toys.read_barrier(deadline_in(TEST_TIMEOUT)).await.unwrap();
         self.toy.view().keys.get(key).map_or(0, |(_, count)| *count)
     }
 
     pub(crate) async fn leader(&self) -> NodeId {
-        until("a leader", || async { self.toys.leadership().leader }).await
+        wait_until("a leader", || async { self.toys.leadership().leader }).await
     }
 
     /// The value of a counter of the toys' group.
@@ -252,9 +261,9 @@ impl Node {
 }
 
 /// Three nodes that are all voters in both groups.
-pub(crate) async fn three(base: &Path, toys: fn(&mut GroupOptions)) -> Vec<Node> {
-    let plan = |name: &str| Plan { toys, ..Plan::new(base.join(name)) };
-    let first = Node::found(plan("a")).await;
+pub(crate) async fn three_nodes(base: &Path, toys: fn(&mut GroupOptions)) -> Vec<Node> {
+    let plan = |name: &str| NodeConfig { toys, ..NodeConfig::new(base.join(name)) };
+    let first = Node::bootstrap(plan("a")).await;
     let peers = [first.address()];
     let second = Node::join(plan("b"), &peers).await;
     // Any node can admit others, not only the leader.
@@ -262,19 +271,19 @@ pub(crate) async fn three(base: &Path, toys: fn(&mut GroupOptions)) -> Vec<Node>
     let third = Node::join(plan("c"), &peers).await;
     let nodes = vec![first, second, third];
     for node in &nodes {
-        voters(node, 3).await;
+        wait_for_voters(node, 3).await;
     }
     nodes
 }
 
-pub(crate) async fn voters(node: &Node, count: usize) {
+pub(crate) async fn wait_for_voters(node: &Node, count: usize) {
     let groups = || [node.control.status(), node.toys.status()];
     let all_vote = async {
         while groups().iter().any(|group| group.voters.len() != count) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let came = tokio::time::timeout(LONG, all_vote).await;
+    let came = tokio::time::timeout(TEST_TIMEOUT, all_vote).await;
     assert!(came.is_ok(), "{count} nodes do not all vote, as {} sees it: {:#?}", node.id(), groups());
 }
 

@@ -15,7 +15,7 @@ const KIND: u16 = 60_000;
 const KIND_NEWER: u16 = 60_001;
 
 /// A key whose command can wait.
-pub(crate) const PATIENT: &str = "patient";
+pub(crate) const DEFERRABLE_KEY: &str = "patient";
 
 /// Whether this process acts as the version that knows `Newer`.
 pub(crate) static NEWER: AtomicBool = AtomicBool::new(false);
@@ -29,7 +29,7 @@ pub(crate) enum Set {
 
 /// How many times the key had been set before; the maximum if the command was skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Before(pub(crate) u64);
+pub(crate) struct PreviousCount(pub(crate) u64);
 
 /// Keys with their values and how many times they were set, and the answers to requests, so that a repeat changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,11 +63,11 @@ impl Command for Set {
     }
 
     fn can_wait(&self) -> bool {
-        matches!(self, Self::Key(key, _) if key == PATIENT)
+        matches!(self, Self::Key(key, _) if key == DEFERRABLE_KEY)
     }
 }
 
-impl Reply for Before {
+impl Reply for PreviousCount {
     fn encode(&self) -> Vec<u8> {
         encode_body(&self.0).to_vec()
     }
@@ -83,23 +83,23 @@ impl Reply for Before {
 
 impl MemoryMachine for Toy {
     type Command = Set;
-    type Reply = Before;
+    type Reply = PreviousCount;
     type View = Self;
 
-    fn apply(&mut self, entry: &Entry<Set>) -> Vec<Before> {
+    fn apply(&mut self, entry: &Entry<Set>) -> Vec<PreviousCount> {
         let mut replies = Vec::new();
         for submitted in &entry.commands {
             let Set::Key(key, value) = &submitted.command else {
-                replies.push(Before(0));
+                replies.push(PreviousCount(0));
                 continue;
             };
             if let Some(before) = self.answered.get(&submitted.request) {
-                replies.push(Before(*before));
+                replies.push(PreviousCount(*before));
                 continue;
             }
             let slot = self.keys.entry(key.clone()).or_default();
             self.answered.insert(submitted.request, slot.1);
-            replies.push(Before(slot.1));
+            replies.push(PreviousCount(slot.1));
             *slot = (value.clone(), slot.1 + 1);
         }
         replies

@@ -1,25 +1,25 @@
 //! Moves the messages, audit log and ended transactions of an embedded store into Postgres. Each part is written together
 //! with a progress mark, so an interrupted copy can resume.
 //!
-//! [`sqlite::Walk`](crate::sqlite::Walk) reads, and [`postgres::Import`](crate::postgres::Import) writes. [`run`] copies all
+//! [`sqlite::Export`](crate::sqlite::Export) reads, and [`postgres::Import`](crate::postgres::Import) writes. [`run`] copies all
 //! rows. The caller must then make the source durably unusable, and only after that call
 //! [`Import::finish`](crate::postgres::Import::finish), so that a hub never finds both usable.
 
 mod progress;
 mod rows;
 
-pub use progress::{Done, Origin, Totals};
-pub(crate) use rows::{Batch, Ended, Grown, Key, Waits, Whole};
+pub use progress::{CopyProgress, Origin, Totals};
+pub(crate) use rows::{ArchivedRow, Batch, CumulativeTotals, DeliveryState, StoredKey, StoredMessage};
 
 use crate::postgres::{Import, ImportError};
-use crate::sqlite::{Fault, Walk};
+use crate::sqlite::{DbError, Export};
 
 /// Why a copy stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The source cannot be read.
     #[error("cannot read the messages of the node")]
-    Source(#[from] Fault),
+    Source(#[from] DbError),
     /// The database failed or refused.
     #[error(transparent)]
     Target(#[from] ImportError),
@@ -30,25 +30,25 @@ pub enum Error {
 /// # Errors
 /// Reading or writing failed. The parts already written stay, and the next run resumes after them.
 pub async fn run(
-    source: &mut Walk,
+    source: &mut Export,
     target: &mut Import,
-    mut tell: impl FnMut(&Done) + Send,
-) -> Result<Done, Error> {
-    tell(&target.done());
-    let mut batch = source.messages(target.done().seq).await?;
+    mut report_progress: impl FnMut(&CopyProgress) + Send,
+) -> Result<CopyProgress, Error> {
+    report_progress(&target.progress());
+    let mut batch = source.messages(target.progress().seq).await?;
     while let Some(last) = batch.messages.last() {
         let after = last.seq;
         let (written, next) = tokio::join!(target.write(&batch), source.messages(after));
         written?;
-        tell(&target.done());
+        report_progress(&target.progress());
         batch = next?;
     }
-    let mut keys = source.keys_from(target.done().keys_seen).await?;
+    let mut keys = source.keys_from(target.progress().keys_read).await?;
     while let Some(last) = keys.last() {
         let after = (last.caller.clone(), last.key.clone());
         let (written, next) = tokio::join!(target.write_keys(&keys), source.keys_after(&after));
         written?;
-        tell(&target.done());
+        report_progress(&target.progress());
         keys = next?;
     }
     // These writes are idempotent, so there is no progress to resume from.
@@ -66,7 +66,7 @@ pub async fn run(
         written?;
         ended = next?;
     }
-    let intact = source.intact(target.done()).await?;
-    target.complete(&source.grown().await?, &intact).await?;
-    Ok(target.done())
+    let intact = source.intact_totals(target.progress()).await?;
+    target.complete(&source.cumulative_totals().await?, &intact).await?;
+    Ok(target.progress())
 }

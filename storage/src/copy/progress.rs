@@ -13,11 +13,11 @@ pub struct Origin {
 
 /// The progress of a copy, with counts of what has been written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Done {
+pub struct CopyProgress {
     /// The last message copied, in the order of the source.
     pub(crate) seq: i64,
     /// Idempotency keys read.
-    pub(crate) keys_seen: u64,
+    pub(crate) keys_read: u64,
     /// Messages.
     pub messages: u64,
     /// Of these, those still to be delivered.

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Attempt, Hold, Message, Status};
+use hub_core::message::{Attempt, HoldKind, Message, Status};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 /// A message with all its stored data.
-pub(crate) struct Whole {
+pub(crate) struct StoredMessage {
     /// Its position in the order of the source.
     pub(crate) seq: i64,
     pub(crate) message: Message,
@@ -23,13 +23,13 @@ pub(crate) struct Whole {
     pub(crate) dead_reason: Option<Arc<str>>,
     pub(crate) error: Option<Arc<str>>,
     pub(crate) last_request: Option<Uuid>,
-    pub(crate) waits: Option<Waits>,
+    pub(crate) delivery: Option<DeliveryState>,
     /// Who decides whether it is released. While this is set, the message is not waiting for delivery.
-    pub(crate) hold: Option<Hold>,
+    pub(crate) hold: Option<HoldKind>,
 }
 
 /// The delivery state of an open message. No node holds a claim on it.
-pub(crate) struct Waits {
+pub(crate) struct DeliveryState {
     pub(crate) status: Status,
     pub(crate) due: Timestamp,
     pub(crate) ends_at: Timestamp,
@@ -42,19 +42,19 @@ pub(crate) struct Waits {
 /// Consecutive messages, and their attempts.
 #[derive(Default)]
 pub(crate) struct Batch {
-    pub(crate) messages: Vec<Whole>,
+    pub(crate) messages: Vec<StoredMessage>,
     pub(crate) attempts: Vec<(MessageId, Attempt)>,
 }
 
 /// A row of the archive of transactions, encoded as in the log. A transaction may have two.
-pub(crate) struct Ended {
+pub(crate) struct ArchivedRow {
     pub(crate) id: Uuid,
     pub(crate) ended_at: Timestamp,
     pub(crate) record: Vec<u8>,
 }
 
 /// A caller's idempotency key.
-pub(crate) struct Key {
+pub(crate) struct StoredKey {
     pub(crate) caller: String,
     pub(crate) key: String,
     pub(crate) fingerprint: Vec<u8>,
@@ -64,7 +64,7 @@ pub(crate) struct Key {
 }
 
 /// The totals of one target that only grow and cannot be counted from the rows.
-pub(crate) struct Grown {
+pub(crate) struct CumulativeTotals {
     pub(crate) target: ServiceName,
     pub(crate) accepted: u64,
     pub(crate) delivered: u64,

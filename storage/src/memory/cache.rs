@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::id::MessageId;
-use hub_core::limit::{Ask, Demand, Key, Meter, Verdict, decide};
+use hub_core::limit::{Gcra, Key, LimitDecision, LimitRequest, PermitDemand, decide};
 use hub_core::message::Record;
 use hub_core::port::{CacheError, Clock, SharedCache};
 use parking_lot::Mutex;
 
 /// Number of keys to keep before removing those with nothing to remember.
-const FEW: usize = 1_024;
+const MIN_SWEEP_SIZE: usize = 1_024;
 
 /// Returns the number of live nodes, including this one.
 pub type LiveNodes = Arc<dyn Fn() -> usize + Send + Sync>;
@@ -30,7 +30,7 @@ struct Inner {
 
 #[derive(Default)]
 struct Meters {
-    by_key: HashMap<Key, Meter>,
+    by_key: HashMap<Key, Gcra>,
     /// When the map reaches this size, meters that are full again are removed.
     sweep_at: usize,
 }
@@ -45,39 +45,40 @@ impl LocalCache {
 
     /// Takes this node's share of permits.
     #[must_use]
-    pub fn rule(&self, ask: &Ask) -> Verdict {
+    pub fn take_permits(&self, request: &LimitRequest) -> LimitDecision {
         let nodes = u32::try_from((self.0.nodes)()).unwrap_or(u32::MAX);
-        let own = |demand: &Demand| Demand { rate: demand.rate.share(nodes), ..demand.clone() };
-        let ask = Ask {
-            caller: ask.caller.as_ref().map(own),
-            targets: ask.targets.iter().map(own).collect(),
-            whole: ask.whole,
+        let own =
+            |demand: &PermitDemand| PermitDemand { rate: demand.rate.per_node(nodes), ..demand.clone() };
+        let request = LimitRequest {
+            caller: request.caller.as_ref().map(own),
+            targets: request.targets.iter().map(own).collect(),
+            atomic: request.atomic,
         };
         let elapsed = self.0.clock.instant().saturating_duration_since(self.0.started);
         let now = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
         let mut kept = self.0.meters.lock();
-        let mut meters: Vec<Meter> =
-            ask.demands().map(|one| kept.by_key.get(&one.key).copied().unwrap_or_default()).collect();
-        let verdict = decide(&ask, &mut meters, now);
-        for (demand, meter) in ask.demands().zip(meters) {
-            kept.keep(&demand.key, meter, now);
+        let mut meters: Vec<Gcra> =
+            request.demands().map(|one| kept.by_key.get(&one.key).copied().unwrap_or_default()).collect();
+        let verdict = decide(&request, &mut meters, now);
+        for (demand, meter) in request.demands().zip(meters) {
+            kept.store(&demand.key, meter, now);
         }
         verdict
     }
 
     /// The number of keys in memory.
     #[must_use]
-    pub fn remembered(&self) -> usize {
+    pub fn key_count(&self) -> usize {
         self.0.meters.lock().by_key.len()
     }
 }
 
 impl Meters {
-    fn keep(&mut self, key: &Key, meter: Meter, now: u64) {
+    fn store(&mut self, key: &Key, meter: Gcra, now: u64) {
         if let Some(known) = self.by_key.get_mut(key) {
             *known = meter;
         } else if !meter.is_full(now) {
-            if self.by_key.len() >= self.sweep_at.max(FEW) {
+            if self.by_key.len() >= self.sweep_at.max(MIN_SWEEP_SIZE) {
                 self.by_key.retain(|_, meter| !meter.is_full(now));
                 self.sweep_at = self.by_key.len() * 2;
             }
@@ -88,16 +89,16 @@ impl Meters {
 
 #[async_trait]
 impl SharedCache for LocalCache {
-    async fn take(&self, ask: &Ask) -> Result<Verdict, CacheError> {
-        Ok(self.rule(ask))
+    async fn take_permits(&self, request: &LimitRequest) -> Result<LimitDecision, CacheError> {
+        Ok(self.take_permits(request))
     }
 
     /// Always empty: this node's own stores are just as close.
-    async fn ended(&self, _id: MessageId) -> Result<Option<Record>, CacheError> {
+    async fn get_finished(&self, _id: MessageId) -> Result<Option<Record>, CacheError> {
         Ok(None)
     }
 
-    async fn keep_ended(&self, _record: &Record, _time: Duration) -> Result<(), CacheError> {
+    async fn put_finished(&self, _record: &Record, _time: Duration) -> Result<(), CacheError> {
         Ok(())
     }
 }
@@ -106,15 +107,15 @@ impl SharedCache for LocalCache {
 mod tests {
     use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-    use hub_core::limit::{Fate, Rate};
+    use hub_core::limit::{LimitOutcome, Rate};
     use hub_core::time::Timestamp;
 
     use super::*;
 
     /// A clock set by the test.
-    struct Seconds(Instant, AtomicU64);
+    struct FakeClock(Instant, AtomicU64);
 
-    impl Clock for Seconds {
+    impl Clock for FakeClock {
         fn now(&self) -> Timestamp {
             Timestamp::EPOCH
         }
@@ -133,17 +134,20 @@ mod tests {
     }
 
     #[expect(clippy::disallowed_methods, reason = "some instant to count from")]
-    fn clock() -> Arc<Seconds> {
-        Arc::new(Seconds(Instant::now(), AtomicU64::new(0)))
+    fn clock() -> Arc<FakeClock> {
+        Arc::new(FakeClock(Instant::now(), AtomicU64::new(0)))
     }
 
-    fn ask(caller: &str, permits: u32) -> Ask {
+    fn ask(caller: &str, permits: u32) -> LimitRequest {
         let rate = Rate::per_second(9, 9).unwrap();
-        Ask { caller: Some(Demand { key: Key::Caller(caller.into()), rate, permits }), ..Ask::default() }
+        LimitRequest {
+            caller: Some(PermitDemand { key: Key::Caller(caller.into()), rate, permits }),
+            ..LimitRequest::default()
+        }
     }
 
-    fn taken(cache: &LocalCache, ask: &Ask) -> bool {
-        cache.rule(ask).caller.unwrap().fate == Fate::Taken
+    fn taken(cache: &LocalCache, request: &LimitRequest) -> bool {
+        cache.take_permits(request).caller.unwrap().outcome == LimitOutcome::Granted
     }
 
     #[test]
@@ -169,7 +173,7 @@ mod tests {
             clock.1.store(caller, Ordering::SeqCst);
             assert!(taken(&cache, &ask(&format!("caller-{caller}"), 1)));
         }
-        assert!(cache.remembered() <= FEW, "{}", cache.remembered());
+        assert!(cache.key_count() <= MIN_SWEEP_SIZE, "{}", cache.key_count());
         assert!(taken(&cache, &ask("caller-4999", 8)));
         assert!(!taken(&cache, &ask("caller-4999", 1)), "a caller that used some is remembered");
     }

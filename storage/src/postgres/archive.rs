@@ -11,17 +11,17 @@ use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
 use uuid::Uuid;
 
-use super::fault::Fault;
+use super::error::PgError;
 use super::inner::Inner;
 use super::{row, settle};
 
 /// Existing rows are not changed, so a repeated write has no effect.
-const WRITE: &str = "INSERT INTO archive (id, ended_at, record) SELECT a.id, hub_time(a.ended_at), a.record \
+const INSERT: &str = "INSERT INTO archive (id, ended_at, record) SELECT a.id, hub_time(a.ended_at), a.record \
      FROM unnest($1::uuid[], $2::int8[], $3::bytea[]) AS a(id, ended_at, record) ORDER BY a.id ON CONFLICT (id) DO NOTHING";
-pub(super) const READ: &str = "SELECT a.record FROM archive a WHERE a.id = $1";
+pub(super) const SELECT: &str = "SELECT a.record FROM archive a WHERE a.id = $1";
 /// Deletes the oldest rows, up to those of `$2` transactions. Skips rows that another hub is deleting. The second row of a
 /// transaction does not count: its id has another UUID version than that of any transaction.
-pub(super) const FORGET: &str = "WITH old AS MATERIALIZED (SELECT a.id, a.ended_at FROM archive a \
+pub(super) const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT a.id, a.ended_at FROM archive a \
       WHERE a.ended_at < hub_now() - $1 * interval '1 millisecond' ORDER BY a.ended_at LIMIT 2 * $2 FOR UPDATE SKIP LOCKED), \
      counted AS (SELECT o.id, count(*) FILTER (WHERE substr(o.id::text, 15, 1) <> '5') OVER (ORDER BY o.ended_at, o.id) AS \
       transactions FROM old o), \
@@ -34,7 +34,7 @@ pub(super) fn insert(
     ends: Vec<i64>,
     records: Vec<Vec<u8>>,
 ) -> Query<'static, Postgres, PgArguments> {
-    sqlx::query(WRITE).bind(ids).bind(ends).bind(records)
+    sqlx::query(INSERT).bind(ids).bind(ends).bind(records)
 }
 
 /// Writes the ended transactions. Retries while the outcome is unknown.
@@ -46,7 +46,7 @@ pub(super) async fn write(
     let mut ids = Vec::new();
     let mut ends = Vec::new();
     let mut records = Vec::new();
-    for row in ended.iter().flat_map(|transaction| ArchiveRow::all_of(transaction)) {
+    for row in ended.iter().flat_map(|transaction| ArchiveRow::for_transaction(transaction)) {
         ids.push(row.id.0);
         ends.push(row.ended_at.as_millis());
         records.push(row.record);
@@ -55,7 +55,7 @@ pub(super) async fn write(
         return Ok(());
     }
     let query = |_, _| insert(ids.clone(), ends.clone(), records.clone());
-    settle::repeat(inner, "archiving transactions", deadline, &mut false, query).await.map(drop)
+    settle::execute_with_retry(inner, "archiving transactions", deadline, &mut false, query).await.map(drop)
 }
 
 /// Reads one transaction.
@@ -63,21 +63,21 @@ pub(super) async fn read(
     inner: &Inner,
     id: TransactionId,
     deadline: Instant,
-) -> Result<Option<Transaction>, Fault> {
-    let rows = inner.reads.read("reading the archive", deadline, || sqlx::query(READ).bind(id.0)).await?;
+) -> Result<Option<Transaction>, PgError> {
+    let rows = inner.reads.read("reading the archive", deadline, || sqlx::query(SELECT).bind(id.0)).await?;
     let Some(found) = rows.first() else { return Ok(None) };
     let read = transaction_from_bytes(row::get(found, 0)?);
-    read.map(Some).map_err(|error| Fault::Corrupt(format!("archived transaction {id}: {error}")))
+    read.map(Some).map_err(|error| PgError::Corrupt(format!("archived transaction {id}: {error}")))
 }
 
 /// Deletes old transactions; returns whether there may be more.
-pub(super) async fn forget(
+pub(super) async fn prune(
     inner: &Inner,
     retention: Duration,
     limit: u32,
     deadline: Instant,
-) -> Result<bool, Fault> {
-    let query = sqlx::query(FORGET).bind(row::millis(retention)).bind(i64::from(limit));
+) -> Result<bool, PgError> {
+    let query = sqlx::query(PRUNE).bind(row::millis(retention)).bind(i64::from(limit));
     let rows = inner.work.write("deleting old transactions", deadline, query).await?;
     rows.first().map_or(Ok(false), |found| row::get(found, 0))
 }

@@ -12,40 +12,40 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use uuid::Uuid;
 
-use super::fault::Fault;
-use super::link::Link;
+use super::error::PgError;
+use super::pool_handle::PoolHandle;
 use super::store::Store;
-use super::text::{Letters, shown};
+use super::text::{Charset, sanitize};
 use super::{row, settle};
 
 /// Existing rows are not changed, so a repeated write has no effect.
-const WRITE: &str = "INSERT INTO audit (id, at, actor, action, target, reason) \
+const INSERT: &str = "INSERT INTO audit (id, at, actor, action, target, reason) \
      SELECT a.id, hub_time(a.at), a.actor, a.action, a.target, a.reason \
      FROM UNNEST($1::uuid[], $2::int8[], $3::text[], $4::text[], $5::text[], $6::text[]) \
       AS a (id, at, actor, action, target, reason) ORDER BY a.id ON CONFLICT (id) DO NOTHING";
-const READ: &str = "SELECT a.id, hub_millis(a.at), a.actor, a.action, a.target, a.reason FROM audit a \
+const SELECT_PAGE: &str = "SELECT a.id, hub_millis(a.at), a.actor, a.action, a.target, a.reason FROM audit a \
      WHERE ($1::uuid IS NULL OR a.id < $1) AND ($2::text IS NULL OR a.actor = $2) \
       AND ($3::text IS NULL OR a.action = $3) AND ($4::text IS NULL OR a.target = $4) \
       AND ($5::int8 IS NULL OR a.at >= hub_time($5)) AND ($6::int8 IS NULL OR a.at < hub_time($6)) \
      ORDER BY a.id DESC LIMIT $7";
 /// Ids begin with the time. Skips rows that another hub is deleting.
-const FORGET: &str = "WITH old AS MATERIALIZED (SELECT a.id FROM audit a \
+const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT a.id FROM audit a \
       WHERE a.id < hub_id_at(hub_now() - $1 * interval '1 millisecond') ORDER BY a.id LIMIT $2 FOR UPDATE SKIP LOCKED), \
      gone AS (DELETE FROM audit a USING old o WHERE a.id = ANY (ARRAY[o.id]) RETURNING 1) SELECT count(*) FROM gone";
 
 /// The statement that writes records.
-pub(super) fn insert(records: &[Record], letters: Letters) -> Query<'static, Postgres, PgArguments> {
+pub(super) fn insert(records: &[Record], charset: Charset) -> Query<'static, Postgres, PgArguments> {
     let ids: Vec<Uuid> = records.iter().map(|record| record.id).collect();
     let times: Vec<i64> = records.iter().map(|record| record.at.as_millis()).collect();
     let texts = |of: fn(&Record) -> &str| -> Vec<String> {
-        records.iter().map(|record| letters.shown(of(record)).into_owned()).collect()
+        records.iter().map(|record| charset.sanitize(of(record)).into_owned()).collect()
     };
     let actors = texts(|record| &record.actor);
     let actions = texts(|record| &record.action);
     let targets = texts(|record| &record.target);
     let reasons: Vec<Option<String>> =
-        records.iter().map(|record| Some(letters.shown(record.reason.as_deref()?).into_owned())).collect();
-    sqlx::query(WRITE).bind(ids).bind(times).bind(actors).bind(actions).bind(targets).bind(reasons)
+        records.iter().map(|record| Some(charset.sanitize(record.reason.as_deref()?).into_owned())).collect();
+    sqlx::query(INSERT).bind(ids).bind(times).bind(actors).bind(actions).bind(targets).bind(reasons)
 }
 
 #[async_trait]
@@ -55,23 +55,32 @@ impl AuditLog for Store {
         if records.is_empty() {
             return Ok(());
         }
-        let query = |_, letters| insert(&records, letters);
-        settle::repeat(self.inner(), "writing the audit log", deadline, &mut false, query).await.map(drop)
+        let query = |_, charset| insert(&records, charset);
+        settle::execute_with_retry(self.inner(), "writing the audit log", deadline, &mut false, query)
+            .await
+            .map(drop)
     }
 
     async fn page(&self, filter: &Filter, after: Option<Uuid>, limit: u32) -> Result<Page, StoreError> {
         let inner = self.inner();
-        page(&inner.reads, filter, after, limit, inner.soon()).await.map_err(Fault::of_read)
+        page(&inner.reads, filter, after, limit, inner.default_deadline())
+            .await
+            .map_err(PgError::into_read_error)
     }
 
-    async fn forget(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError> {
-        forget(&self.inner().work, retention, limit, deadline).await.map_err(Fault::of_read)
+    async fn prune(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError> {
+        prune(&self.inner().work, retention, limit, deadline).await.map_err(PgError::into_read_error)
     }
 }
 
 /// Deletes old records; returns whether there may be more.
-async fn forget(link: &Link, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, Fault> {
-    let query = sqlx::query(FORGET).bind(row::millis(retention)).bind(i64::from(limit));
+async fn prune(
+    link: &PoolHandle,
+    retention: Duration,
+    limit: u32,
+    deadline: Instant,
+) -> Result<bool, PgError> {
+    let query = sqlx::query(PRUNE).bind(row::millis(retention)).bind(i64::from(limit));
     let rows = link.write("deleting old audit records", deadline, query).await?;
     let gone = rows.first().map_or(Ok(0), |found| row::get::<i64>(found, 0))?;
     Ok(gone >= i64::from(limit))
@@ -79,15 +88,15 @@ async fn forget(link: &Link, retention: Duration, limit: u32, deadline: Instant)
 
 /// Reads one page.
 async fn page(
-    link: &Link,
+    link: &PoolHandle,
     filter: &Filter,
     after: Option<Uuid>,
     limit: u32,
     deadline: Instant,
-) -> Result<Page, Fault> {
-    let text = |text: &Option<Arc<str>>| text.as_deref().map(|text| shown(text).into_owned());
+) -> Result<Page, PgError> {
+    let text = |text: &Option<Arc<str>>| text.as_deref().map(|text| sanitize(text).into_owned());
     let query = || {
-        sqlx::query(READ)
+        sqlx::query(SELECT_PAGE)
             .bind(after)
             .bind(text(&filter.actor))
             .bind(text(&filter.action))
@@ -97,10 +106,10 @@ async fn page(
             .bind(i64::from(limit) + 1)
     };
     let rows = link.read("reading the audit log", deadline, query).await?;
-    Ok(Page::cut(rows.iter().map(record).collect::<Result<_, _>>()?, limit))
+    Ok(Page::from_overfetch(rows.iter().map(record).collect::<Result<_, _>>()?, limit))
 }
 
-fn record(found: &PgRow) -> Result<Record, Fault> {
+fn record(found: &PgRow) -> Result<Record, PgError> {
     let text = |column| row::get::<&str>(found, column).map(Arc::from);
     Ok(Record {
         id: row::get(found, 0)?,

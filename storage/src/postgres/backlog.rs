@@ -1,4 +1,4 @@
-//! The counters of each target. Each process adds to parts of its own, and a reader adds up all parts. [`super::load`] holds
+//! The counters of each target. Each process adds to parts of its own, and a reader adds up all parts. [`super::read_load`] holds
 //! what the flushers know of the counters.
 
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -9,13 +9,13 @@ use hub_core::port::{Backlog, Scheduled};
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
-use super::fault::Fault;
-use super::link::Link;
+use super::error::PgError;
+use super::pool_handle::PoolHandle;
 use super::row;
 
 /// A part is replaced after this many additions. Each addition leaves a dead row behind. While a session holds an old
 /// snapshot, dead rows cannot be removed, and every read would scan them again.
-const USES: u32 = 2_000;
+const MAX_SHARD_USES: u32 = 2_000;
 
 /// Reads the claimed messages once for all targets, instead of once for each.
 macro_rules! sums {
@@ -41,8 +41,8 @@ macro_rules! sums {
     };
 }
 
-pub(super) const ALL: &str = sums!("");
-pub(super) const ONE: &str = sums!("WHERE b.target = $1");
+pub(super) const SUM_ALL: &str = sums!("");
+pub(super) const SUM_ONE: &str = sums!("WHERE b.target = $1");
 
 /// Looks up each priority, so that the index skips the messages that are due.
 pub(super) const SCHEDULED: &str = "SELECT sum(x.count)::int8, coalesce(sum(x.bytes), 0)::int8 \
@@ -51,7 +51,7 @@ pub(super) const SCHEDULED: &str = "SELECT sum(x.count)::int8, coalesce(sum(x.by
       AND d.due > (SELECT hub_now()) AND d.status = 'pending') AS x";
 
 /// Merges parts that have not been used for a while.
-pub(super) const FOLD: &str = "WITH old AS (DELETE FROM backlog b WHERE b.slot <> 0 \
+pub(super) const MERGE_SHARDS: &str = "WITH old AS (DELETE FROM backlog b WHERE b.slot <> 0 \
       AND b.touched_at < hub_now() - interval '1 minute' RETURNING b.*) \
      INSERT INTO backlog AS b (target, slot, depth, bytes, in_flight, accepted_total, delivered_total, dead_letters, \
       touched_at) SELECT o.target, 0, sum(o.depth), sum(o.bytes), sum(o.in_flight), sum(o.accepted_total), sum(o.delivered_total), \
@@ -62,51 +62,58 @@ pub(super) const FOLD: &str = "WITH old AS (DELETE FROM backlog b WHERE b.slot <
       dead_letters = b.dead_letters + excluded.dead_letters, touched_at = excluded.touched_at";
 
 /// The parts of this process. Each is used by one statement at a time.
-pub(super) struct Parts {
+pub(super) struct CounterShards {
     next: AtomicI64,
-    free: Mutex<Vec<Part>>,
+    free: Mutex<Vec<CounterShard>>,
 }
 
 /// A part in use. It is not returned after a failure, because the server may still be working on it.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct CounterShard {
     pub(super) number: i64,
     uses: u32,
 }
 
-impl Parts {
+impl CounterShards {
     /// Creates parts numbered from `start`, which no other process should use.
     pub(super) const fn new(start: i64) -> Self {
         Self { next: AtomicI64::new(start), free: Mutex::new(Vec::new()) }
     }
 
-    pub(super) fn take(&self) -> Part {
+    pub(super) fn acquire(&self) -> CounterShard {
         let free = self.free.lock().pop();
-        free.unwrap_or_else(|| Part { number: self.next.fetch_add(1, Ordering::Relaxed).max(1), uses: 0 })
+        free.unwrap_or_else(|| CounterShard {
+            number: self.next.fetch_add(1, Ordering::Relaxed).max(1),
+            uses: 0,
+        })
     }
 
-    pub(super) fn put(&self, part: Part) {
-        let part = Part { uses: part.uses + 1, ..part };
-        if part.uses < USES {
-            self.free.lock().push(part);
+    pub(super) fn release(&self, shard: CounterShard) {
+        let shard = CounterShard { uses: shard.uses + 1, ..shard };
+        if shard.uses < MAX_SHARD_USES {
+            self.free.lock().push(shard);
         }
     }
 }
 
 /// One target's counters.
-pub(super) async fn one(link: &Link, target: &ServiceName, deadline: Instant) -> Result<Backlog, Fault> {
+pub(super) async fn for_target(
+    link: &PoolHandle,
+    target: &ServiceName,
+    deadline: Instant,
+) -> Result<Backlog, PgError> {
     let rows = link
-        .read("reading a backlog", deadline, || sqlx::query(ONE).bind(target.as_str().to_owned()))
+        .read("reading a backlog", deadline, || sqlx::query(SUM_ONE).bind(target.as_str().to_owned()))
         .await?;
     rows.first().map_or_else(|| Ok(Backlog::default()), backlog)
 }
 
 /// One target's messages that are scheduled for later.
 pub(super) async fn scheduled(
-    link: &Link,
+    link: &PoolHandle,
     target: &ServiceName,
     deadline: Instant,
-) -> Result<Scheduled, Fault> {
+) -> Result<Scheduled, PgError> {
     let query = || sqlx::query(SCHEDULED).bind(target.as_str().to_owned());
     let rows = link.read("counting scheduled messages", deadline, query).await?;
     let Some(found) = rows.first() else { return Ok(Scheduled::default()) };
@@ -117,12 +124,15 @@ pub(super) async fn scheduled(
 }
 
 /// All targets' counters.
-pub(super) async fn all(link: &Link, deadline: Instant) -> Result<Vec<(ServiceName, Backlog)>, Fault> {
-    let rows = link.read("reading the backlogs", deadline, || sqlx::query(ALL)).await?;
+pub(super) async fn for_all_targets(
+    link: &PoolHandle,
+    deadline: Instant,
+) -> Result<Vec<(ServiceName, Backlog)>, PgError> {
+    let rows = link.read("reading the backlogs", deadline, || sqlx::query(SUM_ALL)).await?;
     rows.iter().map(|found| Ok((row::service(found, 0)?, backlog(found)?))).collect()
 }
 
-fn backlog(found: &PgRow) -> Result<Backlog, Fault> {
+fn backlog(found: &PgRow) -> Result<Backlog, PgError> {
     let count = |column| row::get::<i64>(found, column).map(|count| u64::try_from(count).unwrap_or(0));
     let oldest = [row::optional_time(found, 7)?, row::optional_time(found, 8)?];
     Ok(Backlog {
@@ -142,21 +152,21 @@ mod tests {
 
     #[test]
     fn parts_are_not_shared_and_are_left_in_time() {
-        let parts = Parts::new(7);
-        let one = parts.take();
-        let other = parts.take();
+        let shards = CounterShards::new(7);
+        let one = shards.acquire();
+        let other = shards.acquire();
         assert_ne!(one.number, other.number);
         let first = one.number;
-        parts.put(one);
+        shards.release(one);
         let mut uses = 1;
         loop {
-            let part = parts.take();
-            if part.number != first {
+            let shard = shards.acquire();
+            if shard.number != first {
                 break;
             }
             uses += 1;
-            parts.put(part);
+            shards.release(shard);
         }
-        assert_eq!(uses, USES);
+        assert_eq!(uses, MAX_SHARD_USES);
     }
 }

@@ -3,14 +3,14 @@
 
 use std::error::Error;
 
-use hub_tls::{advice, authorities, key_text};
+use hub_tls::{authorities, certificate_hint, private_key_pem};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{ConnectOptions, Connection, PgConnection};
 
 /// Connects. Reads the files each time, so that a new connection uses a renewed certificate.
 pub(super) async fn connect(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
     let connected = PgConnection::connect_with(&with_files(options).await?).await;
-    connected.map_err(|error| match advice(&error.to_string()) {
+    connected.map_err(|error| match certificate_hint(&error.to_string()) {
         Some(advice) => sqlx::Error::Tls(advice.into()),
         None => error,
     })
@@ -48,7 +48,7 @@ async fn with_file(
     Ok(match name {
         "sslrootcert" => options.ssl_root_cert_from_pem(authorities(&bytes)?.into_bytes()),
         "sslcert" => options.ssl_client_cert_from_pem(authorities(&bytes)?),
-        "sslkey" => options.ssl_client_key_from_pem(key_text(&bytes)?),
+        "sslkey" => options.ssl_client_key_from_pem(private_key_pem(&bytes)?),
         _ => options,
     })
 }

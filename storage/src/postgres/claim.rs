@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::LIFT;
-use hub_core::port::{Claimed, StoreError, Want};
+use hub_core::message::AGING_INTERVAL;
+use hub_core::port::{Claimed, FreeSlots, StoreError};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
-use super::fault::{Fault, command, within};
+use super::error::{PgError, execute_command, with_deadline};
 use super::inner::Inner;
-use super::signals::Unused;
-use super::{gap, row};
+use super::signals::UnusedClaim;
+use super::{clock_offset, row};
 
 pub(super) const CLAIM: &str = include_str!("sql/claim.sql");
-pub(super) const LAPSE: &str = include_str!("sql/lapse.sql");
+pub(super) const EXPIRE_LEASES: &str = include_str!("sql/lapse.sql");
 /// Returns a row for each target with waiting messages, and one without a target for the first end of a lease.
 pub(super) const DUE: &str = include_str!("sql/due.sql");
 
@@ -28,61 +28,61 @@ pub(super) const UNTRIED: &str = "SELECT d.id FROM deliveries d \
       AND d.error_message IS NULL AND (d.expires_at IS NULL OR d.expires_at > hub_now()) ORDER BY d.id DESC LIMIT 1";
 
 /// Maximum number of leases that one search ends.
-const LAPSES: i64 = 1_000;
+const MAX_EXPIRED_PER_SCAN: i64 = 1_000;
 /// Minimum interval between searches.
-const LOOK: Duration = Duration::from_secs(1);
+const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// A search starts where the last one ended, to skip the index entries of settled messages. It overlaps a little, and sometimes
 /// covers everything, in case the database's clock was set back.
-const OVERLAP_MS: i64 = 5_000;
-const WHOLE: Duration = Duration::from_secs(60);
+const SCAN_OVERLAP_MS: i64 = 5_000;
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// No lease is ended for this long after an outage of the database. The nodes need the time to write results of attempts whose
-/// leases have expired meanwhile. Otherwise, messages that have arrived would be delivered again. `GRACE` in the node's
+/// leases have expired meanwhile. Otherwise, messages that have arrived would be delivered again. `OUTAGE_GRACE_PERIOD` in the node's
 /// `unwritten` must not be shorter.
-pub(super) const GRACE: Duration = Duration::from_secs(5);
+pub(super) const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// How far the searches for expired leases have come.
 #[derive(Default)]
-pub(super) struct Looks {
-    state: Mutex<LookState>,
+pub(super) struct LeaseScanner {
+    state: Mutex<ScanState>,
 }
 
 #[derive(Default)]
-struct LookState {
-    last: Option<Timestamp>,
-    last_whole: Option<Timestamp>,
+struct ScanState {
+    last_scan: Option<Timestamp>,
+    last_full_scan: Option<Timestamp>,
     /// No expired lease is left before this time of the database's clock.
     floor: i64,
 }
 
-impl Looks {
+impl LeaseScanner {
     /// Where the next search starts; `None` if the last one was too recent.
-    fn next(&self, now: Timestamp) -> Option<i64> {
+    fn begin_scan(&self, now: Timestamp) -> Option<i64> {
         let mut state = self.state.lock();
-        if state.last.is_some_and(|last| last <= now && now.since(last) < LOOK) {
+        if state.last_scan.is_some_and(|last| last <= now && now.since(last) < MIN_SCAN_INTERVAL) {
             return None;
         }
-        state.last = Some(now);
-        if state.last_whole.is_none_or(|whole| whole > now || now.since(whole) >= WHOLE) {
-            state.last_whole = Some(now);
+        state.last_scan = Some(now);
+        if state.last_full_scan.is_none_or(|whole| whole > now || now.since(whole) >= FULL_SCAN_INTERVAL) {
+            state.last_full_scan = Some(now);
             state.floor = 0;
         }
         Some(state.floor)
     }
 
-    fn done(&self, database_now: i64, complete: bool) {
+    fn finish_scan(&self, database_now: i64, complete: bool) {
         let mut state = self.state.lock();
         if complete {
-            state.floor = database_now.saturating_sub(OVERLAP_MS);
+            state.floor = database_now.saturating_sub(SCAN_OVERLAP_MS);
         } else {
             // More leases have expired: search again at once.
-            state.last = None;
+            state.last_scan = None;
         }
     }
 
     /// Allows the next search at once.
-    fn again(&self) {
-        self.state.lock().last = None;
+    fn reset_interval(&self) {
+        self.state.lock().last_scan = None;
     }
 
     fn floor(&self) -> i64 {
@@ -92,35 +92,37 @@ impl Looks {
 
 /// Ends claims whose leases have expired, and returns how many. Does nothing if that was just done, or right after an outage of
 /// the database.
-pub(super) async fn lapse(inner: &Inner, deadline: Instant) -> Result<u64, Fault> {
-    if !inner.work.is_back_for(GRACE) || !inner.writes.have_caught_up(inner.ports.clock.instant()) {
+pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u64, PgError> {
+    if !inner.work.has_been_up_for(OUTAGE_GRACE_PERIOD)
+        || !inner.write_health.is_past_grace_period(inner.ports.clock.instant())
+    {
         return Ok(0);
     }
     let now = inner.ports.clock.moment();
-    let Some(floor) = inner.looks.next(now.time) else { return Ok(0) };
-    let part = inner.parts.take();
-    let query = sqlx::query(LAPSE).bind(floor).bind(LAPSES).bind(part.number);
-    let query = query.bind(now.date.as_millis()).bind(gap::lead(now));
+    let Some(floor) = inner.lease_scanner.begin_scan(now.time) else { return Ok(0) };
+    let part = inner.shards.acquire();
+    let query = sqlx::query(EXPIRE_LEASES).bind(floor).bind(MAX_EXPIRED_PER_SCAN).bind(part.number);
+    let query = query.bind(now.date.as_millis()).bind(clock_offset::cluster_lead(now));
     let rows = inner.work.write("ending leases", deadline, query).await;
-    let rows = rows.inspect_err(|_| inner.looks.again())?;
-    inner.parts.put(part);
+    let rows = rows.inspect_err(|_| inner.lease_scanner.reset_interval())?;
+    inner.shards.release(part);
     let mut lapsed = 0;
     let mut database_now = 0;
     for found in &rows {
         database_now = row::get(found, 0)?;
         lapsed += row::get::<Option<i64>>(found, 2)?.unwrap_or(0);
     }
-    inner.looks.done(database_now, lapsed < LAPSES);
+    inner.lease_scanner.finish_scan(database_now, lapsed < MAX_EXPIRED_PER_SCAN);
     Ok(u64::try_from(lapsed).unwrap_or(0))
 }
 
 /// Claims due messages, as described by the port.
 pub(super) async fn claim(
     inner: &Inner,
-    wants: Vec<Want>,
+    wants: Vec<FreeSlots>,
     deadline: Instant,
 ) -> Result<Vec<Claimed>, StoreError> {
-    lapse(inner, deadline).await.map_err(Fault::of_read)?;
+    expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
     let mut merged: BTreeMap<ServiceName, (u32, Duration)> = BTreeMap::new();
     for want in wants {
         let entry = merged.entry(want.target).or_insert((0, want.lease));
@@ -130,25 +132,25 @@ pub(super) async fn claim(
     let counts: Vec<i64> = merged.values().map(|(count, _)| i64::from(*count)).collect();
     let leases: Vec<Duration> = merged.values().map(|(_, lease)| *lease).collect();
     let millis: Vec<i64> = leases.iter().copied().map(row::millis).collect();
-    let part = inner.parts.take();
+    let part = inner.shards.acquire();
     let query = sqlx::query(CLAIM)
         .bind(targets)
         .bind(counts)
         .bind(millis)
         .bind(inner.ports.node.0.cast_signed())
         .bind(part.number)
-        .bind(row::millis(LIFT));
+        .bind(row::millis(AGING_INTERVAL));
     let claimed = grant(inner, deadline, query, &leases).await?;
-    inner.parts.put(part);
+    inner.shards.release(part);
     Ok(claimed)
 }
 
 /// Finds the newest due message of a target that has not failed yet.
-pub(super) async fn untried(
+pub(super) async fn newest_untried(
     inner: &Inner,
     target: &ServiceName,
     deadline: Instant,
-) -> Result<Option<MessageId>, Fault> {
+) -> Result<Option<MessageId>, PgError> {
     let query = || sqlx::query(UNTRIED).bind(target.as_str());
     let rows = inner.work.read("looking for a message that has not failed", deadline, query).await?;
     rows.first().map(|found| row::message_id(found, 0)).transpose()
@@ -162,7 +164,7 @@ pub(super) async fn grant(
     leases: &[Duration],
 ) -> Result<Vec<Claimed>, StoreError> {
     let started = inner.ports.clock.now();
-    transact(inner, deadline, query, |found| {
+    run_in_transaction(inner, deadline, query, |found| {
         let place: i64 = row::get(found, 13)?;
         let at = usize::try_from(place - 1).unwrap_or(usize::MAX);
         let lease = leases.get(at).copied().unwrap_or_default();
@@ -172,32 +174,34 @@ pub(super) async fn grant(
 }
 
 /// Runs a claiming statement in a transaction, so that the claims to release are known if the commit is not confirmed.
-async fn transact(
+async fn run_in_transaction(
     inner: &Inner,
     deadline: Instant,
     query: sqlx::query::Query<'_, sqlx::Postgres, sqlx::postgres::PgArguments>,
-    read: impl Fn(&PgRow) -> Result<Claimed, Fault> + Send,
+    read: impl Fn(&PgRow) -> Result<Claimed, PgError> + Send,
 ) -> Result<Vec<Claimed>, StoreError> {
     let during = "claiming messages";
     let mut lease = inner.work.acquire(deadline).await?;
     let connection = lease.connection();
     let granted = async {
-        command(connection, during, deadline, "BEGIN").await?;
-        let rows = within(during, deadline, query.fetch_all(&mut *connection)).await?;
+        execute_command(connection, during, deadline, "BEGIN").await?;
+        let rows = with_deadline(during, deadline, query.fetch_all(&mut *connection)).await?;
         let claimed = rows.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         // One statement makes all its claims at the same time.
-        let since = rows.first().map(|found| row::time(found, 14)).transpose()?;
-        Ok((claimed, since))
+        let claimed_at = rows.first().map(|found| row::time(found, 14)).transpose()?;
+        Ok((claimed, claimed_at))
     };
-    let (claimed, since) = match granted.await {
+    let (claimed, claimed_at) = match granted.await {
         Ok(claimed) => claimed,
-        Err(fault) => return lease.close_transaction(Err(fault)).map_err(Fault::of_read),
+        Err(fault) => return lease.release_after_transaction(Err(fault)).map_err(PgError::into_read_error),
     };
-    let committed = command(connection, during, deadline, "COMMIT").await;
-    match lease.close_transaction(committed) {
+    let committed = execute_command(connection, during, deadline, "COMMIT").await;
+    match lease.release_after_transaction(committed) {
         Ok(_) => Ok(claimed),
         Err(fault) => {
-            inner.signals.unused(claimed.into_iter().map(|one| Unused { claim: one.claim, since }));
+            inner
+                .signals
+                .push_unused(claimed.into_iter().map(|one| UnusedClaim { claim: one.claim, claimed_at }));
             Err(fault.into())
         }
     }
@@ -205,7 +209,7 @@ async fn transact(
 
 /// Reads a claimed message. `lease_end` is counted from before the request, so the lease never ends later on this node than in
 /// the database.
-fn read(inner: &Inner, found: &PgRow, lease_end: Timestamp) -> Result<Claimed, Fault> {
+fn read(inner: &Inner, found: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
     let message = row::message(found)?;
     let claim = Claim {
         message: message.id,
@@ -222,20 +226,23 @@ fn read(inner: &Inner, found: &PgRow, lease_end: Timestamp) -> Result<Claimed, F
 pub(super) async fn due(
     inner: &Inner,
     deadline: Instant,
-) -> Result<(Vec<ServiceName>, Option<Timestamp>), Fault> {
-    lapse(inner, deadline).await?;
-    let mut found = look(inner, deadline).await?;
-    if found.lapsed {
-        inner.looks.again();
-        lapse(inner, deadline).await?;
-        found = look(inner, deadline).await?;
+) -> Result<(Vec<ServiceName>, Option<Timestamp>), PgError> {
+    expire_leases(inner, deadline).await?;
+    let mut found = scan_due(inner, deadline).await?;
+    if found.has_expired_lease {
+        inner.lease_scanner.reset_interval();
+        expire_leases(inner, deadline).await?;
+        found = scan_due(inner, deadline).await?;
     }
     Ok((found.due.into_iter().collect(), found.next))
 }
 
 /// Returns how long the first due message of each target has been waiting.
-pub(super) async fn waits(inner: &Inner, deadline: Instant) -> Result<Vec<(ServiceName, Duration)>, Fault> {
-    let floor = inner.looks.floor();
+pub(super) async fn queue_delays(
+    inner: &Inner,
+    deadline: Instant,
+) -> Result<Vec<(ServiceName, Duration)>, PgError> {
+    let floor = inner.lease_scanner.floor();
     let rows =
         inner.reads.read("looking for the first waiting messages", deadline, || sqlx::query(DUE).bind(floor));
     let mut waits = Vec::new();
@@ -252,18 +259,18 @@ pub(super) async fn waits(inner: &Inner, deadline: Instant) -> Result<Vec<(Servi
 
 /// What a search for due messages found.
 #[derive(Default)]
-struct Found {
+struct DueScan {
     due: BTreeSet<ServiceName>,
     next: Option<Timestamp>,
     /// A claim has expired but was not ended yet.
-    lapsed: bool,
+    has_expired_lease: bool,
 }
 
-async fn look(inner: &Inner, deadline: Instant) -> Result<Found, Fault> {
-    let floor = inner.looks.floor();
+async fn scan_due(inner: &Inner, deadline: Instant) -> Result<DueScan, PgError> {
+    let floor = inner.lease_scanner.floor();
     let now = inner.ports.clock.now();
     let rows = inner.work.read("looking for due messages", deadline, || sqlx::query(DUE).bind(floor)).await?;
-    let mut look = Found::default();
+    let mut look = DueScan::default();
     for found in &rows {
         let database_now = row::time(found, 0)?;
         let Some(at) = row::optional_time(found, 2)? else { continue };
@@ -272,7 +279,7 @@ async fn look(inner: &Inner, deadline: Instant) -> Result<Found, Fault> {
             let at = now.plus(at.since(database_now));
             look.next = Some(look.next.map_or(at, |first| first.min(at)));
         } else if is_lease {
-            look.lapsed = true;
+            look.has_expired_lease = true;
         } else {
             look.due.insert(row::service(found, 1)?);
         }

@@ -2,43 +2,43 @@
 
 use std::time::Instant;
 
-use super::accept::Queue;
-use super::backlog::Parts;
-use super::claim::Looks;
-use super::link::Link;
-use super::load::Loads;
+use super::accept::WriteQueue;
+use super::backlog::CounterShards;
+use super::claim::LeaseScanner;
+use super::load::LoadTracker;
 use super::options::{Options, Ports};
-use super::setup::soon;
+use super::pool_handle::PoolHandle;
+use super::setup::default_deadline;
 use super::signals::Signals;
-use super::sweep::{LastDrop, PrunedUpTo};
-use super::unsent::Unsent;
-use super::writes::Writes;
-use crate::lines::SharedLines;
+use super::sweep::{PartitionDropTimer, PruneCursor};
+use super::unpublished::Unpublished;
+use super::write_health::WriteHealth;
+use crate::fair_queue::SharedFairQueue;
 
 pub(super) struct Inner {
     pub(super) options: Options,
     pub(super) ports: Ports,
     /// Connections for the delivery of messages.
-    pub(super) work: Link,
+    pub(super) work: PoolHandle,
     /// Connections for users' reads, so that they never delay deliveries.
-    pub(super) reads: Link,
+    pub(super) reads: PoolHandle,
     /// A connection for trial writes, which check whether messages can be written.
-    pub(super) own: Link,
-    pub(super) queue: Queue,
-    pub(super) writes: Writes,
-    pub(super) unsent: Unsent,
+    pub(super) probes: PoolHandle,
+    pub(super) queue: WriteQueue,
+    pub(super) write_health: WriteHealth,
+    pub(super) unpublished: Unpublished,
     pub(super) signals: Signals,
-    pub(super) parts: Parts,
-    pub(super) loads: Loads,
-    pub(super) lines: SharedLines,
-    pub(super) looks: Looks,
-    pub(super) last_drop: LastDrop,
-    pub(super) pruned_up_to: PrunedUpTo,
+    pub(super) shards: CounterShards,
+    pub(super) loads: LoadTracker,
+    pub(super) fair_queues: SharedFairQueue,
+    pub(super) lease_scanner: LeaseScanner,
+    pub(super) partition_drop_timer: PartitionDropTimer,
+    pub(super) prune_cursor: PruneCursor,
 }
 
 impl Inner {
     /// The deadline for calls that have none of their own.
-    pub(super) fn soon(&self) -> Instant {
-        soon(self.ports.clock.instant())
+    pub(super) fn default_deadline(&self) -> Instant {
+        default_deadline(self.ports.clock.instant())
     }
 }

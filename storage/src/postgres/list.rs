@@ -1,4 +1,4 @@
-//! Lists messages by running the walks of [`listing`](crate::listing) on the indexes of PostgreSQL.
+//! Lists messages by running the walks of [`listing`](crate::list) on the indexes of PostgreSQL.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -9,16 +9,16 @@ use hub_core::port::Clock;
 use sqlx::{PgConnection, Postgres, QueryBuilder};
 use uuid::Uuid;
 
-use super::fault::{Fault, command, within};
+use super::error::{PgError, execute_command, with_deadline};
 use super::inner::Inner;
 use super::{record, row, text};
-use crate::listing::{Found, Ids, Path, Walk, walks};
+use crate::listing::{IndexScan, PageCandidates, ScanResult, ScanState, plan_scans};
 
-pub(super) const SIZES: &str = "SELECT m.id, octet_length(m.content::text) + coalesce(octet_length(m.metadata_text), 0) \
+pub(super) const SELECT_SIZES: &str = "SELECT m.id, octet_length(m.content::text) + coalesce(octet_length(m.metadata_text), 0) \
      FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id])";
 
 /// Waiting messages; the condition matches that of their index.
-const OPEN: &str = " FROM deliveries d JOIN messages m ON m.id = ANY (ARRAY[d.id]) \
+const FROM_WAITING: &str = " FROM deliveries d JOIN messages m ON m.id = ANY (ARRAY[d.id]) \
      WHERE d.owner IS NULL AND d.id > '00000000-0000-0000-0000-000000000000'";
 
 /// Reads one page, newest first, without attempts.
@@ -28,18 +28,19 @@ pub(super) async fn list(
     after: Option<Cursor>,
     limit: u32,
     deadline: Instant,
-) -> Result<Page, Fault> {
+) -> Result<Page, PgError> {
     let during = "listing messages";
-    let mut lease = inner.reads.acquire(deadline).await?;
-    let connection = lease.connection();
+    let mut guard = inner.reads.acquire(deadline).await?;
+    let connection = guard.connection();
     let page = async {
-        command(connection, during, deadline, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+        execute_command(connection, during, deadline, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+            .await?;
         let page = read(connection, &*inner.ports.clock, filter, after, limit, deadline).await?;
-        command(connection, during, deadline, "COMMIT").await?;
+        execute_command(connection, during, deadline, "COMMIT").await?;
         Ok(page)
     };
     let page = page.await;
-    lease.close_transaction(page)
+    guard.release_after_transaction(page)
 }
 
 async fn read(
@@ -49,15 +50,15 @@ async fn read(
     after: Option<Cursor>,
     limit: u32,
     deadline: Instant,
-) -> Result<Page, Fault> {
+) -> Result<Page, PgError> {
     let mut found = Vec::new();
-    for walk in walks(filter) {
-        found.push(run(&walk, connection, filter, Path::new(filter, after, limit), deadline).await?);
+    for walk in plan_scans(filter) {
+        found.push(run(&walk, connection, filter, ScanState::new(filter, after, limit), deadline).await?);
     }
-    let ids = Ids::of(found, limit);
+    let ids = PageCandidates::merge(found, limit);
     let sizes = sizes(connection, ids.candidates(), deadline).await?;
-    let (page, next) = ids.fit(|id| sizes.get(&id).copied().unwrap_or(0));
-    let mut items = record::many(connection, clock, &page, deadline).await?;
+    let (page, next) = ids.into_page(|id| sizes.get(&id).copied().unwrap_or(0));
+    let mut items = record::get_many(connection, clock, &page, deadline).await?;
     items.sort_unstable_by_key(|record| std::cmp::Reverse(record.message.id));
     Ok(Page { items, next })
 }
@@ -66,10 +67,11 @@ async fn sizes(
     connection: &mut PgConnection,
     ids: &[MessageId],
     deadline: Instant,
-) -> Result<HashMap<MessageId, usize>, Fault> {
+) -> Result<HashMap<MessageId, usize>, PgError> {
     let ids: Vec<Uuid> = ids.iter().map(|id| id.0).collect();
     let rows =
-        within("sizing messages", deadline, sqlx::query(SIZES).bind(ids).fetch_all(connection)).await?;
+        with_deadline("sizing messages", deadline, sqlx::query(SELECT_SIZES).bind(ids).fetch_all(connection))
+            .await?;
     rows.iter()
         .map(|found| {
             let bytes: i32 = row::get(found, 1)?;
@@ -79,27 +81,27 @@ async fn sizes(
 }
 
 async fn run(
-    walk: &Walk,
+    walk: &IndexScan,
     connection: &mut PgConnection,
     filter: &Filter,
-    mut path: Path,
+    mut path: ScanState,
     deadline: Instant,
-) -> Result<Found, Fault> {
+) -> Result<ScanResult, PgError> {
     loop {
         let mut query = query(walk, filter, &path);
         let rows = query.build().fetch_all(&mut *connection);
-        let rows = within("walking over messages", deadline, rows).await?;
+        let rows = with_deadline("walking over messages", deadline, rows).await?;
         let step = rows.iter().map(|found| Ok((row::message_id(found, 0)?, row::get::<bool>(found, 1)?)));
-        if let Some(found) = path.step(step.collect::<Result<_, Fault>>()?) {
+        if let Some(found) = path.step(step.collect::<Result<_, PgError>>()?) {
             return Ok(found);
         }
     }
 }
 
 /// The SQL for a walk.
-struct Scan {
+struct ScanSql {
     /// Text before the statement.
-    before: &'static str,
+    prefix: &'static str,
     id: &'static str,
     /// The tables, and the exact condition of a partial index.
     tables: &'static str,
@@ -107,44 +109,44 @@ struct Scan {
     key: Option<(&'static str, String)>,
 }
 
-impl Scan {
+impl ScanSql {
     const fn new(id: &'static str, tables: &'static str) -> Self {
-        Self { before: "", id, tables, key: None }
+        Self { prefix: "", id, tables, key: None }
     }
 
-    fn to(self, column: &'static str, sought: &str) -> Self {
+    fn with_key(self, column: &'static str, sought: &str) -> Self {
         Self { key: Some((column, sought.to_owned())), ..self }
     }
 
-    fn of(walk: &Walk) -> Self {
-        const MESSAGES: Scan = Scan::new("m.id", " FROM messages m WHERE true");
+    fn for_walk(walk: &IndexScan) -> Self {
+        const MESSAGES: ScanSql = ScanSql::new("m.id", " FROM messages m WHERE true");
         match walk {
-            Walk::All => MESSAGES,
-            Walk::Target(target) => MESSAGES.to("m.target_service", target.as_str()),
-            Walk::Sender(sender) => MESSAGES.to("m.sender_service", sender.as_str()),
-            Walk::Correlation(id) => Self::new(
+            IndexScan::All => MESSAGES,
+            IndexScan::Target(target) => MESSAGES.with_key("m.target_service", target.as_str()),
+            IndexScan::Sender(sender) => MESSAGES.with_key("m.sender_service", sender.as_str()),
+            IndexScan::Correlation(id) => Self::new(
                 "m.id",
                 " FROM messages m LEFT JOIN deliveries d ON d.id = ANY (ARRAY[m.id]) WHERE m.correlation_id IS NOT NULL",
             )
-            .to("m.correlation_id", &text::exact(id)),
-            Walk::Rare(status) => {
+            .with_key("m.correlation_id", &text::escape(id)),
+            IndexScan::RareStatus(status) => {
                 Self::new("e.id", " FROM endings e JOIN messages m ON m.id = ANY (ARRAY[e.id]) WHERE true")
-                    .to("e.status", status.as_str())
+                    .with_key("e.status", status.as_str())
             }
-            Walk::DeadOf(target) => Self::new(
+            IndexScan::DeadLettersOfTarget(target) => Self::new(
                 "e.id",
                 " FROM endings e JOIN messages m ON m.id = ANY (ARRAY[e.id]) WHERE e.status = 'dead_letter'",
             )
-            .to("e.target", target.as_str()),
-            Walk::Open => Self::new("d.id", OPEN),
-            Walk::OpenOf(target) => Self::new("d.id", OPEN).to("d.target", target.as_str()),
+            .with_key("e.target", target.as_str()),
+            IndexScan::Open => Self::new("d.id", FROM_WAITING),
+            IndexScan::OpenOfTarget(target) => Self::new("d.id", FROM_WAITING).with_key("d.target", target.as_str()),
             // Few rows, from an index that is not ordered by id.
-            Walk::Claimed => Self {
-                before: "WITH held AS MATERIALIZED (SELECT h.id, h.status FROM deliveries h \
+            IndexScan::Claimed => Self {
+                prefix: "WITH held AS MATERIALIZED (SELECT h.id, h.status FROM deliveries h \
                      WHERE h.owner IS NOT NULL AND h.lease_end > '-infinity') ",
                 ..Self::new("d.id", " FROM held d JOIN messages m ON m.id = ANY (ARRAY[d.id]) WHERE true")
             },
-            Walk::Held => {
+            IndexScan::Held => {
                 Self::new("h.id", " FROM held h JOIN messages m ON m.id = ANY (ARRAY[h.id]) WHERE true")
             }
         }
@@ -155,11 +157,11 @@ impl Scan {
 ///
 /// Compares and sorts by the whole tuple `(key, id)`, because only the intended index has that order. If the query asked for
 /// one key sorted by id, and few rows had that key, the planner would use the primary key and scan all other rows.
-pub(super) fn query(walk: &Walk, filter: &Filter, path: &Path) -> QueryBuilder<Postgres> {
-    let Scan { before, id, tables, key } = Scan::of(walk);
-    let mut query = QueryBuilder::new(before);
+pub(super) fn query(walk: &IndexScan, filter: &Filter, path: &ScanState) -> QueryBuilder<Postgres> {
+    let ScanSql { prefix, id, tables, key } = ScanSql::for_walk(walk);
+    let mut query = QueryBuilder::new(prefix);
     query.push("SELECT ").push(id).push(", (true");
-    conditions(walk, filter, &mut query);
+    push_conditions(walk, filter, &mut query);
     query.push(")").push(tables);
     let bounds = [
         (" >= ", path.until.map_or(Uuid::nil(), |until| until.0)),
@@ -180,18 +182,18 @@ pub(super) fn query(walk: &Walk, filter: &Filter, path: &Path) -> QueryBuilder<P
     if let Some((column, _)) = key {
         query.push(column).push(" DESC, ");
     }
-    query.push(id).push(" DESC LIMIT ").push_bind(i64::from(path.stride));
+    query.push(id).push(" DESC LIMIT ").push_bind(i64::from(path.batch_size));
     query
 }
 
 /// Adds every condition of the filter. Repeating those that the walk already guarantees costs nothing.
-fn conditions(walk: &Walk, filter: &Filter, query: &mut QueryBuilder<Postgres>) {
+fn push_conditions(walk: &IndexScan, filter: &Filter, query: &mut QueryBuilder<Postgres>) {
     if let Some(status) = filter.status {
         let column = match walk {
-            Walk::Open | Walk::OpenOf(_) | Walk::Claimed => "d.status",
-            Walk::Correlation(_) => "coalesce(d.status, m.status)",
-            Walk::Rare(_) | Walk::DeadOf(_) => "e.status",
-            Walk::All | Walk::Target(_) | Walk::Sender(_) | Walk::Held => "m.status",
+            IndexScan::Open | IndexScan::OpenOfTarget(_) | IndexScan::Claimed => "d.status",
+            IndexScan::Correlation(_) => "coalesce(d.status, m.status)",
+            IndexScan::RareStatus(_) | IndexScan::DeadLettersOfTarget(_) => "e.status",
+            IndexScan::All | IndexScan::Target(_) | IndexScan::Sender(_) | IndexScan::Held => "m.status",
         };
         query.push(" AND ").push(column).push(" = ").push_bind(status.as_str());
     }
@@ -202,7 +204,7 @@ fn conditions(walk: &Walk, filter: &Filter, query: &mut QueryBuilder<Postgres>) 
         ("m.target_service", filter.target.as_ref().map(|name| name.as_str().to_owned())),
         ("m.sender_service", filter.sender.as_ref().map(|name| name.as_str().to_owned())),
         ("m.message_type", message_type),
-        ("m.correlation_id", filter.correlation_id.as_deref().map(|id| text::exact(id).into_owned())),
+        ("m.correlation_id", filter.correlation_id.as_deref().map(|id| text::escape(id).into_owned())),
     ];
     for (column, wanted) in texts {
         if let Some(wanted) = wanted {
@@ -216,7 +218,7 @@ fn conditions(walk: &Walk, filter: &Filter, query: &mut QueryBuilder<Postgres>) 
     if let Some(reason) = filter.dead_reason {
         query.push(" AND m.dead_reason IS NOT DISTINCT FROM ").push_bind(reason.as_str());
     }
-    if let Some(error) = filter.error.as_deref().map(text::shown) {
+    if let Some(error) = filter.error.as_deref().map(text::sanitize) {
         query.push(" AND coalesce(m.error_message, '') = ").push_bind(error.into_owned());
     }
     if let Some(after) = filter.created_after {

@@ -5,27 +5,27 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use hub_core::id::ServiceName;
-use hub_core::message::{Line, NewMessage};
+use hub_core::message::{NewMessage, QueueStats};
 use hub_core::port::{BacklogBound, BacklogLimits};
 use hub_core::time::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use sqlx::postgres::PgRow;
 
-use super::fault::Fault;
-use super::link::Link;
+use super::error::PgError;
+use super::pool_handle::PoolHandle;
 use super::row;
 
 /// A target counts as near its limit from this many tenths of it. Its counters are then read before more messages are
 /// accepted.
-const NEAR: u64 = 8;
+const NEAR_LIMIT_TENTHS: u64 = 8;
 /// The age of a target's first message is read again at the latest after this fraction of its limit, because another node may
 /// have released a claim on an older message.
-const PATIENCE: u32 = 8;
+const AGE_RECHECK_DIVISOR: u32 = 8;
 
-const LOADS: &str =
+const ALL_LOADS: &str =
     "SELECT b.target, sum(b.depth)::int8, sum(b.bytes)::int8 FROM backlog b GROUP BY b.target";
 /// Includes the age of the first message that is ready to go: one index lookup for each priority.
-pub(super) const LOADS_OF: &str = "SELECT s.target, s.depth, s.bytes, CASE WHEN s.depth > s.in_flight THEN ( \
+pub(super) const TARGET_LOADS: &str = "SELECT s.target, s.depth, s.bytes, CASE WHEN s.depth > s.in_flight THEN ( \
       SELECT hub_millis(hub_now()) - hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) \
       CROSS JOIN LATERAL (SELECT d.due FROM deliveries d WHERE d.target = s.target AND d.priority = level.priority \
        AND d.owner IS NULL AND d.due > '-infinity' ORDER BY d.due LIMIT 1) AS x) END \
@@ -48,23 +48,23 @@ impl Load {
 
 /// The current load of a target, as read from the database.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Exact {
+pub(super) struct ExactLoad {
     depth: u64,
     bytes: u64,
     /// How long the first message that is ready to go has been waiting.
     age: Option<Duration>,
 }
 
-impl Exact {
+impl ExactLoad {
     /// The messages that wait, if one of them is due.
-    fn line(&self, now: Timestamp) -> Option<Line> {
-        self.age.map(|age| Line { first: now.minus(age), waiting: self.depth })
+    fn queue_stats(&self, now: Timestamp) -> Option<QueueStats> {
+        self.age.map(|age| QueueStats { head_due_at: now.minus(age), waiting: self.depth })
     }
 
     /// Accepts one more message, or returns the limit that prevents it. Held messages do not count towards a backlog.
-    pub(super) fn take(&mut self, limits: &BacklogLimits, message: &NewMessage) -> Option<BacklogBound> {
+    pub(super) fn try_admit(&mut self, limits: &BacklogLimits, message: &NewMessage) -> Option<BacklogBound> {
         let more = message.bytes();
-        let refused = limits.refuse(self.depth, self.bytes, more, self.age);
+        let refused = limits.exceeded_bound(self.depth, self.bytes, more, self.age);
         if refused.is_none() && message.hold.is_none() {
             self.depth += 1;
             self.bytes = self.bytes.saturating_add(more);
@@ -75,31 +75,31 @@ impl Exact {
 
 /// This node's estimate of the load of all targets.
 #[derive(Default)]
-pub(super) struct Loads {
+pub(super) struct LoadTracker {
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    known: HashMap<ServiceName, Load>,
+    estimates: HashMap<ServiceName, Load>,
     /// This node's own changes during a read, which may not have seen them.
-    meanwhile: HashMap<ServiceName, Load>,
+    concurrent_changes: HashMap<ServiceName, Load>,
     /// Before this time, no message of the target can have waited longer than `age`.
-    young_until: HashMap<ServiceName, Timestamp>,
-    age: Option<Duration>,
+    age_ok_until: HashMap<ServiceName, Timestamp>,
+    age_limit: Option<Duration>,
 }
 
 impl State {
     /// Discards results for a different limit.
-    fn judge_by(&mut self, age: Option<Duration>) {
-        if self.age != age {
-            self.young_until.clear();
-            self.age = age;
+    fn set_age_limit(&mut self, age: Option<Duration>) {
+        if self.age_limit != age {
+            self.age_ok_until.clear();
+            self.age_limit = age;
         }
     }
 }
 
-impl Loads {
+impl LoadTracker {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
@@ -107,26 +107,26 @@ impl Loads {
     /// Records a change made by this node.
     pub(super) fn add(&self, target: &ServiceName, by: Load) {
         let mut state = self.state();
-        state.known.entry(target.clone()).or_default().add(by);
-        state.meanwhile.entry(target.clone()).or_default().add(by);
+        state.estimates.entry(target.clone()).or_default().add(by);
+        state.concurrent_changes.entry(target.clone()).or_default().add(by);
     }
 
-    /// The targets that may reach a limit with `more`. Their loads must be [read](Loads::read).
-    pub(super) fn near<'a>(
+    /// The targets that may reach a limit with `more`. Their loads must be [read](LoadTracker::read).
+    pub(super) fn near_limit<'a>(
         &self,
         more: &HashMap<&'a ServiceName, Load>,
         limits: &BacklogLimits,
         now: Timestamp,
     ) -> BTreeSet<&'a ServiceName> {
         let mut state = self.state();
-        state.judge_by(limits.age);
+        state.set_age_limit(limits.age);
         let near = |known: i64, more: i64, bound: u64| {
             let after = u64::try_from(known + more).unwrap_or(0);
-            after.saturating_mul(10) > bound.saturating_mul(NEAR)
+            after.saturating_mul(10) > bound.saturating_mul(NEAR_LIMIT_TENTHS)
         };
         let is_near = |target: &ServiceName, more: Load| {
-            let known = state.known.get(target).copied().unwrap_or_default();
-            let young = || state.young_until.get(target).is_some_and(|until| now < *until);
+            let known = state.estimates.get(target).copied().unwrap_or_default();
+            let young = || state.age_ok_until.get(target).is_some_and(|until| now < *until);
             near(known.depth, more.depth, limits.count)
                 || near(known.bytes, more.bytes, limits.bytes)
                 || (limits.age.is_some() && known.depth > 0 && !young())
@@ -137,71 +137,72 @@ impl Loads {
     /// Reads the current loads of these targets.
     pub(super) async fn read(
         &self,
-        link: &Link,
+        pool: &PoolHandle,
         targets: &BTreeSet<&ServiceName>,
         limits: &BacklogLimits,
         now: Timestamp,
         deadline: Instant,
-    ) -> Result<HashMap<ServiceName, Exact>, Fault> {
-        let mut found = exact_loads(link, targets.iter().copied(), deadline).await?;
+    ) -> Result<HashMap<ServiceName, ExactLoad>, PgError> {
+        let mut found = exact_loads(pool, targets.iter().copied(), deadline).await?;
         let mut state = self.state();
-        state.judge_by(limits.age);
+        state.set_age_limit(limits.age);
         for target in targets {
             let exact = *found.entry((*target).clone()).or_default();
             if let Some(limit) = limits.age {
-                let left = limit.saturating_sub(exact.age.unwrap_or_default()).min(limit / PATIENCE);
-                state.young_until.insert((*target).clone(), now.plus(left));
+                let left =
+                    limit.saturating_sub(exact.age.unwrap_or_default()).min(limit / AGE_RECHECK_DIVISOR);
+                state.age_ok_until.insert((*target).clone(), now.plus(left));
             }
         }
         Ok(found)
     }
 
     /// Reads the lines of these targets.
-    pub(super) async fn lines(
+    pub(super) async fn queue_stats(
         &self,
-        link: &Link,
+        pool: &PoolHandle,
         targets: &[ServiceName],
         now: Timestamp,
         deadline: Instant,
-    ) -> Result<HashMap<ServiceName, Line>, Fault> {
-        let found = exact_loads(link, targets, deadline).await?;
-        Ok(found.into_iter().filter_map(|(target, load)| Some((target, load.line(now)?))).collect())
+    ) -> Result<HashMap<ServiceName, QueueStats>, PgError> {
+        let found = exact_loads(pool, targets, deadline).await?;
+        Ok(found.into_iter().filter_map(|(target, load)| Some((target, load.queue_stats(now)?))).collect())
     }
 
     /// Reads all targets' counters.
-    pub(super) async fn refresh(&self, link: &Link, deadline: Instant) -> Result<(), Fault> {
-        self.state().meanwhile.clear();
-        let rows = link.read("reading the backlogs", deadline, || sqlx::query(LOADS)).await?;
-        let mut read = rows.iter().map(load).collect::<Result<HashMap<_, _>, _>>()?;
+    pub(super) async fn refresh(&self, pool: &PoolHandle, deadline: Instant) -> Result<(), PgError> {
+        self.state().concurrent_changes.clear();
+        let rows = pool.read("reading the backlogs", deadline, || sqlx::query(ALL_LOADS)).await?;
+        let mut read = rows.iter().map(read_load).collect::<Result<HashMap<_, _>, _>>()?;
         let mut state = self.state();
-        for (target, by) in &state.meanwhile {
+        for (target, by) in &state.concurrent_changes {
             read.entry(target.clone()).or_default().add(*by);
         }
-        state.young_until.retain(|target, _| read.contains_key(target));
-        state.known = read;
+        state.age_ok_until.retain(|target, _| read.contains_key(target));
+        state.estimates = read;
         Ok(())
     }
 }
 
 async fn exact_loads(
-    link: &Link,
+    pool: &PoolHandle,
     targets: impl IntoIterator<Item = &ServiceName>,
     deadline: Instant,
-) -> Result<HashMap<ServiceName, Exact>, Fault> {
+) -> Result<HashMap<ServiceName, ExactLoad>, PgError> {
     let names: Vec<&str> = targets.into_iter().map(ServiceName::as_str).collect();
-    let query = || sqlx::query(LOADS_OF).bind(names.clone());
-    link.read("reading backlogs", deadline, query).await?.iter().map(exact).collect()
+    let query = || sqlx::query(TARGET_LOADS).bind(names.clone());
+    pool.read("reading backlogs", deadline, query).await?.iter().map(read_exact_load).collect()
 }
 
-fn load(found: &PgRow) -> Result<(ServiceName, Load), Fault> {
+fn read_load(found: &PgRow) -> Result<(ServiceName, Load), PgError> {
     Ok((row::service(found, 0)?, Load { depth: row::get(found, 1)?, bytes: row::get(found, 2)? }))
 }
 
-fn exact(found: &PgRow) -> Result<(ServiceName, Exact), Fault> {
-    let (target, load) = load(found)?;
+fn read_exact_load(found: &PgRow) -> Result<(ServiceName, ExactLoad), PgError> {
+    let (target, load) = read_load(found)?;
     let positive = |value: i64| u64::try_from(value).unwrap_or(0);
     let age: Option<i64> = row::get(found, 3)?;
-    let exact = Exact {
+    let exact = ExactLoad {
         depth: positive(load.depth),
         bytes: positive(load.bytes),
         age: age.and_then(|age| u64::try_from(age).ok()).map(Duration::from_millis),
@@ -215,15 +216,15 @@ mod tests {
 
     #[test]
     fn with_another_limit_of_age_each_target_is_looked_at_again() {
-        let loads = Loads::default();
+        let loads = LoadTracker::default();
         let now = Timestamp::EPOCH;
         let target: ServiceName = "target".parse().unwrap();
         let limits = |age| BacklogLimits { age: Some(Duration::from_secs(age)), ..BacklogLimits::NONE };
         loads.add(&target, Load { depth: 1, bytes: 1 });
         let more = HashMap::from([(&target, Load::default())]);
-        assert_eq!(loads.near(&more, &limits(60), now).len(), 1);
-        loads.state().young_until.insert(target.clone(), now.plus(Duration::from_secs(60)));
-        assert!(loads.near(&more, &limits(60), now).is_empty());
-        assert_eq!(loads.near(&more, &limits(30), now).len(), 1);
+        assert_eq!(loads.near_limit(&more, &limits(60), now).len(), 1);
+        loads.state().age_ok_until.insert(target.clone(), now.plus(Duration::from_secs(60)));
+        assert!(loads.near_limit(&more, &limits(60), now).is_empty());
+        assert_eq!(loads.near_limit(&more, &limits(30), now).len(), 1);
     }
 }

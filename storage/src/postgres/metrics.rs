@@ -6,7 +6,7 @@ use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
 };
 
-use super::fault::Fault;
+use super::error::PgError;
 
 /// The collectors of all connections of a store.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub struct Metrics {
 
 /// The collectors for one kind of use.
 #[derive(Clone, Debug)]
-pub(super) struct UseMetrics {
+pub(super) struct ConnectionMetrics {
     seconds: Histogram,
     failures: IntCounter,
 }
@@ -58,27 +58,30 @@ impl Metrics {
     }
 
     /// The collectors for connections with this use.
-    pub(super) fn of(&self, kind: &str) -> UseMetrics {
-        UseMetrics {
+    pub(super) fn for_use(&self, kind: &str) -> ConnectionMetrics {
+        ConnectionMetrics {
             seconds: self.seconds.with_label_values(&[kind]),
             failures: self.failures.with_label_values(&[kind]),
         }
     }
 }
 
-impl UseMetrics {
+impl ConnectionMetrics {
     /// Records how long a connection was used.
-    pub(super) fn ended<T>(&self, took: Duration, result: &Result<T, Fault>) {
+    pub(super) fn observe<T>(&self, elapsed: Duration, result: &Result<T, PgError>) {
         match result {
-            Ok(_) | Err(Fault::Refused { .. }) => self.seconds.observe(took.as_secs_f64()),
-            Err(Fault::Lost { .. } | Fault::Unreachable(_) | Fault::Hindered(_) | Fault::Corrupt(_)) => {
-                self.failures.inc()
-            }
+            Ok(_) | Err(PgError::Rejected { .. }) => self.seconds.observe(elapsed.as_secs_f64()),
+            Err(
+                PgError::Indeterminate { .. }
+                | PgError::Unreachable(_)
+                | PgError::Blocked(_)
+                | PgError::Corrupt(_),
+            ) => self.failures.inc(),
         }
     }
 
     /// Records that no connection was available.
-    pub(super) fn unreachable(&self) {
+    pub(super) fn record_unreachable(&self) {
         self.failures.inc();
     }
 }

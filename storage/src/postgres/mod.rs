@@ -1,6 +1,6 @@
 //! The message store on PostgreSQL. Every hub writes to it and delivers from it; there is no leader.
 //!
-//! To start: call [`prepare`] until it succeeds or fails [for good](SetupError::is_final), then [`Options::build`], spawn
+//! To start: call [`prepare`] until it succeeds or fails [for good](SetupError::is_permanent), then [`Options::build`], spawn
 //! `service.run(stop)`, and use the store. Connections are made when they are needed. While the server is away, calls fail with
 //! [`StoreError::Unavailable`](hub_core::port::StoreError), and work again when it is back.
 //!
@@ -11,34 +11,33 @@ mod accept;
 mod archive;
 mod audit;
 mod backlog;
+mod breaker_projection;
 mod build;
 mod certificates;
 mod claim;
-mod copies;
+mod clock_offset;
+mod commands;
+mod dead_letter_groups;
+mod dead_letter_retention;
 #[cfg(test)]
-mod encoding;
-mod fault;
-mod for_readers;
-mod functions;
-mod gap;
-mod groups;
-mod hasten;
-mod hindrance;
-mod holding;
+mod encoding_tests;
+mod error;
+mod expedite;
+mod held;
 mod import;
 mod inner;
-mod link;
 mod list;
 mod load;
 mod metrics;
 mod migrations;
-mod operator;
 mod options;
 mod outbox;
 mod outbox_port;
+mod partition_functions;
 #[cfg(test)]
-mod plans;
+mod plan_tests;
 mod pool;
+mod pool_handle;
 mod position;
 mod probe;
 mod record;
@@ -49,23 +48,24 @@ mod settle;
 pub(crate) mod setup;
 mod signals;
 mod store;
-mod surplus;
 mod sweep;
 mod text;
-mod transaction_copies;
+mod transaction_projection;
 mod transaction_store;
-mod unsent;
-mod writes;
+mod unpublished;
+mod views;
+mod write_blockers;
+mod write_health;
 
-pub use copies::Copies;
-pub use import::{Import, ImportError, Standing};
+pub use breaker_projection::PgBreakerProjection;
+pub use import::{DestinationState, Import, ImportError};
 pub use metrics::Metrics;
 pub use options::{Options, Ports};
-pub use outbox_port::{Burial, Outbox, Outgoing};
-pub use position::{Position, position};
+pub use outbox_port::{DeadLetterNotice, Outbox, Outgoing};
+pub use position::{WalPosition, position};
 pub use probe::{Report, probe};
-pub use scratch::{HeldSnapshot, Scratch};
+pub use scratch::{ScratchDatabase, SnapshotGuard};
 pub use service::Service;
 pub use setup::{Prepared, SetupError, prepare};
 pub use store::Store;
-pub use transaction_copies::TransactionCopies;
+pub use transaction_projection::PgTransactionProjection;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::current::Current;
 use hub_core::id::NodeId;
-use hub_core::port::{BacklogLimits, Clock, IdSource, Slots};
+use hub_core::port::{BacklogLimits, Clock, DeliverySlots, IdSource};
+use hub_core::reloadable::Reloadable;
 use secrecy::SecretString;
 
 use super::metrics::Metrics;
@@ -21,7 +21,7 @@ pub struct Options {
     /// Maximum number of concurrent flushes, 1 to 8; default 4.
     pub flushers: u32,
     /// Limits on the open messages of each target; more are refused.
-    pub backlog: Current<BacklogLimits>,
+    pub backlog: Reloadable<BacklogLimits>,
     /// How long a sender is told to wait when a backlog is full; default 5 s.
     pub backlog_retry_after: Duration,
 }
@@ -36,7 +36,7 @@ pub struct Ports {
     /// Request ids and jitter.
     pub ids: Arc<dyn IdSource>,
     /// Decides which messages may start immediately.
-    pub slots: Arc<dyn Slots>,
+    pub slots: Arc<dyn DeliverySlots>,
     /// The publisher, if a broker carries the messages. Then messages are not claimed on insert.
     pub outbox: Option<Arc<dyn Outbox>>,
     /// Metrics of the database.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::LIFT;
+use hub_core::message::AGING_INTERVAL;
 use hub_core::port::{Claimed, StoreError};
 use sqlx::Postgres;
 use sqlx::postgres::{PgArguments, PgRow};
@@ -12,22 +12,22 @@ use sqlx::query::Query;
 use uuid::Uuid;
 
 use super::claim;
-use super::fault::Fault;
+use super::error::PgError;
 use super::outbox_port::Outgoing;
 use super::row::{self, millis};
 use super::store::Store;
-use super::unsent::PARK;
-use crate::rabbitmq::{Rows, UNDERTAKEN, Undertaken, Wanted};
+use super::unpublished::PARK;
+use crate::rabbitmq::{OutboxStore, PUBLISH_LEASE, PendingPublishes, RowClaimRequest};
 
-pub(super) const CLAIM_THESE: &str = include_str!("sql/claim_these.sql");
+pub(super) const CLAIM_BY_ID: &str = include_str!("sql/claim_these.sql");
 pub(super) const TAKE_PARKED: &str = include_str!("sql/take_parked.sql");
 pub(super) const TAKE_OVERDUE: &str = include_str!("sql/take_overdue.sql");
-pub(super) const UNDERTAKEN_BY_TARGET: &str = include_str!("sql/undertaken.sql");
-pub(super) const PARKED: &str = "SELECT w.target FROM unnest($1::text[]) AS w(target) WHERE EXISTS (SELECT 1 FROM deliveries d \
+pub(super) const PENDING_PUBLISHES: &str = include_str!("sql/undertaken.sql");
+pub(super) const TARGETS_WITH_PARKED: &str = "SELECT w.target FROM unnest($1::text[]) AS w(target) WHERE EXISTS (SELECT 1 FROM deliveries d \
      WHERE d.target = w.target AND d.owner IS NULL AND d.due > '-infinity' \
      AND d.due <= hub_now() AND d.publish_after IS NULL)";
 
-fn outgoing(found: &PgRow) -> Result<Outgoing, Fault> {
+fn read_outgoing(found: &PgRow) -> Result<Outgoing, PgError> {
     Ok(Outgoing {
         id: row::message_id(found, 0)?,
         target: row::service(found, 1)?,
@@ -35,66 +35,71 @@ fn outgoing(found: &PgRow) -> Result<Outgoing, Fault> {
     })
 }
 
-fn number(found: &PgRow, column: usize) -> Result<u32, Fault> {
+fn number(found: &PgRow, column: usize) -> Result<u32, PgError> {
     Ok(u32::try_from(row::get::<i64>(found, column)?).unwrap_or(u32::MAX))
 }
 
 /// A statement that takes at most `limit` rows of `target` for this node to publish.
-fn publishing<'a>(
+fn take_query<'a>(
     statement: &'static str,
     target: &'a ServiceName,
     limit: u32,
 ) -> Query<'a, Postgres, PgArguments> {
-    sqlx::query(statement).bind(target.as_str()).bind(i64::from(limit)).bind(millis(UNDERTAKEN))
+    sqlx::query(statement).bind(target.as_str()).bind(i64::from(limit)).bind(millis(PUBLISH_LEASE))
 }
 
 impl Store {
     /// Runs a statement that changes `publish_after`, and returns the rows.
-    async fn take(&self, query: Query<'_, Postgres, PgArguments>) -> Result<Vec<Outgoing>, StoreError> {
+    async fn take_for_publishing(
+        &self,
+        query: Query<'_, Postgres, PgArguments>,
+    ) -> Result<Vec<Outgoing>, StoreError> {
         let inner = self.inner();
         let taken = async {
-            let rows = inner.work.write("taking messages to publish", inner.soon(), query).await?;
-            rows.iter().map(outgoing).collect::<Result<Vec<_>, _>>()
+            let rows =
+                inner.work.write("taking messages to publish", inner.default_deadline(), query).await?;
+            rows.iter().map(read_outgoing).collect::<Result<Vec<_>, _>>()
         };
-        let mut taken: Vec<Outgoing> = taken.await.map_err(Fault::of_read)?;
+        let mut taken: Vec<Outgoing> = taken.await.map_err(PgError::into_read_error)?;
         taken.sort_by_key(|one| (std::cmp::Reverse(one.priority), one.id));
         Ok(taken)
     }
 }
 
 #[async_trait]
-impl Rows for Store {
+impl OutboxStore for Store {
     async fn take_parked(&self, target: &ServiceName, limit: u32) -> Result<Vec<Outgoing>, StoreError> {
-        self.take(publishing(TAKE_PARKED, target, limit).bind(millis(LIFT))).await
+        self.take_for_publishing(take_query(TAKE_PARKED, target, limit).bind(millis(AGING_INTERVAL))).await
     }
 
     async fn take_overdue(&self, target: &ServiceName, limit: u32) -> Result<Vec<Outgoing>, StoreError> {
-        self.take(publishing(TAKE_OVERDUE, target, limit)).await
+        self.take_for_publishing(take_query(TAKE_OVERDUE, target, limit)).await
     }
 
-    async fn undertaken(&self) -> Result<Vec<Undertaken>, StoreError> {
+    async fn pending_publishes(&self) -> Result<Vec<PendingPublishes>, StoreError> {
         let inner = self.inner();
         let read = async {
-            let query = || sqlx::query(UNDERTAKEN_BY_TARGET);
-            let rows = inner.work.read("looking for lost messages", inner.soon(), query).await?;
-            let undertaken = |found: &PgRow| {
+            let query = || sqlx::query(PENDING_PUBLISHES);
+            let rows = inner.work.read("looking for lost messages", inner.default_deadline(), query).await?;
+            let pending = |found: &PgRow| {
                 let target = row::service(found, 0)?;
-                Ok(Undertaken { target, all: number(found, 1)?, overdue: number(found, 2)? })
+                Ok(PendingPublishes { target, total: number(found, 1)?, overdue: number(found, 2)? })
             };
-            rows.iter().map(undertaken).collect::<Result<Vec<_>, Fault>>()
+            rows.iter().map(pending).collect::<Result<Vec<_>, PgError>>()
         };
-        read.await.map_err(Fault::of_read)
+        read.await.map_err(PgError::into_read_error)
     }
 
-    async fn parked(&self, of: Vec<ServiceName>) -> Result<Vec<ServiceName>, StoreError> {
+    async fn targets_with_parked(&self, of: Vec<ServiceName>) -> Result<Vec<ServiceName>, StoreError> {
         let inner = self.inner();
         let names: Vec<&str> = of.iter().map(ServiceName::as_str).collect();
         let read = async {
-            let query = || sqlx::query(PARKED).bind(names.clone());
-            let rows = inner.work.read("looking for messages to publish", inner.soon(), query).await?;
-            rows.iter().map(|found| row::service(found, 0)).collect::<Result<Vec<_>, Fault>>()
+            let query = || sqlx::query(TARGETS_WITH_PARKED).bind(names.clone());
+            let rows =
+                inner.work.read("looking for messages to publish", inner.default_deadline(), query).await?;
+            rows.iter().map(|found| row::service(found, 0)).collect::<Result<Vec<_>, PgError>>()
         };
-        read.await.map_err(Fault::of_read)
+        read.await.map_err(PgError::into_read_error)
     }
 
     async fn park(&self, ids: Vec<MessageId>) -> Result<(), StoreError> {
@@ -102,22 +107,31 @@ impl Rows for Store {
         let ids: Vec<Uuid> = ids.into_iter().map(|id| id.0).collect();
         let query = sqlx::query(PARK).bind(ids);
         // The write can be repeated, so it does not matter if the outcome is unknown.
-        inner.work.write("parking messages", inner.soon(), query).await.map(drop).map_err(Fault::of_read)
+        inner
+            .work
+            .write("parking messages", inner.default_deadline(), query)
+            .await
+            .map(drop)
+            .map_err(PgError::into_read_error)
     }
 
-    async fn claim_these(&self, wanted: Vec<Wanted>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
+    async fn claim_by_id(
+        &self,
+        wanted: Vec<RowClaimRequest>,
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError> {
         let inner = self.inner();
-        claim::lapse(inner, deadline).await.map_err(Fault::of_read)?;
+        claim::expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
         let ids: Vec<Uuid> = wanted.iter().map(|one| one.id.0).collect();
         let leases: Vec<Duration> = wanted.iter().map(|one| one.lease).collect();
-        let part = inner.parts.take();
-        let query = sqlx::query(CLAIM_THESE)
+        let shard = inner.shards.acquire();
+        let query = sqlx::query(CLAIM_BY_ID)
             .bind(ids)
             .bind(leases.iter().copied().map(millis).collect::<Vec<_>>())
             .bind(inner.ports.node.0.cast_signed())
-            .bind(part.number);
+            .bind(shard.number);
         let claimed = claim::grant(inner, deadline, query, &leases).await?;
-        inner.parts.put(part);
+        inner.shards.release(shard);
         Ok(claimed)
     }
 }

@@ -19,7 +19,7 @@ pub struct Outgoing {
 
 /// A message that became a dead letter while it waited.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Burial {
+pub struct DeadLetterNotice {
     /// Its id.
     pub id: MessageId,
     /// The service that it was for.
@@ -32,11 +32,11 @@ pub struct Burial {
 pub trait Outbox: Send + Sync + 'static {
     /// Asks whether this node can publish one more due message of `target`. If so, returns how long the sweeper leaves the
     /// message alone (`publish_after`). `None`: the broker has no room, and the message follows later.
-    fn undertake(&self, target: &ServiceName) -> Option<Duration>;
+    fn reserve(&self, target: &ServiceName) -> Option<Duration>;
     /// Reports that a message promised by `undertake` was not written, or already existed.
-    fn not_written(&self, target: &ServiceName);
+    fn cancel_reservation(&self, target: &ServiceName);
     /// Publishes messages that were promised by `undertake` and are now committed. Must not block.
     fn publish(&self, messages: Vec<Outgoing>);
     /// Adds committed dead letters to the dead-letter queues. Must not block.
-    fn bury(&self, burials: Vec<Burial>);
+    fn publish_dead_letters(&self, notices: Vec<DeadLetterNotice>);
 }

@@ -15,40 +15,40 @@ use sqlx::{Executor, PgConnection};
 use tokio::sync::Notify;
 
 use super::certificates;
-use super::fault::{Fault, command, within};
-use super::metrics::UseMetrics;
+use super::error::{PgError, execute_command, with_deadline};
+use super::metrics::ConnectionMetrics;
 use super::setup::{self, SetupError};
 
-/// Logins at a time. Each takes a new process of the server, and a busy server would end none of many before [`CONNECT`] is over.
-const LOGINS: usize = 2;
+/// Logins at a time. Each takes a new process of the server, and a busy server would end none of many before [`CONNECT_TIMEOUT`] is over.
+const MAX_CONCURRENT_LOGINS: usize = 2;
 /// Time limit for making a connection. A busy server may need seconds for it.
-const CONNECT: Duration = Duration::from_secs(8);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// A server that answered this node so recently is busy, not away.
-const BUSY: Duration = Duration::from_secs(10);
+const RECENT_RESPONSE_WINDOW: Duration = Duration::from_secs(10);
 /// How long callers are refused after a connection could not be made.
-const GIVEN_UP: Duration = Duration::from_millis(250);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(250);
 /// Minimum interval between purges of the idle connections.
-const PURGE: Duration = Duration::from_secs(1);
+const MIN_PURGE_INTERVAL: Duration = Duration::from_secs(1);
 /// An idle connection is closed after this time: the server has limited room, and other nodes may need it.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections are closed at about this age, one by one, so that a node that starts while the server is full gets its share.
-const LIFE: Duration = Duration::from_secs(300);
+const MAX_LIFETIME: Duration = Duration::from_secs(300);
 
 /// The settings of every session. Every statement is planned once and should use indexes. But the server would scan a table that
 /// is still small, and keep that plan while the table grows, so such plans are disabled. Parallel plans are disabled, because
 /// starting a process takes longer than any of these statements. Commits are durable whatever the server's default; a stricter
 /// setting stays. The server ends a statement soon after the node has closed its connection, if it can detect that (14 and newer,
 /// not on every system).
-pub(super) const SESSION: &str = "SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off; SET jit = off; \
+pub(super) const SESSION_SETTINGS: &str = "SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off; SET jit = off; \
      SET max_parallel_workers_per_gather = 0; SET plan_cache_mode = force_generic_plan; SET statement_timeout = '30s'; \
      SET idle_in_transaction_session_timeout = '30s'; SET client_min_messages = warning; SET timezone = 'UTC'; \
      SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'; \
      DO $$ BEGIN SET client_connection_check_interval = '1s'; EXCEPTION WHEN OTHERS THEN NULL; END $$";
 
 /// For sessions that give up on a table that another session has locked. It is then certain that nothing was done.
-pub(super) const GIVE_UP: &str = "SET lock_timeout = '1s'";
+pub(super) const SET_LOCK_TIMEOUT: &str = "SET lock_timeout = '1s'";
 /// For sessions that wait for it.
-const WAIT: &str = "SET lock_timeout = 0";
+const CLEAR_LOCK_TIMEOUT: &str = "SET lock_timeout = 0";
 
 /// What a connection is used for. It keeps its purpose if it can, because the server plans a statement once for each connection,
 /// which takes many times longer than running it.
@@ -62,7 +62,7 @@ pub(super) enum Purpose {
 
 impl Purpose {
     /// Whether statements give up on tables that another session has locked.
-    const fn gives_up(self) -> bool {
+    const fn has_lock_timeout(self) -> bool {
         !matches!(self, Self::Work)
     }
 }
@@ -71,57 +71,57 @@ impl Purpose {
 pub(super) struct Pool {
     options: PgConnectOptions,
     /// Further settings of its sessions.
-    session: Option<&'static str>,
+    extra_settings: Option<&'static str>,
     /// Maximum number of connections.
-    most: usize,
+    max_connections: usize,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
-    connections: Arc<Connections>,
+    counts: Arc<ConnectionCounts>,
     /// Held by the first in the queue, until there is a connection or it may make one.
-    turn: tokio::sync::Mutex<()>,
+    wait_queue: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
     /// Idle connections, the most recently used last.
-    idle: Vec<Kept>,
+    idle: Vec<PooledConnection>,
     /// When and why a connection could not be made, if none was made since.
-    trouble: Option<Trouble>,
-    purged: Option<Instant>,
+    connect_failure: Option<ConnectFailure>,
+    last_purge: Option<Instant>,
     /// When a connection was last returned.
-    answered: Option<Instant>,
+    last_response: Option<Instant>,
     /// When a connection was last closed because of its age.
-    retired: Option<Instant>,
+    last_retirement: Option<Instant>,
     /// The server was away when it was last needed.
-    away: bool,
+    down: bool,
     /// When it first answered again.
-    back: Option<Instant>,
+    up_since: Option<Instant>,
 }
 
 impl State {
     /// Work that began at `since` has failed. The server is not away if it has answered others meanwhile.
-    fn failed(&mut self, since: Instant) {
-        self.away |= self.answered.is_none_or(|at| at <= since);
+    fn record_failure(&mut self, since: Instant) {
+        self.down |= self.last_response.is_none_or(|at| at <= since);
     }
 
-    fn answer(&mut self, now: Instant) {
-        self.answered = Some(now);
-        if std::mem::take(&mut self.away) {
-            self.back = Some(now);
+    fn record_response(&mut self, now: Instant) {
+        self.last_response = Some(now);
+        if std::mem::take(&mut self.down) {
+            self.up_since = Some(now);
         }
     }
 }
 
-struct Trouble {
+struct ConnectFailure {
     at: Instant,
     reason: String,
     /// The server still answers on the existing connections.
-    full: bool,
+    server_full: bool,
 }
 
 /// Counts the existing connections.
 #[derive(Default)]
-struct Connections {
+struct ConnectionCounts {
     count: AtomicUsize,
     /// How many are being made.
     logins: AtomicUsize,
@@ -130,16 +130,16 @@ struct Connections {
 }
 
 /// Counts one connection until it is dropped.
-struct Counted(Arc<Connections>);
+struct CountGuard(Arc<ConnectionCounts>);
 
-impl Counted {
-    fn new(connections: &Arc<Connections>) -> Self {
+impl CountGuard {
+    fn new(connections: &Arc<ConnectionCounts>) -> Self {
         connections.count.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(connections))
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountGuard {
     fn drop(&mut self) {
         self.0.count.fetch_sub(1, Ordering::Relaxed);
         self.0.changed.notify_waiters();
@@ -147,10 +147,10 @@ impl Drop for Counted {
 }
 
 /// The right to make a connection. Counts one login until it is dropped.
-struct Login(Arc<Connections>);
+struct Login(Arc<ConnectionCounts>);
 
 impl Login {
-    fn new(connections: &Arc<Connections>) -> Self {
+    fn new(connections: &Arc<ConnectionCounts>) -> Self {
         connections.logins.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(connections))
     }
@@ -164,25 +164,25 @@ impl Drop for Login {
 }
 
 /// What the first in the queue gets.
-enum Turn {
-    Idle(Kept),
+enum Checkout {
+    Idle(PooledConnection),
     Login(Login),
 }
 
 /// A connection.
-pub(super) struct Kept {
+pub(super) struct PooledConnection {
     pub(super) connection: PgConnection,
     purpose: Purpose,
-    made: Instant,
-    used: Instant,
-    _counted: Counted,
+    created_at: Instant,
+    last_used: Instant,
+    _count_guard: CountGuard,
 }
 
-impl Kept {
-    async fn set(mut self, purpose: Purpose, deadline: Instant) -> Result<Self, Fault> {
-        if self.purpose.gives_up() != purpose.gives_up() {
-            let how = if purpose.gives_up() { GIVE_UP } else { WAIT };
-            command(&mut self.connection, "setting up a session", deadline, how).await?;
+impl PooledConnection {
+    async fn set_purpose(mut self, purpose: Purpose, deadline: Instant) -> Result<Self, PgError> {
+        if self.purpose.has_lock_timeout() != purpose.has_lock_timeout() {
+            let how = if purpose.has_lock_timeout() { SET_LOCK_TIMEOUT } else { CLEAR_LOCK_TIMEOUT };
+            execute_command(&mut self.connection, "setting up a session", deadline, how).await?;
         }
         self.purpose = purpose;
         Ok(self)
@@ -191,23 +191,23 @@ impl Kept {
 
 impl Pool {
     /// Allows `most` connections. Makes none yet.
-    pub(super) fn new(options: PgConnectOptions, most: u32, clock: Arc<dyn Clock>) -> Self {
-        let most = usize::try_from(most).unwrap_or(usize::MAX);
+    pub(super) fn new(options: PgConnectOptions, max_connections: u32, clock: Arc<dyn Clock>) -> Self {
+        let max_connections = usize::try_from(max_connections).unwrap_or(usize::MAX);
         Self {
             options,
-            session: None,
-            most,
+            extra_settings: None,
+            max_connections,
             clock,
             state: Mutex::default(),
-            connections: Arc::default(),
-            turn: tokio::sync::Mutex::default(),
+            counts: Arc::default(),
+            wait_queue: tokio::sync::Mutex::default(),
         }
     }
 
-    /// Adds a statement that each session runs after [`SESSION`].
+    /// Adds a statement that each session runs after [`SESSION_SETTINGS`].
     #[must_use]
-    pub(super) const fn and_set(mut self, session: &'static str) -> Self {
-        self.session = Some(session);
+    pub(super) const fn with_session_settings(mut self, session: &'static str) -> Self {
+        self.extra_settings = Some(session);
         self
     }
 
@@ -215,36 +215,37 @@ impl Pool {
         self.clock.instant()
     }
 
-    fn has_some(&self) -> bool {
-        self.connections.count.load(Ordering::Relaxed) > 0
+    fn has_connections(&self) -> bool {
+        self.counts.count.load(Ordering::Relaxed) > 0
     }
 
     /// Why no connection is available, if one could not be made a moment ago.
-    pub(super) fn refusal(&self) -> Option<Fault> {
+    pub(super) fn fail_fast_error(&self) -> Option<PgError> {
         let now = self.now();
         let state = self.state.lock();
-        let trouble = state.trouble.as_ref()?;
-        let fresh = now.saturating_duration_since(trouble.at) < GIVEN_UP && state.idle.is_empty();
-        (fresh && !(trouble.full && self.has_some())).then(|| Fault::Unreachable(trouble.reason.clone()))
+        let failure = state.connect_failure.as_ref()?;
+        let fresh = now.saturating_duration_since(failure.at) < RECONNECT_BACKOFF && state.idle.is_empty();
+        (fresh && !(failure.server_full && self.has_connections()))
+            .then(|| PgError::Unreachable(failure.reason.clone()))
     }
 
     /// Whether the server refused a further connection a moment ago, but answers on the existing ones.
-    fn is_full(&self) -> bool {
+    fn is_server_full(&self) -> bool {
         let now = self.now();
         let state = self.state.lock();
-        let full = state.trouble.as_ref().filter(|trouble| trouble.full);
-        full.is_some_and(|trouble| now.saturating_duration_since(trouble.at) < GIVEN_UP)
+        let full = state.connect_failure.as_ref().filter(|failure| failure.server_full);
+        full.is_some_and(|failure| now.saturating_duration_since(failure.at) < RECONNECT_BACKOFF)
     }
 
     /// Whether the server has answered for at least this long since it was last away.
-    pub(super) fn is_back_for(&self, least: Duration) -> bool {
+    pub(super) fn has_been_up_for(&self, min_uptime: Duration) -> bool {
         let now = self.now();
         let state = self.state.lock();
-        !state.away && state.back.is_none_or(|at| now.saturating_duration_since(at) >= least)
+        !state.down && state.up_since.is_none_or(|at| now.saturating_duration_since(at) >= min_uptime)
     }
 
     fn may_log_in(&self) -> bool {
-        self.connections.logins.load(Ordering::Relaxed) < LOGINS
+        self.counts.logins.load(Ordering::Relaxed) < MAX_CONCURRENT_LOGINS
     }
 
     /// Whether this caller may try to make a connection. While the server is full, one caller may every quarter of a second.
@@ -253,12 +254,14 @@ impl Pool {
             return false;
         }
         let now = self.now();
-        let has_some = self.has_some();
+        let has_connections = self.has_connections();
         let mut state = self.state.lock();
-        let Some(trouble) = state.trouble.as_mut().filter(|trouble| trouble.full) else { return true };
-        let may = now.saturating_duration_since(trouble.at) >= GIVEN_UP;
-        if may && has_some {
-            trouble.at = now;
+        let Some(failure) = state.connect_failure.as_mut().filter(|failure| failure.server_full) else {
+            return true;
+        };
+        let may = now.saturating_duration_since(failure.at) >= RECONNECT_BACKOFF;
+        if may && has_connections {
+            failure.at = now;
         }
         may
     }
@@ -268,41 +271,42 @@ impl Pool {
         &self,
         purpose: Purpose,
         deadline: Instant,
-        metrics: Option<&UseMetrics>,
-    ) -> Result<Kept, Fault> {
+        metrics: Option<&ConnectionMetrics>,
+    ) -> Result<PooledConnection, PgError> {
         loop {
-            let made = match self.next(purpose, deadline).await? {
-                Turn::Idle(kept) => match kept.set(purpose, deadline).await {
-                    Ok(kept) => return Ok(kept),
+            let made = match self.checkout(purpose, deadline).await? {
+                Checkout::Idle(pooled) => match pooled.set_purpose(purpose, deadline).await {
+                    Ok(pooled) => return Ok(pooled),
                     Err(_) => continue,
                 },
-                Turn::Login(login) => self.connect(login, deadline, metrics).await?,
+                Checkout::Login(login) => self.connect(login, deadline, metrics).await?,
             };
             if let Some(made) = made {
                 // Only a setting was sent, so nothing can have been done.
-                let set = made.set(purpose, deadline).await;
-                return set.map_err(|fault| Fault::Unreachable(fault.to_string()));
+                let set = made.set_purpose(purpose, deadline).await;
+                return set.map_err(|fault| PgError::Unreachable(fault.to_string()));
             }
         }
     }
 
     /// Queues for an idle connection, or for the right to make one.
-    async fn next(&self, purpose: Purpose, deadline: Instant) -> Result<Turn, Fault> {
+    async fn checkout(&self, purpose: Purpose, deadline: Instant) -> Result<Checkout, PgError> {
         let busy = || {
-            let all = if self.has_some() { "all connections were busy" } else { "no login ended" };
-            Fault::Unreachable(format!("{all} until the deadline"))
+            let all = if self.has_connections() { "all connections were busy" } else { "no login ended" };
+            PgError::Unreachable(format!("{all} until the deadline"))
         };
-        let _turn = tokio::time::timeout_at(deadline.into(), self.turn.lock()).await.map_err(|_| busy())?;
+        let _turn =
+            tokio::time::timeout_at(deadline.into(), self.wait_queue.lock()).await.map_err(|_| busy())?;
         loop {
             // From here on, no notification is missed.
-            let changed = self.connections.changed.notified();
-            if let Some(kept) = self.take(purpose) {
-                return Ok(Turn::Idle(kept));
+            let changed = self.counts.changed.notified();
+            if let Some(pooled) = self.take_idle(purpose) {
+                return Ok(Checkout::Idle(pooled));
             }
             if self.may_connect() {
-                return Ok(Turn::Login(Login::new(&self.connections)));
+                return Ok(Checkout::Login(Login::new(&self.counts)));
             }
-            if let Some(refusal) = self.refusal() {
+            if let Some(refusal) = self.fail_fast_error() {
                 return Err(refusal);
             }
             let now = self.now();
@@ -310,16 +314,16 @@ impl Pool {
                 return Err(busy());
             }
             // Look again, whether notified or not.
-            drop(tokio::time::timeout_at(deadline.min(now + GIVEN_UP).into(), changed).await);
+            drop(tokio::time::timeout_at(deadline.min(now + RECONNECT_BACKOFF).into(), changed).await);
         }
     }
 
     /// Takes an idle connection: one with this purpose while another may be made, otherwise any.
-    fn take(&self, purpose: Purpose) -> Option<Kept> {
-        let has_room = self.connections.count.load(Ordering::Relaxed) < self.most;
-        let may_make = has_room && self.may_log_in() && !self.is_full();
+    fn take_idle(&self, purpose: Purpose) -> Option<PooledConnection> {
+        let has_capacity = self.counts.count.load(Ordering::Relaxed) < self.max_connections;
+        let may_make = has_capacity && self.may_log_in() && !self.is_server_full();
         let mut state = self.state.lock();
-        match state.idle.iter().rposition(|kept| kept.purpose == purpose) {
+        match state.idle.iter().rposition(|pooled| pooled.purpose == purpose) {
             Some(at) => Some(state.idle.remove(at)),
             None if may_make => None,
             None => state.idle.pop(),
@@ -331,26 +335,26 @@ impl Pool {
         &self,
         _login: Login,
         deadline: Instant,
-        metrics: Option<&UseMetrics>,
-    ) -> Result<Option<Kept>, Fault> {
-        if let Some(fault) = self.refusal() {
+        metrics: Option<&ConnectionMetrics>,
+    ) -> Result<Option<PooledConnection>, PgError> {
+        if let Some(fault) = self.fail_fast_error() {
             return Err(fault);
         }
         let begun = self.now();
-        let until = deadline.min(begun + CONNECT);
-        let made = within("connecting", until, async {
+        let until = deadline.min(begun + CONNECT_TIMEOUT);
+        let made = with_deadline("connecting", until, async {
             // Boxed: connections are rarely made, but each caller's future would have room for this.
             let mut connection = Box::pin(certificates::connect(&self.options)).await?;
-            connection.execute(SESSION).await?;
-            if let Some(more) = self.session {
+            connection.execute(SESSION_SETTINGS).await?;
+            if let Some(more) = self.extra_settings {
                 connection.execute(more).await?;
             }
-            let half = setup::is_half_copied(&mut connection).await?;
+            let half = setup::has_unfinished_copy(&mut connection).await?;
             Ok((connection, half))
         });
         let made = match made.await {
             // Checked here, too, because the hub may have started while the database was unreachable.
-            Ok((_, true)) => Err(Fault::Unreachable(SetupError::HalfCopied.to_string())),
+            Ok((_, true)) => Err(PgError::Unreachable(SetupError::UnfinishedCopy.to_string())),
             Ok((connection, false)) => Ok(connection),
             Err(fault) => Err(fault),
         };
@@ -358,48 +362,59 @@ impl Pool {
         let mut state = self.state.lock();
         match made {
             Ok(connection) => {
-                state.trouble = None;
-                let counted = Counted::new(&self.connections);
-                Ok(Some(Kept { connection, purpose: Purpose::Work, made: now, used: now, _counted: counted }))
+                state.connect_failure = None;
+                let count_guard = CountGuard::new(&self.counts);
+                Ok(Some(PooledConnection {
+                    connection,
+                    purpose: Purpose::Work,
+                    created_at: now,
+                    last_used: now,
+                    _count_guard: count_guard,
+                }))
             }
             Err(fault) => {
-                metrics.into_iter().for_each(UseMetrics::unreachable);
-                let busy = state.answered.is_some_and(|at| now.saturating_duration_since(at) < BUSY);
-                let full = fault.is_no_room() || (busy && !matches!(fault, Fault::Unreachable(_)));
+                metrics.into_iter().for_each(ConnectionMetrics::record_unreachable);
+                let busy = state
+                    .last_response
+                    .is_some_and(|at| now.saturating_duration_since(at) < RECENT_RESPONSE_WINDOW);
+                let server_full =
+                    fault.is_too_many_connections() || (busy && !matches!(fault, PgError::Unreachable(_)));
                 let reason = match fault {
-                    Fault::Lost { reason, .. } | Fault::Refused { reason, .. } => reason,
+                    PgError::Indeterminate { reason, .. } | PgError::Rejected { reason, .. } => reason,
                     other => other.to_string(),
                 };
-                state.trouble = Some(Trouble { at: now, reason: reason.clone(), full });
-                if full && self.has_some() {
+                state.connect_failure = Some(ConnectFailure { at: now, reason: reason.clone(), server_full });
+                if server_full && self.has_connections() {
                     return Ok(None);
                 }
-                state.failed(begun);
-                Err(Fault::Unreachable(reason))
+                state.record_failure(begun);
+                Err(PgError::Unreachable(reason))
             }
         }
     }
 
     /// Returns a connection for others to use.
-    pub(super) fn put(&self, kept: Kept) {
+    pub(super) fn release(&self, pooled: PooledConnection) {
         let now = self.now();
         let since = |then: Instant| now.saturating_duration_since(then);
         let mut state = self.state.lock();
-        state.answer(now);
-        state.idle.retain(|kept| since(kept.used) < IDLE);
-        let turn = LIFE / u32::try_from(self.most).unwrap_or(u32::MAX);
-        if since(kept.made) >= LIFE && state.retired.is_none_or(|at| since(at) >= turn) {
-            state.retired = Some(now);
+        state.record_response(now);
+        state.idle.retain(|pooled| since(pooled.last_used) < IDLE_TIMEOUT);
+        let turn = MAX_LIFETIME / u32::try_from(self.max_connections).unwrap_or(u32::MAX);
+        if since(pooled.created_at) >= MAX_LIFETIME
+            && state.last_retirement.is_none_or(|at| since(at) >= turn)
+        {
+            state.last_retirement = Some(now);
             return;
         }
-        state.idle.push(Kept { used: now, ..kept });
+        state.idle.push(PooledConnection { last_used: now, ..pooled });
         drop(state);
-        self.connections.changed.notify_waiters();
+        self.counts.changed.notify_waiters();
     }
 
     /// A connection in use since then was lost, or leads to a server that became read-only.
-    pub(super) fn lost(&self, since: Instant) {
-        self.state.lock().failed(since);
+    pub(super) fn report_lost(&self, since: Instant) {
+        self.state.lock().record_failure(since);
         self.purge();
     }
 
@@ -407,8 +422,8 @@ impl Pool {
     pub(super) fn purge(&self) {
         let now = self.now();
         let mut state = self.state.lock();
-        if state.purged.is_none_or(|at| now.saturating_duration_since(at) >= PURGE) {
-            state.purged = Some(now);
+        if state.last_purge.is_none_or(|at| now.saturating_duration_since(at) >= MIN_PURGE_INTERVAL) {
+            state.last_purge = Some(now);
             state.idle.clear();
         }
     }
@@ -417,7 +432,7 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use hub_test_servers::{Kind, Place};
+    use hub_test_servers::{Kind, Namespace};
     use secrecy::SecretString;
     use tokio::net::TcpListener;
 
@@ -430,13 +445,13 @@ mod tests {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
         let mut state = State::default();
-        state.answer(at(2));
-        state.failed(at(1));
-        assert!(!state.away, "one statement was slow");
-        state.failed(at(3));
-        assert!(state.away);
-        state.answer(at(4));
-        assert_eq!((state.away, state.back), (false, Some(at(4))));
+        state.record_response(at(2));
+        state.record_failure(at(1));
+        assert!(!state.down, "one statement was slow");
+        state.record_failure(at(3));
+        assert!(state.down);
+        state.record_response(at(4));
+        assert_eq!((state.down, state.up_since), (false, Some(at(4))));
     }
 
     /// A busy server would end none of many before the time limit, and so again and again.
@@ -448,26 +463,26 @@ mod tests {
         let deadline = pool.now() + Duration::from_millis(300);
         let callers = (0..20).map(|_| pool.get(Purpose::Work, deadline, None));
         for got in futures::future::join_all(callers).await {
-            assert!(matches!(got, Err(Fault::Unreachable(_))));
+            assert!(matches!(got, Err(PgError::Unreachable(_))));
         }
         let mut logins = 0;
         while silent.accept().now_or_never().is_some() {
             logins += 1;
         }
-        assert_eq!(logins, LOGINS);
+        assert_eq!(logins, MAX_CONCURRENT_LOGINS);
     }
 
     #[tokio::test]
     async fn reads_leave_the_connection_for_new_messages_alone() {
-        let place = Place::on_shared(Kind::Postgres).await.unwrap();
+        let place = Namespace::on_shared(Kind::Postgres).await.unwrap();
         let url = SecretString::from(place.url().to_owned());
         let pool = Pool::new(setup::parse(&url).unwrap(), 3, Arc::new(RealClock));
         let deadline = pool.now() + Duration::from_secs(60);
         setup::prepare(&url, deadline).await.unwrap();
         let used_for = async |purpose| {
-            let kept = pool.get(purpose, deadline, None).await.unwrap();
-            let made = kept.made;
-            pool.put(kept);
+            let pooled = pool.get(purpose, deadline, None).await.unwrap();
+            let made = pooled.created_at;
+            pool.release(pooled);
             made
         };
         let first = used_for(Purpose::Accept).await;
@@ -480,7 +495,9 @@ mod tests {
     fn the_manual_names_every_setting_of_a_session() {
         let manual =
             std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/stores.md")).unwrap();
-        let plain = SESSION.split("; ").filter_map(|command| command.strip_prefix("SET ")?.split_once(" = "));
+        let plain = SESSION_SETTINGS
+            .split("; ")
+            .filter_map(|command| command.strip_prefix("SET ")?.split_once(" = "));
         let names: Vec<&str> = plain.map(|(name, _)| name).chain(["synchronous_commit"]).collect();
         assert_eq!(names.len(), 11, "{names:?}");
         for name in names {

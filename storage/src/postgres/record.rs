@@ -5,15 +5,15 @@ use std::time::Instant;
 
 use hub_core::delivery::AttemptOutcome;
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::{Attempt, Holder, Record};
+use hub_core::message::{Attempt, ClaimHolder, Record};
 use hub_core::port::Clock;
 use hub_core::time::{Moment, Timestamp};
 use sqlx::PgConnection;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
-use super::fault::{Fault, within};
-use super::gap::Gap;
+use super::clock_offset::ClockOffset;
+use super::error::{PgError, with_deadline};
 use super::inner::Inner;
 use super::row;
 
@@ -29,7 +29,7 @@ macro_rules! record_columns {
 }
 
 /// One message with its attempts, from a single snapshot.
-pub(super) const ONE: &str = concat!(
+pub(super) const SELECT_ONE: &str = concat!(
     "SELECT ",
     record_columns!(),
     ", a.numbers, a.nodes, a.instances, a.started, a.durations, a.outcomes, a.http, a.classes, a.responses \
@@ -43,7 +43,7 @@ pub(super) const ONE: &str = concat!(
      WHERE m.id = $1"
 );
 
-pub(super) const MANY: &str = concat!(
+pub(super) const SELECT_MANY: &str = concat!(
     "SELECT ",
     record_columns!(),
     " FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id]) \
@@ -60,35 +60,40 @@ const OUTCOMES: [AttemptOutcome; 6] = [
 ];
 
 /// One message with its attempts.
-pub(super) async fn one(inner: &Inner, id: MessageId, deadline: Instant) -> Result<Option<Record>, Fault> {
+pub(super) async fn get_one(
+    inner: &Inner,
+    id: MessageId,
+    deadline: Instant,
+) -> Result<Option<Record>, PgError> {
     let before = inner.ports.clock.moment();
-    let rows = inner.reads.read("reading a message", deadline, || sqlx::query(ONE).bind(id.0)).await?;
+    let rows = inner.reads.read("reading a message", deadline, || sqlx::query(SELECT_ONE).bind(id.0)).await?;
     let Some(found) = rows.first() else { return Ok(None) };
     let record = read_record(found, before, inner.ports.clock.moment())?;
     Ok(Some(Record { attempts: read_attempts(found)?, ..record }))
 }
 
 /// Reads those of `ids` that exist, in any order, without attempts.
-pub(super) async fn many(
+pub(super) async fn get_many(
     connection: &mut PgConnection,
     clock: &dyn Clock,
     ids: &[MessageId],
     deadline: Instant,
-) -> Result<Vec<Record>, Fault> {
+) -> Result<Vec<Record>, PgError> {
     let ids: Vec<Uuid> = ids.iter().map(|id| id.0).collect();
     let before = clock.moment();
-    let rows = sqlx::query(MANY).bind(ids).fetch_all(connection);
-    let rows = within("reading messages", deadline, rows).await?;
+    let rows = sqlx::query(SELECT_MANY).bind(ids).fetch_all(connection);
+    let rows = with_deadline("reading messages", deadline, rows).await?;
     let after = clock.moment();
     rows.iter().map(|found| read_record(found, before, after)).collect()
 }
 
 /// `before` and `after`: this node's clock around the statement.
-fn read_record(found: &PgRow, before: Moment, after: Moment) -> Result<Record, Fault> {
-    let gap = Gap::between(before, row::time(found, 20)?, after);
-    let by_database = |column| row::optional_time(found, column).map(|at| at.map(|at| gap.time(at)));
+fn read_record(found: &PgRow, before: Moment, after: Moment) -> Result<Record, PgError> {
+    let offset = ClockOffset::measure(before, row::time(found, 20)?, after);
+    let by_database =
+        |column| row::optional_time(found, column).map(|at| at.map(|at| offset.to_cluster_time(at)));
     let owner = row::get::<Option<i64>>(found, 18)?;
-    let holder = |(owner, until): (i64, _)| Holder { node: NodeId(owner.cast_unsigned()), until };
+    let holder = |(owner, until): (i64, _)| ClaimHolder { node: NodeId(owner.cast_unsigned()), until };
     Ok(Record {
         message: row::message(found)?,
         status: row::status(found, 11)?,
@@ -104,14 +109,14 @@ fn read_record(found: &PgRow, before: Moment, after: Moment) -> Result<Record, F
 }
 
 /// One column of all attempts, oldest first. Every column has one value for each attempt.
-fn column<'r, T>(found: &'r PgRow, at: usize) -> Result<std::vec::IntoIter<T>, Fault>
+fn column<'r, T>(found: &'r PgRow, at: usize) -> Result<std::vec::IntoIter<T>, PgError>
 where
     Vec<T>: sqlx::Decode<'r, sqlx::Postgres> + sqlx::Type<sqlx::Postgres>,
 {
     Ok(row::get::<Option<Vec<T>>>(found, at)?.unwrap_or_default().into_iter())
 }
 
-fn read_attempts(found: &PgRow) -> Result<Vec<Attempt>, Fault> {
+fn read_attempts(found: &PgRow) -> Result<Vec<Attempt>, PgError> {
     let numbers = column::<i32>(found, 21)?;
     let mut nodes = column::<i64>(found, 22)?;
     let mut instances = column::<Option<String>>(found, 23)?;
@@ -121,7 +126,7 @@ fn read_attempts(found: &PgRow) -> Result<Vec<Attempt>, Fault> {
     let mut http = column::<Option<i32>>(found, 27)?;
     let mut classes = column::<Option<String>>(found, 28)?;
     let mut responses = column::<Option<String>>(found, 29)?;
-    let damaged = |what: &str| Fault::Corrupt(format!("an attempt's {what}"));
+    let damaged = |what: &str| PgError::Corrupt(format!("an attempt's {what}"));
     let mut attempts = Vec::new();
     for number in numbers {
         let word = outcomes.next().unwrap_or_default();

@@ -10,36 +10,36 @@ use sqlx::postgres::PgRow;
 use sqlx::{Decode, Postgres, Row, Type};
 use uuid::Uuid;
 
-use super::fault::Fault;
+use super::error::PgError;
 
 /// Converts a duration to whole milliseconds for a statement. The maximum is about three thousand years, so that the database
 /// can add it to a time.
 pub(super) fn millis(duration: Duration) -> i64 {
-    const MOST: i64 = 100_000_000_000_000;
-    i64::try_from(duration.as_millis()).unwrap_or(MOST).min(MOST)
+    const MAX_MILLIS: i64 = 100_000_000_000_000;
+    i64::try_from(duration.as_millis()).unwrap_or(MAX_MILLIS).min(MAX_MILLIS)
 }
 
 /// Reads one column.
-pub(super) fn get<'r, T>(row: &'r PgRow, column: usize) -> Result<T, Fault>
+pub(super) fn get<'r, T>(row: &'r PgRow, column: usize) -> Result<T, PgError>
 where
     T: Decode<'r, Postgres> + Type<Postgres>,
 {
-    row.try_get(column).map_err(|error| Fault::Corrupt(format!("column {column}: {error}")))
+    row.try_get(column).map_err(|error| PgError::Corrupt(format!("column {column}: {error}")))
 }
 
-pub(super) fn time(row: &PgRow, column: usize) -> Result<Timestamp, Fault> {
+pub(super) fn time(row: &PgRow, column: usize) -> Result<Timestamp, PgError> {
     get(row, column).map(Timestamp::from_millis)
 }
 
-pub(super) fn optional_time(row: &PgRow, column: usize) -> Result<Option<Timestamp>, Fault> {
+pub(super) fn optional_time(row: &PgRow, column: usize) -> Result<Option<Timestamp>, PgError> {
     Ok(get::<Option<i64>>(row, column)?.map(Timestamp::from_millis))
 }
 
-pub(super) fn text(row: &PgRow, column: usize) -> Result<Option<Arc<str>>, Fault> {
+pub(super) fn text(row: &PgRow, column: usize) -> Result<Option<Arc<str>>, PgError> {
     Ok(get::<Option<&str>>(row, column)?.map(Arc::from))
 }
 
-pub(super) fn message_id(row: &PgRow, column: usize) -> Result<MessageId, Fault> {
+pub(super) fn message_id(row: &PgRow, column: usize) -> Result<MessageId, PgError> {
     get::<Uuid>(row, column).map(MessageId)
 }
 
@@ -47,36 +47,36 @@ pub(super) fn message_id(row: &PgRow, column: usize) -> Result<MessageId, Fault>
 pub(super) fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(
     row: &PgRow,
     column: usize,
-) -> Result<T, Fault> {
+) -> Result<T, PgError> {
     let text: &str = get(row, column)?;
-    text.parse().map_err(|error| Fault::Corrupt(format!("column {column}: {text:?} {error}")))
+    text.parse().map_err(|error| PgError::Corrupt(format!("column {column}: {text:?} {error}")))
 }
 
-pub(super) fn service(row: &PgRow, column: usize) -> Result<ServiceName, Fault> {
+pub(super) fn service(row: &PgRow, column: usize) -> Result<ServiceName, PgError> {
     parsed(row, column)
 }
 
-pub(super) fn status(row: &PgRow, column: usize) -> Result<Status, Fault> {
+pub(super) fn status(row: &PgRow, column: usize) -> Result<Status, PgError> {
     parsed(row, column)
 }
 
-pub(super) fn priority(row: &PgRow, column: usize) -> Result<Priority, Fault> {
+pub(super) fn priority(row: &PgRow, column: usize) -> Result<Priority, PgError> {
     let value: i16 = get(row, column)?;
     u8::try_from(value)
         .ok()
         .and_then(Priority::new)
-        .ok_or_else(|| Fault::Corrupt(format!("column {column}: priority {value}")))
+        .ok_or_else(|| PgError::Corrupt(format!("column {column}: priority {value}")))
 }
 
 /// Reads a number that is never negative.
-pub(super) fn count<T: TryFrom<i32>>(row: &PgRow, column: usize) -> Result<T, Fault> {
+pub(super) fn count<T: TryFrom<i32>>(row: &PgRow, column: usize) -> Result<T, PgError> {
     let value: i32 = get(row, column)?;
-    T::try_from(value).map_err(|_| Fault::Corrupt(format!("column {column}: {value}")))
+    T::try_from(value).map_err(|_| PgError::Corrupt(format!("column {column}: {value}")))
 }
 
 /// Reads the envelope from columns 0 to 10: id, sender, target, type, content, metadata, priority, created, expires, retries,
 /// trace.
-pub(super) fn message(row: &PgRow) -> Result<Message, Fault> {
+pub(super) fn message(row: &PgRow) -> Result<Message, PgError> {
     let retries: Option<i16> = get(row, 9)?;
     Ok(Message {
         id: message_id(row, 0)?,

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use hub_core::written;
+use hub_core::parse;
 use secrecy::{ExposeSecret as _, SecretString};
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection};
 use url::Url;
@@ -11,10 +11,10 @@ use url::Url;
 use super::setup::{self, SetupError};
 
 /// Time limit for connecting, and for each statement.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A database named `message_hub_bench_…`.
-pub struct Scratch {
+pub struct ScratchDatabase {
     /// The URL of a database that exists.
     server: SecretString,
     name: String,
@@ -23,11 +23,11 @@ pub struct Scratch {
 }
 
 /// Keeps PostgreSQL from vacuuming deleted rows, until it is dropped.
-pub struct HeldSnapshot {
+pub struct SnapshotGuard {
     _connection: PgConnection,
 }
 
-impl Scratch {
+impl ScratchDatabase {
     /// Names a database on the server of `url` after the hex digits of a random `id`. Nothing is created yet.
     ///
     /// # Errors
@@ -37,7 +37,7 @@ impl Scratch {
             "message_hub_bench_{}",
             id.replace(|letter: char| !letter.is_ascii_hexdigit(), "").to_lowercase()
         );
-        let server = SecretString::from(written::value(url.expose_secret()));
+        let server = SecretString::from(parse::value(url.expose_secret()));
         let url = with_database(&server, &name)?;
         Ok(Self { server, name, url, may_exist: AtomicBool::new(false) })
     }
@@ -49,7 +49,7 @@ impl Scratch {
     }
 
     /// Creates the database, in place of the one before.
-    pub async fn renew(&self) -> Result<(), SetupError> {
+    pub async fn recreate(&self) -> Result<(), SetupError> {
         self.remove().await?;
         let mut connection = connect(&self.server).await?;
         self.may_exist.store(true, Ordering::Relaxed);
@@ -68,24 +68,24 @@ impl Scratch {
     }
 
     /// Takes a snapshot of the database.
-    pub async fn hold_snapshot(&self) -> Result<HeldSnapshot, SetupError> {
+    pub async fn hold_snapshot(&self) -> Result<SnapshotGuard, SetupError> {
         let mut connection = connect(&self.url).await?;
         run(&mut connection, "SET idle_in_transaction_session_timeout = 0").await?;
         run(&mut connection, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await?;
-        Ok(HeldSnapshot { _connection: connection })
+        Ok(SnapshotGuard { _connection: connection })
     }
 }
 
 async fn connect(url: &SecretString) -> Result<PgConnection, SetupError> {
     #[expect(clippy::disallowed_methods, reason = "a benchmark runs in real time")]
-    let deadline = Instant::now() + LIMIT;
-    setup::visit(&setup::parse(url)?, deadline, async |connection| Ok(connection)).await
+    let deadline = Instant::now() + TIMEOUT;
+    setup::with_connection(&setup::parse(url)?, deadline, async |connection| Ok(connection)).await
 }
 
 async fn run(connection: &mut PgConnection, statement: &str) -> Result<(), SetupError> {
-    let done = tokio::time::timeout(LIMIT, connection.execute(AssertSqlSafe(statement))).await;
+    let done = tokio::time::timeout(TIMEOUT, connection.execute(AssertSqlSafe(statement))).await;
     let done = done.unwrap_or_else(|late| Err(sqlx::Error::Io(late.into())));
-    done.map(drop).map_err(setup::failed)
+    done.map(drop).map_err(setup::setup_error)
 }
 
 /// The same server, with another database.

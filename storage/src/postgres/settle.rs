@@ -14,34 +14,34 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use uuid::Uuid;
 
-use super::fault::Fault;
+use super::error::PgError;
 use super::inner::Inner;
 use super::load::Load;
 use super::row;
-use super::signals::Unused;
-use super::text::Letters;
+use super::signals::UnusedClaim;
+use super::text::Charset;
 
-pub(super) const END: &str = include_str!("sql/end.sql");
-pub(super) const GIVE_BACK: &str = include_str!("sql/give_back.sql");
-pub(super) const SETTLED_BEFORE: &str = "SELECT a.id, a.number FROM \
+pub(super) const FINISH: &str = include_str!("sql/end.sql");
+pub(super) const REQUEUE: &str = include_str!("sql/give_back.sql");
+pub(super) const ALREADY_SETTLED: &str = "SELECT a.id, a.number FROM \
      unnest($1::uuid[], $2::int4[], $3::int8[], $4::int8[], $5::text[]) AS u(id, number, node, started, outcome) \
      JOIN attempts a ON a.id = ANY (ARRAY[u.id]) AND a.number = ANY (ARRAY[u.number]) AND a.node = u.node AND a.outcome = u.outcome \
      AND a.started_at = hub_time(u.started)";
 
 /// Maximum number of settlements in one statement.
-const AT_ONCE: usize = 512;
-const DURING: &str = "ending attempts";
+const MAX_BATCH_SIZE: usize = 512;
+const OPERATION: &str = "ending attempts";
 /// The pause before a statement is repeated.
-const PAUSE_MS: u64 = 50;
+const RETRY_BACKOFF_MS: u64 = 50;
 
 /// Identifies an attempt: the id of its message, and its number.
-type Name = (Uuid, i32);
+type AttemptKey = (Uuid, i32);
 
 fn number(attempt: u32) -> i32 {
     i32::try_from(attempt).unwrap_or(i32::MAX)
 }
 
-fn name(settlement: &Settlement) -> Name {
+fn attempt_key(settlement: &Settlement) -> AttemptKey {
     (settlement.claim.message.0, number(settlement.claim.attempt))
 }
 
@@ -65,10 +65,10 @@ struct Columns<'a> {
 }
 
 impl<'a> Columns<'a> {
-    fn push(&mut self, settlement: &'a Settlement, letters: Letters) {
+    fn push(&mut self, settlement: &'a Settlement, charset: Charset) {
         let attempt = settlement.attempt.as_ref();
-        let shown = |text: &'a str| letters.shown(text);
-        let (id, number) = name(settlement);
+        let shown = |text: &'a str| charset.sanitize(text);
+        let (id, number) = attempt_key(settlement);
         self.ids.push(id);
         self.attempts.push(number);
         self.owners.push(settlement.claim.owner.0.cast_signed());
@@ -90,7 +90,7 @@ impl<'a> Columns<'a> {
     }
 
     /// Binds the common columns, which come after those of the statement itself.
-    fn bind<'q>(self, query: Query<'q, Postgres, PgArguments>, part: i64) -> Query<'q, Postgres, PgArguments>
+    fn bind<'q>(self, query: Query<'q, Postgres, PgArguments>, shard: i64) -> Query<'q, Postgres, PgArguments>
     where
         'a: 'q,
     {
@@ -107,7 +107,7 @@ impl<'a> Columns<'a> {
             .bind(self.classes)
             .bind(self.responses)
             .bind(self.owners)
-            .bind(part)
+            .bind(shard)
     }
 }
 
@@ -122,34 +122,34 @@ fn final_state(outcome: &SettleOutcome) -> Option<(&'static str, Option<&'static
 }
 
 /// The statement for messages that reach their final state.
-fn end_query<'q>(
+fn finish_query<'q>(
     settlements: &[&'q Settlement],
-    part: i64,
-    letters: Letters,
+    shard: i64,
+    charset: Charset,
 ) -> Query<'q, Postgres, PgArguments> {
     let mut columns = Columns::default();
-    settlements.iter().for_each(|settlement| columns.push(settlement, letters));
+    settlements.iter().for_each(|settlement| columns.push(settlement, charset));
     let ends = || settlements.iter().filter_map(|settlement| final_state(&settlement.outcome));
     let statuses: Vec<&'static str> = ends().map(|(status, _)| status).collect();
     let reasons: Vec<Option<&'static str>> = ends().map(|(_, reason)| reason).collect();
-    let query = sqlx::query(END)
+    let query = sqlx::query(FINISH)
         .bind(std::mem::take(&mut columns.ids))
         .bind(std::mem::take(&mut columns.attempts))
         .bind(statuses)
         .bind(reasons);
-    columns.bind(query, part)
+    columns.bind(query, shard)
 }
 
 /// The statement for messages that wait again. `since`: when the claims were made, if they are released unused.
-fn give_back_query<'q>(
+fn requeue_query<'q>(
     settlements: &[&'q Settlement],
     since: Option<Vec<Option<i64>>>,
-    part: i64,
-    letters: Letters,
+    shard: i64,
+    charset: Charset,
     now: Timestamp,
 ) -> Query<'q, Postgres, PgArguments> {
     let mut columns = Columns::default();
-    settlements.iter().for_each(|settlement| columns.push(settlement, letters));
+    settlements.iter().for_each(|settlement| columns.push(settlement, charset));
     // Without an attempt to record, the statement expects the time of the claim in this column.
     columns.started = since.unwrap_or(columns.started);
     let mut waits = Vec::new();
@@ -162,12 +162,12 @@ fn give_back_query<'q>(
         waits.push(retry.map(|(wait, _)| row::millis(wait)));
         counted.push(i32::from(retry.is_some_and(|(_, counted)| counted)));
     }
-    let query = sqlx::query(GIVE_BACK)
+    let query = sqlx::query(REQUEUE)
         .bind(std::mem::take(&mut columns.ids))
         .bind(std::mem::take(&mut columns.attempts))
         .bind(waits)
         .bind(counted);
-    columns.bind(query, part)
+    columns.bind(query, shard)
 }
 
 /// Ends attempts, as described by the port.
@@ -177,9 +177,9 @@ pub(super) async fn settle(
     deadline: Instant,
 ) -> Result<Vec<bool>, StoreError> {
     let mut results = Vec::with_capacity(settlements.len());
-    for chunk in settlements.chunks(AT_ONCE) {
+    for chunk in settlements.chunks(MAX_BATCH_SIZE) {
         match settle_chunk(inner, chunk, deadline).await {
-            Ok(part) => results.extend(part),
+            Ok(shard) => results.extend(shard),
             // Part of the batch was written, so the whole cannot be reported as certainly not done.
             Err(error) if !results.is_empty() => return Err(StoreError::Unknown(error.to_string())),
             Err(error) => return Err(error),
@@ -195,11 +195,11 @@ async fn settle_chunk(
 ) -> Result<Vec<bool>, StoreError> {
     let (ends, waits): (Vec<&Settlement>, Vec<&Settlement>) =
         settlements.iter().partition(|settlement| final_state(&settlement.outcome).is_some());
-    let mut done: HashSet<Name> = HashSet::new();
-    let mut unknown = false;
+    let mut done: HashSet<AttemptKey> = HashSet::new();
+    let mut indeterminate = false;
     if !ends.is_empty() {
-        let query = |part, letters| end_query(&ends, part, letters);
-        let rows = write_results(inner, deadline, &mut unknown, query).await?;
+        let query = |shard, charset| finish_query(&ends, shard, charset);
+        let rows = write_results(inner, deadline, &mut indeterminate, query).await?;
         for found in &rows {
             done.insert((row::get(found, 0)?, row::get(found, 1)?));
             let target: ServiceName = row::service(found, 2)?;
@@ -209,8 +209,8 @@ async fn settle_chunk(
     }
     if !waits.is_empty() {
         let now = inner.ports.clock.now();
-        let query = |part, letters| give_back_query(&waits, None, part, letters, now);
-        let rows = write_results(inner, deadline, &mut unknown, query).await.map_err(|error| {
+        let query = |shard, charset| requeue_query(&waits, None, shard, charset, now);
+        let rows = write_results(inner, deadline, &mut indeterminate, query).await.map_err(|error| {
             // If final states were written, the whole cannot be reported as certainly not done.
             if done.is_empty() { error } else { StoreError::Unknown(error.to_string()) }
         })?;
@@ -219,13 +219,13 @@ async fn settle_chunk(
         }
     }
     let late: Vec<&Settlement> =
-        settlements.iter().filter(|settlement| !done.contains(&name(settlement))).collect();
+        settlements.iter().filter(|settlement| !done.contains(&attempt_key(settlement))).collect();
     if !late.is_empty() {
-        for found in &settled_before(inner, &late, deadline).await? {
+        for found in &already_settled(inner, &late, deadline).await? {
             done.insert((row::get(found, 0)?, row::get(found, 1)?));
         }
     }
-    Ok(settlements.iter().map(|settlement| done.contains(&name(settlement))).collect())
+    Ok(settlements.iter().map(|settlement| done.contains(&attempt_key(settlement))).collect())
 }
 
 /// Runs a statement that writes results. Only the refusal of a row is final: a result stays valid while an operator grants a
@@ -233,22 +233,26 @@ async fn settle_chunk(
 async fn write_results<'q>(
     inner: &Inner,
     deadline: Instant,
-    unknown: &mut bool,
-    query: impl Fn(i64, Letters) -> Query<'q, Postgres, PgArguments> + Send,
+    indeterminate: &mut bool,
+    query: impl Fn(i64, Charset) -> Query<'q, Postgres, PgArguments> + Send,
 ) -> Result<Vec<PgRow>, StoreError> {
-    run_repeating(inner, DURING, deadline, unknown, query).await.map_err(|fault| match fault {
-        _ if *unknown => StoreError::Unknown(fault.to_string()),
-        Fault::Refused { .. } => {
-            StoreError::Unavailable { reason: fault.to_string(), retryable: !fault.is_of_a_row() }
+    retry_loop(inner, OPERATION, deadline, indeterminate, query).await.map_err(|fault| match fault {
+        _ if *indeterminate => StoreError::Unknown(fault.to_string()),
+        PgError::Rejected { .. } => {
+            StoreError::Unavailable { reason: fault.to_string(), retryable: !fault.is_row_rejection() }
         }
         fault => fault.into(),
     })
 }
 
 /// Releases claims that will not be used.
-pub(super) async fn release(inner: &Inner, unused: &[Unused], deadline: Instant) -> Result<(), StoreError> {
-    for chunk in unused.chunks(AT_ONCE) {
-        let released = |one: &Unused| Settlement {
+pub(super) async fn release(
+    inner: &Inner,
+    unused: &[UnusedClaim],
+    deadline: Instant,
+) -> Result<(), StoreError> {
+    for chunk in unused.chunks(MAX_BATCH_SIZE) {
+        let released = |one: &UnusedClaim| Settlement {
             claim: one.claim.clone(),
             outcome: SettleOutcome::Released,
             attempt: None,
@@ -256,76 +260,77 @@ pub(super) async fn release(inner: &Inner, unused: &[Unused], deadline: Instant)
         };
         let settlements: Vec<Settlement> = chunk.iter().map(released).collect();
         let settlements: Vec<&Settlement> = settlements.iter().collect();
-        let since: Vec<_> = chunk.iter().map(|one| one.since.map(Timestamp::as_millis)).collect();
+        let since: Vec<_> = chunk.iter().map(|one| one.claimed_at.map(Timestamp::as_millis)).collect();
         let now = inner.ports.clock.now();
-        let query = |part, letters| give_back_query(&settlements, Some(since.clone()), part, letters, now);
-        repeat(inner, DURING, deadline, &mut false, query).await?;
+        let query = |shard, charset| requeue_query(&settlements, Some(since.clone()), shard, charset, now);
+        execute_with_retry(inner, OPERATION, deadline, &mut false, query).await?;
     }
     Ok(())
 }
 
 /// Runs a statement, and repeats it while its outcome is unknown. It must not change anything twice. If the database cannot store
 /// a text for people, such as a target's answer, the text is sent in ASCII, so that at least the outcome is written.
-pub(super) async fn repeat<'q>(
+pub(super) async fn execute_with_retry<'q>(
     inner: &Inner,
     during: &'static str,
     deadline: Instant,
-    unknown: &mut bool,
-    query: impl Fn(i64, Letters) -> Query<'q, Postgres, PgArguments> + Send,
+    indeterminate: &mut bool,
+    query: impl Fn(i64, Charset) -> Query<'q, Postgres, PgArguments> + Send,
 ) -> Result<Vec<PgRow>, StoreError> {
-    let error = match run_repeating(inner, during, deadline, unknown, query).await {
+    let error = match retry_loop(inner, during, deadline, indeterminate, query).await {
         Ok(rows) => return Ok(rows),
         Err(fault) => StoreError::from(fault),
     };
-    Err(if *unknown { StoreError::Unknown(error.to_string()) } else { error })
+    Err(if *indeterminate { StoreError::Unknown(error.to_string()) } else { error })
 }
 
-/// Like [`repeat`], but returns the last failure as it is.
-async fn run_repeating<'q>(
+/// Like [`execute_with_retry`], but returns the last failure as it is.
+async fn retry_loop<'q>(
     inner: &Inner,
     during: &'static str,
     deadline: Instant,
-    unknown: &mut bool,
-    query: impl Fn(i64, Letters) -> Query<'q, Postgres, PgArguments> + Send,
-) -> Result<Vec<PgRow>, Fault> {
-    let mut letters = Letters::All;
+    indeterminate: &mut bool,
+    query: impl Fn(i64, Charset) -> Query<'q, Postgres, PgArguments> + Send,
+) -> Result<Vec<PgRow>, PgError> {
+    let mut charset = Charset::Unicode;
     loop {
-        let part = inner.parts.take();
-        let query = query(part.number, letters);
+        let shard = inner.shards.acquire();
+        let query = query(shard.number, charset);
         let fault = match inner.work.write(during, deadline, query).await {
             Ok(rows) => {
-                inner.parts.put(part);
+                inner.shards.release(shard);
                 return Ok(rows);
             }
-            Err(fault) if fault.is_of_the_data() && letters == Letters::All => {
-                letters = Letters::Ascii;
+            Err(fault) if fault.is_data_exception() && charset == Charset::Unicode => {
+                charset = Charset::Ascii;
                 continue;
             }
             Err(fault) => fault,
         };
-        *unknown |= matches!(fault, Fault::Lost { .. });
-        let again = fault.is_collision() || *unknown;
-        let pause = Duration::from_millis(PAUSE_MS / 2 + inner.ports.ids.below(PAUSE_MS));
-        if !again || inner.ports.clock.instant() + pause >= deadline {
+        *indeterminate |= matches!(fault, PgError::Indeterminate { .. });
+        let again = fault.is_transaction_conflict() || *indeterminate;
+        let backoff =
+            Duration::from_millis(RETRY_BACKOFF_MS / 2 + inner.ports.ids.random_below(RETRY_BACKOFF_MS));
+        if !again || inner.ports.clock.instant() + backoff >= deadline {
             return Err(fault);
         }
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(backoff).await;
     }
 }
 
 /// Finds settlements that an earlier statement has written, although its answer was lost. If that fails, the outcome is unknown.
-async fn settled_before(
+async fn already_settled(
     inner: &Inner,
     late: &[&Settlement],
     deadline: Instant,
 ) -> Result<Vec<PgRow>, StoreError> {
     let mut columns = Columns::default();
-    late.iter().filter(|one| one.attempt.is_some()).for_each(|one| columns.push(one, Letters::All));
+    late.iter().filter(|one| one.attempt.is_some()).for_each(|one| columns.push(one, Charset::Unicode));
     if columns.ids.is_empty() {
         return Ok(Vec::new());
     }
     let query = || {
-        sqlx::query(SETTLED_BEFORE)
+        sqlx::query(ALREADY_SETTLED)
             .bind(columns.ids.clone())
             .bind(columns.attempts.clone())
             .bind(columns.nodes.clone())

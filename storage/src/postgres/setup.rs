@@ -10,28 +10,28 @@ use sqlx::{ConnectOptions, PgConnection};
 use uuid::Uuid;
 
 use super::migrations::MIGRATIONS;
-use super::{certificates, for_readers, functions};
+use super::{certificates, partition_functions, views};
 use crate::copy::Origin;
 
 /// The oldest version that works, and the oldest one without a warning.
-pub(super) const OLDEST: i32 = 130_000;
-pub(super) const GOOD: i32 = 150_000;
+pub(super) const MIN_VERSION: i32 = 130_000;
+pub(super) const RECOMMENDED_VERSION: i32 = 150_000;
 
 /// Partitions are created for this many days ahead.
-pub(crate) const DAYS_AHEAD: i32 = 7;
+pub(crate) const PARTITION_DAYS_AHEAD: i32 = 7;
 
 /// Creates the partitions of today and the coming days.
-pub(crate) const MAKE_AHEAD: &str =
+pub(crate) const MAKE_UPCOMING_PARTITIONS: &str =
     "SELECT hub_make_partitions(hub_now(), hub_now() + $1 * interval '1 day')";
 
 /// Whether the partitions of coming days can be created: by a function that runs with its owner's rights, or because the user has
 /// them.
-pub(super) const MAY_MAKE: &str = "SELECT coalesce((SELECT p.prosecdef AND has_function_privilege(p.oid, 'EXECUTE') FROM pg_proc p \
+pub(super) const CAN_CREATE_PARTITIONS: &str = "SELECT coalesce((SELECT p.prosecdef AND has_function_privilege(p.oid, 'EXECUTE') FROM pg_proc p \
       WHERE p.oid = to_regprocedure('hub_make_partitions(timestamptz, timestamptz)')), false) \
      OR has_schema_privilege(current_schema(), 'CREATE') \
       AND coalesce((SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = to_regclass('messages')), true)";
 /// What to do if they cannot.
-pub(super) const MAY_NOT_MAKE: &str =
+pub(super) const PARTITION_RIGHTS_HINT: &str =
     "the user may not create upcoming partitions: run `message-hub migrate` as the owner of the tables";
 
 /// Why a database cannot be used.
@@ -72,7 +72,7 @@ pub enum SetupError {
     #[error(
         "the database was migrated by a newer version: it has migration {found}, this version knows up to {known}"
     )]
-    Newer {
+    SchemaTooNew {
         /// The unknown migration.
         found: i64,
         /// The last known migration.
@@ -80,10 +80,10 @@ pub enum SetupError {
     },
     /// A known migration was applied in a different form, or not completely.
     #[error("the database's tables are not those of this version: {0}")]
-    Foreign(String),
+    MigrationMismatch(String),
     /// The copy of an embedded store into this database is not finished.
     #[error("a copy of an embedded store into the database is not finished")]
-    HalfCopied,
+    UnfinishedCopy,
     /// The user lacks a right.
     #[error("a database privilege is missing: {0}")]
     Denied(String),
@@ -95,7 +95,7 @@ pub enum SetupError {
 impl SetupError {
     /// Whether a retry is pointless until the configuration or the database is changed.
     #[must_use]
-    pub const fn is_final(&self) -> bool {
+    pub const fn is_permanent(&self) -> bool {
         !matches!(self, Self::Unreachable { .. } | Self::Failed(_))
     }
 }
@@ -108,9 +108,9 @@ pub struct Prepared {
     /// The server's version, for display.
     pub server: String,
     /// The server works, but a newer version is recommended.
-    pub aged: bool,
+    pub outdated: bool,
     /// Number of migrations just applied.
-    pub applied: usize,
+    pub applied_migrations: usize,
     /// The embedded store that was copied into it by `store copy`, if any.
     pub copy: Option<Origin>,
 }
@@ -136,19 +136,19 @@ pub(super) fn parse(url: &SecretString) -> Result<PgConnectOptions, SetupError> 
 /// of the coming days. Writes nothing to a database that is up to date, so this also works while the server is read-only.
 ///
 /// # Errors
-/// See [`SetupError`]. Unless the error [is final](SetupError::is_final), the call may be repeated.
+/// See [`SetupError`]. Unless the error [is final](SetupError::is_permanent), the call may be repeated.
 pub async fn prepare(url: &SecretString, deadline: Instant) -> Result<Prepared, SetupError> {
     let work = async |mut connection: PgConnection| {
-        let prepared = bring_up_to_date(&mut connection).await?;
-        no_half_copy(&mut connection).await?;
-        let copy = copied_here(&mut connection).await?;
+        let prepared = prepare_connection(&mut connection).await?;
+        check_no_unfinished_copy(&mut connection).await?;
+        let copy = copy_origin(&mut connection).await?;
         Ok(Prepared { copy, ..prepared })
     };
-    visit(&parse(url)?, deadline, work).await
+    with_connection(&parse(url)?, deadline, work).await
 }
 
 /// Connects, and hands the connection to `work`. Both must end before `deadline`.
-pub(super) async fn visit<T>(
+pub(super) async fn with_connection<T>(
     options: &PgConnectOptions,
     deadline: Instant,
     work: impl AsyncFnOnce(PgConnection) -> Result<T, SetupError>,
@@ -156,75 +156,81 @@ pub(super) async fn visit<T>(
     let place = format!("{}:{}", options.get_host(), options.get_port());
     let visited = async {
         let connected = certificates::connect(options).await;
-        work(connected.map_err(|error| not_connected(&place, &error))?).await
+        work(connected.map_err(|error| connect_error(&place, &error))?).await
     };
     let done = tokio::time::timeout_at(deadline.into(), visited).await;
     done.unwrap_or_else(|_| Err(SetupError::Unreachable { place, reason: "no answer in time".to_owned() }))
 }
 
 /// Does what [`prepare`] does, on an existing connection.
-pub(super) async fn bring_up_to_date(connection: &mut PgConnection) -> Result<Prepared, SetupError> {
+pub(super) async fn prepare_connection(connection: &mut PgConnection) -> Result<Prepared, SetupError> {
     let number: String = sqlx::query_scalar("SELECT current_setting('server_version_num')")
         .fetch_one(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(setup_error)?;
     let server: String = sqlx::query_scalar("SELECT current_setting('server_version')")
         .fetch_one(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(setup_error)?;
     let number: i32 = number.parse().unwrap_or(0);
-    if number < OLDEST {
+    if number < MIN_VERSION {
         return Err(SetupError::TooOld { found: server });
     }
-    match holds_all_characters(connection).await {
+    match check_encoding(connection).await {
         // An earlier version accepted this database, and it holds messages.
-        Err(error @ SetupError::Encoding { .. }) if !applied(connection).await?.is_empty() => {
+        Err(error @ SetupError::Encoding { .. }) if !applied_migrations(connection).await?.is_empty() => {
             tracing::warn!(%error, "messages that the database cannot encode are refused; move to a UTF8 database");
         }
         checked => checked?,
     }
     let applied = migrate(connection).await?;
     // If the server is read-only now, the next start tries again.
-    if let Err(error) = functions::renew(connection).await {
+    if let Err(error) = partition_functions::update(connection).await {
         tracing::warn!(%error, "the functions that create upcoming partitions are not those of this version");
     }
-    if let Err(error) = for_readers::add(connection).await {
+    if let Err(error) = views::install(connection).await {
         tracing::warn!(%error, "the view message_status is not that of this version");
     }
-    let id: Uuid =
-        sqlx::query_scalar("SELECT id FROM database_id").fetch_one(&mut *connection).await.map_err(failed)?;
-    if !sqlx::query_scalar(MAY_MAKE).fetch_one(&mut *connection).await.map_err(failed)? {
-        tracing::warn!("{MAY_NOT_MAKE}; otherwise messages are refused after a week");
+    let id: Uuid = sqlx::query_scalar("SELECT id FROM database_id")
+        .fetch_one(&mut *connection)
+        .await
+        .map_err(setup_error)?;
+    if !sqlx::query_scalar(CAN_CREATE_PARTITIONS).fetch_one(&mut *connection).await.map_err(setup_error)? {
+        tracing::warn!("{PARTITION_RIGHTS_HINT}; otherwise messages are refused after a week");
     }
     // Without a partition for today, no message is accepted. If the server is read-only now, the partition is created with the
     // next write.
-    let made = sqlx::query(MAKE_AHEAD).bind(DAYS_AHEAD).execute(connection).await;
-    match made.map_err(failed) {
+    let made = sqlx::query(MAKE_UPCOMING_PARTITIONS).bind(PARTITION_DAYS_AHEAD).execute(connection).await;
+    match made.map_err(setup_error) {
         Ok(_) => {}
         Err(error @ SetupError::Denied(_)) => return Err(error),
         Err(error) => tracing::warn!(%error, "partitions could not be created"),
     }
-    let aged = number < GOOD;
-    if aged {
+    let outdated = number < RECOMMENDED_VERSION;
+    if outdated {
         tracing::warn!(%server, "PostgreSQL 15 or newer is recommended");
     }
-    Ok(Prepared { id: id.as_u128(), server, aged, applied, copy: None })
+    Ok(Prepared { id: id.as_u128(), server, outdated, applied_migrations: applied, copy: None })
 }
 
 /// Refuses a database that cannot store every character.
-pub(super) async fn holds_all_characters(connection: &mut PgConnection) -> Result<(), SetupError> {
+pub(super) async fn check_encoding(connection: &mut PgConnection) -> Result<(), SetupError> {
     let encoding = "SELECT current_setting('server_encoding')";
-    let found: String = sqlx::query_scalar(encoding).fetch_one(connection).await.map_err(failed)?;
+    let found: String = sqlx::query_scalar(encoding).fetch_one(connection).await.map_err(setup_error)?;
     if found == "UTF8" { Ok(()) } else { Err(SetupError::Encoding { found }) }
 }
 
 /// Refuses a database with an unfinished copy. A hub must not use it, because the rest of the copy may still come.
-pub(super) async fn no_half_copy(connection: &mut PgConnection) -> Result<(), SetupError> {
-    if is_half_copied(connection).await.map_err(failed)? { Err(SetupError::HalfCopied) } else { Ok(()) }
+pub(super) async fn check_no_unfinished_copy(connection: &mut PgConnection) -> Result<(), SetupError> {
+    if has_unfinished_copy(connection).await.map_err(setup_error)? {
+        Err(SetupError::UnfinishedCopy)
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether the database holds an unfinished copy. One without tables does not.
-pub(super) async fn is_half_copied(connection: &mut PgConnection) -> sqlx::Result<bool> {
+pub(super) async fn has_unfinished_copy(connection: &mut PgConnection) -> sqlx::Result<bool> {
     let half = "SELECT EXISTS (SELECT 1 FROM store_copy WHERE finished_at IS NULL)";
     match sqlx::query_scalar(half).fetch_one(connection).await {
         Err(error)
@@ -237,56 +243,56 @@ pub(super) async fn is_half_copied(connection: &mut PgConnection) -> sqlx::Resul
 }
 
 /// Returns the origin of a finished copy.
-async fn copied_here(connection: &mut PgConnection) -> Result<Option<Origin>, SetupError> {
+async fn copy_origin(connection: &mut PgConnection) -> Result<Option<Origin>, SetupError> {
     let copy = "SELECT cluster, node, entry FROM store_copy WHERE finished_at IS NOT NULL";
     let copy: Option<(String, i64, i64)> =
-        sqlx::query_as(copy).fetch_optional(connection).await.map_err(failed)?;
+        sqlx::query_as(copy).fetch_optional(connection).await.map_err(setup_error)?;
     copy.map(|(cluster, node, entry)| {
         let cluster = u128::from_str_radix(&cluster, 16)
-            .map_err(|_| SetupError::Foreign(format!("store_copy.cluster is {cluster:?}")))?;
+            .map_err(|_| SetupError::MigrationMismatch(format!("store_copy.cluster is {cluster:?}")))?;
         Ok(Origin { cluster, node: node.cast_unsigned(), entry: entry.cast_unsigned() })
     })
     .transpose()
 }
 
 async fn migrate(connection: &mut PgConnection) -> Result<usize, SetupError> {
-    let missing = missing(connection).await?;
+    let missing = pending_migrations(connection).await?;
     if missing > 0 {
-        let known = last_known();
-        MIGRATIONS.run_direct(None, connection, false).await.map_err(|error| not_migrated(error, known))?;
+        let known = latest_migration();
+        MIGRATIONS.run_direct(None, connection, false).await.map_err(|error| migrate_error(error, known))?;
     }
     Ok(missing)
 }
 
-fn last_known() -> i64 {
+fn latest_migration() -> i64 {
     MIGRATIONS.iter().map(|migration| migration.version).max().unwrap_or(0)
 }
 
 /// Returns how many migrations the database lacks.
-pub(super) async fn missing(connection: &mut PgConnection) -> Result<usize, SetupError> {
-    let before = applied(connection).await?;
+pub(super) async fn pending_migrations(connection: &mut PgConnection) -> Result<usize, SetupError> {
+    let before = applied_migrations(connection).await?;
     if let Some(found) = before.iter().copied().find(|version| !MIGRATIONS.version_exists(*version)) {
-        return Err(SetupError::Newer { found, known: last_known() });
+        return Err(SetupError::SchemaTooNew { found, known: latest_migration() });
     }
     Ok(MIGRATIONS.iter().filter(|migration| !before.contains(&migration.version)).count())
 }
 
 /// Returns the versions of the applied migrations.
-async fn applied(connection: &mut PgConnection) -> Result<Vec<i64>, SetupError> {
+async fn applied_migrations(connection: &mut PgConnection) -> Result<Vec<i64>, SetupError> {
     let there: bool = sqlx::query_scalar("SELECT to_regclass('_sqlx_migrations') IS NOT NULL")
         .fetch_one(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(setup_error)?;
     if !there {
         return Ok(Vec::new());
     }
     sqlx::query_scalar("SELECT version FROM _sqlx_migrations WHERE success ORDER BY version")
         .fetch_all(connection)
         .await
-        .map_err(failed)
+        .map_err(setup_error)
 }
 
-fn not_connected(place: &str, error: &sqlx::Error) -> SetupError {
+fn connect_error(place: &str, error: &sqlx::Error) -> SetupError {
     let place = place.to_owned();
     let code = error.as_database_error().and_then(|error| error.code()).unwrap_or_default().into_owned();
     let reason = error.to_string();
@@ -296,7 +302,7 @@ fn not_connected(place: &str, error: &sqlx::Error) -> SetupError {
     SetupError::Unreachable { place, reason }
 }
 
-pub(super) fn failed(error: sqlx::Error) -> SetupError {
+pub(super) fn setup_error(error: sqlx::Error) -> SetupError {
     let code = error.as_database_error().and_then(|error| error.code()).unwrap_or_default().into_owned();
     if code == "42501" {
         SetupError::Denied(error.to_string())
@@ -305,19 +311,19 @@ pub(super) fn failed(error: sqlx::Error) -> SetupError {
     }
 }
 
-fn not_migrated(error: MigrateError, known: i64) -> SetupError {
+fn migrate_error(error: MigrateError, known: i64) -> SetupError {
     match error {
-        MigrateError::VersionMissing(found) => SetupError::Newer { found, known },
-        MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => failed(error),
+        MigrateError::VersionMissing(found) => SetupError::SchemaTooNew { found, known },
+        MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => setup_error(error),
         other @ (MigrateError::VersionMismatch(_) | MigrateError::Dirty(_)) => {
-            SetupError::Foreign(other.to_string())
+            SetupError::MigrationMismatch(other.to_string())
         }
         other => SetupError::Failed(other.to_string()),
     }
 }
 
 /// The deadline for work that has none of its own.
-pub(super) fn soon(now: Instant) -> Instant {
+pub(super) fn default_deadline(now: Instant) -> Instant {
     now + Duration::from_secs(10)
 }
 
@@ -331,7 +337,7 @@ mod tests {
             let error = parse(&SecretString::from(text)).unwrap_err();
             assert!(matches!(error, SetupError::Url(_)), "{error}");
             assert!(!error.to_string().contains("secret"), "{error}");
-            assert!(error.is_final());
+            assert!(error.is_permanent());
         }
         parse(&SecretString::from("postgresql://hub@localhost:5433/hub")).unwrap();
     }

@@ -11,15 +11,15 @@ use tokio::sync::Notify;
 
 /// A claim that will not be used.
 #[derive(Clone)]
-pub(super) struct Unused {
+pub(super) struct UnusedClaim {
     pub(super) claim: Claim,
     /// When it was made, by the database's clock, if its commit was not confirmed: the next claim may have the same number.
-    pub(super) since: Option<Timestamp>,
+    pub(super) claimed_at: Option<Timestamp>,
 }
 
-impl From<Claim> for Unused {
+impl From<Claim> for UnusedClaim {
     fn from(claim: Claim) -> Self {
-        Self { claim, since: None }
+        Self { claim, claimed_at: None }
     }
 }
 
@@ -27,8 +27,8 @@ impl From<Claim> for Unused {
 #[derive(Default)]
 pub(super) struct Signals {
     state: Mutex<State>,
-    news: Notify,
-    spare: Notify,
+    signal_ready: Notify,
+    unused_ready: Notify,
 }
 
 #[derive(Default)]
@@ -38,8 +38,8 @@ struct State {
     running: bool,
     claimed: Vec<Claimed>,
     due: BTreeSet<ServiceName>,
-    later: Option<Timestamp>,
-    unused: Vec<Unused>,
+    next_due: Option<Timestamp>,
+    unused: Vec<UnusedClaim>,
 }
 
 impl Signals {
@@ -51,7 +51,7 @@ impl Signals {
             state.changes.push_back(true);
         }
         drop(state);
-        self.news.notify_one();
+        self.signal_ready.notify_one();
     }
 
     /// This node no longer delivers. Returns the targets of claims that were not taken; their slots are free.
@@ -63,16 +63,16 @@ impl Signals {
         }
         let left = std::mem::take(&mut state.claimed);
         state.due.clear();
-        state.later = None;
+        state.next_due = None;
         state.unused.extend(left.iter().map(|claimed| claimed.claim.clone().into()));
         drop(state);
-        self.news.notify_one();
-        self.spare.notify_one();
+        self.signal_ready.notify_one();
+        self.unused_ready.notify_one();
         left.into_iter().map(|claimed| claimed.message.target).collect()
     }
 
     /// Reports claims of this node. Returns `false`, and releases them, while this node does not deliver.
-    pub(super) fn claimed(&self, claimed: Vec<Claimed>) -> bool {
+    pub(super) fn notify_claimed(&self, claimed: Vec<Claimed>) -> bool {
         let mut state = self.state.lock();
         let running = state.running;
         if running {
@@ -82,47 +82,47 @@ impl Signals {
         }
         drop(state);
         if running {
-            self.news.notify_one()
+            self.signal_ready.notify_one()
         } else {
-            self.spare.notify_one()
+            self.unused_ready.notify_one()
         }
         running
     }
 
     /// Reports targets with due messages, and when the next message becomes due.
-    pub(super) fn waits(&self, due: impl IntoIterator<Item = ServiceName>, later: Option<Timestamp>) {
+    pub(super) fn notify_due(&self, due: impl IntoIterator<Item = ServiceName>, next_due: Option<Timestamp>) {
         let mut state = self.state.lock();
         if !state.running {
             return;
         }
         state.due.extend(due);
-        state.later = [state.later, later].into_iter().flatten().min();
-        let news = !state.due.is_empty() || state.later.is_some();
+        state.next_due = [state.next_due, next_due].into_iter().flatten().min();
+        let notified = !state.due.is_empty() || state.next_due.is_some();
         drop(state);
-        if news {
-            self.news.notify_one();
+        if notified {
+            self.signal_ready.notify_one();
         }
     }
 
     /// Reports claims that may have been written and will not be used.
-    pub(super) fn unused(&self, claims: impl IntoIterator<Item = Unused>) {
+    pub(super) fn push_unused(&self, claims: impl IntoIterator<Item = UnusedClaim>) {
         self.state.lock().unused.extend(claims);
-        self.spare.notify_one();
+        self.unused_ready.notify_one();
     }
 
     /// Waits for claims to release. For a single consumer.
-    pub(super) async fn next_unused(&self) -> Vec<Unused> {
+    pub(super) async fn next_unused(&self) -> Vec<UnusedClaim> {
         loop {
             let unused = self.take_unused();
             if !unused.is_empty() {
                 return unused;
             }
-            self.spare.notified().await;
+            self.unused_ready.notified().await;
         }
     }
 
     /// Takes the claims to release; may be empty.
-    pub(super) fn take_unused(&self) -> Vec<Unused> {
+    pub(super) fn take_unused(&self) -> Vec<UnusedClaim> {
         std::mem::take(&mut self.state.lock().unused)
     }
 
@@ -132,7 +132,7 @@ impl Signals {
             if let Some(signal) = self.state.lock().take() {
                 return signal;
             }
-            self.news.notified().await;
+            self.signal_ready.notified().await;
         }
     }
 }
@@ -148,6 +148,6 @@ impl State {
         if let Some(target) = self.due.pop_first() {
             return Some(QueueSignal::Due(target));
         }
-        self.later.take().map(QueueSignal::Later)
+        self.next_due.take().map(QueueSignal::Later)
     }
 }

@@ -9,22 +9,23 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Claimed, Consistency, DeadLetterOutcome,
-    DeliveryQueue, MessageStore, QueueSignal, Retries, Scheduled, StoreError, Surplus, SweepReport, Want,
+    DeliveryQueue, FreeSlots, MessageStore, QueueSignal, RetentionCutoff, RetryScope, Scheduled, StoreError,
+    SweepReport,
 };
 use hub_core::time::Timestamp;
 
 use super::accept;
 use super::backlog;
 use super::claim;
-use super::fault::Fault;
-use super::groups;
-use super::hasten;
+use super::dead_letter_groups;
+use super::dead_letter_retention;
+use super::error::PgError;
+use super::expedite;
 use super::inner::Inner;
-use super::setup::MAY_NOT_MAKE;
-use super::surplus;
+use super::setup::PARTITION_RIGHTS_HINT;
 use super::sweep;
-use super::{list, operator, record, settle};
-use crate::rabbitmq::{Rows, Wanted};
+use super::{commands, list, record, settle};
+use crate::rabbitmq::{OutboxStore, RowClaimRequest};
 
 /// The store and delivery queue of this node; cheap to clone. Accepting messages and signals require its
 /// [`Service`](super::Service) to run. Reads see only committed rows, so [`Consistency`] makes no difference.
@@ -44,27 +45,27 @@ impl Store {
 
     /// Why messages cannot be written although the server answers, as far as is known without asking it.
     #[must_use]
-    pub fn trouble(&self) -> Option<String> {
-        self.inner.work.hindrance().or_else(|| self.inner.writes.trouble())
+    pub fn write_problem(&self) -> Option<String> {
+        self.inner.work.blocked_reason().or_else(|| self.inner.write_health.failure_reason())
     }
 
     /// A problem that will prevent writes in a few days unless an operator fixes it.
     #[must_use]
     pub fn warning(&self) -> Option<&'static str> {
-        self.inner.writes.runs_out().then_some(MAY_NOT_MAKE)
+        self.inner.write_health.partitions_run_out().then_some(PARTITION_RIGHTS_HINT)
     }
 
     /// Whether the server accepts writes. Asks over a connection for work, or if all of them are in use, over one for reads.
     ///
     /// # Errors
     /// [`StoreError::Unavailable`]: it does not answer before `deadline`.
-    pub async fn takes_writes(&self, deadline: Instant) -> Result<bool, StoreError> {
+    pub async fn is_writable(&self, deadline: Instant) -> Result<bool, StoreError> {
         let inner = &self.inner;
-        let asked = match inner.work.takes_writes_now(deadline).await {
+        let asked = match inner.work.try_is_writable(deadline).await {
             Some(asked) => asked,
-            None => inner.reads.takes_writes(deadline).await,
+            None => inner.reads.is_writable(deadline).await,
         };
-        asked.map_err(Fault::of_read)
+        asked.map_err(PgError::into_read_error)
     }
 }
 
@@ -79,8 +80,12 @@ impl MessageStore for Store {
         accept::accept(&self.inner, messages, mode, deadline).await
     }
 
-    async fn repeats(&self, keys: &[IdempotencyKey], deadline: Instant) -> Result<Vec<bool>, StoreError> {
-        accept::judge::repeats(&self.inner.reads, keys, deadline).await.map_err(Fault::of_read)
+    async fn find_repeats(
+        &self,
+        keys: &[IdempotencyKey],
+        deadline: Instant,
+    ) -> Result<Vec<bool>, StoreError> {
+        accept::dedup::find_repeats(&self.inner.reads, keys, deadline).await.map_err(PgError::into_read_error)
     }
 
     async fn get(
@@ -89,12 +94,12 @@ impl MessageStore for Store {
         _consistency: Consistency,
         deadline: Instant,
     ) -> Result<Option<Record>, StoreError> {
-        record::one(&self.inner, id, deadline).await.map_err(Fault::of_read)
+        record::get_one(&self.inner, id, deadline).await.map_err(PgError::into_read_error)
     }
 
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError> {
-        let deadline = self.inner.soon();
-        list::list(&self.inner, filter, after, limit, deadline).await.map_err(Fault::of_read)
+        let deadline = self.inner.default_deadline();
+        list::list(&self.inner, filter, after, limit, deadline).await.map_err(PgError::into_read_error)
     }
 
     async fn dead_groups(
@@ -103,46 +108,56 @@ impl MessageStore for Store {
         visible_to: Option<&ServiceName>,
         most: u32,
     ) -> Result<DeadGroups, StoreError> {
-        let deadline = self.inner.soon();
-        groups::dead_groups(&self.inner, target, visible_to, most, deadline).await.map_err(Fault::of_read)
+        let deadline = self.inner.default_deadline();
+        dead_letter_groups::dead_groups(&self.inner, target, visible_to, most, deadline)
+            .await
+            .map_err(PgError::into_read_error)
     }
 
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
-        operator::cancel(&self.inner, id, deadline).await
+        commands::cancel(&self.inner, id, deadline).await
     }
 
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
-        operator::replay(&self.inner, id, deadline).await
+        commands::replay(&self.inner, id, deadline).await
     }
 
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
-        operator::discard(&self.inner, id, deadline).await
+        commands::discard(&self.inner, id, deadline).await
     }
 
-    async fn hasten(
+    async fn expedite_retries(
         &self,
         target: &ServiceName,
-        retries: Retries,
+        retries: RetryScope,
         limit: u32,
         deadline: Instant,
     ) -> Result<u32, StoreError> {
-        hasten::hasten(&self.inner, target, retries, limit, deadline).await
+        expedite::expedite_retries(&self.inner, target, retries, limit, deadline).await
     }
 
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError> {
-        backlog::one(&self.inner.reads, target, self.inner.soon()).await.map_err(Fault::of_read)
+        backlog::for_target(&self.inner.reads, target, self.inner.default_deadline())
+            .await
+            .map_err(PgError::into_read_error)
     }
 
     async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {
-        backlog::scheduled(&self.inner.reads, target, self.inner.soon()).await.map_err(Fault::of_read)
+        backlog::scheduled(&self.inner.reads, target, self.inner.default_deadline())
+            .await
+            .map_err(PgError::into_read_error)
     }
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
-        backlog::all(&self.inner.reads, self.inner.soon()).await.map_err(Fault::of_read)
+        backlog::for_all_targets(&self.inner.reads, self.inner.default_deadline())
+            .await
+            .map_err(PgError::into_read_error)
     }
 
-    async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
-        claim::waits(&self.inner, self.inner.soon()).await.map_err(Fault::of_read)
+    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
+        claim::queue_delays(&self.inner, self.inner.default_deadline())
+            .await
+            .map_err(PgError::into_read_error)
     }
 
     async fn sweep(
@@ -161,18 +176,20 @@ impl MessageStore for Store {
         before: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<(MessageId, u64)>, StoreError> {
-        surplus::sizes(&self.inner.reads, target, before, limit, self.inner.soon())
+        dead_letter_retention::sizes(&self.inner.reads, target, before, limit, self.inner.default_deadline())
             .await
-            .map_err(Fault::of_read)
+            .map_err(PgError::into_read_error)
     }
 
     async fn drop_dead_letters(
         &self,
-        surplus: Surplus,
+        cutoff: RetentionCutoff,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
-        surplus::drop_dead_letters(&self.inner, surplus, limit, deadline).await.map_err(Fault::of_read)
+        dead_letter_retention::drop_dead_letters(&self.inner, cutoff, limit, deadline)
+            .await
+            .map_err(PgError::into_read_error)
     }
 }
 
@@ -182,7 +199,7 @@ impl DeliveryQueue for Store {
         self.inner.signals.next().await
     }
 
-    async fn claim(&self, wants: Vec<Want>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
+    async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
         claim::claim(&self.inner, wants, deadline).await
     }
 
@@ -192,9 +209,10 @@ impl DeliveryQueue for Store {
         lease: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        let found = claim::untried(&self.inner, target, deadline).await.map_err(Fault::of_read)?;
+        let found =
+            claim::newest_untried(&self.inner, target, deadline).await.map_err(PgError::into_read_error)?;
         let Some(id) = found else { return Ok(None) };
-        Ok(self.claim_these(vec![Wanted { id, lease }], deadline).await?.pop())
+        Ok(self.claim_by_id(vec![RowClaimRequest { id, lease }], deadline).await?.pop())
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {
@@ -202,6 +220,6 @@ impl DeliveryQueue for Store {
     }
 
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
-        claim::due(&self.inner, self.inner.soon()).await.map_err(Fault::of_read)
+        claim::due(&self.inner, self.inner.default_deadline()).await.map_err(PgError::into_read_error)
     }
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 /// Escapes U+0000 and the backslash, so that different texts stay different. For text that is compared.
-pub(super) fn exact(text: &str) -> Cow<'_, str> {
+pub(super) fn escape(text: &str) -> Cow<'_, str> {
     if text.contains(['\0', '\\']) {
         Cow::Owned(text.replace('\\', "\\\\").replace('\0', "\\0"))
     } else {
@@ -12,31 +12,31 @@ pub(super) fn exact(text: &str) -> Cow<'_, str> {
 }
 
 /// Replaces U+0000 with U+FFFD. For text that people read.
-pub(super) fn shown(text: &str) -> Cow<'_, str> {
+pub(super) fn sanitize(text: &str) -> Cow<'_, str> {
     if text.contains('\0') { Cow::Owned(text.replace('\0', "\u{fffd}")) } else { Cow::Borrowed(text) }
 }
 
 /// Which characters of a text that people read are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Letters {
+pub(super) enum Charset {
     /// Those that a database in UTF8 can store.
-    All,
+    Unicode,
     /// Those that every database can store.
     Ascii,
 }
 
-impl Letters {
+impl Charset {
     /// Replaces the other characters.
-    pub(super) fn shown(self, text: &str) -> Cow<'_, str> {
+    pub(super) fn sanitize(self, text: &str) -> Cow<'_, str> {
         match self {
-            Self::All => shown(text),
+            Self::Unicode => sanitize(text),
             Self::Ascii => text.chars().map(|c| if matches!(c, '\x01'..='\x7f') { c } else { '?' }).collect(),
         }
     }
 }
 
 /// Whether JSON text may contain something that `jsonb` rejects: an escape, or a number with an exponent or with many digits.
-pub(super) fn is_odd(json: &str) -> bool {
+pub(super) fn may_be_invalid_jsonb(json: &str) -> bool {
     let bytes = json.as_bytes();
     let escape = bytes.windows(2).any(|pair| pair == b"\\u");
     let exponent = bytes.windows(2).any(|pair| matches!(pair, [b'0'..=b'9', b'e' | b'E']));
@@ -51,21 +51,21 @@ mod tests {
     #[test]
     fn different_texts_stay_different() {
         let texts = ["a\0", "a\\0", "a\\\\0", "a\0\\", "a"];
-        let stored: Vec<_> = texts.iter().map(|text| exact(text)).collect();
+        let stored: Vec<_> = texts.iter().map(|text| escape(text)).collect();
         for (at, text) in stored.iter().enumerate() {
             assert!(!text.contains('\0'));
             assert!(!stored.iter().skip(at + 1).any(|other| other == text), "{texts:?} became {stored:?}");
         }
-        assert_eq!(shown("a\0b"), "a\u{fffd}b");
-        assert_eq!(Letters::Ascii.shown("a\0\tü日b"), "a?\t??b");
+        assert_eq!(sanitize("a\0b"), "a\u{fffd}b");
+        assert_eq!(Charset::Ascii.sanitize("a\0\tü日b"), "a?\t??b");
     }
 
     #[test]
     fn odd_json_is_found() {
         for odd in [r#"{"a":"\u0000"}"#, r#"{"a":1e999999}"#, r#"{"a":2E5}"#] {
-            assert!(is_odd(odd), "{odd}");
+            assert!(may_be_invalid_jsonb(odd), "{odd}");
         }
-        assert!(is_odd(&format!("[{}]", "1".repeat(2_000))));
-        assert!(!is_odd(r#"{"a":"text","b":[1,2.5,true]}"#));
+        assert!(may_be_invalid_jsonb(&format!("[{}]", "1".repeat(2_000))));
+        assert!(!may_be_invalid_jsonb(r#"{"a":"text","b":[1,2.5,true]}"#));
     }
 }

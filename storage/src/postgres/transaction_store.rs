@@ -6,22 +6,22 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::id::MessageId;
 use hub_core::message::Status;
-use hub_core::port::{Held, HoldEnd, StoreError, TransactionStore};
+use hub_core::port::{HeldMessage, HoldResolution, StoreError, TransactionStore};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Transaction, TransactionId};
 
-use super::fault::Fault;
+use super::error::PgError;
 use super::store::Store;
-use super::{archive, holding};
+use super::{archive, held};
 
 #[async_trait]
 impl TransactionStore for Store {
     async fn end_hold(
         &self,
-        messages: Vec<(MessageId, HoldEnd)>,
+        messages: Vec<(MessageId, HoldResolution)>,
         deadline: Instant,
     ) -> Result<Vec<Option<Status>>, StoreError> {
-        holding::end_hold(self.inner(), &messages, deadline).await
+        held::end_hold(self.inner(), &messages, deadline).await
     }
 
     async fn held(
@@ -29,8 +29,8 @@ impl TransactionStore for Store {
         before: Timestamp,
         after: Option<MessageId>,
         limit: u32,
-    ) -> Result<Vec<Held>, StoreError> {
-        holding::held(self.inner(), before, after, limit).await.map_err(Fault::of_read)
+    ) -> Result<Vec<HeldMessage>, StoreError> {
+        held::list_held(self.inner(), before, after, limit).await.map_err(PgError::into_read_error)
     }
 
     async fn archive(&self, ended: Vec<Arc<Transaction>>, deadline: Instant) -> Result<(), StoreError> {
@@ -42,15 +42,15 @@ impl TransactionStore for Store {
         id: TransactionId,
         deadline: Instant,
     ) -> Result<Option<Transaction>, StoreError> {
-        archive::read(self.inner(), id, deadline).await.map_err(Fault::of_read)
+        archive::read(self.inner(), id, deadline).await.map_err(PgError::into_read_error)
     }
 
-    async fn forget_archived(
+    async fn prune_archive(
         &self,
         retention: Duration,
         limit: u32,
         deadline: Instant,
     ) -> Result<bool, StoreError> {
-        archive::forget(self.inner(), retention, limit, deadline).await.map_err(Fault::of_read)
+        archive::prune(self.inner(), retention, limit, deadline).await.map_err(PgError::into_read_error)
     }
 }

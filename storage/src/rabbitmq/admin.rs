@@ -6,26 +6,26 @@ use hub_core::id::{RequestId, ServiceName};
 use lapin::Connection;
 use lapin::options::QueuePurgeOptions;
 
-use super::connection::{self, CALL, in_time};
-use super::declarer::{Declarer, Depth};
+use super::connection::{self, CALL_TIMEOUT, with_timeout};
+use super::declarer::{Declarer, QueueDepth};
+use super::diagnostics;
 use super::error::Error;
-use super::name::Kind;
 use super::options::Options;
-use super::trial;
+use super::queue_name::QueueKind;
 
 /// The queues of one service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Queues {
+pub struct ServiceQueues {
     /// The service.
     pub service: ServiceName,
     /// The name of the queue for work.
     pub work_name: String,
     /// Its contents; `None` if it does not exist.
-    pub work: Option<Depth>,
+    pub work: Option<QueueDepth>,
     /// The name of the dead-letter queue.
     pub dead_name: String,
     /// Its contents; `None` if it does not exist.
-    pub dead: Option<Depth>,
+    pub dead: Option<QueueDepth>,
 }
 
 /// A connection for operators' commands. Each call has a deadline of a few seconds.
@@ -48,25 +48,25 @@ impl Admin {
 
     /// The version reported by the broker; `None` if it cannot be read without a handshake (TLS).
     pub async fn version(&self) -> Option<String> {
-        tokio::time::timeout(CALL, super::greeting::version(&self.options)).await.ok()?
+        tokio::time::timeout(CALL_TIMEOUT, super::server_version::version(&self.options)).await.ok()?
     }
 
     /// Checks that the user may create, write to and read from queues of the prefix, by doing all three with a temporary
     /// queue that belongs to this connection. `mark` makes its name unique.
     ///
     /// # Errors
-    /// [`Error::Rights`] if one is not permitted.
-    pub async fn try_rights(&self, mark: RequestId) -> Result<(), Error> {
-        trial::run(&self.options, &self.connection, mark).await
+    /// [`Error::Permission`] if one is not permitted.
+    pub async fn check_permissions(&self, request_id: RequestId) -> Result<(), Error> {
+        diagnostics::run(&self.options, &self.connection, request_id).await
     }
 
     /// Checks whether a policy drops unread messages: writes messages to a temporary queue, waits a second, and returns how many
     /// are left and how many it wrote.
     ///
     /// # Errors
-    /// As [`Self::try_rights`].
-    pub async fn try_keeping(&self, mark: RequestId) -> Result<(u32, u32), Error> {
-        trial::keep(&self.options, &self.connection, mark).await
+    /// As [`Self::check_permissions`].
+    pub async fn check_retention(&self, request_id: RequestId) -> Result<(u32, u32), Error> {
+        diagnostics::check_retention(&self.options, &self.connection, request_id).await
     }
 
     /// The command that shows which policies apply to the hub's queues. The broker does not tell its clients.
@@ -80,11 +80,12 @@ impl Admin {
     ///
     /// # Errors
     /// [`Error::Arguments`] if a queue exists with different arguments.
-    pub async fn examine(&mut self, service: &ServiceName) -> Result<Queues, Error> {
-        let found = self.look(service).await?;
+    pub async fn verify(&mut self, service: &ServiceName) -> Result<ServiceQueues, Error> {
+        let found = self.inspect(service).await?;
         // A passive declaration does not compare arguments. An active one does, and changes nothing if the queue exists.
-        for (kind, _) in
-            [(Kind::Work, found.work), (Kind::Dead, found.dead)].iter().filter(|(_, depth)| depth.is_some())
+        for (kind, _) in [(QueueKind::Work, found.work), (QueueKind::DeadLetter, found.dead)]
+            .iter()
+            .filter(|(_, depth)| depth.is_some())
         {
             self.declarer.declare(&self.options, *kind, service).await?;
         }
@@ -95,9 +96,9 @@ impl Admin {
     ///
     /// # Errors
     /// [`Error::Arguments`] if a queue exists with different arguments.
-    pub async fn set_up(&mut self, service: &ServiceName) -> Result<Queues, Error> {
-        let work = self.declarer.declare(&self.options, Kind::Work, service).await?;
-        let dead = self.declarer.declare(&self.options, Kind::Dead, service).await?;
+    pub async fn declare(&mut self, service: &ServiceName) -> Result<ServiceQueues, Error> {
+        let work = self.declarer.declare(&self.options, QueueKind::Work, service).await?;
+        let dead = self.declarer.declare(&self.options, QueueKind::DeadLetter, service).await?;
         Ok(self.queues(service, Some(work), Some(dead)))
     }
 
@@ -105,17 +106,22 @@ impl Admin {
     ///
     /// # Errors
     /// The broker fails or does not permit it.
-    pub async fn look(&mut self, service: &ServiceName) -> Result<Queues, Error> {
-        let work = self.declarer.look(&self.options, Kind::Work, service).await?;
-        let dead = self.declarer.look(&self.options, Kind::Dead, service).await?;
+    pub async fn inspect(&mut self, service: &ServiceName) -> Result<ServiceQueues, Error> {
+        let work = self.declarer.declare_passive(&self.options, QueueKind::Work, service).await?;
+        let dead = self.declarer.declare_passive(&self.options, QueueKind::DeadLetter, service).await?;
         Ok(self.queues(service, work, dead))
     }
 
-    fn queues(&self, service: &ServiceName, work: Option<Depth>, dead: Option<Depth>) -> Queues {
-        let name = |kind| self.options.prefix.queue(kind, service);
-        let work_name = name(Kind::Work);
-        let dead_name = name(Kind::Dead);
-        Queues { service: service.clone(), work_name, work, dead_name, dead }
+    fn queues(
+        &self,
+        service: &ServiceName,
+        work: Option<QueueDepth>,
+        dead: Option<QueueDepth>,
+    ) -> ServiceQueues {
+        let name = |kind| self.options.prefix.queue_name(kind, service);
+        let work_name = name(QueueKind::Work);
+        let dead_name = name(QueueKind::DeadLetter);
+        ServiceQueues { service: service.clone(), work_name, work, dead_name, dead }
     }
 
     /// Empties a queue and returns how many messages were in it; `None` if it does not exist. No messages are lost: within
@@ -123,13 +129,13 @@ impl Admin {
     ///
     /// # Errors
     /// The broker fails or does not permit it.
-    pub async fn purge(&mut self, kind: Kind, service: &ServiceName) -> Result<Option<u32>, Error> {
-        let queue = self.options.prefix.queue(kind, service);
+    pub async fn purge(&mut self, kind: QueueKind, service: &ServiceName) -> Result<Option<u32>, Error> {
+        let queue = self.options.prefix.queue_name(kind, service);
         let channel = connection::channel(&self.connection).await?;
         let call = channel.queue_purge(queue.as_str().into(), QueuePurgeOptions::default());
-        match tokio::time::timeout(CALL, call).await {
+        match tokio::time::timeout(CALL_TIMEOUT, call).await {
             Ok(Ok(count)) => {
-                drop(in_time("close a channel", channel.close(200, "done".into())).await);
+                drop(with_timeout("close a channel", channel.close(200, "done".into())).await);
                 Ok(Some(count))
             }
             Ok(Err(source)) => match Error::with_queue("empty", &queue, source) {

@@ -7,42 +7,42 @@ use std::time::{Duration, Instant};
 use hub_core::id::ServiceName;
 use tokio::sync::{Notify, mpsc};
 
-use super::gate::Gate;
+use super::envelope::{Envelope, MessageBatch, Payload};
+use super::flow_control::FlowControl;
 use super::health::Health;
-use super::letter::{Bundle, Content, Letter};
 use super::metrics::Metrics;
 use super::options::{Options, Ports};
-use super::rows::UNDERTAKEN;
-use super::shelves::{Shelves, Tag};
+use super::outbox_store::PUBLISH_LEASE;
+use super::prefetch::{AckTag, PrefetchBuffers};
 use super::signals::Signals;
-use crate::postgres::{Burial, Outbox, Outgoing};
+use crate::postgres::{DeadLetterNotice, Outbox, Outgoing};
 
 /// A letter that cannot be published within this time is left to the sweeper of any node.
-const TRY_FOR: Duration = Duration::from_secs(20);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of dead letters that wait for their queue while the broker cannot be reached.
-const BURIALS_KEPT: usize = 10_000;
+const MAX_QUEUED_DEAD_LETTERS: usize = 10_000;
 
 /// State shared by the parts of the RabbitMQ client.
 pub(super) struct Shared {
     pub(super) options: Options,
     pub(super) ports: Ports,
     pub(super) metrics: Metrics,
-    pub(super) gate: Gate,
+    pub(super) flow_control: FlowControl,
     pub(super) health: Health,
-    pub(super) shelves: Shelves,
+    pub(super) buffers: PrefetchBuffers,
     pub(super) signals: Signals,
     /// Wakes the sweeper: there may be parked rows to publish.
     pub(super) refill: Notify,
-    letters: mpsc::UnboundedSender<Letter>,
-    burials: mpsc::Sender<Letter>,
-    acks: mpsc::UnboundedSender<Tag>,
+    envelopes: mpsc::UnboundedSender<Envelope>,
+    dead_letters: mpsc::Sender<Envelope>,
+    acks: mpsc::UnboundedSender<AckTag>,
 }
 
 /// The channels from which the service receives its work.
-pub(super) struct Mail {
-    pub(super) letters: mpsc::UnboundedReceiver<Letter>,
-    pub(super) burials: mpsc::Receiver<Letter>,
-    pub(super) acks: mpsc::UnboundedReceiver<Tag>,
+pub(super) struct Receivers {
+    pub(super) envelopes: mpsc::UnboundedReceiver<Envelope>,
+    pub(super) dead_letters: mpsc::Receiver<Envelope>,
+    pub(super) acks: mpsc::UnboundedReceiver<AckTag>,
 }
 
 impl Shared {
@@ -51,59 +51,59 @@ impl Shared {
     }
 
     /// The state of the broker.
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn status(&self) -> BrokerStatus {
         let is_connected = self.metrics.connected.get() == 1;
-        if let Some(reason) = self.health.connection(is_connected, self.now()) {
-            return Standing::Silent(reason);
+        if let Some(reason) = self.health.connection_problem(is_connected, self.now()) {
+            return BrokerStatus::Disconnected(reason);
         }
-        match (is_connected, self.health.queues()) {
-            (false, _) => Standing::Silent("it has not been reached yet".to_owned()),
-            (true, Some(queues)) => Standing::Lacks(queues),
-            (true, None) => Standing::Works,
+        match (is_connected, self.health.queue_problems()) {
+            (false, _) => BrokerStatus::Disconnected("it has not been reached yet".to_owned()),
+            (true, Some(queues)) => BrokerStatus::Degraded(queues),
+            (true, None) => BrokerStatus::Healthy,
         }
     }
 
     /// Publishes messages that the gate has admitted.
-    pub(super) fn send(&self, messages: Vec<Outgoing>) {
-        let until = self.now() + TRY_FOR;
-        for bundle in Bundle::all(messages, |target| self.shelves.together(target)) {
-            if !self.shelves.is_wished(&bundle.target) {
+    pub(super) fn publish_reserved(&self, messages: Vec<Outgoing>) {
+        let deadline = self.now() + PUBLISH_TIMEOUT;
+        for bundle in MessageBatch::group(messages, |target| self.buffers.max_batch_size(target)) {
+            if !self.buffers.is_subscribed(&bundle.target) {
                 // This node does not consume the queue yet: let the dispatcher ask for it.
-                self.signals.due(&bundle.target);
+                self.signals.notify_due(&bundle.target);
             }
             // The service holds the receiver for as long as it runs. After that, the sweepers of other nodes find the rows.
-            drop(self.letters.send(Letter { content: Content::Work(bundle), until }));
+            drop(self.envelopes.send(Envelope { payload: Payload::Work(bundle), deadline }));
         }
     }
 
     /// Publishes messages whose rows this node has undertaken to publish without asking the gate for each.
-    pub(super) fn send_all(&self, messages: Vec<Outgoing>) {
+    pub(super) fn publish_unreserved(&self, messages: Vec<Outgoing>) {
         for message in &messages {
-            self.gate.force(&message.target, 1);
+            self.flow_control.force_reserve(&message.target, 1);
         }
-        self.send(messages);
+        self.publish_reserved(messages);
     }
 
     /// Records that rows of the target are parked. Call this only after they are written, or a search for them may come too
     /// early and find none.
-    pub(super) fn parked(&self, target: &ServiceName) {
-        self.gate.note_parked(target);
+    pub(super) fn notify_parked(&self, target: &ServiceName) {
+        self.flow_control.mark_parked(target);
         self.refill.notify_one();
     }
 
     /// Copies dead letters to the dead-letter queues.
-    pub(super) fn bury(&self, burials: Vec<Burial>) {
-        let until = self.now() + Duration::from_secs(3600);
-        for burial in burials {
-            let letter = Letter { content: Content::Burial(burial), until };
-            if self.burials.try_send(letter).is_err() {
-                self.metrics.burials_dropped.inc();
+    pub(super) fn publish_dead_letters(&self, dead_letters: Vec<DeadLetterNotice>) {
+        let deadline = self.now() + Duration::from_secs(3600);
+        for notice in dead_letters {
+            let envelope = Envelope { payload: Payload::DeadLetter(notice), deadline };
+            if self.dead_letters.try_send(envelope).is_err() {
+                self.metrics.dead_letters_dropped.inc();
             }
         }
     }
 
     /// Acknowledges deliveries.
-    pub(super) fn acknowledge(&self, tags: impl IntoIterator<Item = Tag>) {
+    pub(super) fn acknowledge(&self, tags: impl IntoIterator<Item = AckTag>) {
         for tag in tags {
             // As with letters, the service holds the receiver.
             let _ = self.acks.send(tag);
@@ -113,14 +113,16 @@ impl Shared {
     /// A random time, uniform between half of `time` and all of it.
     pub(super) fn jittered(&self, time: Duration) -> Duration {
         let half = time / 2;
-        half + Duration::from_millis(self.ports.ids.below(u64::try_from(half.as_millis()).unwrap_or(0) + 1))
+        half + Duration::from_millis(
+            self.ports.ids.random_below(u64::try_from(half.as_millis()).unwrap_or(0) + 1),
+        )
     }
 }
 
 /// The unconnected client of a broker. See [`Options::build`].
 pub struct Broker {
     shared: Arc<Shared>,
-    mail: Mail,
+    receivers: Receivers,
 }
 
 impl fmt::Debug for Broker {
@@ -131,75 +133,75 @@ impl fmt::Debug for Broker {
 
 impl Broker {
     pub(super) fn new(options: Options, ports: Ports, metrics: Metrics) -> Self {
-        let (letters, letters_out) = mpsc::unbounded_channel();
-        let (burials, burials_out) = mpsc::channel(BURIALS_KEPT);
-        let (acks, acks_out) = mpsc::unbounded_channel();
-        let shelves = Shelves::new(options.least_prefetch);
+        let (envelopes, envelopes_rx) = mpsc::unbounded_channel();
+        let (dead_letters, dead_letters_rx) = mpsc::channel(MAX_QUEUED_DEAD_LETTERS);
+        let (acks, acks_rx) = mpsc::unbounded_channel();
+        let buffers = PrefetchBuffers::new(options.min_prefetch);
         let shared = Shared {
-            gate: Gate::new(options.window),
+            flow_control: FlowControl::new(options.window),
             health: Health::default(),
             options,
             ports,
             metrics,
-            shelves,
+            buffers,
             signals: Signals::default(),
             refill: Notify::new(),
-            letters,
-            burials,
+            envelopes,
+            dead_letters,
             acks,
         };
-        let mail = Mail { letters: letters_out, burials: burials_out, acks: acks_out };
-        Self { shared: Arc::new(shared), mail }
+        let receivers = Receivers { envelopes: envelopes_rx, dead_letters: dead_letters_rx, acks: acks_rx };
+        Self { shared: Arc::new(shared), receivers }
     }
 
     /// The handle through which the store publishes.
     #[must_use]
-    pub fn outlet(&self) -> Outlet {
-        Outlet(Arc::clone(&self.shared))
+    pub fn publisher_handle(&self) -> PublisherHandle {
+        PublisherHandle(Arc::clone(&self.shared))
     }
 
-    pub(super) fn into_parts(self) -> (Arc<Shared>, Mail) {
-        (self.shared, self.mail)
+    pub(super) fn into_parts(self) -> (Arc<Shared>, Receivers) {
+        (self.shared, self.receivers)
     }
 }
 
 /// The state of the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum BrokerStatus {
     /// It works.
-    Works,
+    Healthy,
     /// Some queues cannot be used; says which, and why.
-    Lacks(String),
+    Degraded(String),
     /// There is no connection, or none that lasts; says why.
-    Silent(String),
+    Disconnected(String),
 }
 
 /// The handle through which the store publishes; cheap to clone. Nothing here waits.
 #[derive(Clone)]
-pub struct Outlet(Arc<Shared>);
+pub struct PublisherHandle(Arc<Shared>);
 
-impl Outlet {
+impl PublisherHandle {
     /// The state of the broker.
     #[must_use]
-    pub fn standing(&self) -> Standing {
-        self.0.standing()
+    pub fn status(&self) -> BrokerStatus {
+        self.0.status()
     }
 }
 
-impl Outbox for Outlet {
-    fn undertake(&self, target: &ServiceName) -> Option<Duration> {
-        self.0.gate.enter(target).then_some(UNDERTAKEN)
+impl Outbox for PublisherHandle {
+    fn reserve(&self, target: &ServiceName) -> Option<Duration> {
+        self.0.flow_control.try_reserve(target).then_some(PUBLISH_LEASE)
     }
 
-    fn not_written(&self, target: &ServiceName) {
-        self.0.gate.left(target, 1);
+    fn cancel_reservation(&self, target: &ServiceName) {
+        self.0.flow_control.cancel(target, 1);
     }
 
     fn publish(&self, messages: Vec<Outgoing>) {
-        self.0.send(messages);
+        self.0.publish_reserved(messages);
     }
 
-    fn bury(&self, burials: Vec<Burial>) {
-        self.0.bury(burials);
+    fn publish_dead_letters(&self, dead_letters: Vec<DeadLetterNotice>) {
+        self.0.publish_dead_letters(dead_letters);
     }
 }

@@ -7,14 +7,14 @@ use lapin::{Channel, Connection, ConnectionProperties};
 
 use super::error::Error;
 use super::options::Options;
-use super::wire::{Wire, reach};
+use super::transport::{Transport, open_stream};
 
 /// Time limit for connecting, including the handshake.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for one call on a connection.
-pub(super) const CALL: Duration = Duration::from_secs(5);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for closing a connection.
-const CLOSE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens a connection with the name `name`. Boxed, because it contains most of the AMQP client, which each crate that awaits it
 /// would compile again.
@@ -28,16 +28,17 @@ async fn connect(options: &Options, name: String) -> Result<Connection, Error> {
     let authorities = options.authorities.clone();
     let connecting = Connection::connector(
         uri,
-        Wire::runtime(),
+        Transport::runtime(),
         async move |uri, _runtime| {
             // The connection's own thread waits here, and must not outlive our timeout.
-            let connected = tokio::time::timeout(CONNECT, reach(&uri, authorities.as_deref())).await;
+            let connected =
+                tokio::time::timeout(CONNECT_TIMEOUT, open_stream(&uri, authorities.as_deref())).await;
             let late = |_| std::io::Error::from(std::io::ErrorKind::TimedOut);
             Ok(connected.map_err(late)??)
         },
         properties,
     );
-    match tokio::time::timeout(CONNECT, connecting).await {
+    match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(connection) => connection.map_err(Error::connecting),
         Err(_) => Err(Error::Timeout("connect")),
     }
@@ -45,21 +46,21 @@ async fn connect(options: &Options, name: String) -> Result<Connection, Error> {
 
 /// Opens a channel.
 pub(super) async fn channel(connection: &Connection) -> Result<Channel, Error> {
-    in_time("open a channel", connection.create_channel()).await
+    with_timeout("open a channel", connection.create_channel()).await
 }
 
 /// Closes the connection; ignores whether that succeeds.
 pub(super) async fn close(connection: &Connection) {
-    let goodbye = connection.close(200, "the hub is done".into());
-    drop(tokio::time::timeout(CLOSE, goodbye).await);
+    let closing = connection.close(200, "the hub is done".into());
+    drop(tokio::time::timeout(CLOSE_TIMEOUT, closing).await);
 }
 
 /// Makes one call with a deadline.
-pub(super) async fn in_time<T>(
+pub(super) async fn with_timeout<T>(
     during: &'static str,
     call: impl Future<Output = lapin::Result<T>>,
 ) -> Result<T, Error> {
-    match tokio::time::timeout(CALL, call).await {
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
         Ok(result) => result.map_err(Error::during(during)),
         Err(_) => Err(Error::Timeout(during)),
     }

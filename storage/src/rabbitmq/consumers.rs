@@ -14,51 +14,51 @@ use lapin::{Connection, Event};
 use tokio::sync::mpsc;
 
 use super::broker::Shared;
+use super::channels::{ConsumerChannels, ConsumerEvent, StartedConsumer, consume};
+use super::envelope::{MessageBatch, decode};
 use super::error::Error;
-use super::letter::{Bundle, read};
-use super::lines::{Arrival, Lines, Made, consume};
-use super::name::Kind;
-use super::proof::is_proof;
-use super::rows::Rows;
-use super::shelves::{Place, Tag, Unwanted};
+use super::outbox_store::OutboxStore;
+use super::prefetch::{AckTag, BufferKey, Evicted};
+use super::queue_name::QueueKind;
+use super::queue_probe::is_probe;
 use super::topology::Topology;
 
 /// How often to return messages that the dispatcher does not want.
-const LOOK: Duration = Duration::from_secs(1);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum acknowledgements taken in one step.
-const ACKS: usize = 500;
+const MAX_ACK_BATCH: usize = 500;
 
 /// Consumes queues, over one connection at a time.
 pub(super) struct Consumers {
     pub(super) shared: Arc<Shared>,
-    pub(super) rows: Arc<dyn Rows>,
-    pub(super) acks: mpsc::UnboundedReceiver<Tag>,
+    pub(super) rows: Arc<dyn OutboxStore>,
+    pub(super) acks: mpsc::UnboundedReceiver<AckTag>,
 }
 
-struct Active {
-    line: u64,
+struct ActiveConsumer {
+    consumer_id: u64,
     prefetch: u16,
 }
 
 /// The result of changing a consumer as the dispatcher wishes.
-struct Change {
+struct ConsumerChange {
     target: ServiceName,
     /// The number and prefetch of the new consumer; `None` if the old one only ends.
-    wish: Option<(u64, u16)>,
-    result: Result<Option<Made>, Error>,
+    desired: Option<(u64, u16)>,
+    result: Result<Option<StartedConsumer>, Error>,
 }
 
 /// The consumers of one connection, and the work in progress.
-struct Shift {
+struct ConsumerSession {
     connection: Arc<Connection>,
     topology: Arc<Topology>,
-    lines: Lines,
-    active: HashMap<ServiceName, Active>,
+    channels: ConsumerChannels,
+    active: HashMap<ServiceName, ActiveConsumer>,
     /// Targets whose consumers are being changed.
     changing: HashSet<ServiceName>,
-    changes: FuturesUnordered<BoxFuture<'static, Change>>,
-    arrivals: SelectAll<BoxStream<'static, Arrival>>,
-    chores: FuturesUnordered<BoxFuture<'static, ()>>,
+    changes: FuturesUnordered<BoxFuture<'static, ConsumerChange>>,
+    events: SelectAll<BoxStream<'static, ConsumerEvent>>,
+    background: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Wanted targets whose queues cannot be used for now.
     unusable: Vec<ServiceName>,
 }
@@ -66,51 +66,54 @@ struct Shift {
 impl Consumers {
     /// Consumes until the connection fails; returns the cause.
     pub(super) async fn run(&mut self, connection: &Arc<Connection>, topology: &Arc<Topology>) -> Error {
-        let lines = match Lines::open(connection, self.shared.shelves.renew()).await {
-            Ok(lines) => lines,
+        let channels = match ConsumerChannels::open(connection, self.shared.buffers.next_epoch()).await {
+            Ok(channels) => channels,
             Err(error) => return error,
         };
-        let mut shift = Shift {
+        let mut session = ConsumerSession {
             connection: Arc::clone(connection),
             topology: Arc::clone(topology),
-            lines,
+            channels,
             active: HashMap::new(),
             changing: HashSet::new(),
             changes: FuturesUnordered::new(),
-            arrivals: SelectAll::new(),
-            chores: FuturesUnordered::new(),
+            events: SelectAll::new(),
+            background: FuturesUnordered::new(),
             unusable: Vec::new(),
         };
-        match self.work(&mut shift).await {
+        match self.run_session(&mut session).await {
             Ok(never) => match never {},
             Err(error) => error,
         }
     }
 
-    async fn work(&mut self, shift: &mut Shift) -> Result<std::convert::Infallible, Error> {
+    async fn run_session(
+        &mut self,
+        session: &mut ConsumerSession,
+    ) -> Result<std::convert::Infallible, Error> {
         let shared = Arc::clone(&self.shared);
-        let mut events = pin!(shift.connection.events_listener());
-        let mut look = tokio::time::interval(LOOK);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut events = pin!(session.connection.events_listener());
+        let mut cleanup = tokio::time::interval(CLEANUP_INTERVAL);
+        cleanup.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut tags = Vec::new();
         loop {
-            self.follow_wishes(shift);
+            self.reconcile(session);
             tokio::select! {
-                Some(arrival) = shift.arrivals.next(), if !shift.arrivals.is_empty() => {
-                    self.arrived(arrival, shift)?;
+                Some(consumer_event) = session.events.next(), if !session.events.is_empty() => {
+                    self.on_event(consumer_event, session)?;
                 }
-                _ = self.acks.recv_many(&mut tags, ACKS) => {
+                _ = self.acks.recv_many(&mut tags, MAX_ACK_BATCH) => {
                     for tag in tags.drain(..) {
-                        shift.lines.acknowledge(tag);
+                        session.channels.acknowledge(tag);
                     }
                 }
-                count = shift.lines.acknowledged() => shared.metrics.acknowledged.inc_by(count.into()),
-                Some(change) = shift.changes.next(), if !shift.changes.is_empty() => {
-                    self.changed(change, shift)?;
+                count = session.channels.next_acknowledged() => shared.metrics.acknowledged.inc_by(count.into()),
+                Some(change) = session.changes.next(), if !session.changes.is_empty() => {
+                    self.on_change(change, session)?;
                 }
-                Some(()) = shift.chores.next(), if !shift.chores.is_empty() => {}
-                () = shared.shelves.wishes_changed.notified() => self.give_back(shift),
-                _ = look.tick() => self.tidy(shift),
+                Some(()) = session.background.next(), if !session.background.is_empty() => {}
+                () = shared.buffers.demand_changed.notified() => self.park_unwanted(session),
+                _ = cleanup.tick() => self.clean_up(session),
                 event = events.next() => match event {
                     // A soft error ends only one channel, whose user handles it.
                     Some(Event::Error(source)) if !source.is_amqp_soft_error() => {
@@ -124,157 +127,164 @@ impl Consumers {
     }
 
     /// Starts, changes and ends consumers as the dispatcher wishes, without waiting for the results.
-    fn follow_wishes(&self, shift: &mut Shift) {
-        for (target, wish) in self.shared.shelves.changed() {
-            let active = shift.active.get(&target);
+    fn reconcile(&self, session: &mut ConsumerSession) {
+        for (target, desired) in self.shared.buffers.take_demand_changes() {
+            let active = session.active.get(&target);
             // A consumer that is being changed is checked again afterwards.
-            if shift.changing.contains(&target) || active.map(|active| active.prefetch) == wish {
+            if session.changing.contains(&target) || active.map(|active| active.prefetch) == desired {
                 continue;
             }
-            let old = active.and_then(|active| shift.lines.end(active.line));
-            let wish = wish.map(|prefetch| (shift.lines.number(), prefetch));
-            let connection = Arc::clone(&shift.connection);
-            let topology = Arc::clone(&shift.topology);
-            let common = shift.lines.common();
-            let queue = self.shared.options.prefix.queue(Kind::Work, &target);
-            shift.changing.insert(target.clone());
+            let old = active.and_then(|active| session.channels.cancel_handle(active.consumer_id));
+            let desired = desired.map(|prefetch| (session.channels.next_id(), prefetch));
+            let connection = Arc::clone(&session.connection);
+            let topology = Arc::clone(&session.topology);
+            let common = session.channels.shared_channel();
+            let queue = self.shared.options.prefix.queue_name(QueueKind::Work, &target);
+            session.changing.insert(target.clone());
             let change = async move {
                 let changed = async {
                     // The broker closes a connection that starts or stops consuming a queue that does not answer.
-                    topology.ensure_now(Kind::Work, &target).await?;
+                    topology.recheck(QueueKind::Work, &target).await?;
                     if let Some(old) = old {
                         old.run().await?;
                     }
-                    match wish {
-                        Some(wish) => consume(&connection, common, &queue, wish).await.map(Some),
+                    match desired {
+                        Some(desired) => consume(&connection, common, &queue, desired).await.map(Some),
                         None => Ok(None),
                     }
                 };
                 let result = changed.await;
-                Change { target, wish, result }
+                ConsumerChange { target, desired, result }
             };
-            shift.changes.push(change.boxed());
+            session.changes.push(change.boxed());
         }
-        self.shared.metrics.consumers.set(i64::try_from(shift.active.len()).unwrap_or(i64::MAX));
+        self.shared.metrics.consumers.set(i64::try_from(session.active.len()).unwrap_or(i64::MAX));
     }
 
-    fn changed(&self, change: Change, shift: &mut Shift) -> Result<(), Error> {
-        let Change { target, wish, result } = change;
-        shift.changing.remove(&target);
+    fn on_change(&self, change: ConsumerChange, session: &mut ConsumerSession) -> Result<(), Error> {
+        let ConsumerChange { target, desired, result } = change;
+        session.changing.remove(&target);
         match result {
-            Ok(made) => {
+            Ok(started) => {
                 // The old consumer's remaining deliveries arrive before its end.
-                shift.active.remove(&target);
-                if let (Some(made), Some((line, prefetch))) = (made, wish) {
-                    shift.arrivals.push(shift.lines.add(line, target.clone(), made).boxed());
-                    shift.active.insert(target.clone(), Active { line, prefetch });
+                session.active.remove(&target);
+                if let (Some(started), Some((consumer_id, prefetch))) = (started, desired) {
+                    session.events.push(session.channels.add(consumer_id, target.clone(), started).boxed());
+                    session.active.insert(target.clone(), ActiveConsumer { consumer_id, prefetch });
                 }
-                self.shared.shelves.look_again(&target);
+                self.shared.buffers.mark_changed(&target);
             }
-            Err(error) if error.is_of_queue() => {
-                shift.topology.blame(Kind::Work, &target, error);
-                lost(target, shift);
+            Err(error) if error.is_queue_error() => {
+                session.topology.mark_unusable(QueueKind::Work, &target, error);
+                on_consumer_lost(target, session);
             }
             // Only its channel ended, for example because the queue was deleted meanwhile.
-            Err(error) if error.is_of_channel() => lost(target, shift),
+            Err(error) if error.is_channel_error() => on_consumer_lost(target, session),
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    fn arrived(&self, arrival: Arrival, shift: &mut Shift) -> Result<(), Error> {
-        let Arrival { target, line, delivery } = arrival;
+    fn on_event(&self, consumer_event: ConsumerEvent, session: &mut ConsumerSession) -> Result<(), Error> {
+        let ConsumerEvent { target, consumer_id, delivery } = consumer_event;
         match delivery {
-            Some(Ok(delivery)) => self.delivered(&target, line, &delivery, shift),
+            Some(Ok(delivery)) => self.on_delivery(&target, consumer_id, &delivery, session),
             Some(Err(source)) => {
-                if shift.lines.failed(line) {
+                if session.channels.on_channel_failed(consumer_id) {
                     return Err(Error::Broker { during: "consume", source });
                 }
-                lost(target, shift);
+                on_consumer_lost(target, session);
             }
             None => {
-                shift.lines.ended(line);
-                let is_active = shift.active.get(&target).is_some_and(|active| active.line == line);
-                if is_active && !shift.changing.contains(&target) {
+                session.channels.on_cancelled(consumer_id);
+                let is_active =
+                    session.active.get(&target).is_some_and(|active| active.consumer_id == consumer_id);
+                if is_active && !session.changing.contains(&target) {
                     // The broker ended it because the queue was deleted. It is created again if it is still wanted.
-                    shift.active.remove(&target);
-                    self.shared.shelves.look_again(&target);
+                    session.active.remove(&target);
+                    self.shared.buffers.mark_changed(&target);
                 }
             }
         }
         Ok(())
     }
 
-    fn delivered(&self, target: &ServiceName, line: u64, delivery: &Delivery, shift: &mut Shift) {
+    fn on_delivery(
+        &self,
+        target: &ServiceName,
+        consumer_id: u64,
+        delivery: &Delivery,
+        session: &mut ConsumerSession,
+    ) {
         let shared = &self.shared;
-        let Some(bundle) = read(&shared.options.prefix, delivery) else {
-            if is_proof(delivery) {
-                let tag = shift.lines.opened(line, delivery.delivery_tag, 0);
-                return shift.lines.acknowledge(tag);
+        let Some(bundle) = decode(&shared.options.prefix, delivery) else {
+            if is_probe(delivery) {
+                let tag = session.channels.track_delivery(consumer_id, delivery.delivery_tag, 0);
+                return session.channels.acknowledge(tag);
             }
-            let tag = shift.lines.opened(line, delivery.delivery_tag, 1);
+            let tag = session.channels.track_delivery(consumer_id, delivery.delivery_tag, 1);
             tracing::warn!(queue = %delivery.routing_key, "a message that no hub wrote was removed from its queue");
             shared.metrics.consumed.inc();
-            shared.gate.consumed(target, 1);
-            return shift.lines.acknowledge(tag);
+            shared.flow_control.on_consumed(target, 1);
+            return session.channels.acknowledge(tag);
         };
         let count = bundle.count();
         let now = shared.now();
         shared.metrics.consumed.inc_by(count.into());
-        shared.gate.consumed(target, count);
-        let tag = shift.lines.opened(line, delivery.delivery_tag, count);
-        let Bundle { priority, ids, .. } = bundle;
+        shared.flow_control.on_consumed(target, count);
+        let tag = session.channels.track_delivery(consumer_id, delivery.delivery_tag, count);
+        let MessageBatch { priority, ids, .. } = bundle;
         for id in ids {
-            if let Some(twice) = shared.shelves.arrive(target, Place::new(priority, id), tag, now) {
+            if let Some(duplicate) = shared.buffers.push(target, BufferKey::new(priority, id), tag, now) {
                 shared.metrics.stale.inc();
-                shift.lines.acknowledge(twice);
+                session.channels.acknowledge(duplicate);
             }
         }
-        shared.signals.due(target);
+        shared.signals.notify_due(target);
     }
 
     /// Returns unwanted messages, and acknowledges those whose claims have lapsed.
-    fn tidy(&self, shift: &mut Shift) {
+    fn clean_up(&self, session: &mut ConsumerSession) {
         let shared = &self.shared;
-        for tag in shared.shelves.lapsed(shared.ports.clock.now()) {
-            shift.lines.acknowledge(tag);
+        for tag in shared.buffers.remove_expired(shared.ports.clock.now()) {
+            session.channels.acknowledge(tag);
         }
-        self.give_back(shift);
-        for target in shift.unusable.drain(..) {
-            shared.shelves.look_again(&target);
+        self.park_unwanted(session);
+        for target in session.unusable.drain(..) {
+            shared.buffers.mark_changed(&target);
         }
-        let (waiting, held) = shared.shelves.counts();
+        let (waiting, held) = shared.buffers.counts();
         shared.metrics.waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));
         shared.metrics.held.set(i64::try_from(held).unwrap_or(i64::MAX));
     }
 
     /// Parks the rows of messages that this node does not want, and acknowledges their copies at the broker.
-    fn give_back(&self, shift: &Shift) {
+    fn park_unwanted(&self, session: &ConsumerSession) {
         let shared = &self.shared;
-        for unwanted in shared.shelves.unwanted(shared.now(), shared.options.patience) {
-            let Unwanted { target, ids, tags } = unwanted;
+        for unwanted in shared.buffers.evict_idle(shared.now(), shared.options.prefetch_idle_timeout) {
+            let Evicted { target, ids, tags } = unwanted;
             shared.metrics.parked.inc_by(ids.len() as u64);
             let shared = Arc::clone(shared);
             let rows = Arc::clone(&self.rows);
-            let chore = async move {
+            let task = async move {
                 // Acknowledge in any case: a row that could not be parked becomes overdue sooner or later.
                 match rows.park(ids).await {
-                    Ok(()) => shared.parked(&target),
+                    Ok(()) => shared.notify_parked(&target),
                     Err(error) => tracing::debug!(%error, "cannot park rows; the sweeper will find them"),
                 }
                 shared.acknowledge(tags);
             };
-            shift.chores.push(chore.boxed());
+            session.background.push(task.boxed());
         }
     }
 }
 
 /// Handles a consumer that is gone, or may be: it is created again shortly, if its target is still wanted.
-fn lost(target: ServiceName, shift: &mut Shift) {
-    if let Some(active) = shift.active.get(&target)
-        && shift.lines.end(active.line).is_none()
+fn on_consumer_lost(target: ServiceName, session: &mut ConsumerSession) {
+    if let Some(active) = session.active.get(&target)
+        && session.channels.cancel_handle(active.consumer_id).is_none()
     {
-        shift.active.remove(&target);
+        session.active.remove(&target);
     }
-    shift.unusable.push(target);
+    session.unusable.push(target);
 }

@@ -7,14 +7,14 @@ use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, Connection};
 
-use super::connection::{CALL, channel};
+use super::connection::{CALL_TIMEOUT, channel};
 use super::error::Error;
-use super::name::Kind;
 use super::options::Options;
+use super::queue_name::QueueKind;
 
 /// The contents of a queue when it was declared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Depth {
+pub struct QueueDepth {
     /// Messages ready to be consumed.
     pub messages: u32,
     /// Number of consumers.
@@ -23,10 +23,10 @@ pub struct Depth {
 
 /// The arguments of a queue. Both kinds are replicated and bounded. A full work queue refuses messages, so that the store
 /// keeps the excess. A full dead-letter queue drops the oldest, which the store still has.
-fn arguments(options: &Options, kind: Kind) -> FieldTable {
+fn arguments(options: &Options, kind: QueueKind) -> FieldTable {
     let (length, overflow) = match kind {
-        Kind::Work => (options.window, "reject-publish"),
-        Kind::Dead => (options.dead_letters_shown, "drop-head"),
+        QueueKind::Work => (options.window, "reject-publish"),
+        QueueKind::DeadLetter => (options.max_dead_letters, "drop-head"),
     };
     let text = |value: &str| AMQPValue::LongString(value.into());
     let mut arguments = FieldTable::default();
@@ -54,20 +54,20 @@ impl Declarer {
     pub(super) async fn declare(
         &mut self,
         options: &Options,
-        kind: Kind,
+        kind: QueueKind,
         service: &ServiceName,
-    ) -> Result<Depth, Error> {
+    ) -> Result<QueueDepth, Error> {
         let declare = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
         self.call(options, kind, service, "declare", declare).await
     }
 
     /// The contents of the queue; `None` if it does not exist.
-    pub(super) async fn look(
+    pub(super) async fn declare_passive(
         &mut self,
         options: &Options,
-        kind: Kind,
+        kind: QueueKind,
         service: &ServiceName,
-    ) -> Result<Option<Depth>, Error> {
+    ) -> Result<Option<QueueDepth>, Error> {
         let passive = QueueDeclareOptions { passive: true, durable: true, ..QueueDeclareOptions::default() };
         match self.call(options, kind, service, "look at", passive).await {
             Ok(depth) => Ok(Some(depth)),
@@ -79,22 +79,22 @@ impl Declarer {
     async fn call(
         &mut self,
         options: &Options,
-        kind: Kind,
+        kind: QueueKind,
         service: &ServiceName,
         during: &'static str,
         how: QueueDeclareOptions,
-    ) -> Result<Depth, Error> {
+    ) -> Result<QueueDepth, Error> {
         let channel = match self.channel.take() {
             Some(channel) => channel,
             None => channel(&self.connection).await?,
         };
-        let queue = options.prefix.queue(kind, service);
+        let queue = options.prefix.queue_name(kind, service);
         let call = channel.queue_declare(queue.as_str().into(), how, arguments(options, kind));
-        match tokio::time::timeout(CALL, call).await {
+        match tokio::time::timeout(CALL_TIMEOUT, call).await {
             Ok(Ok(found)) => {
                 // Keep the channel only now, because an error would have closed it.
                 self.channel = Some(channel);
-                Ok(Depth { messages: found.message_count(), consumers: found.consumer_count() })
+                Ok(QueueDepth { messages: found.message_count(), consumers: found.consumer_count() })
             }
             Ok(Err(source)) => Err(Error::with_queue(during, &queue, source)),
             Err(_) => Err(Error::Timeout(during)),

@@ -20,7 +20,7 @@ pub enum Error {
     VirtualHost(#[source] lapin::Error),
     /// The user lacks a permission.
     #[error("the broker does not permit to {during} {queue}")]
-    Rights {
+    Permission {
         /// The operation.
         during: &'static str,
         /// The queue.
@@ -40,7 +40,7 @@ pub enum Error {
     },
     /// The queue exists but accepts nothing: most of the nodes that hold it are unavailable.
     #[error("queue {queue} does not answer: too many of the broker's nodes that hold it are unavailable")]
-    Silent {
+    QueueUnavailable {
         /// The queue.
         queue: String,
     },
@@ -64,15 +64,15 @@ pub enum Error {
 impl Error {
     /// Whether an operator must change something first, so that waiting does not help.
     #[must_use]
-    pub const fn is_lasting(&self) -> bool {
+    pub const fn is_permanent(&self) -> bool {
         match self {
             Self::Url(_)
             | Self::Credentials(_)
             | Self::VirtualHost(_)
-            | Self::Rights { .. }
+            | Self::Permission { .. }
             | Self::Arguments { .. } => true,
             Self::Unreachable(_)
-            | Self::Silent { .. }
+            | Self::QueueUnavailable { .. }
             | Self::Limit(_)
             | Self::Timeout(_)
             | Self::Broker { .. } => false,
@@ -81,8 +81,8 @@ impl Error {
 
     /// Whether the error concerns a single queue, which cannot be used until an operator changes something. Other queues
     /// still work.
-    pub(super) const fn is_of_queue(&self) -> bool {
-        self.is_lasting() || matches!(self, Self::Limit(_) | Self::Silent { .. })
+    pub(super) const fn is_queue_error(&self) -> bool {
+        self.is_permanent() || matches!(self, Self::Limit(_) | Self::QueueUnavailable { .. })
     }
 
     pub(super) fn connecting(source: lapin::Error) -> Self {
@@ -112,13 +112,15 @@ impl Error {
         let queue = queue.to_owned();
         match protocol_error(&source) {
             Some(AMQPErrorKind::Soft(AMQPSoftError::PRECONDITIONFAILED)) => Self::Arguments { queue, source },
-            Some(AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED)) => Self::Rights { during, queue, source },
+            Some(AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED)) => {
+                Self::Permission { during, queue, source }
+            }
             _ => Self::Broker { during, source },
         }
     }
 
     /// Whether the error ended only a channel, not the connection.
-    pub(super) fn is_of_channel(&self) -> bool {
+    pub(super) fn is_channel_error(&self) -> bool {
         matches!(self, Self::Broker { source, .. } if source.is_amqp_soft_error())
     }
 

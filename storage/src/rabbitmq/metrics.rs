@@ -8,7 +8,7 @@ use prometheus::core::Collector;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
 
 /// Maximum number of targets with their own label; the others are omitted.
-const LABELLED: usize = 100;
+const MAX_LABELLED_TARGETS: usize = 100;
 
 /// The collectors.
 #[derive(Debug)]
@@ -22,8 +22,8 @@ pub(super) struct Metrics {
     pub(super) refused: IntCounter,
     pub(super) returned: IntCounter,
     pub(super) republished: IntCounter,
-    pub(super) burials: IntCounter,
-    pub(super) burials_dropped: IntCounter,
+    pub(super) dead_letters: IntCounter,
+    pub(super) dead_letters_dropped: IntCounter,
     pub(super) consumed: IntCounter,
     pub(super) acknowledged: IntCounter,
     pub(super) stale: IntCounter,
@@ -36,24 +36,24 @@ pub(super) struct Metrics {
     labelled: Mutex<HashSet<ServiceName>>,
 }
 
-struct Maker<'a>(&'a Registry);
+struct Registrar<'a>(&'a Registry);
 
-impl Maker<'_> {
-    fn add<T: Collector + Clone + 'static>(&self, collector: T) -> prometheus::Result<T> {
+impl Registrar<'_> {
+    fn register<T: Collector + Clone + 'static>(&self, collector: T) -> prometheus::Result<T> {
         self.0.register(Box::new(collector.clone()))?;
         Ok(collector)
     }
 
     fn gauge(&self, name: &str, help: &str) -> prometheus::Result<IntGauge> {
-        self.add(IntGauge::with_opts(opts(name, help))?)
+        self.register(IntGauge::with_opts(opts(name, help))?)
     }
 
     fn counter(&self, name: &str, help: &str) -> prometheus::Result<IntCounter> {
-        self.add(IntCounter::with_opts(opts(name, help))?)
+        self.register(IntCounter::with_opts(opts(name, help))?)
     }
 
     fn by_target(&self, name: &str, help: &str) -> prometheus::Result<IntGaugeVec> {
-        self.add(IntGaugeVec::new(opts(name, help), &["target"])?)
+        self.register(IntGaugeVec::new(opts(name, help), &["target"])?)
     }
 }
 
@@ -64,56 +64,57 @@ fn opts(name: &str, help: &str) -> Opts {
 impl Metrics {
     /// Creates and registers the collectors.
     pub(super) fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let make = Maker(registry);
+        let registrar = Registrar(registry);
         Ok(Self {
-            connected: make.gauge("connected", "1 if this node is connected to RabbitMQ, 0 otherwise")?,
-            blocked: make.gauge(
+            connected: registrar
+                .gauge("connected", "1 if this node is connected to RabbitMQ, 0 otherwise")?,
+            blocked: registrar.gauge(
                 "blocked",
                 "1 if RabbitMQ accepts nothing because it is short of memory or disk, 0 otherwise",
             )?,
-            sessions: make.counter("connections_total", "Connections made to RabbitMQ")?,
-            published: make.counter("published_total", "Messages published to RabbitMQ")?,
-            confirmed: make.counter("confirmed_total", "Messages confirmed by RabbitMQ")?,
-            unconfirmed: make.gauge(
+            sessions: registrar.counter("connections_total", "Connections made to RabbitMQ")?,
+            published: registrar.counter("published_total", "Messages published to RabbitMQ")?,
+            confirmed: registrar.counter("confirmed_total", "Messages confirmed by RabbitMQ")?,
+            unconfirmed: registrar.gauge(
                 "unconfirmed",
                 "Messages not yet confirmed by RabbitMQ; each can carry the ids of up to 50 hub messages",
             )?,
-            refused: make
+            refused: registrar
                 .counter("refused_total", "Messages that RabbitMQ refused because their queue was full")?,
-            returned: make
+            returned: registrar
                 .counter("returned_total", "Messages that RabbitMQ returned because their queue was gone")?,
-            republished: make
+            republished: registrar
                 .counter("republished_total", "Messages published again because RabbitMQ had lost them")?,
-            burials: make
+            dead_letters: registrar
                 .counter("dead_letter_copies_total", "Dead letters copied to a dead-letter queue")?,
-            burials_dropped: make.counter(
+            dead_letters_dropped: registrar.counter(
                 "dead_letter_copies_dropped_total",
                 "Dead letters that could not be copied to a dead-letter queue",
             )?,
-            consumed: make.counter("consumed_total", "Messages received from RabbitMQ")?,
-            acknowledged: make.counter("acknowledged_total", "Messages acknowledged to RabbitMQ")?,
-            stale: make.counter("stale_total", "Messages received that no longer need delivery")?,
-            parked: make.counter(
+            consumed: registrar.counter("consumed_total", "Messages received from RabbitMQ")?,
+            acknowledged: registrar.counter("acknowledged_total", "Messages acknowledged to RabbitMQ")?,
+            stale: registrar.counter("stale_total", "Messages received that no longer need delivery")?,
+            parked: registrar.counter(
                 "parked_total",
                 "Messages received and returned to the store because their service is paused or busy",
             )?,
-            consumers: make.gauge("consumers", "Queues that this node consumes")?,
-            waiting: make.gauge("waiting", "Messages received that wait for a free delivery slot")?,
-            held: make.gauge("held", "Messages received that this node is delivering")?,
-            depth: make.by_target(
+            consumers: registrar.gauge("consumers", "Queues that this node consumes")?,
+            waiting: registrar.gauge("waiting", "Messages received that wait for a free delivery slot")?,
+            held: registrar.gauge("held", "Messages received that this node is delivering")?,
+            depth: registrar.by_target(
                 "queue_messages",
                 "Messages ready in the queue, by target; each can carry the ids of up to 50 hub messages",
             )?,
-            queue_consumers: make.by_target("queue_consumers", "Consumers of the queue, by target")?,
+            queue_consumers: registrar.by_target("queue_consumers", "Consumers of the queue, by target")?,
             labelled: Mutex::default(),
         })
     }
 
     /// Records the state of a target's queue.
-    pub(super) fn saw(&self, target: &ServiceName, depth: u32, consumers: u32) {
+    pub(super) fn observe_queue(&self, target: &ServiceName, depth: u32, consumers: u32) {
         let mut labelled = self.labelled.lock();
         if !labelled.contains(target) {
-            if labelled.len() >= LABELLED {
+            if labelled.len() >= MAX_LABELLED_TARGETS {
                 return;
             }
             labelled.insert(target.clone());
@@ -124,7 +125,7 @@ impl Metrics {
     }
 
     /// Removes the gauges of a service that no longer exists, so that another one can have its own.
-    pub(super) fn forget(&self, target: &ServiceName) {
+    pub(super) fn remove_target(&self, target: &ServiceName) {
         if !self.labelled.lock().remove(target) {
             return;
         }
@@ -136,7 +137,7 @@ impl Metrics {
     }
 
     /// Resets the gauges after the connection is lost.
-    pub(super) fn disconnected(&self) {
+    pub(super) fn on_disconnect(&self) {
         for gauge in [&self.connected, &self.blocked, &self.unconfirmed, &self.consumers, &self.waiting] {
             gauge.set(0);
         }
@@ -159,12 +160,12 @@ mod tests {
                 gauges.flat_map(|family| family.get_metric()).flat_map(|metric| metric.get_label());
             labels.any(|label| label.value() == target.as_str())
         };
-        for number in 0..=LABELLED {
-            metrics.saw(&name(number), 7, 1);
+        for number in 0..=MAX_LABELLED_TARGETS {
+            metrics.observe_queue(&name(number), 7, 1);
         }
-        assert!(shows(&name(0)) && !shows(&name(LABELLED)));
-        metrics.forget(&name(0));
-        metrics.saw(&name(LABELLED), 7, 1);
-        assert!(!shows(&name(0)) && shows(&name(LABELLED)));
+        assert!(shows(&name(0)) && !shows(&name(MAX_LABELLED_TARGETS)));
+        metrics.remove_target(&name(0));
+        metrics.observe_queue(&name(MAX_LABELLED_TARGETS), 7, 1);
+        assert!(!shows(&name(0)) && shows(&name(MAX_LABELLED_TARGETS)));
     }
 }

@@ -12,9 +12,9 @@ use url::{Host, Url};
 use super::broker::Broker;
 use super::error::Error;
 use super::metrics::Metrics;
-use super::name::Prefix;
+use super::outbox_store::OutboxStore;
 use super::queue::Queue;
-use super::rows::Rows;
+use super::queue_name::Prefix;
 use super::service::Service;
 
 /// Settings of the RabbitMQ client.
@@ -30,13 +30,13 @@ pub struct Options {
     /// 2,000. The queues are declared with this value, so all hubs that share a broker and a prefix must use the same one.
     pub window: u32,
     /// Maximum number of dead letters in one dead-letter queue; the oldest are dropped first. Default 10,000.
-    pub dead_letters_shown: u32,
+    pub max_dead_letters: u32,
     /// Minimum prefetch of a target on this node, 1 to 200; default 10. The node prefetches twice the number of concurrent
     /// deliveries if that is more, up to 200.
-    pub least_prefetch: u16,
+    pub min_prefetch: u16,
     /// Prefetched messages that this node cannot use, because their target is paused or the node is busy, are returned after
     /// this time. Default 15 s.
-    pub patience: Duration,
+    pub prefetch_idle_timeout: Duration,
 }
 
 impl Options {
@@ -48,9 +48,9 @@ impl Options {
             authorities: None,
             prefix,
             window: 2_000,
-            dead_letters_shown: 10_000,
-            least_prefetch: 10,
-            patience: Duration::from_secs(15),
+            max_dead_letters: 10_000,
+            min_prefetch: 10,
+            prefetch_idle_timeout: Duration::from_secs(15),
         }
     }
 
@@ -108,9 +108,9 @@ pub enum BuildError {
 impl Broker {
     /// Creates the queue for a store that was built with this broker as its outbox, and the service that must run for it.
     #[must_use]
-    pub fn attach(self, rows: Arc<dyn Rows>, store: Arc<dyn DeliveryQueue>) -> (Service, Queue) {
-        let (shared, mail) = self.into_parts();
+    pub fn attach(self, rows: Arc<dyn OutboxStore>, store: Arc<dyn DeliveryQueue>) -> (Service, Queue) {
+        let (shared, receivers) = self.into_parts();
         let queue = Queue::new(Arc::clone(&shared), Arc::clone(&rows), Arc::clone(&store));
-        (Service::new(shared, mail, rows, store), queue)
+        (Service::new(shared, receivers, rows, store), queue)
     }
 }

@@ -7,36 +7,36 @@ use std::time::Duration;
 use hub_core::id::{MessageId, ServiceName};
 
 use super::broker::Shared;
-use super::errand::Errand;
-use super::letter::Bundle;
-use super::rows::Rows;
+use super::cancel_safe::CancelSafeOp;
+use super::envelope::MessageBatch;
+use super::outbox_store::OutboxStore;
 
 /// Maximum rows parked in one step.
-const STEP: usize = 500;
+const MAX_BATCH_SIZE: usize = 500;
 /// The pause after the store failed to park rows.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The rows to park. They outlive the connection over which they were refused.
-pub(super) struct Parking {
+pub(super) struct Parker {
     shared: Arc<Shared>,
-    rows: Arc<dyn Rows>,
-    refused: Vec<(ServiceName, MessageId)>,
+    rows: Arc<dyn OutboxStore>,
+    rejected: Vec<(ServiceName, MessageId)>,
     /// Returns the rows that could not be parked.
-    errand: Errand<Vec<(ServiceName, MessageId)>>,
+    operation: CancelSafeOp<Vec<(ServiceName, MessageId)>>,
 }
 
-impl Parking {
-    pub(super) fn new(shared: Arc<Shared>, rows: Arc<dyn Rows>) -> Self {
-        Self { shared, rows, refused: Vec::new(), errand: Errand::default() }
+impl Parker {
+    pub(super) fn new(shared: Arc<Shared>, rows: Arc<dyn OutboxStore>) -> Self {
+        Self { shared, rows, rejected: Vec::new(), operation: CancelSafeOp::default() }
     }
 
-    pub(super) fn add(&mut self, bundle: Bundle) {
-        let Bundle { target, ids, .. } = bundle;
-        self.refused.extend(ids.into_iter().map(|id| (target.clone(), id)));
+    pub(super) fn add(&mut self, batch: MessageBatch) {
+        let MessageBatch { target, ids, .. } = batch;
+        self.rejected.extend(ids.into_iter().map(|id| (target.clone(), id)));
     }
 
     pub(super) const fn is_idle(&self) -> bool {
-        self.refused.is_empty() && self.errand.is_idle()
+        self.rejected.is_empty() && self.operation.is_idle()
     }
 
     /// Parks some rows; waits forever if there are none. Dropping the future loses nothing.
@@ -44,28 +44,28 @@ impl Parking {
         if self.is_idle() {
             return std::future::pending().await;
         }
-        if self.errand.is_idle() {
-            self.begin();
+        if self.operation.is_idle() {
+            self.start_batch();
         }
-        let left = self.errand.end().await;
-        self.refused.extend(left.into_iter().flatten());
+        let left = self.operation.join().await;
+        self.rejected.extend(left.into_iter().flatten());
     }
 
-    fn begin(&mut self) {
-        let count = self.refused.len().min(STEP);
-        let rows: Vec<_> = self.refused.drain(..count).collect();
+    fn start_batch(&mut self) {
+        let count = self.rejected.len().min(MAX_BATCH_SIZE);
+        let rows: Vec<_> = self.rejected.drain(..count).collect();
         let shared = Arc::clone(&self.shared);
         let store = Arc::clone(&self.rows);
-        self.errand.begin(async move {
+        self.operation.start(async move {
             let (targets, ids): (BTreeSet<_>, Vec<_>) = rows.iter().cloned().unzip();
             match store.park(ids).await {
                 Ok(()) => {
-                    targets.iter().for_each(|target| shared.parked(target));
+                    targets.iter().for_each(|target| shared.notify_parked(target));
                     Vec::new()
                 }
                 Err(error) => {
                     tracing::debug!(%error, "rows that a full queue refused could not be parked yet");
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                     rows
                 }
             }
@@ -73,8 +73,8 @@ impl Parking {
     }
 
     /// Called when the connection has ended: waits briefly for the current step.
-    pub(super) async fn wind_up(&mut self) {
-        let left = self.errand.wind_up().await;
-        self.refused.extend(left.into_iter().flatten());
+    pub(super) async fn finish(&mut self) {
+        let left = self.operation.join_with_timeout().await;
+        self.rejected.extend(left.into_iter().flatten());
     }
 }

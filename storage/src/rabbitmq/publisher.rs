@@ -15,100 +15,102 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::broker::Shared;
-use super::connection::{channel, in_time};
+use super::connection::{channel, with_timeout};
+use super::envelope::{Envelope, Payload, decode};
 use super::error::Error;
-use super::letter::{Content, Letter, read};
-use super::name::Kind;
-use super::parking::Parking;
-use super::sending::{Done, Sender};
+use super::parking::Parker;
+use super::queue_name::QueueKind;
+use super::sender::{PublishResult, Sender};
 use super::topology::Topology;
 
 /// Maximum unconfirmed letters.
-const UNCONFIRMED: usize = 1_000;
+const MAX_UNCONFIRMED: usize = 1_000;
 /// How long to wait for the results of letters after the connection has failed.
-const COLLECT: Duration = Duration::from_secs(2);
+const CONFIRM_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Publishes the letters that it receives, over one connection at a time.
 pub(super) struct Publisher {
     pub(super) shared: Arc<Shared>,
-    pub(super) letters: mpsc::UnboundedReceiver<Letter>,
-    pub(super) burials: mpsc::Receiver<Letter>,
+    pub(super) envelopes: mpsc::UnboundedReceiver<Envelope>,
+    pub(super) dead_letters: mpsc::Receiver<Envelope>,
     /// Letters that were received, but not confirmed when the last connection ended.
-    pub(super) again: VecDeque<Letter>,
-    pub(super) parking: Parking,
+    pub(super) retries: VecDeque<Envelope>,
+    pub(super) parker: Parker,
 }
 
 /// The letters in progress on one connection.
-pub(super) struct Flight {
+pub(super) struct PublisherSession {
     sender: Sender,
     /// Letters to send.
-    next: VecDeque<Letter>,
-    sent: FuturesUnordered<BoxFuture<'static, Done>>,
+    queued: VecDeque<Envelope>,
+    in_flight: FuturesUnordered<BoxFuture<'static, PublishResult>>,
     blocked: bool,
 }
 
 impl Publisher {
     /// Prepares a channel, and continues with the letters left by the last connection.
-    pub(super) async fn begin(
+    pub(super) async fn open_session(
         &mut self,
         connection: &Connection,
         topology: &Arc<Topology>,
-    ) -> Result<Flight, Error> {
+    ) -> Result<PublisherSession, Error> {
         let channel = channel(connection).await?;
-        in_time("turn confirmations on", channel.confirm_select(ConfirmSelectOptions::default())).await?;
-        let mut flight = Flight {
+        with_timeout("turn confirmations on", channel.confirm_select(ConfirmSelectOptions::default()))
+            .await?;
+        let mut session = PublisherSession {
             sender: Sender::new(channel, topology, &self.shared.metrics.published),
-            next: std::mem::take(&mut self.again),
-            sent: FuturesUnordered::new(),
+            queued: std::mem::take(&mut self.retries),
+            in_flight: FuturesUnordered::new(),
             blocked: false,
         };
-        self.set_blocked(&mut flight, connection.status().blocked());
-        Ok(flight)
+        self.set_blocked(&mut session, connection.status().blocked());
+        Ok(session)
     }
 
     /// Publishes until the connection fails, or until all is published after `stop`. In either case, pass the flight to
-    /// [`Self::collect`].
+    /// [`Self::close_session`].
     pub(super) async fn run(
         &mut self,
         connection: &Connection,
         topology: &Topology,
-        flight: &mut Flight,
+        session: &mut PublisherSession,
         stop: &CancellationToken,
     ) -> Result<(), Error> {
         let mut events = pin!(connection.events_listener());
         let mut gathered = Vec::new();
         loop {
-            self.send(flight);
-            if stop.is_cancelled() && flight.is_idle() && self.parking.is_idle() && self.letters.is_empty() {
+            self.send(session);
+            if stop.is_cancelled() && session.is_idle() && self.parker.is_idle() && self.envelopes.is_empty()
+            {
                 return Ok(());
             }
-            let room = flight.room();
-            self.shared.metrics.unconfirmed.set(i64::try_from(flight.sent.len()).unwrap_or(i64::MAX));
+            let capacity = session.capacity();
+            self.shared.metrics.unconfirmed.set(i64::try_from(session.in_flight.len()).unwrap_or(i64::MAX));
             tokio::select! {
-                Some(done) = flight.sent.next(), if !flight.sent.is_empty() => self.done(done, topology, flight)?,
-                _ = self.letters.recv_many(&mut gathered, room), if room > 0 && flight.next.is_empty() => {
-                    flight.next.extend(gathered.drain(..));
+                Some(done) = session.in_flight.next(), if !session.in_flight.is_empty() => self.on_result(done, topology, session)?,
+                _ = self.envelopes.recv_many(&mut gathered, capacity), if capacity > 0 && session.queued.is_empty() => {
+                    session.queued.extend(gathered.drain(..));
                 }
-                Some(burial) = self.burials.recv(), if room > 0 && flight.next.is_empty() => {
-                    flight.next.push_back(burial);
+                Some(burial) = self.dead_letters.recv(), if capacity > 0 && session.queued.is_empty() => {
+                    session.queued.push_back(burial);
                 }
-                () = self.parking.step() => {}
-                () = flight.sender.is_slower() => {}
-                event = events.next() => self.heard(event, flight)?,
+                () = self.parker.step() => {}
+                () = session.sender.wait_for_late() => {}
+                event = events.next() => self.on_event(event, session)?,
                 () = stop.cancelled(), if !stop.is_cancelled() => {}
             }
         }
     }
 
-    fn heard(&self, event: Option<Event>, flight: &mut Flight) -> Result<(), Error> {
+    fn on_event(&self, event: Option<Event>, session: &mut PublisherSession) -> Result<(), Error> {
         match event {
             Some(Event::ConnectionBlocked(reason)) => {
                 tracing::warn!(%reason, "RabbitMQ takes nothing for now; publishing pauses");
-                self.set_blocked(flight, true);
+                self.set_blocked(session, true);
             }
             Some(Event::ConnectionUnblocked) => {
                 tracing::info!("RabbitMQ takes messages again");
-                self.set_blocked(flight, false);
+                self.set_blocked(session, false);
             }
             // A soft error ends only one channel, whose user handles it.
             Some(Event::Error(source)) if !source.is_amqp_soft_error() => {
@@ -120,9 +122,9 @@ impl Publisher {
         Ok(())
     }
 
-    fn set_blocked(&self, flight: &mut Flight, blocked: bool) {
-        flight.blocked = blocked;
-        self.shared.gate.set_open(!blocked);
+    fn set_blocked(&self, session: &mut PublisherSession, blocked: bool) {
+        session.blocked = blocked;
+        self.shared.flow_control.set_open(!blocked);
         self.shared.metrics.blocked.set(i64::from(blocked));
         if !blocked {
             self.shared.refill.notify_one();
@@ -130,60 +132,65 @@ impl Publisher {
     }
 
     /// Sends as many letters as may be in progress. Letters to a queue that cannot be used are given up.
-    fn send(&self, flight: &mut Flight) {
+    fn send(&self, session: &mut PublisherSession) {
         let now = self.shared.now();
-        while flight.room() > 0 {
-            let Some(letter) = flight.next.pop_front() else { break };
-            if letter.until <= now {
-                letter.give_up(&self.shared);
+        while session.capacity() > 0 {
+            let Some(envelope) = session.queued.pop_front() else { break };
+            if envelope.deadline <= now {
+                envelope.abandon(&self.shared);
                 continue;
             }
-            let queue = letter.content.queue(&self.shared.options.prefix);
-            let sent = flight.sender.clone().deliver(queue, letter);
-            flight.sent.push(sent.boxed());
+            let queue = envelope.payload.queue(&self.shared.options.prefix);
+            let sent = session.sender.clone().deliver(queue, envelope);
+            session.in_flight.push(sent.boxed());
         }
     }
 
-    fn done(&mut self, done: Done, topology: &Topology, flight: &mut Flight) -> Result<(), Error> {
-        let Done { letter, result } = done;
+    fn on_result(
+        &mut self,
+        done: PublishResult,
+        topology: &Topology,
+        session: &mut PublisherSession,
+    ) -> Result<(), Error> {
+        let PublishResult { envelope, result } = done;
         let metrics = &self.shared.metrics;
         let confirmation = match result {
             Some(Ok(confirmation)) => confirmation,
-            Some(Err(error)) if error.is_of_queue() => {
-                let (kind, target) = letter.address();
-                topology.blame(kind, target, error);
-                letter.give_up(&self.shared);
+            Some(Err(error)) if error.is_queue_error() => {
+                let (kind, target) = envelope.destination();
+                topology.mark_unusable(kind, target, error);
+                envelope.abandon(&self.shared);
                 return Ok(());
             }
             Some(Err(error)) => {
-                flight.next.push_back(letter);
+                session.queued.push_back(envelope);
                 return Err(error);
             }
             None => {
-                tracing::debug!(service = %letter.address().1, "RabbitMQ did not confirm ids in time");
-                letter.give_up(&self.shared);
+                tracing::debug!(service = %envelope.destination().1, "RabbitMQ did not confirm ids in time");
+                envelope.abandon(&self.shared);
                 return Ok(());
             }
         };
         match confirmation {
-            Confirmation::Ack(None) | Confirmation::NotRequested => letter.arrived(&self.shared),
+            Confirmation::Ack(None) | Confirmation::NotRequested => envelope.on_confirmed(&self.shared),
             Confirmation::Ack(Some(back)) => {
                 // The returned message names its own letter: when several are confirmed at once, their results arrive in any
                 // order.
-                let (kind, target) = letter.address();
-                topology.doubt(kind, target);
-                letter.give_up(&self.shared);
-                if let Some(bundle) = read(&self.shared.options.prefix, &back.delivery) {
-                    metrics.returned.inc_by(bundle.count().into());
-                    topology.doubt(Kind::Work, &bundle.target);
-                    self.shared.send_all(bundle.into_messages().collect());
+                let (kind, target) = envelope.destination();
+                topology.invalidate(kind, target);
+                envelope.abandon(&self.shared);
+                if let Some(batch) = decode(&self.shared.options.prefix, &back.delivery) {
+                    metrics.returned.inc_by(batch.count().into());
+                    topology.invalidate(QueueKind::Work, &batch.target);
+                    self.shared.publish_unreserved(batch.into_messages().collect());
                 }
             }
             Confirmation::Nack(_) => {
-                metrics.refused.inc_by(letter.count().into());
-                if let Content::Work(bundle) = letter.content {
-                    self.shared.gate.refused(&bundle.target, bundle.count());
-                    self.parking.add(bundle);
+                metrics.refused.inc_by(envelope.count().into());
+                if let Payload::Work(batch) = envelope.payload {
+                    self.shared.flow_control.on_rejected(&batch.target, batch.count());
+                    self.parker.add(batch);
                 }
             }
         }
@@ -191,70 +198,71 @@ impl Publisher {
     }
 
     /// Called when the connection has ended: unconfirmed letters are sent over the next one.
-    pub(super) async fn collect(&mut self, mut flight: Flight) {
+    pub(super) async fn close_session(&mut self, mut session: PublisherSession) {
         let shared = &self.shared;
-        shared.gate.set_open(false);
+        shared.flow_control.set_open(false);
         let lost = async {
-            while let Some(Done { letter, result }) = flight.sent.next().await {
+            while let Some(PublishResult { envelope, result }) = session.in_flight.next().await {
                 match result {
-                    Some(Ok(Confirmation::Ack(None))) => letter.arrived(shared),
-                    _ => flight.next.push_back(letter),
+                    Some(Ok(Confirmation::Ack(None))) => envelope.on_confirmed(shared),
+                    _ => session.queued.push_back(envelope),
                 }
             }
         };
-        if tokio::time::timeout(COLLECT, lost).await.is_err() {
+        if tokio::time::timeout(CONFIRM_DRAIN_TIMEOUT, lost).await.is_err() {
             // A broker that is frozen or cut off does not answer. The gate still counts what was sent, so no letter may be
             // forgotten.
-            flight.sender.give_up();
-            let silent = std::mem::take(&mut flight.sent).map(|done| done.letter).collect::<Vec<_>>().await;
-            flight.next.extend(silent);
+            session.sender.cancel();
+            let silent =
+                std::mem::take(&mut session.in_flight).map(|done| done.envelope).collect::<Vec<_>>().await;
+            session.queued.extend(silent);
         }
-        self.again = flight.next;
+        self.retries = session.queued;
     }
 }
 
-impl Flight {
+impl PublisherSession {
     /// How many more letters may be sent now.
-    fn room(&self) -> usize {
-        let counted = self.sent.len().saturating_sub(self.sender.late());
-        if self.blocked { 0 } else { UNCONFIRMED.saturating_sub(counted) }
+    fn capacity(&self) -> usize {
+        let counted = self.in_flight.len().saturating_sub(self.sender.late_count());
+        if self.blocked { 0 } else { MAX_UNCONFIRMED.saturating_sub(counted) }
     }
 
     fn is_idle(&self) -> bool {
-        self.next.is_empty() && self.sent.is_empty()
+        self.queued.is_empty() && self.in_flight.is_empty()
     }
 }
 
-impl Letter {
-    pub(super) fn address(&self) -> (Kind, &ServiceName) {
-        match &self.content {
-            Content::Work(bundle) => (Kind::Work, &bundle.target),
-            Content::Burial(burial) => (Kind::Dead, &burial.target),
+impl Envelope {
+    pub(super) fn destination(&self) -> (QueueKind, &ServiceName) {
+        match &self.payload {
+            Payload::Work(batch) => (QueueKind::Work, &batch.target),
+            Payload::DeadLetter(burial) => (QueueKind::DeadLetter, &burial.target),
         }
     }
 
     /// Records that the broker has the letter.
-    fn arrived(&self, shared: &Shared) {
+    fn on_confirmed(&self, shared: &Shared) {
         shared.metrics.confirmed.inc_by(self.count().into());
-        match &self.content {
-            Content::Work(bundle) => shared.gate.arrived(&bundle.target, bundle.count()),
-            Content::Burial(_) => shared.metrics.burials.inc(),
+        match &self.payload {
+            Payload::Work(batch) => shared.flow_control.on_confirmed(&batch.target, batch.count()),
+            Payload::DeadLetter(_) => shared.metrics.dead_letters.inc(),
         }
     }
 
     /// Records that this node no longer publishes the letter.
-    fn give_up(&self, shared: &Shared) {
-        match &self.content {
-            Content::Work(bundle) => shared.gate.left(&bundle.target, bundle.count()),
-            Content::Burial(_) => shared.metrics.burials_dropped.inc(),
+    fn abandon(&self, shared: &Shared) {
+        match &self.payload {
+            Payload::Work(batch) => shared.flow_control.cancel(&batch.target, batch.count()),
+            Payload::DeadLetter(_) => shared.metrics.dead_letters_dropped.inc(),
         }
     }
 
     /// Its number of messages.
     pub(super) fn count(&self) -> u32 {
-        match &self.content {
-            Content::Work(bundle) => bundle.count(),
-            Content::Burial(_) => 1,
+        match &self.payload {
+            Payload::Work(batch) => batch.count(),
+            Payload::DeadLetter(_) => 1,
         }
     }
 }

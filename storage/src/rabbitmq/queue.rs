@@ -9,19 +9,19 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::port::{Claimed, DeliveryQueue, QueueSignal, StoreError, Want};
+use hub_core::port::{Claimed, DeliveryQueue, FreeSlots, QueueSignal, StoreError};
 use hub_core::time::Timestamp;
 
 use super::broker::Shared;
-use super::rows::{Rows, Wanted};
-use super::shelves::{Place, Tag};
-use crate::postgres::Burial;
+use super::outbox_store::{OutboxStore, RowClaimRequest};
+use super::prefetch::{AckTag, BufferKey};
+use crate::postgres::DeadLetterNotice;
 
 /// The queue; cheap to clone. It needs its [`Service`](super::Service) to run.
 #[derive(Clone)]
 pub struct Queue {
     shared: Arc<Shared>,
-    rows: Arc<dyn Rows>,
+    rows: Arc<dyn OutboxStore>,
     store: Arc<dyn DeliveryQueue>,
 }
 
@@ -32,14 +32,18 @@ impl fmt::Debug for Queue {
 }
 
 /// A message taken from a shelf to be claimed.
-struct Taken {
+struct TakenMessage {
     target: ServiceName,
-    tag: Tag,
-    place: Place,
+    tag: AckTag,
+    key: BufferKey,
 }
 
 impl Queue {
-    pub(super) fn new(shared: Arc<Shared>, rows: Arc<dyn Rows>, store: Arc<dyn DeliveryQueue>) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        rows: Arc<dyn OutboxStore>,
+        store: Arc<dyn DeliveryQueue>,
+    ) -> Self {
         Self { shared, rows, store }
     }
 
@@ -49,29 +53,29 @@ impl Queue {
         Arc::clone(&self.shared)
     }
 
-    fn take(&self, wants: Vec<Want>) -> (Vec<Wanted>, HashMap<MessageId, Taken>) {
+    fn take(&self, wants: Vec<FreeSlots>) -> (Vec<RowClaimRequest>, HashMap<MessageId, TakenMessage>) {
         let now = self.shared.now();
         let mut wanted = Vec::new();
         let mut taken = HashMap::new();
         for want in wants {
-            let found = self.shared.shelves.take(&want.target, want.count, now);
-            if found.len() < want.count as usize && self.shared.gate.has_parked(&want.target) {
+            let found = self.shared.buffers.take(&want.target, want.count, now);
+            if found.len() < want.count as usize && self.shared.flow_control.has_parked(&want.target) {
                 self.shared.refill.notify_one();
             }
-            for (place, tag) in found {
-                wanted.push(Wanted { id: place.id, lease: want.lease });
-                taken.insert(place.id, Taken { target: want.target.clone(), tag, place });
+            for (key, tag) in found {
+                wanted.push(RowClaimRequest { id: key.id, lease: want.lease });
+                taken.insert(key.id, TakenMessage { target: want.target.clone(), tag, key });
             }
         }
         (wanted, taken)
     }
 
-    fn put_back(&self, taken: HashMap<MessageId, Taken>) {
+    fn put_back(&self, taken: HashMap<MessageId, TakenMessage>) {
         let now = self.shared.now();
         for one in taken.into_values() {
-            let twice = self.shared.shelves.put_back(&one.target, (one.place, one.tag), now);
-            self.shared.acknowledge(twice);
-            self.shared.signals.due(&one.target);
+            let duplicate = self.shared.buffers.put_back(&one.target, (one.key, one.tag), now);
+            self.shared.acknowledge(duplicate);
+            self.shared.signals.notify_due(&one.target);
         }
     }
 }
@@ -84,12 +88,12 @@ impl DeliveryQueue for Queue {
 
     /// Claims messages that this node has already received, without waiting for more. Those that are not due, already claimed
     /// or ended are acknowledged and dropped.
-    async fn claim(&self, wants: Vec<Want>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
+    async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
         let (wanted, mut taken) = self.take(wants);
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        let claimed = match self.rows.claim_these(wanted, deadline).await {
+        let claimed = match self.rows.claim_by_id(wanted, deadline).await {
             Ok(claimed) => claimed,
             Err(error) => {
                 self.put_back(taken);
@@ -98,16 +102,16 @@ impl DeliveryQueue for Queue {
         };
         let shared = &self.shared;
         for one in &claimed {
-            if let Some(Taken { target, tag, .. }) = taken.remove(&one.claim.message) {
-                let old = shared.shelves.hold(&one.claim, &target, Some(tag));
+            if let Some(TakenMessage { target, tag, .. }) = taken.remove(&one.claim.message) {
+                let old = shared.buffers.mark_claimed(&one.claim, &target, Some(tag));
                 shared.acknowledge(old);
             }
         }
-        for (_, Taken { target, tag, .. }) in taken {
+        for (_, TakenMessage { target, tag, .. }) in taken {
             shared.metrics.stale.inc();
             shared.acknowledge([tag]);
-            if shared.shelves.waiting(&target) > 0 {
-                shared.signals.due(&target);
+            if shared.buffers.waiting(&target) > 0 {
+                shared.signals.notify_due(&target);
             }
         }
         Ok(claimed)
@@ -122,7 +126,7 @@ impl DeliveryQueue for Queue {
     ) -> Result<Option<Claimed>, StoreError> {
         let claimed = self.store.claim_untried(target, lease, deadline).await?;
         if let Some(one) = &claimed {
-            let old = self.shared.shelves.hold(&one.claim, target, None);
+            let old = self.shared.buffers.mark_claimed(&one.claim, target, None);
             self.shared.acknowledge(old);
         }
         Ok(claimed)
@@ -132,20 +136,22 @@ impl DeliveryQueue for Queue {
         let ends: Vec<(Claim, SettleOutcome)> =
             settlements.iter().map(|one| (one.claim.clone(), one.outcome.clone())).collect();
         let results = self.store.settle(settlements, deadline).await?;
-        let mut burials = Vec::new();
+        let mut dead_letters = Vec::new();
         for ((claim, outcome), took_effect) in ends.into_iter().zip(&results) {
-            let Some((target, tag)) = self.shared.shelves.release(&claim) else { continue };
+            let Some((target, tag)) = self.shared.buffers.release(&claim) else { continue };
             let id = claim.message;
             self.shared.acknowledge(tag);
             match outcome {
-                SettleOutcome::Dead(reason) if *took_effect => burials.push(Burial { id, target, reason }),
+                SettleOutcome::Dead(reason) if *took_effect => {
+                    dead_letters.push(DeadLetterNotice { id, target, reason })
+                }
                 SettleOutcome::RetryAt { .. } | SettleOutcome::Released => {
-                    self.shared.gate.note_parked(&target)
+                    self.shared.flow_control.mark_parked(&target)
                 }
                 SettleOutcome::Dead(_) | SettleOutcome::Delivered | SettleOutcome::Expired => {}
             }
         }
-        self.shared.bury(burials);
+        self.shared.publish_dead_letters(dead_letters);
         Ok(results)
     }
 
@@ -153,7 +159,7 @@ impl DeliveryQueue for Queue {
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
         let (targets, next) = self.store.due().await?;
         for target in &targets {
-            self.shared.gate.note_parked(target);
+            self.shared.flow_control.mark_parked(target);
         }
         if !targets.is_empty() {
             self.shared.refill.notify_one();
@@ -161,8 +167,8 @@ impl DeliveryQueue for Queue {
         Ok((targets, next))
     }
 
-    fn leave(&self, target: &ServiceName) {
-        self.shared.shelves.leave(target);
+    fn release_prefetched(&self, target: &ServiceName) {
+        self.shared.buffers.unsubscribe(target);
     }
 
     fn waits_for_results(&self) -> bool {

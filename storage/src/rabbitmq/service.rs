@@ -10,25 +10,25 @@ use hub_core::port::{DeliveryQueue, QueueSignal};
 use lapin::Connection;
 use tokio_util::sync::CancellationToken;
 
-use super::broker::{Mail, Shared};
+use super::broker::{Receivers, Shared};
+use super::cancel_safe::CancelSafeOp;
 use super::connection;
 use super::consumers::Consumers;
-use super::errand::Errand;
 use super::error::{Error, chain};
-use super::parking::Parking;
+use super::outbox_store::OutboxStore;
+use super::parking::Parker;
 use super::publisher::Publisher;
-use super::rows::Rows;
-use super::sweeper::{Empty, Sweeper};
+use super::sweeper::{EmptyReports, Sweeper};
 use super::topology::Topology;
 
 /// The pause after the first failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 /// The longest pause.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// A connection that lasted this long was healthy: the next failure counts as the first.
-const GOOD: Duration = Duration::from_secs(10);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 /// How long a stopping node waits for its last messages to be published.
-const LAST: Duration = Duration::from_secs(2);
+const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the client of the broker.
 pub struct Service {
@@ -40,7 +40,7 @@ pub struct Service {
 }
 
 /// Two connections: one for publishing, which a broker short of memory blocks entirely, and one for everything else.
-struct Pair {
+struct Connections {
     publishing: Arc<Connection>,
     consuming: Arc<Connection>,
 }
@@ -48,24 +48,24 @@ struct Pair {
 impl Service {
     pub(super) fn new(
         shared: Arc<Shared>,
-        mail: Mail,
-        rows: Arc<dyn Rows>,
+        receivers: Receivers,
+        rows: Arc<dyn OutboxStore>,
         store: Arc<dyn DeliveryQueue>,
     ) -> Self {
-        let Mail { letters, burials, acks } = mail;
+        let Receivers { envelopes, dead_letters, acks } = receivers;
         let publisher = Publisher {
             shared: Arc::clone(&shared),
-            letters,
-            burials,
-            again: VecDeque::new(),
-            parking: Parking::new(Arc::clone(&shared), Arc::clone(&rows)),
+            envelopes,
+            dead_letters,
+            retries: VecDeque::new(),
+            parker: Parker::new(Arc::clone(&shared), Arc::clone(&rows)),
         };
         let consumers = Consumers { shared: Arc::clone(&shared), rows: Arc::clone(&rows), acks };
         let sweeper = Sweeper {
             shared: Arc::clone(&shared),
             rows,
-            errand: Errand::default(),
-            empty: Empty::default(),
+            operation: CancelSafeOp::default(),
+            empty: EmptyReports::default(),
             registered: HashSet::new(),
         };
         Self { shared, store, publisher, consumers, sweeper }
@@ -82,9 +82,9 @@ impl Service {
                     let signal = store.next().await;
                     if let QueueSignal::Due(target) = &signal {
                         // Rows that the store reports as due are not in the broker.
-                        shared.gate.note_parked(target);
+                        shared.flow_control.mark_parked(target);
                     }
-                    shared.signals.pass_on(signal);
+                    shared.signals.forward(signal);
                 }
             };
             tokio::select! {
@@ -96,81 +96,85 @@ impl Service {
 
     async fn supervise(&mut self, drain: &CancellationToken, stop: &CancellationToken) {
         let shared = Arc::clone(&self.shared);
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = INITIAL_BACKOFF;
         while !stop.is_cancelled() {
             let begun = shared.now();
-            let ended = self.session(drain, stop).await;
-            shared.gate.forget_depths();
-            shared.metrics.disconnected();
+            let ended = self.run_session(drain, stop).await;
+            shared.flow_control.reset_depths();
+            shared.metrics.on_disconnect();
             let Err(error) = ended else { return };
-            shared.health.ended(&error, shared.now());
-            if shared.now().saturating_duration_since(begun) >= GOOD {
-                pause = FIRST_PAUSE;
+            shared.health.record_disconnect(&error, shared.now());
+            if shared.now().saturating_duration_since(begun) >= BACKOFF_RESET_AFTER {
+                backoff = INITIAL_BACKOFF;
             }
-            if pause == FIRST_PAUSE {
+            if backoff == INITIAL_BACKOFF {
                 tracing::warn!(error = %chain(&error), "no connection to RabbitMQ; messages are still accepted");
             } else {
                 tracing::debug!(error = %chain(&error), "no connection to RabbitMQ");
             }
             tokio::select! {
-                () = tokio::time::sleep(shared.jittered(pause)) => {}
-                () = self.go_on() => {}
+                () = tokio::time::sleep(shared.jittered(backoff)) => {}
+                () = self.drive_pending() => {}
                 () = stop.cancelled() => {}
             }
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
     /// Continues pending store operations while there is no connection.
-    async fn go_on(&mut self) {
-        let parking = async {
+    async fn drive_pending(&mut self) {
+        let parker = async {
             loop {
-                self.publisher.parking.step().await;
+                self.publisher.parker.step().await;
             }
         };
-        tokio::join!(parking, self.sweeper.errand.end());
+        tokio::join!(parker, self.sweeper.operation.join());
     }
 
     /// Runs one pair of connections. Returns an error when one of them fails, and `Ok` when the node stops.
-    async fn session(&mut self, drain: &CancellationToken, stop: &CancellationToken) -> Result<(), Error> {
+    async fn run_session(
+        &mut self,
+        drain: &CancellationToken,
+        stop: &CancellationToken,
+    ) -> Result<(), Error> {
         let opened = tokio::select! {
-            opened = Pair::open(&self.shared) => opened,
+            opened = Connections::open(&self.shared) => opened,
             () = stop.cancelled() => return Ok(()),
         };
-        let pair = opened?;
+        let connections = opened?;
         let Self { shared, publisher, consumers, sweeper, .. } = self;
-        let publishing = Arc::clone(&pair.publishing);
-        let consuming = Arc::clone(&pair.consuming);
+        let publishing = Arc::clone(&connections.publishing);
+        let consuming = Arc::clone(&connections.consuming);
         let topology = Arc::new(Topology::new(Arc::clone(shared), publishing, consuming));
-        let mut flight = publisher.begin(&pair.publishing, &topology).await?;
+        let mut session = publisher.open_session(&connections.publishing, &topology).await?;
         shared.metrics.connected.set(1);
         shared.metrics.sessions.inc();
         tracing::info!("connected to RabbitMQ");
         let ended = {
-            let mut publishing = pin!(publisher.run(&pair.publishing, &topology, &mut flight, stop));
+            let mut publishing = pin!(publisher.run(&connections.publishing, &topology, &mut session, stop));
             let ended = tokio::select! {
                 ended = &mut publishing => Some(ended),
-                error = take_in(consumers, sweeper, &pair.consuming, &topology, drain) => Some(Err(error)),
+                error = consume_and_sweep(consumers, sweeper, &connections.consuming, &topology, drain) => Some(Err(error)),
                 () = stop.cancelled() => None,
             };
             match ended {
                 Some(ended) => ended,
-                None => tokio::time::timeout(LAST, publishing).await.unwrap_or(Ok(())),
+                None => tokio::time::timeout(SHUTDOWN_FLUSH_TIMEOUT, publishing).await.unwrap_or(Ok(())),
             }
         };
         tokio::join!(
-            connection::close(&pair.publishing),
-            connection::close(&pair.consuming),
-            publisher.parking.wind_up(),
-            sweeper.errand.wind_up(),
+            connection::close(&connections.publishing),
+            connection::close(&connections.consuming),
+            publisher.parker.finish(),
+            sweeper.operation.join_with_timeout(),
         );
-        publisher.collect(flight).await;
+        publisher.close_session(session).await;
         ended
     }
 }
 
 /// Consumes and sweeps until `drain`, then waits forever.
-async fn take_in(
+async fn consume_and_sweep(
     consumers: &mut Consumers,
     sweeper: &mut Sweeper,
     connection: &Arc<Connection>,
@@ -182,13 +186,13 @@ async fn take_in(
         error = sweeper.run(topology) => error,
         // The consumers' channels close, so the broker gives unacknowledged letters to the other nodes.
         () = drain.cancelled() => {
-            sweeper.errand.wind_up().await;
+            sweeper.operation.join_with_timeout().await;
             std::future::pending().await
         }
     }
 }
 
-impl Pair {
+impl Connections {
     async fn open(shared: &Shared) -> Result<Self, Error> {
         let options = &shared.options;
         let node = shared.ports.node;

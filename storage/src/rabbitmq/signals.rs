@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 #[derive(Default)]
 struct State {
     /// Signals from the store, in order.
-    passed_on: VecDeque<QueueSignal>,
+    forwarded: VecDeque<QueueSignal>,
     /// Targets with something to claim.
     due: BTreeSet<ServiceName>,
 }
@@ -19,24 +19,24 @@ struct State {
 #[derive(Default)]
 pub(super) struct Signals {
     state: Mutex<State>,
-    news: Notify,
+    notify: Notify,
 }
 
 impl Signals {
     /// Signals that the target has, or may have, messages to claim.
-    pub(super) fn due(&self, target: &ServiceName) {
+    pub(super) fn notify_due(&self, target: &ServiceName) {
         if self.state.lock().due.insert(target.clone()) {
-            self.news.notify_one();
+            self.notify.notify_one();
         }
     }
 
     /// Passes on a signal from the store.
-    pub(super) fn pass_on(&self, signal: QueueSignal) {
+    pub(super) fn forward(&self, signal: QueueSignal) {
         match signal {
-            QueueSignal::Due(target) => return self.due(&target),
-            other => self.state.lock().passed_on.push_back(other),
+            QueueSignal::Due(target) => return self.notify_due(&target),
+            other => self.state.lock().forwarded.push_back(other),
         }
-        self.news.notify_one();
+        self.notify.notify_one();
     }
 
     /// Waits for the next signal. Dropping the future loses nothing.
@@ -45,11 +45,11 @@ impl Signals {
             let next = {
                 let mut state = self.state.lock();
                 let due = |state: &mut State| state.due.pop_first().map(QueueSignal::Due);
-                state.passed_on.pop_front().or_else(|| due(&mut state))
+                state.forwarded.pop_front().or_else(|| due(&mut state))
             };
             match next {
                 Some(signal) => return signal,
-                None => self.news.notified().await,
+                None => self.notify.notified().await,
             }
         }
     }

@@ -13,7 +13,7 @@ pub enum EndpointError {
     Scheme,
     /// Any other error.
     #[error("must be redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]: {0}")]
-    Shape(String),
+    Malformed(String),
 }
 
 /// A Redis server: address, database, user and password.
@@ -31,13 +31,13 @@ impl Endpoint {
             return Err(EndpointError::Scheme);
         }
         if rest.contains('#') {
-            return Err(EndpointError::Shape(
+            return Err(EndpointError::Malformed(
                 "a fragment has no meaning; write '#' in a password as %23".into(),
             ));
         }
-        let info = url.into_connection_info().map_err(|error| EndpointError::Shape(error.to_string()))?;
+        let info = url.into_connection_info().map_err(|error| EndpointError::Malformed(error.to_string()))?;
         if info.redis_settings().db() < 0 {
-            return Err(EndpointError::Shape("the database must be a number from 0".into()));
+            return Err(EndpointError::Malformed("the database must be a number from 0".into()));
         }
         // Small commands must not wait for the acknowledgement of earlier ones.
         Ok(Self(info.set_tcp_settings(TcpSettings::default().set_nodelay(true))))

@@ -1,22 +1,22 @@
 //! The shared cache on Redis, and copies of breakers for other programs. Everything in it may vanish at any time. While it
 //! does not answer, this node decides by itself.
 
-mod copies;
+mod breaker_projection;
+mod client;
 mod endpoint;
-mod fault;
-mod link;
+mod error;
 mod options;
 mod probe;
-mod route;
+mod router;
 mod service;
-mod standing;
+mod status;
 #[cfg(test)]
 mod tests;
 
-pub use copies::Copies;
+pub use breaker_projection::RedisBreakerProjection;
 pub use endpoint::{Endpoint, EndpointError};
-pub use fault::Fault;
+pub use error::ClientError;
 pub use options::{Options, Ports};
 pub use probe::{Report, probe};
 pub use service::{Handle, Service};
-pub use standing::{Counts, Standing};
+pub use status::{CacheMode, CacheStats};

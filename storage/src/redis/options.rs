@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use hub_core::port::{Clock, IdSource};
 
+use super::client::CacheClient;
 use super::endpoint::Endpoint;
-use super::fault::Fault;
-use super::link::Link;
+use super::error::ClientError;
 use super::service::{Handle, Service, build};
 use crate::memory::LocalCache;
 
@@ -49,7 +49,7 @@ impl Options {
     ///
     /// # Errors
     /// The authorities cannot be read.
-    pub fn build(self, ports: Ports) -> Result<(Service, Handle), Fault> {
-        Ok(build(Link::new(&self)?, self, ports))
+    pub fn build(self, ports: Ports) -> Result<(Service, Handle), ClientError> {
+        Ok(build(CacheClient::new(&self)?, self, ports))
     }
 }

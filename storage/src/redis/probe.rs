@@ -5,9 +5,9 @@ use std::time::Duration;
 use hub_core::port::Clock;
 use hub_core::time::Timestamp;
 
-use super::copies;
-use super::fault::Fault;
-use super::link::Link;
+use super::breaker_projection;
+use super::client::CacheClient;
+use super::error::ClientError;
 use super::options::Options;
 
 /// The findings.
@@ -27,22 +27,22 @@ pub struct Report {
 ///
 /// # Errors
 /// The problem, with its remedy.
-pub async fn probe(options: &Options, clock: &dyn Clock, limit: Duration) -> Result<Report, Fault> {
-    match tokio::time::timeout(limit, look(options, clock, limit)).await {
+pub async fn probe(options: &Options, clock: &dyn Clock, timeout: Duration) -> Result<Report, ClientError> {
+    match tokio::time::timeout(timeout, inspect(options, clock, timeout)).await {
         Ok(found) => found,
-        Err(_) => Err(Fault::Slow(limit)),
+        Err(_) => Err(ClientError::Timeout(timeout)),
     }
 }
 
-async fn look(options: &Options, clock: &dyn Clock, limit: Duration) -> Result<Report, Fault> {
-    let link = Link::new(options)?;
+async fn inspect(options: &Options, clock: &dyn Clock, timeout: Duration) -> Result<Report, ClientError> {
+    let client = CacheClient::new(options)?;
     // The first decision also connects and loads the script.
-    link.prove(limit).await?;
+    client.health_check(timeout).await?;
     let started = clock.instant();
-    link.prove(limit).await?;
+    client.health_check(timeout).await?;
     let round_trip = clock.instant().saturating_duration_since(started);
-    let mut connection = link.manager();
-    copies::try_out(&mut connection, &options.namespace).await?;
+    let mut connection = client.manager();
+    breaker_projection::check_permissions(&mut connection, &options.namespace).await?;
     let (seconds, micros): (i64, i64) = redis::cmd("TIME").query_async(&mut connection).await?;
     // Information that the user may not read is left out, because nothing depends on it.
     let info: String = redis::cmd("INFO").query_async(&mut connection).await.unwrap_or_default();

@@ -9,31 +9,31 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use hub_core::id::MessageId;
-use hub_core::limit::{Ask, Verdict};
+use hub_core::limit::{LimitDecision, LimitRequest};
 use hub_core::message::Record;
-use hub_core::port::{CacheError, Clock, IdSource, SharedCache, can_be_shared};
+use hub_core::port::{CacheError, Clock, IdSource, SharedCache, is_cacheable};
 use parking_lot::Mutex;
 use redis::RedisResult;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::fault::Fault;
-use super::link::Link;
+use super::client::CacheClient;
+use super::error::ClientError;
 use super::options::{Options, Ports};
-use super::route::Connection;
-use super::standing::{Counters, Counts, Standing};
+use super::router::Connection;
+use super::status::{CacheMode, CacheStats, Counters};
 use crate::memory::LocalCache;
 
 /// How often Redis is asked when there are no requests, so that a failure is noticed and the connection stays open.
-const QUIET: Duration = Duration::from_secs(5);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for the service's own calls, for which no request waits.
-const PATIENCE: Duration = Duration::from_secs(1);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum time for which this node decides by itself; doubled while Redis keeps failing.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum of that time.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Redis counts as stable again after it has answered for this long.
-const SOUND: Duration = Duration::from_secs(15);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(15);
 
 /// The handle for requests. Cheap to clone.
 #[derive(Clone)]
@@ -43,30 +43,30 @@ pub struct Handle(Arc<Inner>);
 pub struct Service(Arc<Inner>);
 
 struct Inner {
-    link: Link,
+    client: CacheClient,
     local: LocalCache,
     clock: Arc<dyn Clock>,
     ids: Arc<dyn IdSource>,
     /// The address without credentials.
-    place: String,
+    address: String,
     /// Whether Redis decides: mirrors `standing`, but without a lock.
     shared: AtomicBool,
-    standing: Mutex<Standing>,
+    mode: Mutex<CacheMode>,
     /// Notifies the service that Redis has failed.
-    fallen: Notify,
+    failed: Notify,
     counters: Counters,
 }
 
-pub(super) fn build(link: Link, options: Options, ports: Ports) -> (Service, Handle) {
+pub(super) fn build(client: CacheClient, options: Options, ports: Ports) -> (Service, Handle) {
     let inner = Arc::new(Inner {
-        link,
+        client,
         local: ports.local,
         clock: ports.clock,
         ids: ports.ids,
-        place: options.endpoint.to_string(),
+        address: options.endpoint.to_string(),
         shared: AtomicBool::new(false),
-        standing: Mutex::new(Standing::Starting),
-        fallen: Notify::new(),
+        mode: Mutex::new(CacheMode::Starting),
+        failed: Notify::new(),
         counters: Counters::default(),
     });
     (Service(Arc::clone(&inner)), Handle(inner))
@@ -78,34 +78,34 @@ impl Inner {
     }
 
     /// Sets who decides; returns the previous value.
-    fn stand(&self, standing: Standing) -> Standing {
-        let mut current = self.standing.lock();
-        self.shared.store(standing == Standing::Shared, Ordering::Release);
-        std::mem::replace(&mut *current, standing)
+    fn set_mode(&self, mode: CacheMode) -> CacheMode {
+        let mut current = self.mode.lock();
+        self.shared.store(mode == CacheMode::Shared, Ordering::Release);
+        std::mem::replace(&mut *current, mode)
     }
 
     /// Switches to Redis.
-    fn rise(&self) {
-        self.stand(Standing::Shared);
+    fn switch_to_shared(&self) {
+        self.set_mode(CacheMode::Shared);
         tracing::info!(
-            redis = self.place,
+            redis = self.address,
             "redis is the shared cache: rates are limited for the whole cluster"
         );
     }
 
     /// Switches to this node's own limits. Logged once, until Redis answers again.
-    fn fall(&self, fault: &Fault) {
-        let before = self.stand(Standing::Local(fault.to_string()));
-        if matches!(before, Standing::Local(_)) {
+    fn fall_back(&self, fault: &ClientError) {
+        let before = self.set_mode(CacheMode::Local(fault.to_string()));
+        if matches!(before, CacheMode::Local(_)) {
             return;
         }
-        Counters::count(&self.counters.falls);
+        Counters::increment(&self.counters.fallbacks);
         tracing::warn!(
-            redis = self.place,
+            redis = self.address,
             reason = %fault,
             "redis is not the shared cache for now: each node limits rates by itself, to its share; nothing else changes"
         );
-        self.fallen.notify_one();
+        self.failed.notify_one();
     }
 }
 
@@ -115,102 +115,102 @@ impl Service {
         Box::pin(async move {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = self.0.watch() => {}
+                () = self.0.supervise() => {}
             }
         })
     }
 }
 
 impl Inner {
-    async fn watch(&self) {
-        let mut pause = FIRST_PAUSE;
+    async fn supervise(&self) {
+        let mut backoff = INITIAL_BACKOFF;
         loop {
-            while let Err(fault) = self.link.prove(PATIENCE).await {
-                self.fall(&fault);
-                self.leave_connection();
-                self.rest(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+            while let Err(fault) = self.client.health_check(HEALTH_CHECK_TIMEOUT).await {
+                self.fall_back(&fault);
+                self.reconnect();
+                self.sleep_with_jitter(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
             }
-            self.rise();
-            let risen = self.clock.instant();
-            self.until_it_fails().await;
-            let sound = self.clock.instant().saturating_duration_since(risen) >= SOUND;
-            pause = if sound { FIRST_PAUSE } else { (pause * 2).min(LONGEST_PAUSE) };
-            self.leave_connection();
-            self.rest(pause).await;
+            self.switch_to_shared();
+            let shared_since = self.clock.instant();
+            self.monitor_until_failure().await;
+            let sound = self.clock.instant().saturating_duration_since(shared_since) >= BACKOFF_RESET_AFTER;
+            backoff = if sound { INITIAL_BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
+            self.reconnect();
+            self.sleep_with_jitter(backoff).await;
         }
     }
 
-    async fn until_it_fails(&self) {
+    async fn monitor_until_failure(&self) {
         while self.is_shared() {
             tokio::select! {
-                () = self.fallen.notified() => {}
-                () = tokio::time::sleep(QUIET) => {
-                    if let Err(fault) = self.link.prove(PATIENCE).await {
-                        self.fall(&fault);
+                () = self.failed.notified() => {}
+                () = tokio::time::sleep(HEALTH_CHECK_INTERVAL) => {
+                    if let Err(fault) = self.client.health_check(HEALTH_CHECK_TIMEOUT).await {
+                        self.fall_back(&fault);
                     }
                 }
             }
         }
     }
 
-    fn leave_connection(&self) {
-        if let Err(fault) = self.link.renew() {
+    fn reconnect(&self) {
+        if let Err(fault) = self.client.reconnect() {
             tracing::debug!(%fault, "cannot prepare a new connection");
         }
     }
 
     /// Sleeps for `pause` and up to a quarter more, so that the nodes do not all come back at once.
-    async fn rest(&self, pause: Duration) {
-        let quarter = u64::try_from(pause.as_millis() / 4).unwrap_or(0);
-        tokio::time::sleep(pause + Duration::from_millis(self.ids.below(quarter))).await;
+    async fn sleep_with_jitter(&self, backoff: Duration) {
+        let quarter = u64::try_from(backoff.as_millis() / 4).unwrap_or(0);
+        tokio::time::sleep(backoff + Duration::from_millis(self.ids.random_below(quarter))).await;
     }
 }
 
 impl Handle {
     /// Who decides now: Redis or this node.
     #[must_use]
-    pub fn standing(&self) -> Standing {
-        self.0.standing.lock().clone()
+    pub fn mode(&self) -> CacheMode {
+        self.0.mode.lock().clone()
     }
 
     /// The counts since the start.
     #[must_use]
-    pub fn counts(&self) -> Counts {
-        self.0.counters.read()
+    pub fn counts(&self) -> CacheStats {
+        self.0.counters.snapshot()
     }
 
     /// The address of Redis, without user and password.
     #[must_use]
-    pub fn place(&self) -> &str {
-        &self.0.place
+    pub fn address(&self) -> &str {
+        &self.0.address
     }
 
     pub(super) fn namespace(&self) -> &str {
-        self.0.link.namespace()
+        self.0.client.namespace()
     }
 
     pub(super) fn generation(&self) -> u64 {
-        self.0.link.generation()
+        self.0.client.generation()
     }
 
     /// Runs a command for which no request waits. If it fails, Redis is still used for requests. While Redis is not being
     /// used, the command is not run.
-    pub(super) async fn ask<T, F>(
+    pub(super) async fn execute<T, F>(
         &self,
         deadline: Instant,
         command: impl Fn(Connection) -> F,
-    ) -> Result<T, Fault>
+    ) -> Result<T, ClientError>
     where
         F: Future<Output = RedisResult<T>>,
     {
-        match self.standing() {
-            Standing::Shared => {
+        match self.mode() {
+            CacheMode::Shared => {
                 let limit = deadline.saturating_duration_since(self.0.clock.instant());
-                self.0.link.call(limit, command).await
+                self.0.client.call(limit, command).await
             }
-            Standing::Starting => Err(Fault::Unasked),
-            Standing::Local(reason) => Err(Fault::GivenUp(reason)),
+            CacheMode::Starting => Err(ClientError::NotConnected),
+            CacheMode::Local(reason) => Err(ClientError::Bypassed(reason)),
         }
     }
 }
@@ -218,42 +218,42 @@ impl Handle {
 /// Never fails: if Redis does not answer, this node decides.
 #[async_trait]
 impl SharedCache for Handle {
-    async fn take(&self, ask: &Ask) -> Result<Verdict, CacheError> {
+    async fn take_permits(&self, request: &LimitRequest) -> Result<LimitDecision, CacheError> {
         let inner = &self.0;
         if inner.is_shared() {
-            match inner.link.take(ask).await {
+            match inner.client.take(request).await {
                 Ok(verdict) => {
-                    Counters::count(&inner.counters.shared);
+                    Counters::increment(&inner.counters.shared);
                     return Ok(verdict);
                 }
-                Err(fault) => inner.fall(&fault),
+                Err(fault) => inner.fall_back(&fault),
             }
         }
-        Counters::count(&inner.counters.local);
-        Ok(inner.local.rule(ask))
+        Counters::increment(&inner.counters.local);
+        Ok(inner.local.take_permits(request))
     }
 
-    async fn ended(&self, id: MessageId) -> Result<Option<Record>, CacheError> {
+    async fn get_finished(&self, id: MessageId) -> Result<Option<Record>, CacheError> {
         let inner = &self.0;
         if !inner.is_shared() {
             return Ok(None);
         }
-        let found = inner.link.ended(id).await.unwrap_or_else(|fault| {
-            inner.fall(&fault);
+        let found = inner.client.get_record(id).await.unwrap_or_else(|fault| {
+            inner.fall_back(&fault);
             None
         });
-        let found = found.filter(|record| record.message.id == id && can_be_shared(record.status));
-        Counters::count(if found.is_some() { &inner.counters.hits } else { &inner.counters.misses });
+        let found = found.filter(|record| record.message.id == id && is_cacheable(record.status));
+        Counters::increment(if found.is_some() { &inner.counters.hits } else { &inner.counters.misses });
         Ok(found)
     }
 
-    async fn keep_ended(&self, record: &Record, time: Duration) -> Result<(), CacheError> {
+    async fn put_finished(&self, record: &Record, time: Duration) -> Result<(), CacheError> {
         let inner = &self.0;
         if inner.is_shared()
-            && can_be_shared(record.status)
-            && let Err(fault) = inner.link.keep_ended(record, time).await
+            && is_cacheable(record.status)
+            && let Err(fault) = inner.client.put_record(record, time).await
         {
-            inner.fall(&fault);
+            inner.fall_back(&fault);
         }
         Ok(())
     }

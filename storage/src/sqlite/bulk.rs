@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use sqlx::sqlite::SqliteArguments;
 use sqlx::{AssertSqlSafe, Sqlite, SqliteConnection};
 
-use super::fault::Fault;
+use super::error::DbError;
 
 /// Maximum number of rows in one statement.
 const MAX_ROWS: usize = 64;
@@ -15,7 +15,7 @@ const MAX_ROWS: usize = 64;
 pub(super) type Query = sqlx::query::Query<'static, Sqlite, SqliteArguments>;
 
 /// A statement whose middle part repeats once for each row.
-pub(super) struct Bulk {
+pub(super) struct BulkStatement {
     during: &'static str,
     head: &'static str,
     row: &'static str,
@@ -23,7 +23,7 @@ pub(super) struct Bulk {
     texts: [OnceLock<Arc<str>>; MAX_ROWS],
 }
 
-impl Bulk {
+impl BulkStatement {
     /// The statement is `head`, then `row` for each row, separated by commas, then `tail`. `during` names it in errors.
     pub(super) const fn new(
         during: &'static str,
@@ -61,12 +61,12 @@ impl Bulk {
         connection: &mut SqliteConnection,
         items: &[T],
         bind: impl Fn(Query, &T) -> Query + Send,
-    ) -> Result<u64, Fault> {
+    ) -> Result<u64, DbError> {
         let mut changed = 0;
         for chunk in items.chunks(MAX_ROWS) {
             let query = chunk.iter().fold(self.query(chunk.len()), &bind);
             changed +=
-                query.execute(&mut *connection).await.map_err(Fault::sql(self.during))?.rows_affected();
+                query.execute(&mut *connection).await.map_err(DbError::sql(self.during))?.rows_affected();
         }
         Ok(changed)
     }
@@ -77,11 +77,11 @@ impl Bulk {
         connection: &mut SqliteConnection,
         items: &[T],
         bind: impl Fn(Query, &T) -> Query + Send,
-    ) -> Result<Vec<sqlx::sqlite::SqliteRow>, Fault> {
+    ) -> Result<Vec<sqlx::sqlite::SqliteRow>, DbError> {
         let mut rows = Vec::new();
         for chunk in items.chunks(MAX_ROWS) {
             let query = chunk.iter().fold(self.query(chunk.len()), &bind);
-            rows.extend(query.fetch_all(&mut *connection).await.map_err(Fault::sql(self.during))?);
+            rows.extend(query.fetch_all(&mut *connection).await.map_err(DbError::sql(self.during))?);
         }
         Ok(rows)
     }

@@ -9,11 +9,11 @@ use tokio::sync::Notify;
 
 /// The damaged messages that have not been repaired yet. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Damaged(Arc<(Mutex<BTreeSet<MessageId>>, Notify)>);
+pub(super) struct DamagedMessages(Arc<(Mutex<BTreeSet<MessageId>>, Notify)>);
 
-impl Damaged {
+impl DamagedMessages {
     /// Records a copy that does not match its checksum. Logged once for each message.
-    pub(super) fn found(&self, id: MessageId, why: &dyn std::error::Error) {
+    pub(super) fn report(&self, id: MessageId, why: &dyn std::error::Error) {
         if self.0.0.lock().insert(id) {
             tracing::error!(%id, %why, "this node's copy of a message is damaged");
             self.0.1.notify_one();
@@ -21,7 +21,7 @@ impl Damaged {
     }
 
     /// Records that the message has been repaired.
-    pub(super) fn mended(&self, id: MessageId) {
+    pub(super) fn mark_repaired(&self, id: MessageId) {
         self.0.0.lock().remove(&id);
     }
 
@@ -38,7 +38,7 @@ impl Damaged {
     }
 
     /// Waits until there are damaged messages, and returns them.
-    pub(super) async fn some(&self) -> Vec<MessageId> {
+    pub(super) async fn wait_for_any(&self) -> Vec<MessageId> {
         loop {
             let ids = self.all();
             if !ids.is_empty() {

@@ -11,9 +11,9 @@ use hub_core::time::Timestamp;
 use sqlx::sqlite::{SqliteAutoVacuum, SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{ConnectOptions, Connection, SqliteConnection};
 
-use super::apply::{Counters, Ledger};
-use super::fault::Fault;
-use super::row::{self, Sum};
+use super::apply::{Counters, MachineState};
+use super::error::DbError;
+use super::row::{self, Checksum};
 
 /// "MHUB": distinguishes our files from other SQLite databases.
 const APPLICATION_ID: i64 = 0x4D48_5542;
@@ -26,17 +26,17 @@ const MIGRATIONS: [&str; 4] = [
 ];
 /// Finds the messages that wait for a retry among those that were scheduled for later. Few messages are ever retried, so it costs
 /// the others nothing.
-const ADD_RETRIES: &str = "CREATE INDEX IF NOT EXISTS deliveries_retry ON deliveries (target, priority, due, id) \
+const CREATE_RETRY_INDEX: &str = "CREATE INDEX IF NOT EXISTS deliveries_retry ON deliveries (target, priority, due, id) \
      WHERE status = 'retrying'";
 /// Maximum size for a full check at start, which reads every page and compares every index with its table. Larger files are
 /// checked while the node runs ([`super::Reader`]), so that a start does not take minutes.
-const CHECKED_WHOLE: u64 = 32 << 20;
+const MAX_FULL_CHECK_BYTES: u64 = 32 << 20;
 /// Number of pages in the write-ahead log after which a commit itself writes them back. This happens only if
 /// [`super::write_back`] cannot keep up.
-const CHECKPOINT_PAGES: u32 = 32_000;
+const AUTOCHECKPOINT_PAGES: u32 = 32_000;
 
 /// Size of a page, in bytes.
-pub(super) const PAGE: u64 = 4_096;
+pub(super) const PAGE_SIZE: u64 = 4_096;
 
 /// Options of every connection.
 pub(super) fn options(path: &Path) -> SqliteConnectOptions {
@@ -54,7 +54,7 @@ pub(super) fn options(path: &Path) -> SqliteConnectOptions {
 /// Options of connections that write.
 pub(super) fn writer_options(path: &Path) -> SqliteConnectOptions {
     options(path)
-        .page_size(PAGE as u32)
+        .page_size(PAGE_SIZE as u32)
         // Must be set before the first table is created. Free pages can then be returned without rewriting the file.
         .auto_vacuum(SqliteAutoVacuum::Incremental)
         // Long enough for an index to be rebuilt.
@@ -64,47 +64,50 @@ pub(super) fn writer_options(path: &Path) -> SqliteConnectOptions {
         .pragma("cache_size", "-16384")
         // For the journals of single statements: as files, each would be created and deleted.
         .pragma("temp_store", "memory")
-        .pragma("wal_autocheckpoint", CHECKPOINT_PAGES.to_string())
+        .pragma("wal_autocheckpoint", AUTOCHECKPOINT_PAGES.to_string())
         .pragma("journal_size_limit", (64 << 20).to_string())
 }
 
 /// Opens the only connection that writes. Creates the database if it does not exist.
-pub(super) async fn open_writer(path: &Path) -> Result<SqliteConnection, Fault> {
+pub(super) async fn open_writer(path: &Path) -> Result<SqliteConnection, DbError> {
     let mut connection = connect(path).await?;
     check(&mut connection, path).await?;
-    make_shrinkable(&mut connection).await?;
+    enable_auto_vacuum(&mut connection).await?;
     Ok(connection)
 }
 
 /// Like [`open_writer`], but does not check the database.
-pub(super) async fn connect(path: &Path) -> Result<SqliteConnection, Fault> {
+pub(super) async fn connect(path: &Path) -> Result<SqliteConnection, DbError> {
     let options = writer_options(path).create_if_missing(true);
     let mut connection =
-        SqliteConnection::connect_with(&options).await.map_err(Fault::sql("opening the database"))?;
+        SqliteConnection::connect_with(&options).await.map_err(DbError::sql("opening the database"))?;
     migrate(&mut connection).await?;
     Ok(connection)
 }
 
 /// A file of an earlier version cannot release pages until it has been rewritten once. This is done if it holds little data.
-async fn make_shrinkable(connection: &mut SqliteConnection) -> Result<(), Fault> {
+async fn enable_auto_vacuum(connection: &mut SqliteConnection) -> Result<(), DbError> {
     if pragma(connection, "PRAGMA auto_vacuum").await? != 0 {
         return Ok(());
     }
     let pages = pragma(connection, "PRAGMA page_count").await?;
     let used = pages - pragma(connection, "PRAGMA freelist_count").await?;
-    if used.cast_unsigned() * PAGE > CHECKED_WHOLE {
+    if used.cast_unsigned() * PAGE_SIZE > MAX_FULL_CHECK_BYTES {
         return Ok(());
     }
     let rewritten = sqlx::raw_sql("PRAGMA auto_vacuum = INCREMENTAL; VACUUM").execute(connection).await;
-    rewritten.map(drop).map_err(Fault::sql("rewriting the database"))
+    rewritten.map(drop).map_err(DbError::sql("rewriting the database"))
 }
 
-pub(super) async fn pragma(connection: &mut SqliteConnection, text: &'static str) -> Result<i64, Fault> {
-    sqlx::query_scalar(text).fetch_one(connection).await.map_err(Fault::sql("reading the database's header"))
+pub(super) async fn pragma(connection: &mut SqliteConnection, text: &'static str) -> Result<i64, DbError> {
+    sqlx::query_scalar(text)
+        .fetch_one(connection)
+        .await
+        .map_err(DbError::sql("reading the database's header"))
 }
 
 /// Returns the schema version. Fails if the file is not ours, or from a newer version.
-async fn version(connection: &mut SqliteConnection) -> Result<usize, Fault> {
+async fn schema_version(connection: &mut SqliteConnection) -> Result<usize, DbError> {
     let version = pragma(connection, "PRAGMA user_version").await?;
     let application = pragma(connection, "PRAGMA application_id").await?;
     let tables = pragma(connection, "SELECT count(*) FROM sqlite_schema").await?;
@@ -112,122 +115,126 @@ async fn version(connection: &mut SqliteConnection) -> Result<usize, Fault> {
         return Ok(0);
     }
     if application != APPLICATION_ID {
-        return Err(Fault::Corrupt("the file is not a message store of message-hub".to_owned()));
+        return Err(DbError::Corrupt("the file is not a message store of message-hub".to_owned()));
     }
     match usize::try_from(version) {
         Ok(version) if (1..=MIGRATIONS.len()).contains(&version) => Ok(version),
-        _ => Err(Fault::Corrupt(format!(
+        _ => Err(DbError::Corrupt(format!(
             "its schema is version {version}, this message-hub knows up to {}; upgrade this node",
             MIGRATIONS.len()
         ))),
     }
 }
 
-async fn migrate(connection: &mut SqliteConnection) -> Result<(), Fault> {
+async fn migrate(connection: &mut SqliteConnection) -> Result<(), DbError> {
     let during = "bringing the schema up to date";
-    let done = version(connection).await?;
+    let done = schema_version(connection).await?;
     for (step, text) in MIGRATIONS.iter().enumerate().skip(done) {
-        let mut transaction = connection.begin().await.map_err(Fault::sql(during))?;
-        sqlx::raw_sql(*text).execute(&mut *transaction).await.map_err(Fault::sql(during))?;
+        let mut transaction = connection.begin().await.map_err(DbError::sql(during))?;
+        sqlx::raw_sql(*text).execute(&mut *transaction).await.map_err(DbError::sql(during))?;
         let mark = format!("PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {}", step + 1);
         sqlx::raw_sql(sqlx::AssertSqlSafe(mark))
             .execute(&mut *transaction)
             .await
-            .map_err(Fault::sql(during))?;
-        transaction.commit().await.map_err(Fault::sql(during))?;
+            .map_err(DbError::sql(during))?;
+        transaction.commit().await.map_err(DbError::sql(during))?;
     }
     // These are no migrations, because an earlier version, which refuses a newer schema, must still be able to open the file.
-    sqlx::raw_sql(ADD_RETRIES).execute(&mut *connection).await.map_err(Fault::sql(during))?;
+    sqlx::raw_sql(CREATE_RETRY_INDEX).execute(&mut *connection).await.map_err(DbError::sql(during))?;
     let twins =
         pragma(connection, "SELECT count(*) FROM pragma_table_info('idempotency') WHERE name = 'twin'");
     if twins.await? == 0 {
-        sqlx::raw_sql(row::ADD_TWIN).execute(connection).await.map_err(Fault::sql(during))?;
+        sqlx::raw_sql(row::ADD_TWIN_COLUMN).execute(connection).await.map_err(DbError::sql(during))?;
     }
     Ok(())
 }
 
 /// Whether the database is too large for a full check at start.
-pub(super) fn is_large(path: &Path) -> Result<bool, Fault> {
-    let bytes = std::fs::metadata(path).map_err(Fault::file("looking at the database"))?.len();
-    Ok(bytes > CHECKED_WHOLE)
+pub(super) fn is_large(path: &Path) -> Result<bool, DbError> {
+    let bytes = std::fs::metadata(path).map_err(DbError::file("looking at the database"))?.len();
+    Ok(bytes > MAX_FULL_CHECK_BYTES)
 }
 
 /// Checks the database for damage before it is used.
-pub(super) async fn check(connection: &mut SqliteConnection, path: &Path) -> Result<(), Fault> {
-    if version(connection).await? == 0 {
-        return Err(Fault::Corrupt("the file holds no tables".to_owned()));
+pub(super) async fn check(connection: &mut SqliteConnection, path: &Path) -> Result<(), DbError> {
+    if schema_version(connection).await? == 0 {
+        return Err(DbError::Corrupt("the file holds no tables".to_owned()));
     }
     if is_large(path)? {
         return Ok(());
     }
-    examine(connection, "PRAGMA integrity_check(3)", "checking the database").await
+    run_integrity_check(connection, "PRAGMA integrity_check(3)", "checking the database").await
 }
 
 /// Runs one of SQLite's own checks; anything it finds is damage.
-pub(super) async fn examine(
+pub(super) async fn run_integrity_check(
     connection: &mut SqliteConnection,
     check: &'static str,
     during: &'static str,
-) -> Result<(), Fault> {
+) -> Result<(), DbError> {
     let found: Vec<String> =
-        sqlx::query_scalar(check).fetch_all(connection).await.map_err(Fault::sql(during))?;
-    if found.iter().all(|line| line == "ok") { Ok(()) } else { Err(Fault::Corrupt(found.join("; "))) }
+        sqlx::query_scalar(check).fetch_all(connection).await.map_err(DbError::sql(during))?;
+    if found.iter().all(|line| line == "ok") { Ok(()) } else { Err(DbError::Corrupt(found.join("; "))) }
 }
 
-fn machine_checksum(mark: &AppliedMark, ledger: &Ledger) -> i64 {
-    let mut sum = Sum::new();
-    sum.int(mark.index.cast_signed()).bytes(&mark.opaque).int(ledger.clock.as_millis());
-    sum.int(ledger.next_seq).int(ledger.late_settles.cast_signed());
+fn machine_checksum(mark: &AppliedMark, machine: &MachineState) -> i64 {
+    let mut sum = Checksum::new();
+    sum.int(mark.index.cast_signed()).bytes(&mark.opaque).int(machine.clock.as_millis());
+    sum.int(machine.next_seq).int(machine.late_settles.cast_signed());
     sum.0.into()
 }
 
 /// Reads the applied mark and the part of the state that stays in memory.
-pub(super) async fn read_state(connection: &mut SqliteConnection) -> Result<(AppliedMark, Ledger), Fault> {
-    let (mark, ledger) = read_mark(connection).await?;
-    Ok((mark, Ledger { backlog: read_counters(connection).await?, ..ledger }))
+pub(super) async fn read_state(
+    connection: &mut SqliteConnection,
+) -> Result<(AppliedMark, MachineState), DbError> {
+    let (mark, machine) = read_mark(connection).await?;
+    Ok((mark, MachineState { backlog: read_counters(connection).await?, ..machine }))
 }
 
 /// Reads the applied mark, and the state without counters.
-pub(super) async fn read_mark(connection: &mut SqliteConnection) -> Result<(AppliedMark, Ledger), Fault> {
+pub(super) async fn read_mark(
+    connection: &mut SqliteConnection,
+) -> Result<(AppliedMark, MachineState), DbError> {
     let during = "reading the applied mark";
     let found = sqlx::query("SELECT applied, opaque, clock, next_seq, late_settles, checksum FROM machine")
         .fetch_optional(connection)
         .await
-        .map_err(Fault::sql(during))?
-        .ok_or_else(|| Fault::Corrupt("the applied mark is missing".to_owned()))?;
+        .map_err(DbError::sql(during))?
+        .ok_or_else(|| DbError::Corrupt("the applied mark is missing".to_owned()))?;
     let mark = AppliedMark {
         index: row::get::<i64>(&found, 0, "applied")?.cast_unsigned(),
         opaque: Bytes::from(row::get::<Vec<u8>>(&found, 1, "opaque")?),
     };
-    let ledger = Ledger {
+    let machine = MachineState {
         clock: Timestamp::from_millis(row::get(&found, 2, "clock")?),
         next_seq: row::get(&found, 3, "next_seq")?,
         late_settles: row::get::<i64>(&found, 4, "late_settles")?.cast_unsigned(),
-        ..Ledger::default()
+        ..MachineState::default()
     };
     let stored: i64 = row::get(&found, 5, "checksum")?;
-    let fresh = mark == AppliedMark::default() && ledger.next_seq == 1;
-    if stored != machine_checksum(&mark, &ledger) && !(fresh && stored == 0) {
-        return Err(Fault::Corrupt("the applied mark does not match its checksum".to_owned()));
+    let fresh = mark == AppliedMark::default() && machine.next_seq == 1;
+    if stored != machine_checksum(&mark, &machine) && !(fresh && stored == 0) {
+        return Err(DbError::Corrupt("the applied mark does not match its checksum".to_owned()));
     }
-    Ok((mark, ledger))
+    Ok((mark, machine))
 }
 
 /// Reads the counters of all targets.
 pub(super) async fn read_counters(
     connection: &mut SqliteConnection,
-) -> Result<BTreeMap<ServiceName, Counters>, Fault> {
+) -> Result<BTreeMap<ServiceName, Counters>, DbError> {
     let rows = sqlx::query(
         "SELECT target, depth, in_flight, accepted_total, delivered_total, dead_letters, bytes FROM backlog",
     )
     .fetch_all(connection)
     .await
-    .map_err(Fault::sql("reading the counters"))?;
+    .map_err(DbError::sql("reading the counters"))?;
     rows.iter().map(|found| Ok((row::service(found, 0, "target")?, counters(found, 1)?))).collect()
 }
 
 /// Reads counters from six columns that start at `at`.
-pub(super) fn counters(found: &sqlx::sqlite::SqliteRow, at: usize) -> Result<Counters, Fault> {
+pub(super) fn counters(found: &sqlx::sqlite::SqliteRow, at: usize) -> Result<Counters, DbError> {
     let one = |column: usize| row::get::<i64>(found, at + column, "counter").map(i64::cast_unsigned);
     Ok(Counters {
         depth: one(0)?,
@@ -243,19 +250,19 @@ pub(super) fn counters(found: &sqlx::sqlite::SqliteRow, at: usize) -> Result<Cou
 pub(super) async fn write_state(
     connection: &mut SqliteConnection,
     mark: &AppliedMark,
-    ledger: &Ledger,
-) -> Result<(), Fault> {
+    machine: &MachineState,
+) -> Result<(), DbError> {
     sqlx::query(
         "UPDATE machine SET applied = ?, opaque = ?, clock = ?, next_seq = ?, late_settles = ?, checksum = ?",
     )
     .bind(mark.index.cast_signed())
     .bind(mark.opaque.to_vec())
-    .bind(ledger.clock.as_millis())
-    .bind(ledger.next_seq)
-    .bind(ledger.late_settles.cast_signed())
-    .bind(machine_checksum(mark, ledger))
+    .bind(machine.clock.as_millis())
+    .bind(machine.next_seq)
+    .bind(machine.late_settles.cast_signed())
+    .bind(machine_checksum(mark, machine))
     .execute(connection)
     .await
-    .map_err(Fault::sql("writing the applied mark"))?;
+    .map_err(DbError::sql("writing the applied mark"))?;
     Ok(())
 }

@@ -4,39 +4,41 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use super::fault::Fault;
+use super::error::DbError;
 
 const POINTER: &str = "current";
-const POINTER_PART: &str = "current.part";
-const FIRST: &str = "messages-0.db";
+const POINTER_TEMP: &str = "current.part";
+const FIRST_DATABASE: &str = "messages-0.db";
 
 /// The folder, and the name of its current database. Its functions block.
 #[derive(Clone, Debug)]
-pub(super) struct Folder {
+pub(super) struct DatabaseFolder {
     path: PathBuf,
     current: String,
 }
 
-impl Folder {
+impl DatabaseFolder {
     /// Finds the current database; on the first start, chooses its name. Removes the remains of a crash.
-    pub(super) fn open(path: &Path) -> Result<Self, Fault> {
-        fs::create_dir_all(path).map_err(Fault::file("making the database folder"))?;
+    pub(super) fn open(path: &Path) -> Result<Self, DbError> {
+        fs::create_dir_all(path).map_err(DbError::file("making the database folder"))?;
         let current = match fs::read_to_string(path.join(POINTER)) {
             Ok(text) => parse_pointer(&text)?,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 // The pointer is written before the first database is created. So if there is a database but no pointer, the
                 // pointer was lost.
                 if let Some(found) = databases(path)?.into_iter().next() {
-                    return Err(Fault::Corrupt(format!("{found} exists, but the file {POINTER} is missing")));
+                    return Err(DbError::Corrupt(format!(
+                        "{found} exists, but the file {POINTER} is missing"
+                    )));
                 }
-                write_pointer(path, FIRST)?;
-                FIRST.to_owned()
+                write_pointer(path, FIRST_DATABASE)?;
+                FIRST_DATABASE.to_owned()
             }
-            Err(error) => return Err(Fault::file("reading the pointer to the database")(error)),
+            Err(error) => return Err(DbError::file("reading the pointer to the database")(error)),
         };
         let folder = Self { path: path.to_owned(), current };
-        if folder.current != FIRST && !folder.database().exists() {
-            return Err(Fault::Corrupt(format!("{} is missing", folder.current)));
+        if folder.current != FIRST_DATABASE && !folder.database().exists() {
+            return Err(DbError::Corrupt(format!("{} is missing", folder.current)));
         }
         folder.clean()?;
         Ok(folder)
@@ -48,7 +50,7 @@ impl Folder {
     }
 
     /// Where a copy is stored until it has been checked.
-    pub(super) fn part(&self) -> PathBuf {
+    pub(super) fn temp_path(&self) -> PathBuf {
         self.path.join("incoming.part")
     }
 
@@ -59,57 +61,57 @@ impl Folder {
     }
 
     /// Gives the checked copy its final name. If a crash comes before [`Self::switch`], the copy stays unused.
-    pub(super) fn place(&self, name: &str) -> Result<(), Fault> {
+    pub(super) fn persist_temp(&self, name: &str) -> Result<(), DbError> {
         remove_database(&self.path, name)?;
-        fs::rename(self.part(), self.path.join(name)).map_err(Fault::file("placing the copy"))?;
+        fs::rename(self.temp_path(), self.path.join(name)).map_err(DbError::file("placing the copy"))?;
         sync_folder(&self.path)
     }
 
     /// Makes `name` the current database, durably.
-    pub(super) fn switch(&mut self, name: &str) -> Result<(), Fault> {
+    pub(super) fn switch(&mut self, name: &str) -> Result<(), DbError> {
         write_pointer(&self.path, name)?;
         name.clone_into(&mut self.current);
         Ok(())
     }
 
     /// Removes every database but the current one, and unfinished files.
-    pub(super) fn clean(&self) -> Result<(), Fault> {
+    pub(super) fn clean(&self) -> Result<(), DbError> {
         for name in databases(&self.path)? {
             if name != self.current {
                 remove_database(&self.path, &name)?;
             }
         }
-        for part in [self.part(), self.path.join(POINTER_PART)] {
-            remove_if_there(&part)?;
+        for temp in [self.temp_path(), self.path.join(POINTER_TEMP)] {
+            remove_if_exists(&temp)?;
         }
         Ok(())
     }
 }
 
-fn parse_pointer(text: &str) -> Result<String, Fault> {
-    let damaged = || Fault::Corrupt(format!("the file {POINTER} does not name a database"));
+fn parse_pointer(text: &str) -> Result<String, DbError> {
+    let damaged = || DbError::Corrupt(format!("the file {POINTER} does not name a database"));
     let (name, checksum) = text.trim_end().split_once(' ').ok_or_else(damaged)?;
     let fits = u32::from_str_radix(checksum, 16).is_ok_and(|sum| sum == crc32c::crc32c(name.as_bytes()));
     if fits && is_database(name) { Ok(name.to_owned()) } else { Err(damaged()) }
 }
 
-fn write_pointer(folder: &Path, name: &str) -> Result<(), Fault> {
-    let part = folder.join(POINTER_PART);
+fn write_pointer(folder: &Path, name: &str) -> Result<(), DbError> {
+    let temp = folder.join(POINTER_TEMP);
     let write = || -> std::io::Result<()> {
-        let mut file = File::create(&part)?;
+        let mut file = File::create(&temp)?;
         writeln!(file, "{name} {:08x}", crc32c::crc32c(name.as_bytes()))?;
         file.sync_all()?;
-        fs::rename(&part, folder.join(POINTER))
+        fs::rename(&temp, folder.join(POINTER))
     };
-    write().map_err(Fault::file("writing the pointer to the database"))?;
+    write().map_err(DbError::file("writing the pointer to the database"))?;
     sync_folder(folder)
 }
 
 /// Syncs a folder, so that its file names survive a power loss.
-fn sync_folder(folder: &Path) -> Result<(), Fault> {
+fn sync_folder(folder: &Path) -> Result<(), DbError> {
     File::open(folder)
         .and_then(|folder| folder.sync_all())
-        .map_err(Fault::file("syncing the database folder"))
+        .map_err(DbError::file("syncing the database folder"))
 }
 
 fn is_database(name: &str) -> bool {
@@ -118,7 +120,7 @@ fn is_database(name: &str) -> bool {
         && !name.contains('/')
 }
 
-fn databases(folder: &Path) -> Result<Vec<String>, Fault> {
+fn databases(folder: &Path) -> Result<Vec<String>, DbError> {
     let list = || -> std::io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(folder)? {
@@ -127,21 +129,23 @@ fn databases(folder: &Path) -> Result<Vec<String>, Fault> {
         names.sort_unstable();
         Ok(names)
     };
-    list().map_err(Fault::file("listing the database folder"))
+    list().map_err(DbError::file("listing the database folder"))
 }
 
-fn remove_database(folder: &Path, name: &str) -> Result<(), Fault> {
+fn remove_database(folder: &Path, name: &str) -> Result<(), DbError> {
     // Remove the log first: a database without its log is only out of date, but a log without its database would be applied
     // to another one.
     for suffix in ["-wal", "-shm", ""] {
-        remove_if_there(&folder.join(format!("{name}{suffix}")))?;
+        remove_if_exists(&folder.join(format!("{name}{suffix}")))?;
     }
     Ok(())
 }
 
-fn remove_if_there(path: &Path) -> Result<(), Fault> {
+fn remove_if_exists(path: &Path) -> Result<(), DbError> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(Fault::file("removing an old file")(error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(DbError::file("removing an old file")(error))
+        }
         _ => Ok(()),
     }
 }

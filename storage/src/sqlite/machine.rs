@@ -8,13 +8,13 @@ use hub_core::port::{AppliedMark, Checkpoint, Entry, SnapshotFile, StateMachine,
 use sqlx::Connection;
 
 use super::command::{Command, Reply};
-use super::damaged::Damaged;
-use super::fault::Fault;
+use super::damaged::DamagedMessages;
+use super::error::DbError;
 use super::feed::Feed;
-use super::folder::Folder;
+use super::folder::DatabaseFolder;
 use super::read::Reader;
 use super::snapshot;
-use super::space::Spare;
+use super::vacuum::FreeBytes;
 use super::writer::Writer;
 
 /// Settings of the database.
@@ -29,7 +29,7 @@ pub struct Options {
 /// The state machine. See [`Options::open`].
 pub struct SqliteMachine {
     writer: Writer,
-    folder: Folder,
+    folder: DatabaseFolder,
     mark: AppliedMark,
     feed: Arc<Feed>,
     reader: Reader,
@@ -37,14 +37,14 @@ pub struct SqliteMachine {
 
 impl Options {
     /// Opens or creates the database, and checks it. Applied entries are reported to `feed`.
-    pub fn open(self, feed: Arc<Feed>) -> BoxFuture<'static, Result<SqliteMachine, Fault>> {
+    pub fn open(self, feed: Arc<Feed>) -> BoxFuture<'static, Result<SqliteMachine, DbError>> {
         Box::pin(async move {
-            let folder = Folder::open(&self.folder)?;
-            let spare = Spare::default();
-            let damaged = Damaged::default();
-            let writer = Writer::open(&folder.database(), spare.clone(), damaged.clone()).await?;
+            let folder = DatabaseFolder::open(&self.folder)?;
+            let free_bytes = FreeBytes::default();
+            let damaged = DamagedMessages::default();
+            let writer = Writer::open(&folder.database(), free_bytes.clone(), damaged.clone()).await?;
             let mark = writer.pause().await?.mark().clone();
-            let link = Some((writer.clone(), spare, damaged));
+            let link = Some((writer.clone(), free_bytes, damaged));
             let reader = Reader::open(&folder.database(), self.readers.max(1), link);
             Ok(SqliteMachine { writer, folder, mark, feed, reader })
         })
@@ -65,18 +65,18 @@ impl SqliteMachine {
     }
 
     /// Replaces the database with a copy. A bad copy changes nothing.
-    fn replace(&mut self, copy: SnapshotFile) -> BoxFuture<'_, Result<(), Fault>> {
+    fn replace(&mut self, copy: SnapshotFile) -> BoxFuture<'_, Result<(), DbError>> {
         Box::pin(async move {
             let name = snapshot::receive(&self.folder, &copy).await?;
             let mut paused = self.writer.pause().await?;
             // A failure from here on leaves the machine between two states.
             paused.begin_step()?;
-            self.folder.place(&name)?;
+            self.folder.persist_temp(&name)?;
             self.folder.switch(&name)?;
             let path = self.folder.database();
             let old = paused.switch(&path).await?;
             self.reader.switch(&path).await;
-            old.close().await.map_err(Fault::sql("closing the replaced database"))?;
+            old.close().await.map_err(DbError::sql("closing the replaced database"))?;
             self.mark = paused.mark().clone();
             self.folder.clean()?;
             paused.end_step();
@@ -84,9 +84,9 @@ impl SqliteMachine {
         })
     }
 
-    fn intact(&self) -> Result<(), StateMachineError> {
+    fn ensure_intact(&self) -> Result<(), StateMachineError> {
         match self.reader.damage() {
-            Some(reason) => Err(Fault::Corrupt(reason.to_owned()).into()),
+            Some(reason) => Err(DbError::Corrupt(reason.to_owned()).into()),
             None => Ok(()),
         }
     }
@@ -105,7 +105,7 @@ impl StateMachine for SqliteMachine {
         entries: Vec<Entry<Command>>,
         mark: AppliedMark,
     ) -> Result<Vec<Vec<Reply>>, StateMachineError> {
-        self.intact()?;
+        self.ensure_intact()?;
         let (replies, effects) = self.writer.apply(self.feed.node(), entries, &mark).await?;
         self.mark = mark;
         self.feed.publish(effects);
@@ -113,7 +113,7 @@ impl StateMachine for SqliteMachine {
     }
 
     async fn begin_checkpoint(&mut self) -> Result<Checkpoint, StateMachineError> {
-        self.intact()?;
+        self.ensure_intact()?;
         Ok(self.writer.begin_checkpoint().await?)
     }
 
@@ -125,13 +125,13 @@ impl StateMachine for SqliteMachine {
         let database = self.folder.database();
         let dir = dir.to_owned();
         async move {
-            writer.show().await?;
+            writer.make_visible().await?;
             snapshot::export(&database, &dir).await.map_err(Into::into)
         }
     }
 
     async fn install(&mut self, file: SnapshotFile) -> Result<(), StateMachineError> {
-        self.intact()?;
+        self.ensure_intact()?;
         Ok(self.replace(file).await?)
     }
 

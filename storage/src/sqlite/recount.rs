@@ -10,26 +10,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use hub_core::id::ServiceName;
 use sqlx::SqliteConnection;
 
-use super::apply::{Counters, Ledger, write_counters};
+use super::apply::{Counters, MachineState, write_counters};
 use super::database;
-use super::fault::Fault;
-use super::repair::check_open;
+use super::error::DbError;
+use super::repair::check_deliveries;
 use super::row;
 
 /// The columns are those of [`database::counters`]. The totals cannot be counted.
-const COUNTED: &str = "SELECT c.target, sum(c.depth), sum(c.in_flight), 0, 0, sum(c.dead), sum(c.bytes) FROM \
+const COUNT_ROWS: &str = "SELECT c.target, sum(c.depth), sum(c.in_flight), 0, 0, sum(c.dead), sum(c.bytes) FROM \
      (SELECT d.target, count(*) AS depth, count(d.owner) AS in_flight, 0 AS dead, sum(d.bytes) AS bytes FROM deliveries d \
       GROUP BY d.target \
       UNION ALL SELECT m.target_service, 0, 0, count(*), 0 FROM messages m INDEXED BY messages_dead \
       WHERE m.status = 'dead_letter' GROUP BY m.target_service) c GROUP BY c.target";
 
 /// Dead letters by target, from the other index that leads to them. Statuses are literals, or SQLite would not use the index.
-const DEAD: &str = "SELECT m.target_service, count(*) FROM messages m INDEXED BY messages_rare \
+const COUNT_DEAD_LETTERS: &str = "SELECT m.target_service, count(*) FROM messages m INDEXED BY messages_rare \
      WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = 'dead_letter' \
      GROUP BY m.target_service";
 
 /// Corrects the sizes in the open rows of a target. Their checksums do not cover them.
-const SIZES: &str = "UPDATE deliveries SET bytes = s.bytes FROM \
+const CORRECT_SIZES: &str = "UPDATE deliveries SET bytes = s.bytes FROM \
      (SELECT d.id, octet_length(m.content) + coalesce(octet_length(m.metadata), 0) AS bytes FROM deliveries d \
       JOIN messages m ON m.seq = d.seq WHERE d.target = ?1) s \
      WHERE deliveries.id = s.id AND deliveries.bytes <> s.bytes";
@@ -37,33 +37,36 @@ const SIZES: &str = "UPDATE deliveries SET bytes = s.bytes FROM \
 type Counts = BTreeMap<ServiceName, Counters>;
 
 /// Corrects wrong counters, in memory and in the database.
-pub(super) async fn recount(connection: &mut SqliteConnection, ledger: &mut Ledger) -> Result<(), Fault> {
-    let wrong = compare(connection, ledger).await?;
+pub(super) async fn recount(
+    connection: &mut SqliteConnection,
+    machine: &mut MachineState,
+) -> Result<(), DbError> {
+    let wrong = compare(connection, machine).await?;
     if wrong.is_empty() {
         return Ok(());
     }
     for (target, _) in &wrong {
-        let corrected = sqlx::query(SIZES).bind(target.as_str()).execute(&mut *connection).await;
-        corrected.map_err(Fault::sql("correcting the sizes of messages"))?;
+        let corrected = sqlx::query(CORRECT_SIZES).bind(target.as_str()).execute(&mut *connection).await;
+        corrected.map_err(DbError::sql("correcting the sizes of messages"))?;
     }
     let mut changed = BTreeSet::new();
-    for (target, right) in corrections(connection, ledger).await? {
+    for (target, right) in corrections(connection, machine).await? {
         tracing::error!(%target, ?right, "the counters of a service were damaged, and have been corrected");
-        ledger.backlog.insert(target.clone(), right);
+        machine.backlog.insert(target.clone(), right);
         changed.insert(target);
     }
-    write_counters(connection, ledger, &mut changed).await
+    write_counters(connection, machine, &mut changed).await
 }
 
 /// The right counters of each target whose counters are wrong. Fails if the rows are damaged: the counts would be wrong then, and
 /// not the counters.
 pub(super) async fn compare(
     connection: &mut SqliteConnection,
-    ledger: &Ledger,
-) -> Result<Vec<(ServiceName, Counters)>, Fault> {
-    let wrong = corrections(connection, ledger).await?;
+    machine: &MachineState,
+) -> Result<Vec<(ServiceName, Counters)>, DbError> {
+    let wrong = corrections(connection, machine).await?;
     if !wrong.is_empty() {
-        check_open(connection).await?;
+        check_deliveries(connection).await?;
     }
     Ok(wrong)
 }
@@ -71,45 +74,48 @@ pub(super) async fn compare(
 /// The right counters of each target whose counters differ from its rows.
 async fn corrections(
     connection: &mut SqliteConnection,
-    ledger: &Ledger,
-) -> Result<Vec<(ServiceName, Counters)>, Fault> {
+    machine: &MachineState,
+) -> Result<Vec<(ServiceName, Counters)>, DbError> {
     let counted = count(connection).await?;
-    let wrong = differences(ledger, &counted);
-    let kept = |target: &ServiceName| ledger.backlog.get(target).copied().unwrap_or_default();
-    if wrong.iter().all(|(target, right)| right.dead_letters == kept(target).dead_letters) {
+    let wrong = differences(machine, &counted);
+    let stored = |target: &ServiceName| machine.backlog.get(target).copied().unwrap_or_default();
+    if wrong.iter().all(|(target, right)| right.dead_letters == stored(target).dead_letters) {
         return Ok(wrong);
     }
     // In a large file, an index may have lost entries. If the two indexes differ, the counter stays.
     let dead = dead_letters(connection).await?;
     let confirmed = |(target, mut right): (ServiceName, Counters)| {
-        let kept = kept(&target);
+        let stored = stored(&target);
         if dead.get(&target).copied().unwrap_or(0) != right.dead_letters {
-            right.dead_letters = kept.dead_letters;
+            right.dead_letters = stored.dead_letters;
         }
-        (right != kept).then_some((target, right))
+        (right != stored).then_some((target, right))
     };
     Ok(wrong.into_iter().filter_map(confirmed).collect())
 }
 
-fn differences(ledger: &Ledger, counted: &Counts) -> Vec<(ServiceName, Counters)> {
-    let targets: BTreeSet<&ServiceName> = ledger.backlog.keys().chain(counted.keys()).collect();
+fn differences(machine: &MachineState, counted: &Counts) -> Vec<(ServiceName, Counters)> {
+    let targets: BTreeSet<&ServiceName> = machine.backlog.keys().chain(counted.keys()).collect();
     let correction = |target: &ServiceName| {
-        let kept = ledger.backlog.get(target).copied().unwrap_or_default();
+        let stored = machine.backlog.get(target).copied().unwrap_or_default();
         let rows = counted.get(target).copied().unwrap_or_default();
-        let least = rows.depth.saturating_add(kept.delivered_total);
+        let least = rows.depth.saturating_add(stored.delivered_total);
         let right = Counters {
-            accepted_total: kept.accepted_total.max(least),
-            delivered_total: kept.delivered_total,
+            accepted_total: stored.accepted_total.max(least),
+            delivered_total: stored.delivered_total,
             ..rows
         };
-        (right != kept).then(|| (target.clone(), right))
+        (right != stored).then(|| (target.clone(), right))
     };
     targets.into_iter().filter_map(correction).collect()
 }
 
 /// Dead letters by target. Those whose target is damaged are left out.
-async fn dead_letters(connection: &mut SqliteConnection) -> Result<BTreeMap<ServiceName, u64>, Fault> {
-    let rows = sqlx::query(DEAD).fetch_all(connection).await.map_err(Fault::sql("counting dead letters"))?;
+async fn dead_letters(connection: &mut SqliteConnection) -> Result<BTreeMap<ServiceName, u64>, DbError> {
+    let rows = sqlx::query(COUNT_DEAD_LETTERS)
+        .fetch_all(connection)
+        .await
+        .map_err(DbError::sql("counting dead letters"))?;
     let read = |found| {
         let count = row::get::<i64>(found, 1, "count").ok()?;
         Some((row::service(found, 0, "target_service").ok()?, count.cast_unsigned()))
@@ -117,7 +123,8 @@ async fn dead_letters(connection: &mut SqliteConnection) -> Result<BTreeMap<Serv
     Ok(rows.iter().filter_map(read).collect())
 }
 
-async fn count(connection: &mut SqliteConnection) -> Result<Counts, Fault> {
-    let rows = sqlx::query(COUNTED).fetch_all(connection).await.map_err(Fault::sql("counting messages"))?;
+async fn count(connection: &mut SqliteConnection) -> Result<Counts, DbError> {
+    let rows =
+        sqlx::query(COUNT_ROWS).fetch_all(connection).await.map_err(DbError::sql("counting messages"))?;
     rows.iter().map(|found| Ok((row::service(found, 0, "target")?, database::counters(found, 1)?))).collect()
 }

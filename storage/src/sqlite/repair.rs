@@ -12,21 +12,21 @@ use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Connection, SqliteConnection};
 
-use super::apply::write_open;
+use super::apply::write_deliveries;
 use super::database;
-use super::fault::Fault;
-use super::folder::Folder;
+use super::error::DbError;
+use super::folder::DatabaseFolder;
 use super::record::id_of;
-use super::row::{self, Open, blob, open_columns};
+use super::row::{self, DeliveryRow, blob, open_columns};
 
 const DURING: &str = "repairing the database";
 
 /// The error message of an open message whose row was rebuilt.
-const RENEWED: &str = "the record of its delivery was damaged: it may have arrived before";
+const REBUILT_ERROR: &str = "the record of its delivery was damaged: it may have arrived before";
 
-const OPEN: &str = concat!("SELECT ", open_columns!(), " FROM deliveries d");
+const SELECT_DELIVERIES: &str = concat!("SELECT ", open_columns!(), " FROM deliveries d");
 /// The id of the message with a sequence number, if another id belongs to no message.
-const TRUE_ID: &str =
+const SELECT_ORIGINAL_ID: &str =
     "SELECT m.id FROM messages m WHERE m.seq = ?1 AND NOT EXISTS (SELECT 1 FROM messages x WHERE x.id = ?2)";
 
 /// Open messages that are not held.
@@ -54,11 +54,11 @@ const WITHOUT_ROW: &str = open_messages!(
 
 /// What a repair has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Repaired {
+pub struct RepairReport {
     /// The last log entry that the database has applied.
     pub applied: AppliedMark,
     /// Open messages whose rows were damaged. They are due again, and may arrive a second time.
-    pub renewed: Vec<MessageId>,
+    pub rebuilt: Vec<MessageId>,
 }
 
 /// Repairs the current database of the folder, which no node may use. Unless `act` is set, only finds out what a repair would do,
@@ -66,44 +66,47 @@ pub struct Repaired {
 ///
 /// # Errors
 /// The database is damaged beyond repair, or the disk fails.
-pub async fn repair(folder: &Path, act: bool) -> Result<Repaired, Fault> {
-    let path = Folder::open(folder)?.database();
+pub async fn repair(folder: &Path, commit: bool) -> Result<RepairReport, DbError> {
+    let path = DatabaseFolder::open(folder)?.database();
     let mut connection = database::connect(&path).await?;
-    let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await.map_err(Fault::sql(DURING))?;
-    let repaired = mend(&mut transaction, &path).await?;
-    let ended = if act { transaction.commit().await } else { transaction.rollback().await };
-    ended.map_err(Fault::sql(DURING))?;
-    connection.close().await.map_err(Fault::sql(DURING))?;
+    let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await.map_err(DbError::sql(DURING))?;
+    let repaired = repair_database(&mut transaction, &path).await?;
+    let ended = if commit { transaction.commit().await } else { transaction.rollback().await };
+    ended.map_err(DbError::sql(DURING))?;
+    connection.close().await.map_err(DbError::sql(DURING))?;
     Ok(repaired)
 }
 
-async fn mend(connection: &mut SqliteConnection, path: &Path) -> Result<Repaired, Fault> {
-    let (applied, ledger) = database::read_mark(connection).await?;
+async fn repair_database(connection: &mut SqliteConnection, path: &Path) -> Result<RepairReport, DbError> {
+    let (applied, machine) = database::read_mark(connection).await?;
     match database::read_counters(connection).await {
-        Err(Fault::Corrupt(reason)) => {
+        Err(DbError::Corrupt(reason)) => {
             tracing::warn!(%reason, "the counters are damaged: the next start counts again");
             run(connection, "DELETE FROM backlog").await?;
         }
         read => drop(read?),
     }
-    let renewed = renew(connection, ledger.clock).await?;
+    let rebuilt = rebuild_deliveries(connection, machine.clock).await?;
     match database::check(connection, path).await {
-        Err(Fault::Corrupt(reason)) => {
+        Err(DbError::Corrupt(reason)) => {
             tracing::warn!(%reason, "rebuilding all indexes");
             run(connection, "REINDEX").await?;
             database::check(connection, path).await?;
         }
         checked => checked?,
     }
-    Ok(Repaired { applied, renewed })
+    Ok(RepairReport { applied, rebuilt })
 }
 
-async fn run(connection: &mut SqliteConnection, statement: &'static str) -> Result<(), Fault> {
-    sqlx::query(statement).execute(connection).await.map(drop).map_err(Fault::sql(DURING))
+async fn run(connection: &mut SqliteConnection, statement: &'static str) -> Result<(), DbError> {
+    sqlx::query(statement).execute(connection).await.map(drop).map_err(DbError::sql(DURING))
 }
 
 /// Rebuilds the damaged rows of open messages, and returns these messages.
-async fn renew(connection: &mut SqliteConnection, clock: Timestamp) -> Result<Vec<MessageId>, Fault> {
+async fn rebuild_deliveries(
+    connection: &mut SqliteConnection,
+    clock: Timestamp,
+) -> Result<Vec<MessageId>, DbError> {
     let damaged = damaged_rows(connection).await?;
     if damaged.is_empty() {
         return Ok(Vec::new());
@@ -112,43 +115,49 @@ async fn renew(connection: &mut SqliteConnection, clock: Timestamp) -> Result<Ve
     run(connection, "CREATE TEMP TABLE intact AS SELECT * FROM deliveries").await?;
     for (id, seq) in &damaged {
         let deleted = sqlx::query("DELETE FROM intact WHERE id = ?1 AND (?2 IS NULL OR seq = ?2)");
-        deleted.bind(id.as_slice()).bind(*seq).execute(&mut *connection).await.map_err(Fault::sql(DURING))?;
+        deleted
+            .bind(id.as_slice())
+            .bind(*seq)
+            .execute(&mut *connection)
+            .await
+            .map_err(DbError::sql(DURING))?;
     }
     for statement in
         ["DELETE FROM deliveries", "INSERT INTO deliveries SELECT * FROM intact", "DROP TABLE intact"]
     {
         run(connection, statement).await?;
     }
-    let mut renewed = Vec::with_capacity(damaged.len());
+    let mut rebuilt = Vec::with_capacity(damaged.len());
     for (id, seq) in &damaged {
         let found = sqlx::query(WITHOUT_ROW).bind(id.as_slice()).bind(*seq);
-        let found = found.fetch_optional(&mut *connection).await.map_err(Fault::sql(DURING))?;
+        let found = found.fetch_optional(&mut *connection).await.map_err(DbError::sql(DURING))?;
         if let Some(found) = found {
-            let open = read(&found, clock)?;
-            renewed.push(open.id);
-            write_open(connection, &[open]).await?;
+            let delivery = read(&found, clock)?;
+            rebuilt.push(delivery.id);
+            write_deliveries(connection, &[delivery]).await?;
         }
     }
-    Ok(renewed)
+    Ok(rebuilt)
 }
 
 /// Fails if the row of an open message is damaged. Names the message by its sequence number if the id is what is wrong.
-pub(super) async fn check_open(connection: &mut SqliteConnection) -> Result<(), Fault> {
+pub(super) async fn check_deliveries(connection: &mut SqliteConnection) -> Result<(), DbError> {
     let during = "checking open messages";
-    let mut rows = sqlx::query(OPEN).fetch(&mut *connection);
+    let mut rows = sqlx::query(SELECT_DELIVERIES).fetch(&mut *connection);
     let (found, fault) = loop {
-        let Some(found) = rows.try_next().await.map_err(Fault::sql(during))? else { return Ok(()) };
-        if let Err(fault) = Open::read(&found, 0) {
+        let Some(found) = rows.try_next().await.map_err(DbError::sql(during))? else { return Ok(()) };
+        if let Err(fault) = DeliveryRow::read(&found, 0) {
             break (found, fault);
         }
     };
     drop(rows);
-    let named = sqlx::query(TRUE_ID)
-        .bind(row::get::<i64>(&found, 1, "seq")?)
-        .bind(row::get::<&[u8]>(&found, 0, "id")?);
-    let named = named.fetch_optional(connection).await.map_err(Fault::sql(during))?;
+    let named =
+        sqlx::query(SELECT_ORIGINAL_ID)
+            .bind(row::get::<i64>(&found, 1, "seq")?)
+            .bind(row::get::<&[u8]>(&found, 0, "id")?);
+    let named = named.fetch_optional(connection).await.map_err(DbError::sql(during))?;
     Err(match named.and_then(|named| id_of(&named, 0)) {
-        Some(id) => Fault::Corrupt(format!(
+        Some(id) => DbError::Corrupt(format!(
             "the record of waiting message {id} has a damaged id (on a lone node, `message-hub cluster recover` repairs it)"
         )),
         None => fault,
@@ -156,11 +165,11 @@ pub(super) async fn check_open(connection: &mut SqliteConnection) -> Result<(), 
 }
 
 /// The ids and sequence numbers in the damaged rows of open messages.
-async fn damaged_rows(connection: &mut SqliteConnection) -> Result<Vec<(Vec<u8>, Option<i64>)>, Fault> {
+async fn damaged_rows(connection: &mut SqliteConnection) -> Result<Vec<(Vec<u8>, Option<i64>)>, DbError> {
     let mut damaged = Vec::new();
-    let mut rows = sqlx::query(OPEN).fetch(connection);
-    while let Some(found) = rows.try_next().await.map_err(Fault::sql(DURING))? {
-        if let Err(fault) = Open::read(&found, 0) {
+    let mut rows = sqlx::query(SELECT_DELIVERIES).fetch(connection);
+    while let Some(found) = rows.try_next().await.map_err(DbError::sql(DURING))? {
+        if let Err(fault) = DeliveryRow::read(&found, 0) {
             tracing::warn!(%fault, "an open message has a damaged row");
             damaged.push((row::get::<&[u8]>(&found, 0, "id")?.to_vec(), row::get(&found, 1, "seq").ok()));
         }
@@ -173,18 +182,18 @@ pub(super) async fn renewed(
     connection: &mut SqliteConnection,
     id: MessageId,
     clock: Timestamp,
-) -> Result<Option<Open>, Fault> {
+) -> Result<Option<DeliveryRow>, DbError> {
     let found = sqlx::query(BY_ID).bind(blob(id)).fetch_optional(connection).await;
-    found.map_err(Fault::sql("reading an open message"))?.map(|found| read(&found, clock)).transpose()
+    found.map_err(DbError::sql("reading an open message"))?.map(|found| read(&found, clock)).transpose()
 }
 
 /// Builds the row of an open message. Only the damaged row showed how often it was retried and whether it may have arrived, so
 /// this one assumes no retries, and that it may have arrived.
-fn read(found: &SqliteRow, clock: Timestamp) -> Result<Open, Fault> {
+fn read(found: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
     let created_at = row::time(found, 4, "created_at")?;
     let deliver_at = row::optional_time(found, 5, "deliver_at")?;
     let lifetime = row::time(found, 7, "too_old_at")?.since(created_at);
-    Ok(Open {
+    Ok(DeliveryRow {
         id: row::message_id(row::get(found, 0, "id")?)?,
         seq: row::get(found, 1, "seq")?,
         target: row::service(found, 2, "target_service")?,
@@ -197,8 +206,8 @@ fn read(found: &SqliteRow, clock: Timestamp) -> Result<Open, Fault> {
         attempt: row::get(found, 8, "attempt")?,
         retry_count: 0,
         may_have_arrived: true,
-        hold: None,
-        error: Some(RENEWED.into()),
+        lease: None,
+        error: Some(REBUILT_ERROR.into()),
         bytes: row::get::<i64>(found, 9, "bytes")?.cast_unsigned(),
     })
 }

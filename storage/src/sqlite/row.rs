@@ -12,9 +12,9 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{Decode, Row, Sqlite, Type};
 use uuid::Uuid;
 
-use super::fault::Fault;
+use super::error::DbError;
 
-/// The columns of an open message `d`, in the order that [`Open::read`] expects.
+/// The columns of an open message `d`, in the order that [`DeliveryRow::read`] expects.
 macro_rules! open_columns {
     () => {
         "d.id, d.seq, d.target, d.priority, d.status, d.created_at, d.due, d.expires_at, d.too_old_at, d.attempt, \
@@ -26,7 +26,7 @@ pub(super) use open_columns;
 
 /// The owner of a claim, and its duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Hold {
+pub(super) struct Lease {
     pub(super) owner: NodeId,
     pub(super) term: u64,
     pub(super) claimed_at: Timestamp,
@@ -34,11 +34,11 @@ pub(super) struct Hold {
 }
 
 /// The error message of an attempt whose node did not report the outcome.
-pub(super) const UNREPORTED: &str = "the node that made the attempt did not report how it ended";
+pub(super) const UNREPORTED_ERROR: &str = "the node that made the attempt did not report how it ended";
 
-impl Hold {
+impl Lease {
     /// The record of this claim's attempt if its outcome is unknown.
-    pub(super) fn unreported(&self, number: u32) -> Attempt {
+    pub(super) fn unreported_attempt(&self, number: u32) -> Attempt {
         Attempt {
             number,
             node: self.owner,
@@ -55,7 +55,7 @@ impl Hold {
 
 /// An open message: its row in `deliveries`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Open {
+pub(super) struct DeliveryRow {
     pub(super) id: MessageId,
     pub(super) seq: i64,
     pub(super) target: ServiceName,
@@ -69,13 +69,13 @@ pub(super) struct Open {
     pub(super) attempt: u32,
     pub(super) retry_count: u32,
     pub(super) may_have_arrived: bool,
-    pub(super) hold: Option<Hold>,
+    pub(super) lease: Option<Lease>,
     pub(super) error: Option<Arc<str>>,
     /// Its size in its target's backlog.
     pub(super) bytes: u64,
 }
 
-impl Open {
+impl DeliveryRow {
     /// When the message ends if it is still waiting then.
     pub(super) fn ends_at(&self) -> Timestamp {
         self.expires_at.map_or(self.too_old_at, |expires| expires.min(self.too_old_at))
@@ -83,27 +83,27 @@ impl Open {
 
     /// The checksum over everything that decides what happens to the message; its size does not.
     pub(super) fn checksum(&self) -> u32 {
-        let mut sum = Sum::new();
+        let mut sum = Checksum::new();
         sum.bytes(self.id.0.as_bytes()).int(self.seq).text(self.target.as_str());
         sum.int(self.priority.get().into()).text(self.status.as_str());
         sum.int(self.created_at.as_millis()).int(self.due.as_millis());
         sum.option(self.expires_at.map(Timestamp::as_millis)).int(self.too_old_at.as_millis());
         sum.int(self.attempt.into()).int(self.retry_count.into()).int(self.may_have_arrived.into());
-        if let Some(hold) = &self.hold {
-            sum.int(hold.owner.0.cast_signed()).int(hold.term.cast_signed());
-            sum.int(hold.claimed_at.as_millis()).int(hold.lease_end.as_millis());
+        if let Some(lease) = &self.lease {
+            sum.int(lease.owner.0.cast_signed()).int(lease.term.cast_signed());
+            sum.int(lease.claimed_at.as_millis()).int(lease.lease_end.as_millis());
         }
         sum.text(self.error.as_deref().unwrap_or_default());
         sum.0
     }
 
     /// Reads an open message from the columns `open_columns!`, which start at `at`; `None` if an outer join found nothing.
-    pub(super) fn read(row: &SqliteRow, at: usize) -> Result<Option<Self>, Fault> {
+    pub(super) fn read(row: &SqliteRow, at: usize) -> Result<Option<Self>, DbError> {
         let Some(id) = get::<Option<&[u8]>>(row, at, "id")? else { return Ok(None) };
         let id = message_id(id)?;
         let owner: Option<i64> = get(row, at + 12, "owner")?;
-        let hold = match owner {
-            Some(owner) => Some(Hold {
+        let lease = match owner {
+            Some(owner) => Some(Lease {
                 owner: NodeId(owner.cast_unsigned()),
                 term: get::<i64>(row, at + 13, "term")?.cast_unsigned(),
                 claimed_at: time(row, at + 14, "claimed_at")?,
@@ -111,7 +111,7 @@ impl Open {
             }),
             None => None,
         };
-        let open = Self {
+        let delivery = Self {
             id,
             seq: get(row, at + 1, "seq")?,
             target: service(row, at + 2, "target")?,
@@ -124,17 +124,17 @@ impl Open {
             attempt: get(row, at + 9, "attempt")?,
             retry_count: get(row, at + 10, "retry_count")?,
             may_have_arrived: get(row, at + 11, "may_have_arrived")?,
-            hold,
+            lease,
             error: text(row, at + 16, "error_message")?,
             bytes: get::<i64>(row, at + 18, "bytes")?.cast_unsigned(),
         };
-        if i64::from(open.checksum()) != get::<i64>(row, at + 17, "checksum")? {
-            return Err(Fault::Corrupt(format!(
+        if i64::from(delivery.checksum()) != get::<i64>(row, at + 17, "checksum")? {
+            return Err(DbError::Corrupt(format!(
                 "the record of waiting message {id} does not match its checksum (on a lone node, `message-hub cluster recover` \
                  repairs it)"
             )));
         }
-        Ok(Some(open))
+        Ok(Some(delivery))
     }
 }
 
@@ -157,7 +157,7 @@ pub(super) fn envelope_checksum(
     id: MessageId,
     created_at: Timestamp,
 ) -> u32 {
-    let mut sum = Sum::new();
+    let mut sum = Checksum::new();
     sum.bytes(id.0.as_bytes()).int(created_at.as_millis());
     for text in texts {
         sum.text(text);
@@ -167,9 +167,9 @@ pub(super) fn envelope_checksum(
 }
 
 /// A running CRC32C over fields, each with its length.
-pub(super) struct Sum(pub(super) u32);
+pub(super) struct Checksum(pub(super) u32);
 
-impl Sum {
+impl Checksum {
     pub(super) fn new() -> Self {
         Self(0)
     }
@@ -201,14 +201,14 @@ pub(super) fn blob(id: MessageId) -> Vec<u8> {
 }
 
 /// Reads one column. A value of the wrong type counts as damage, not as a failure to retry.
-pub(super) fn get<'r, T>(row: &'r SqliteRow, column: usize, name: &'static str) -> Result<T, Fault>
+pub(super) fn get<'r, T>(row: &'r SqliteRow, column: usize, name: &'static str) -> Result<T, DbError>
 where
     T: Decode<'r, Sqlite> + Type<Sqlite>,
 {
-    row.try_get(column).map_err(Fault::column(name))
+    row.try_get(column).map_err(DbError::column(name))
 }
 
-pub(super) fn time(row: &SqliteRow, column: usize, name: &'static str) -> Result<Timestamp, Fault> {
+pub(super) fn time(row: &SqliteRow, column: usize, name: &'static str) -> Result<Timestamp, DbError> {
     get(row, column, name).map(Timestamp::from_millis)
 }
 
@@ -216,33 +216,33 @@ pub(super) fn optional_time(
     row: &SqliteRow,
     column: usize,
     name: &'static str,
-) -> Result<Option<Timestamp>, Fault> {
+) -> Result<Option<Timestamp>, DbError> {
     Ok(get::<Option<i64>>(row, column, name)?.map(Timestamp::from_millis))
 }
 
-pub(super) fn text(row: &SqliteRow, column: usize, name: &'static str) -> Result<Option<Arc<str>>, Fault> {
+pub(super) fn text(row: &SqliteRow, column: usize, name: &'static str) -> Result<Option<Arc<str>>, DbError> {
     Ok(get::<Option<&str>>(row, column, name)?.map(Arc::from))
 }
 
-pub(super) fn service(row: &SqliteRow, column: usize, name: &'static str) -> Result<ServiceName, Fault> {
+pub(super) fn service(row: &SqliteRow, column: usize, name: &'static str) -> Result<ServiceName, DbError> {
     let text: &str = get(row, column, name)?;
-    text.parse().map_err(|error| Fault::Corrupt(format!("column {name}: {text:?} {error}")))
+    text.parse().map_err(|error| DbError::Corrupt(format!("column {name}: {text:?} {error}")))
 }
 
-pub(super) fn status(row: &SqliteRow, column: usize) -> Result<Status, Fault> {
+pub(super) fn status(row: &SqliteRow, column: usize) -> Result<Status, DbError> {
     let text: &str = get(row, column, "status")?;
-    text.parse().map_err(|error| Fault::Corrupt(format!("column status: {text:?} {error}")))
+    text.parse().map_err(|error| DbError::Corrupt(format!("column status: {text:?} {error}")))
 }
 
-pub(super) fn priority(row: &SqliteRow, column: usize) -> Result<Priority, Fault> {
+pub(super) fn priority(row: &SqliteRow, column: usize) -> Result<Priority, DbError> {
     let value: u8 = get(row, column, "priority")?;
-    Priority::new(value).ok_or_else(|| Fault::Corrupt(format!("column priority: {value}")))
+    Priority::new(value).ok_or_else(|| DbError::Corrupt(format!("column priority: {value}")))
 }
 
-pub(super) fn message_id(bytes: &[u8]) -> Result<MessageId, Fault> {
+pub(super) fn message_id(bytes: &[u8]) -> Result<MessageId, DbError> {
     Uuid::from_slice(bytes)
         .map(MessageId)
-        .map_err(|_| Fault::Corrupt(format!("an id of {} bytes", bytes.len())))
+        .map_err(|_| DbError::Corrupt(format!("an id of {} bytes", bytes.len())))
 }
 
 /// The smallest possible id for this time: ids begin with the time, in milliseconds.
@@ -262,7 +262,7 @@ macro_rules! key_columns {
 pub(super) use key_columns;
 
 /// Adds the column to a table of an earlier version. That version ignores the column if it opens the database again.
-pub(super) const ADD_TWIN: &str = "ALTER TABLE idempotency ADD COLUMN twin BLOB";
+pub(super) const ADD_TWIN_COLUMN: &str = "ALTER TABLE idempotency ADD COLUMN twin BLOB";
 
 /// How long a caller's idempotency key is remembered.
 pub(super) const KEY_LIFETIME: Duration = Duration::from_secs(24 * 3600);
@@ -278,25 +278,25 @@ pub(super) struct KeyRow {
 }
 
 /// Size of the second copy: fingerprint, message, both times, and their checksum.
-const TWIN: usize = 16 + 16 + 8 + 8 + 4;
+const TWIN_LEN: usize = 16 + 16 + 8 + 8 + 4;
 
 impl KeyRow {
     /// The second copy.
     pub(super) fn twin(&self) -> Vec<u8> {
-        let mut twin = Vec::with_capacity(TWIN);
+        let mut twin = Vec::with_capacity(TWIN_LEN);
         twin.extend(self.fingerprint.0);
         twin.extend(self.message.0.as_bytes());
         twin.extend(self.accepted_at.as_millis().to_be_bytes());
         twin.extend(self.stored_at.as_millis().to_be_bytes());
-        let sum = Sum::new().bytes(&twin).0;
+        let sum = Checksum::new().bytes(&twin).0;
         twin.extend(sum.to_be_bytes());
         twin
     }
 
     /// Reads the second copy; `None` if it is damaged.
     fn from_twin(twin: &[u8]) -> Option<Self> {
-        let (fields, sum) = twin.split_at_checked(TWIN - 4)?;
-        if sum != Sum::new().bytes(fields).0.to_be_bytes() {
+        let (fields, sum) = twin.split_at_checked(TWIN_LEN - 4)?;
+        if sum != Checksum::new().bytes(fields).0.to_be_bytes() {
             return None;
         }
         let (fingerprint, rest) = fields.split_first_chunk()?;
@@ -311,14 +311,14 @@ impl KeyRow {
     }
 
     /// Reads the columns that start at `at`.
-    pub(super) fn read(found: &SqliteRow, at: usize) -> Result<Self, Fault> {
+    pub(super) fn read(found: &SqliteRow, at: usize) -> Result<Self, DbError> {
         let twin: Option<&[u8]> = get(found, at + 4, "twin")?;
-        if let Some(whole) = twin.and_then(Self::from_twin) {
-            return Ok(whole);
+        if let Some(intact) = twin.and_then(Self::from_twin) {
+            return Ok(intact);
         }
         let fingerprint: &[u8] = get(found, at, "fingerprint")?;
         let fingerprint =
-            fingerprint.try_into().map_err(|_| Fault::Corrupt("column fingerprint".to_owned()))?;
+            fingerprint.try_into().map_err(|_| DbError::Corrupt("column fingerprint".to_owned()))?;
         Ok(Self {
             fingerprint: Fingerprint(fingerprint),
             message: message_id(get(found, at + 1, "message")?)?,
@@ -341,7 +341,7 @@ mod tests {
             stored_at: Timestamp::from_millis(-1),
         };
         let twin = row.twin();
-        assert_eq!(twin.len(), TWIN);
+        assert_eq!(twin.len(), TWIN_LEN);
         assert_eq!(KeyRow::from_twin(&twin), Some(row));
         for bit in 0..twin.len() * 8 {
             let mut damaged = twin.clone();

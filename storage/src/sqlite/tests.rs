@@ -10,16 +10,16 @@ use std::time::Duration;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Message, NewMessage};
 use hub_core::port::{
-    AppliedMark, BacklogLimits, Entry, QueueSignal, SnapshotFile, StateMachine, StateMachineError, Submitted,
-    Want,
+    AppliedMark, BacklogLimits, Entry, FreeSlots, QueueSignal, SnapshotFile, StateMachine, StateMachineError,
+    Submitted,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::command::{ClaimDue, Command, Insert, Item, Reply};
-use super::fault::Fault;
-use super::folder::Folder;
-use super::writer::LONGEST;
+use super::error::DbError;
+use super::folder::DatabaseFolder;
+use super::writer::MAX_TRANSACTION_AGE;
 use super::{Feed, Options, SqliteMachine, snapshot};
 use crate::suite::{TestSlots, plain_message};
 
@@ -51,7 +51,7 @@ fn items(entry: &mut Entry<Command>) -> impl Iterator<Item = &mut Item> {
     })
 }
 
-async fn open(folder: &Path) -> Result<SqliteMachine, Fault> {
+async fn open(folder: &Path) -> Result<SqliteMachine, DbError> {
     let feed = Feed::new(NodeId(1), Arc::<TestSlots>::default());
     Options { folder: folder.to_owned(), readers: 1 }.open(feed).await
 }
@@ -67,10 +67,10 @@ async fn apply(machine: &mut SqliteMachine, indexes: std::ops::RangeInclusive<u6
 }
 
 /// The messages with these indexes, as far as they exist.
-async fn found(
+async fn existing_messages(
     machine: &SqliteMachine,
     indexes: std::ops::RangeInclusive<u64>,
-) -> Result<Vec<Message>, Fault> {
+) -> Result<Vec<Message>, DbError> {
     let mut messages = Vec::new();
     for index in indexes {
         messages.extend(machine.reader().record(id(index)).await?.map(|record| record.message));
@@ -78,7 +78,7 @@ async fn found(
     Ok(messages)
 }
 
-fn names(folder: &Path) -> Vec<String> {
+fn file_names(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).unwrap();
     let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.retain(|name| !name.ends_with("-wal") && !name.ends_with("-shm"));
@@ -87,7 +87,7 @@ fn names(folder: &Path) -> Vec<String> {
 }
 
 /// A copy of a machine with `index` entries applied.
-async fn copy_of(index: u64, dir: &Path) -> SnapshotFile {
+async fn snapshot_at(index: u64, dir: &Path) -> SnapshotFile {
     let source = tempfile::tempdir().unwrap();
     let mut machine = open(source.path()).await.unwrap();
     apply(&mut machine, 1..=index).await;
@@ -106,7 +106,7 @@ async fn what_was_applied_is_there_after_a_restart_and_is_not_applied_twice() {
     assert_eq!(machine.reader().clock().await, Timestamp::from_millis(NOW));
     // Entries 4 and 5 come again, and are recognised by the ids of their messages.
     apply(&mut machine, 4..=9).await;
-    assert_eq!(found(&machine, 1..=20).await.unwrap().len(), 9);
+    assert_eq!(existing_messages(&machine, 1..=20).await.unwrap().len(), 9);
     let target = "target".parse().unwrap();
     assert_eq!(machine.reader().backlog(&target).await.unwrap().accepted_total, 9);
 }
@@ -123,15 +123,19 @@ async fn entries_are_committed_together_and_a_crash_leaves_them_to_the_log() {
         "a reader sees everything that was applied"
     );
     apply(&mut machine, 4..=6).await;
-    assert_eq!(found(&machine, 1..=9).await.unwrap().len(), 6, "the writer reads single messages");
+    assert_eq!(
+        existing_messages(&machine, 1..=9).await.unwrap().len(),
+        6,
+        "the writer reads single messages"
+    );
     apply(&mut machine, 7..=9).await;
     // A crash: nothing was committed since.
     drop(machine);
     let mut machine = open(folder.path()).await.unwrap();
     assert_eq!(machine.applied(), mark(3));
     apply(&mut machine, 4..=9).await;
-    assert_eq!(found(&machine, 1..=9).await.unwrap().len(), 9);
-    let later = |index| Entry { now: Timestamp::from_millis(NOW).plus(LONGEST), ..entry(index) };
+    assert_eq!(existing_messages(&machine, 1..=9).await.unwrap().len(), 9);
+    let later = |index| Entry { now: Timestamp::from_millis(NOW).plus(MAX_TRANSACTION_AGE), ..entry(index) };
     apply(&mut machine, 10..=10).await;
     machine.apply(vec![later(11)], mark(11)).await.unwrap();
     drop(machine);
@@ -166,13 +170,13 @@ async fn looking_for_due_messages_forces_no_commit() {
     let mut scheduled = entry(4);
     items(&mut scheduled).for_each(|item| {
         item.message.target = "other".parse().unwrap();
-        item.message.deliver_at = Some(now.plus(LONGEST));
+        item.message.deliver_at = Some(now.plus(MAX_TRANSACTION_AGE));
     });
     machine.apply(vec![scheduled], mark(4)).await.unwrap();
     let reader = machine.reader();
     for _ in 0..2 {
         let (due, next) = reader.due(now).await.unwrap();
-        assert_eq!((due, next), (vec![target.clone()], Some(now.plus(LONGEST))));
+        assert_eq!((due, next), (vec![target.clone()], Some(now.plus(MAX_TRANSACTION_AGE))));
     }
     drop((reader, machine));
     assert_eq!(open(folder.path()).await.unwrap().applied(), mark(3));
@@ -205,7 +209,7 @@ async fn a_claim_ends_only_so_many_that_are_past_their_end() {
     let feed = Feed::new(NodeId(1), Arc::<TestSlots>::default());
     let options = Options { folder: folder.path().to_owned(), readers: 1 };
     let mut machine = options.open(feed.clone()).await.unwrap();
-    feed.started(1);
+    feed.leadership_started(1);
     let mut entries: Vec<_> = (1..=OLD + 1).map(entry).collect();
     for item in entries.iter_mut().take(2_300).flat_map(items) {
         item.message.expires_at = Some(Timestamp::from_millis(NOW + 1));
@@ -215,9 +219,13 @@ async fn a_claim_ends_only_so_many_that_are_past_their_end() {
     while !matches!(feed.next().await, QueueSignal::Due(_)) {}
     let mut depths = Vec::new();
     for index in OLD + 2..OLD + 5 {
-        let want = Want { target: target.clone(), count: 1, lease: Duration::from_secs(20) };
-        let command =
-            Command::Claim(ClaimDue { owner: NodeId(1), term: 1, wants: vec![want], lift: Duration::ZERO });
+        let want = FreeSlots { target: target.clone(), count: 1, lease: Duration::from_secs(20) };
+        let command = Command::Claim(ClaimDue {
+            owner: NodeId(1),
+            term: 1,
+            wants: vec![want],
+            aging_interval: Duration::ZERO,
+        });
         let commands = vec![Submitted { request: RequestId(Uuid::from_u128(9)), command }];
         let now = Timestamp::from_millis(NOW + 1);
         let replies = machine.apply(vec![Entry { index, term: 1, now, commands }], mark(index)).await;
@@ -249,7 +257,7 @@ async fn a_checkpoint_is_in_the_database_file_itself() {
     }
     let old = open(bare.path()).await.unwrap();
     assert_eq!(old.applied(), mark(20));
-    assert_eq!(found(&old, 1..=40).await.unwrap().len(), 20);
+    assert_eq!(existing_messages(&old, 1..=40).await.unwrap().len(), 20);
 }
 
 /// Whether this process holds a lock on the file. Opening the file to ask would release it.
@@ -318,8 +326,8 @@ async fn a_copy_is_made_while_entries_are_applied_and_taken_in_whole() {
     assert_eq!(other.applied(), held);
     assert!(reader.record(id(50)).await.unwrap().is_some(), "a reader from before reads the new state");
     apply(&mut other, held.index + 1..=70).await;
-    assert_eq!(found(&other, 1..=70).await.unwrap().len(), 70);
-    assert_eq!(names(target.path()), ["current".to_owned(), format!("messages-{}.db", held.index)]);
+    assert_eq!(existing_messages(&other, 1..=70).await.unwrap().len(), 70);
+    assert_eq!(file_names(target.path()), ["current".to_owned(), format!("messages-{}.db", held.index)]);
     close(other).await;
     assert_eq!(open(target.path()).await.unwrap().applied(), mark(70));
 }
@@ -329,15 +337,15 @@ async fn a_crash_between_any_two_steps_of_taking_in_a_copy_leaves_one_state_whol
     for steps in 0..=3 {
         let target = tempfile::tempdir().unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let copy = copy_of(40, dir.path()).await;
+        let copy = snapshot_at(40, dir.path()).await;
         let mut machine = open(target.path()).await.unwrap();
         apply(&mut machine, 1..=3).await;
         close(machine).await;
-        let mut folder = Folder::open(target.path()).unwrap();
+        let mut folder = DatabaseFolder::open(target.path()).unwrap();
         // Take each step alone, then end the process.
         let name = snapshot::receive(&folder, &copy).await.unwrap();
         if steps >= 1 {
-            folder.place(&name).unwrap();
+            folder.persist_temp(&name).unwrap();
         }
         if steps >= 2 {
             folder.switch(&name).unwrap();
@@ -348,8 +356,12 @@ async fn a_crash_between_any_two_steps_of_taking_in_a_copy_leaves_one_state_whol
         let machine = open(target.path()).await.unwrap();
         let (index, current) = if steps >= 2 { (40, "messages-40.db") } else { (3, "messages-0.db") };
         assert_eq!(machine.applied(), mark(index), "after {steps} steps");
-        assert_eq!(found(&machine, 1..=60).await.unwrap().len(), index as usize, "after {steps} steps");
-        assert_eq!(names(target.path()), ["current", current], "after {steps} steps");
+        assert_eq!(
+            existing_messages(&machine, 1..=60).await.unwrap().len(),
+            index as usize,
+            "after {steps} steps"
+        );
+        assert_eq!(file_names(target.path()), ["current", current], "after {steps} steps");
     }
 }
 
@@ -359,7 +371,7 @@ async fn a_copy_that_is_not_what_was_sent_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = open(target.path()).await.unwrap();
     apply(&mut machine, 1..=3).await;
-    let good = copy_of(40, dir.path()).await;
+    let good = snapshot_at(40, dir.path()).await;
     let bytes = std::fs::read(&good.path).unwrap();
     let mut flipped = bytes.clone();
     flipped[bytes.len() / 2] ^= 1;
@@ -372,7 +384,7 @@ async fn a_copy_that_is_not_what_was_sent_changes_nothing() {
         assert_eq!(machine.applied(), self::mark(3));
     }
     apply(&mut machine, 4..=5).await;
-    assert_eq!(found(&machine, 1..=60).await.unwrap().len(), 5);
+    assert_eq!(existing_messages(&machine, 1..=60).await.unwrap().len(), 5);
 }
 
 #[tokio::test]
@@ -401,9 +413,9 @@ async fn a_lost_or_damaged_pointer_is_said_and_not_guessed() {
     let pointer = folder.path().join("current");
     let text = std::fs::read(&pointer).unwrap();
     std::fs::remove_file(&pointer).unwrap();
-    assert!(matches!(open(folder.path()).await, Err(Fault::Corrupt(_))));
+    assert!(matches!(open(folder.path()).await, Err(DbError::Corrupt(_))));
     std::fs::write(&pointer, "messages-7.db 00000000\n").unwrap();
-    assert!(matches!(open(folder.path()).await, Err(Fault::Corrupt(_))));
+    assert!(matches!(open(folder.path()).await, Err(DbError::Corrupt(_))));
     std::fs::write(&pointer, text).unwrap();
     assert_eq!(open(folder.path()).await.unwrap().applied(), mark(3));
 }
@@ -430,7 +442,7 @@ async fn emptied(folder: &Path) -> (SqliteMachine, u64) {
 }
 
 fn size(folder: &Path) -> u64 {
-    std::fs::metadata(Folder::open(folder).unwrap().database()).unwrap().len()
+    std::fs::metadata(DatabaseFolder::open(folder).unwrap().database()).unwrap().len()
 }
 
 #[tokio::test]
@@ -448,7 +460,7 @@ async fn a_file_gives_back_the_pages_that_it_has_no_use_for() {
         }
         next += 1;
     }
-    assert!(machine.reader().spare().bytes() > 0);
+    assert!(machine.reader().free_bytes().bytes() > 0);
 }
 
 #[tokio::test]
@@ -457,12 +469,12 @@ async fn a_file_gives_back_its_pages_while_nothing_is_applied() {
     let (machine, full) = emptied(folder.path()).await;
     close(machine).await;
     let reader = open(folder.path()).await.unwrap().reader();
-    assert!(reader.spare().bytes() > 30 << 20, "known from the start");
+    assert!(reader.free_bytes().bytes() > 30 << 20, "known from the start");
     for _ in 0..20 {
         reader.shrink().await.unwrap();
     }
     assert!(size(folder.path()) < full * 3 / 4, "the file still has {} bytes", size(folder.path()));
-    assert!((1..full / 2).contains(&reader.spare().bytes()), "some pages stay for new data");
+    assert!((1..full / 2).contains(&reader.free_bytes().bytes()), "some pages stay for new data");
 }
 
 #[tokio::test]
@@ -471,19 +483,19 @@ async fn a_file_gives_back_no_pages_while_a_reader_holds_back_the_log() {
     let (machine, _) = emptied(folder.path()).await;
     close(machine).await;
     let reader = open(folder.path()).await.unwrap().reader();
-    let options = super::database::options(&Folder::open(folder.path()).unwrap().database());
+    let options = super::database::options(&DatabaseFolder::open(folder.path()).unwrap().database());
     let mut long = <sqlx::SqliteConnection as sqlx::Connection>::connect_with(&options).await.unwrap();
     sqlx::query("BEGIN").execute(&mut long).await.unwrap();
     sqlx::query("SELECT count(*) FROM messages").fetch_one(&mut long).await.unwrap();
     reader.shrink().await.unwrap();
-    let spare = reader.spare().bytes();
+    let spare = reader.free_bytes().bytes();
     for _ in 0..5 {
         reader.shrink().await.unwrap();
     }
-    assert_eq!(reader.spare().bytes(), spare, "the log grows");
+    assert_eq!(reader.free_bytes().bytes(), spare, "the log grows");
     sqlx::query("COMMIT").execute(&mut long).await.unwrap();
     reader.shrink().await.unwrap();
-    assert!(reader.spare().bytes() < spare);
+    assert!(reader.free_bytes().bytes() < spare);
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 //!
 //! The replicated log makes every entry durable and is applied again after a crash, so the database need not commit each entry. A
 //! transaction stays open across entries, and a page that many messages change is written only once. It is committed after
-//! [`LONGEST`], or when it is large, or as soon as anyone reads more than a single message: a reader always sees everything that
+//! [`MAX_TRANSACTION_AGE`], or when it is large, or as soon as anyone reads more than a single message: a reader always sees everything that
 //! was applied before. Within the transaction, changes wait in the [`WorkingSet`], and are written after their entries have been
 //! answered.
 
@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use hub_core::codec::Command as _;
 use futures::future::BoxFuture;
+use hub_core::codec::Command as _;
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{Line, Record};
+use hub_core::message::{QueueStats, Record};
 use hub_core::port::{AppliedMark, Checkpoint, Entry};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
@@ -24,25 +24,25 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use super::apply::{self, Effects, Ledger, WorkingSet};
+use super::apply::{self, Effects, MachineState, WorkingSet};
 use super::command::{Command, Reply};
-use super::damaged::Damaged;
+use super::damaged::DamagedMessages;
 use super::database;
-use super::fault::Fault;
+use super::error::DbError;
 use super::record;
 use super::recount::recount;
 use super::row;
-use super::space::{Space, Spare};
-use super::write_back::{self, WriteBack};
+use super::vacuum::{FreeBytes, Vacuum};
+use super::wal_checkpoint::{self, WalCheckpointer};
 
 /// How long a transaction may stay open, in the time of the entries. Each commit rewrites about a dozen pages that every message
 /// changes, so fewer commits save most of the disk writes. A crash costs no more than applying the entries again.
-pub(super) const LONGEST: Duration = Duration::from_secs(2);
+pub(super) const MAX_TRANSACTION_AGE: Duration = Duration::from_secs(2);
 /// Maximum number of commands in a transaction, and of their bytes. More would not fit into the page cache.
-const COMMANDS: usize = 4_000;
-const BYTES: usize = 8 << 20;
+const MAX_TRANSACTION_COMMANDS: usize = 4_000;
+const MAX_TRANSACTION_BYTES: usize = 8 << 20;
 /// Number of targets that are looked up at a time. Between two such steps, entries can be applied.
-const TARGETS: usize = 64;
+const TARGETS_PER_STEP: usize = 64;
 
 const EXPIRED: &str = "SELECT DISTINCT d.target FROM deliveries d INDEXED BY deliveries_lease \
      WHERE d.owner IS NOT NULL AND d.lease_end <= ?";
@@ -82,7 +82,7 @@ impl Progress {
         self.applied.load(Ordering::Acquire)
     }
 
-    fn shows(&self, batches: u64) -> bool {
+    fn is_visible(&self, batches: u64) -> bool {
         self.visible.load(Ordering::Acquire) >= batches
     }
 }
@@ -91,29 +91,29 @@ impl Progress {
 type Applied = (Vec<Vec<Reply>>, Effects);
 
 /// The writer without an open transaction. Nothing is applied while this exists.
-pub(super) type Paused = OwnedMutexGuard<State>;
+pub(super) type PausedWriter = OwnedMutexGuard<State>;
 
 /// The connection, and the uncommitted changes.
 pub(super) struct State {
     connection: SqliteConnection,
     mark: AppliedMark,
-    ledger: Ledger,
+    machine: MachineState,
     /// Empty while no transaction is open.
     set: WorkingSet,
-    open: Option<Open>,
-    write_back: WriteBack,
-    space: Space,
+    transaction: Option<OpenTransaction>,
+    checkpointer: WalCheckpointer,
+    vacuum: Vacuum,
     progress: Arc<Progress>,
     /// Set during each step. If it stays set, the step has failed or was cancelled, and the state in memory may differ from the
     /// stored one.
-    uncertain: bool,
+    poisoned: bool,
     /// Why a write or a commit in a task failed. The next apply fails for the same reason, and ends the node.
-    failure: Option<Fault>,
-    damaged: Damaged,
+    failure: Option<DbError>,
+    damaged: DamagedMessages,
 }
 
 /// An open transaction.
-struct Open {
+struct OpenTransaction {
     since: Timestamp,
     commands: usize,
     bytes: usize,
@@ -121,23 +121,27 @@ struct Open {
 
 impl Writer {
     /// Opens or creates the database, and checks it.
-    pub(super) async fn open(path: &Path, spare: Spare, damaged: Damaged) -> Result<Self, Fault> {
+    pub(super) async fn open(
+        path: &Path,
+        free_bytes: FreeBytes,
+        damaged: DamagedMessages,
+    ) -> Result<Self, DbError> {
         let mut connection = database::open_writer(path).await?;
-        let (mark, mut ledger) = database::read_state(&mut connection).await?;
-        recount(&mut connection, &mut ledger).await?;
-        let space = Space::new(spare);
-        space.measure(&mut connection).await?;
+        let (mark, mut machine) = database::read_state(&mut connection).await?;
+        recount(&mut connection, &mut machine).await?;
+        let vacuum = Vacuum::new(free_bytes);
+        vacuum.measure(&mut connection).await?;
         let progress = Arc::<Progress>::default();
         let state = State {
             connection,
             mark,
-            ledger,
+            machine,
             set: WorkingSet::default(),
-            open: None,
-            write_back: WriteBack::open(path)?,
-            space,
+            transaction: None,
+            checkpointer: WalCheckpointer::open(path)?,
+            vacuum,
             progress: Arc::clone(&progress),
-            uncertain: false,
+            poisoned: false,
             failure: None,
             damaged,
         };
@@ -150,59 +154,59 @@ impl Writer {
         node: NodeId,
         entries: Vec<Entry<Command>>,
         mark: &AppliedMark,
-    ) -> Result<Applied, Fault> {
+    ) -> Result<Applied, DbError> {
         let mut state = Arc::clone(&self.state).lock_owned().await;
         state.begin_step()?;
         let applied = state.apply(node, entries, mark).await?;
         state.end_step();
-        if state.set.is_worth_writing() {
+        if state.set.should_flush() {
             // The replies need not wait. If this fails, the next apply reports it.
-            drop(self.start(state, Step::Write));
+            drop(self.spawn_step(state, Step::Write));
         }
         Ok(applied)
     }
 
     /// The newest time of any applied entry.
     pub(super) async fn clock(&self) -> Timestamp {
-        self.state.lock().await.ledger.clock
+        self.state.lock().await.machine.clock
     }
 
     /// Whether any message for the target is waiting without a claim.
-    pub(super) async fn any_waits(&self, target: &ServiceName) -> bool {
+    pub(super) async fn has_waiting(&self, target: &ServiceName) -> bool {
         let state = self.state.lock().await;
-        state.ledger.backlog.get(target).is_some_and(|counters| counters.depth > counters.in_flight)
+        state.machine.backlog.get(target).is_some_and(|counters| counters.depth > counters.in_flight)
     }
 
     /// The state with everything that was applied, committed or not. Fails if an earlier step did not end.
-    async fn latest(&self) -> Result<OwnedMutexGuard<State>, Fault> {
+    async fn lock_flushed(&self) -> Result<OwnedMutexGuard<State>, DbError> {
         let state = Arc::clone(&self.state).lock_owned().await;
         state.check()?;
-        if state.set.is_written() { Ok(state) } else { finish(self.start(state, Step::Write)).await }
+        if state.set.is_flushed() { Ok(state) } else { join_step(self.spawn_step(state, Step::Write)).await }
     }
 
     /// How many messages for a target are waiting without a claim, and since when; `None` if there are none.
-    pub(super) async fn line(&self, target: &ServiceName) -> Result<Option<Line>, Fault> {
-        if !self.any_waits(target).await {
+    pub(super) async fn queue_stats(&self, target: &ServiceName) -> Result<Option<QueueStats>, DbError> {
+        if !self.has_waiting(target).await {
             return Ok(None);
         }
-        let mut state = self.latest().await?;
-        let State { connection, ledger, .. } = &mut *state;
-        let counters = ledger.backlog.get(target).copied().unwrap_or_default();
+        let mut state = self.lock_flushed().await?;
+        let State { connection, machine, .. } = &mut *state;
+        let counters = machine.backlog.get(target).copied().unwrap_or_default();
         let waiting = counters.depth.saturating_sub(counters.in_flight);
-        let first = ledger.first_due(connection, target).await?;
-        Ok(first.map(|first| Line { first, waiting }))
+        let head_due_at = machine.first_due(connection, target).await?;
+        Ok(head_due_at.map(|head_due_at| QueueStats { head_due_at, waiting }))
     }
 
     /// When the first waiting message of each target became or becomes due. Forces no commit, because it is called up to 50 times
     /// a second while messages are retried.
-    pub(super) async fn first_due(&self) -> Result<Vec<(ServiceName, Timestamp)>, Fault> {
-        let targets = self.latest().await?.ledger.waiting_targets();
+    pub(super) async fn first_due(&self) -> Result<Vec<(ServiceName, Timestamp)>, DbError> {
+        let targets = self.lock_flushed().await?.machine.waiting_targets();
         let mut all = Vec::with_capacity(targets.len());
-        for some in targets.chunks(TARGETS) {
-            let mut state = self.latest().await?;
-            let State { connection, ledger, .. } = &mut *state;
-            for target in some {
-                let first = ledger.first_due(connection, target).await?;
+        for chunk in targets.chunks(TARGETS_PER_STEP) {
+            let mut state = self.lock_flushed().await?;
+            let State { connection, machine, .. } = &mut *state;
+            for target in chunk {
+                let first = machine.first_due(connection, target).await?;
                 all.extend(first.map(|first| (target.clone(), first)));
             }
         }
@@ -210,40 +214,40 @@ impl Writer {
     }
 
     /// The targets of claims that have expired, and when the next other claim expires. Forces no commit.
-    pub(super) async fn expired(
+    pub(super) async fn expired_leases(
         &self,
         now: Timestamp,
-    ) -> Result<(BTreeSet<ServiceName>, Option<Timestamp>), Fault> {
+    ) -> Result<(BTreeSet<ServiceName>, Option<Timestamp>), DbError> {
         let during = "looking for expired claims";
-        let mut state = self.latest().await?;
+        let mut state = self.lock_flushed().await?;
         let rows = sqlx::query(EXPIRED).bind(now.as_millis()).fetch_all(&mut state.connection).await;
-        let targets = rows.map_err(Fault::sql(during))?;
+        let targets = rows.map_err(DbError::sql(during))?;
         let targets =
             targets.iter().map(|found| row::service(found, 0, "target")).collect::<Result<_, _>>()?;
         let next =
             sqlx::query_scalar(NEXT_EXPIRY).bind(now.as_millis()).fetch_one(&mut state.connection).await;
-        let next: Option<i64> = next.map_err(Fault::sql(during))?;
+        let next: Option<i64> = next.map_err(DbError::sql(during))?;
         Ok((targets, next.map(Timestamp::from_millis)))
     }
 
     /// Makes everything applied before this call visible to readers.
-    pub(super) async fn show(&self) -> Result<(), Fault> {
+    pub(super) async fn make_visible(&self) -> Result<(), DbError> {
         let applied = self.progress.applied();
-        if self.progress.shows(applied) {
+        if self.progress.is_visible(applied) {
             return Ok(());
         }
         let state = Arc::clone(&self.state).lock_owned().await;
         // Readers that have waited together share one commit.
-        if self.progress.shows(applied) {
+        if self.progress.is_visible(applied) {
             return Ok(());
         }
-        finish(self.start(state, Step::Commit)).await.map(drop)
+        join_step(self.spawn_step(state, Step::Commit)).await.map(drop)
     }
 
     /// Answers for a message that the open transaction has changed, without a write or a commit. For all others, the caller
     /// continues with the committed state, so that readers of old messages do not hold up the entries.
-    pub(super) async fn record(&self, id: MessageId) -> Result<ControlFlow<Option<Record>>, Fault> {
-        if self.progress.shows(self.progress.applied()) {
+    pub(super) async fn record(&self, id: MessageId) -> Result<ControlFlow<Option<Record>>, DbError> {
+        if self.progress.is_visible(self.progress.applied()) {
             return Ok(ControlFlow::Continue(()));
         }
         let mut state = self.state.lock().await;
@@ -260,48 +264,48 @@ impl Writer {
     }
 
     /// Returns some free pages of the database file to the file system, unless entries were applied since the last call.
-    pub(super) async fn shrink(&self) -> Result<(), Fault> {
+    pub(super) async fn shrink(&self) -> Result<(), DbError> {
         let applied = self.progress.applied();
         if self.progress.shrunk.swap(applied, Ordering::Relaxed) != applied {
             return Ok(());
         }
         let mut paused = self.pause().await?;
-        let State { connection, write_back, space, .. } = &mut *paused;
+        let State { connection, checkpointer, vacuum, .. } = &mut *paused;
         // A file of an earlier version that was too large to rewrite keeps its pages.
         if database::pragma(connection, "PRAGMA auto_vacuum").await? == 0 {
             return Ok(());
         }
-        write_back.settle().await?;
+        checkpointer.wait_idle().await?;
         // Releasing pages writes to the write-ahead log. While a long read prevents the write-back, that log would only grow.
-        if !write_back::pass(connection).await?.complete() {
+        if !wal_checkpoint::checkpoint(connection).await?.is_complete() {
             return Ok(());
         }
-        space.release(connection).await?;
+        vacuum.release(connection).await?;
         // The file gets smaller once the log is written back.
-        write_back::pass(connection).await.map(drop)
+        wal_checkpoint::checkpoint(connection).await.map(drop)
     }
 
     /// Commits, and begins to write everything to the database file. Entries are applied again before that has ended.
-    pub(super) fn begin_checkpoint(&self) -> BoxFuture<'_, Result<Checkpoint, Fault>> {
+    pub(super) fn begin_checkpoint(&self) -> BoxFuture<'_, Result<Checkpoint, DbError>> {
         Box::pin(async move {
             let mut paused = self.pause().await?;
-            let synced = paused.write_back.sync(&self.steps);
+            let synced = paused.checkpointer.sync(&self.steps);
             let mark = paused.mark.clone();
             Ok(Box::pin(async move { Ok(synced.await?.then_some(mark)) }) as Checkpoint)
         })
     }
 
     /// Commits, and waits until nothing writes to the database file any more.
-    pub(super) fn close(&self) -> BoxFuture<'_, Result<(), Fault>> {
-        Box::pin(async move { self.pause().await?.write_back.settle().await })
+    pub(super) fn close(&self) -> BoxFuture<'_, Result<(), DbError>> {
+        Box::pin(async move { self.pause().await?.checkpointer.wait_idle().await })
     }
 
     /// Commits the open transaction, and lets none begin while the result exists.
-    pub(super) async fn pause(&self) -> Result<Paused, Fault> {
-        finish(self.start(Arc::clone(&self.state).lock_owned().await, Step::Commit)).await
+    pub(super) async fn pause(&self) -> Result<PausedWriter, DbError> {
+        join_step(self.spawn_step(Arc::clone(&self.state).lock_owned().await, Step::Commit)).await
     }
 
-    fn start(&self, mut state: OwnedMutexGuard<State>, step: Step) -> Running {
+    fn spawn_step(&self, mut state: OwnedMutexGuard<State>, step: Step) -> RunningStep {
         self.steps.spawn(async move {
             state.begin_step()?;
             let done = match step {
@@ -309,7 +313,7 @@ impl Writer {
                 Step::Commit => state.commit().await,
             };
             if let Err(fault) = done {
-                return Err(state.failure.insert(fault).again());
+                return Err(state.failure.insert(fault).duplicate());
             }
             state.end_step();
             Ok(state)
@@ -318,11 +322,11 @@ impl Writer {
 }
 
 /// A step that holds the state, and returns it. If this is dropped, the step goes on, and releases the state at its end.
-type Running = JoinHandle<Result<OwnedMutexGuard<State>, Fault>>;
+type RunningStep = JoinHandle<Result<OwnedMutexGuard<State>, DbError>>;
 
-async fn finish(step: Running) -> Result<OwnedMutexGuard<State>, Fault> {
+async fn join_step(step: RunningStep) -> Result<OwnedMutexGuard<State>, DbError> {
     let during = "writing the applied entries";
-    step.await.map_err(|error| Fault::File { during, source: std::io::Error::other(error) })?
+    step.await.map_err(|error| DbError::File { during, source: std::io::Error::other(error) })?
 }
 
 impl State {
@@ -337,27 +341,27 @@ impl State {
     }
 
     /// Fails if an earlier step did not end.
-    fn check(&self) -> Result<(), Fault> {
+    fn check(&self) -> Result<(), DbError> {
         if let Some(failure) = &self.failure {
-            return Err(failure.again());
+            return Err(failure.duplicate());
         }
-        if self.uncertain {
+        if self.poisoned {
             let source = std::io::Error::other("an earlier failure left the state unknown");
-            return Err(Fault::File { during: "applying", source });
+            return Err(DbError::File { during: "applying", source });
         }
         Ok(())
     }
 
     /// Must be called before each step.
-    pub(super) fn begin_step(&mut self) -> Result<(), Fault> {
+    pub(super) fn begin_step(&mut self) -> Result<(), DbError> {
         self.check()?;
-        self.uncertain = true;
+        self.poisoned = true;
         Ok(())
     }
 
     /// Ends a step that has succeeded.
     pub(super) const fn end_step(&mut self) {
-        self.uncertain = false;
+        self.poisoned = false;
     }
 
     async fn apply(
@@ -365,16 +369,16 @@ impl State {
         node: NodeId,
         entries: Vec<Entry<Command>>,
         mark: &AppliedMark,
-    ) -> Result<Applied, Fault> {
+    ) -> Result<Applied, DbError> {
         let commands = entries.iter().flat_map(|entry| &entry.commands);
         let (count, bytes) = commands
             .fold((0, 0), |(count, bytes), submitted| (count + 1, bytes + submitted.command.size_hint()));
-        if self.open.is_none() {
+        if self.transaction.is_none() {
             let begin = sqlx::query("BEGIN IMMEDIATE").execute(&mut self.connection);
-            begin.await.map_err(Fault::sql("beginning to apply"))?;
+            begin.await.map_err(DbError::sql("beginning to apply"))?;
         }
-        let Self { connection, ledger, set, .. } = self;
-        let (replies, mut effects) = apply::entries(connection, ledger, set, node, entries).await?;
+        let Self { connection, machine, set, .. } = self;
+        let (replies, mut effects) = apply::entries(connection, machine, set, node, entries).await?;
         // A reader would have to commit first, so read the messages to deliver here.
         for grant in &mut effects.granted {
             let ids: Vec<MessageId> = grant.claims.iter().map(|claim| claim.message).collect();
@@ -382,46 +386,50 @@ impl State {
         }
         self.mark = mark.clone();
         self.progress.applied.fetch_add(1, Ordering::AcqRel);
-        let clock = self.ledger.clock;
-        let open = self.open.get_or_insert(Open { since: clock, commands: 0, bytes: 0 });
-        open.commands += count;
-        open.bytes += bytes;
-        if clock.since(open.since) >= LONGEST || open.commands >= COMMANDS || open.bytes >= BYTES {
+        let clock = self.machine.clock;
+        let transaction =
+            self.transaction.get_or_insert(OpenTransaction { since: clock, commands: 0, bytes: 0 });
+        transaction.commands += count;
+        transaction.bytes += bytes;
+        if clock.since(transaction.since) >= MAX_TRANSACTION_AGE
+            || transaction.commands >= MAX_TRANSACTION_COMMANDS
+            || transaction.bytes >= MAX_TRANSACTION_BYTES
+        {
             self.commit().await?;
         }
         Ok((replies, effects))
     }
 
-    async fn write(&mut self) -> Result<(), Fault> {
+    async fn write(&mut self) -> Result<(), DbError> {
         self.set.flush(&mut self.connection).await?;
         self.set.trim();
         Ok(())
     }
 
-    async fn commit(&mut self) -> Result<(), Fault> {
-        let Some(open) = self.open.take() else { return Ok(()) };
+    async fn commit(&mut self) -> Result<(), DbError> {
+        let Some(transaction) = self.transaction.take() else { return Ok(()) };
         // Between two transactions, a repair or a copy may change any row.
         let mut set = std::mem::take(&mut self.set);
         set.flush(&mut self.connection).await?;
-        apply::write_counters(&mut self.connection, &self.ledger, &mut set.counted).await?;
-        database::write_state(&mut self.connection, &self.mark, &self.ledger).await?;
+        apply::write_counters(&mut self.connection, &self.machine, &mut set.dirty_counters).await?;
+        database::write_state(&mut self.connection, &self.mark, &self.machine).await?;
         let commit = sqlx::query("COMMIT").execute(&mut self.connection);
-        commit.await.map_err(Fault::sql("committing the applied entries"))?;
+        commit.await.map_err(DbError::sql("committing the applied entries"))?;
         self.progress.visible.store(self.progress.applied(), Ordering::Release);
-        if self.write_back.committed(open.commands)? {
-            write_back::pass(&mut self.connection).await?;
+        if self.checkpointer.after_commit(transaction.commands)? {
+            wal_checkpoint::checkpoint(&mut self.connection).await?;
         }
-        self.space.committed(&mut self.connection, self.ledger.clock).await
+        self.vacuum.after_commit(&mut self.connection, self.machine.clock).await
     }
 
     /// Switches to another database; returns the connection to the old one.
-    pub(super) async fn switch(&mut self, path: &Path) -> Result<SqliteConnection, Fault> {
-        self.write_back.settle().await?;
-        self.write_back = WriteBack::open(path)?;
+    pub(super) async fn switch(&mut self, path: &Path) -> Result<SqliteConnection, DbError> {
+        self.checkpointer.wait_idle().await?;
+        self.checkpointer = WalCheckpointer::open(path)?;
         let mut connection = database::open_writer(path).await?;
-        (self.mark, self.ledger) = database::read_state(&mut connection).await?;
-        recount(&mut connection, &mut self.ledger).await?;
-        self.space.measure(&mut connection).await?;
+        (self.mark, self.machine) = database::read_state(&mut connection).await?;
+        recount(&mut connection, &mut self.machine).await?;
+        self.vacuum.measure(&mut connection).await?;
         Ok(std::mem::replace(&mut self.connection, connection))
     }
 }

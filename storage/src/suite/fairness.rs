@@ -4,37 +4,37 @@ use std::time::Duration;
 
 use hub_core::port::{AcceptMode, AcceptRefusal, Clock};
 
-use super::{BACKLOG_BOUND, Failure, Stage, Verdict, ensure, ensure_eq};
+use super::{CaseResult, Failure, Harness, MAX_BACKLOG, ensure, ensure_eq};
 
 /// This does not apply to a broker, which delivers what it already holds in the order of arrival.
-pub(super) async fn many_do_not_hold_up_few(stage: &Stage) -> Verdict {
-    if stage.has_broker {
+pub(super) async fn many_do_not_hold_up_few(harness: &Harness) -> CaseResult {
+    if harness.has_broker {
         return Ok(());
     }
-    for number in 0..BACKLOG_BOUND {
-        stage.accept(stage.message(number, "busy", "target")?).await?;
-        stage.advance(Duration::from_millis(10)).await?;
+    for number in 0..MAX_BACKLOG {
+        harness.accept(harness.message(number, "busy", "target")?).await?;
+        harness.advance(Duration::from_millis(10)).await?;
     }
     // The store looks at the backlog now and then. Until it has, it treats all senders alike.
-    let deadline = stage.deadline();
+    let deadline = harness.deadline();
     let mut newcomer = 0;
     let calm = loop {
         newcomer += 1;
         let name = format!("calm-{newcomer}");
-        let message = stage.message(1_000 + newcomer, &name, "target")?;
+        let message = harness.message(1_000 + newcomer, &name, "target")?;
         let id = message.id;
-        match stage.accept_all(vec![message], AcceptMode::Each).await?.pop() {
-            Some(Ok(_)) => break [id, stage.accept(stage.message(100, &name, "target")?).await?.id],
+        match harness.accept_all(vec![message], AcceptMode::Each).await?.pop() {
+            Some(Ok(_)) => break [id, harness.accept(harness.message(100, &name, "target")?).await?.id],
             Some(Err(AcceptRefusal::BacklogFull { .. })) => {
                 tokio::time::sleep(Duration::from_millis(50)).await
             }
             other => return Err(Failure::new(format!("found {other:?}"))),
         }
-        ensure!(stage.clock.instant() < deadline, "a full backlog has no room for another sender");
+        ensure!(harness.clock.instant() < deadline, "a full backlog has no room for another sender");
     };
-    let more = stage.accept_all(vec![stage.message(200, "busy", "target")?], AcceptMode::Each).await?;
+    let more = harness.accept_all(vec![harness.message(200, "busy", "target")?], AcceptMode::Each).await?;
     ensure!(matches!(more[..], [Err(AcceptRefusal::BacklogFull { .. })]), "the busy sender: {more:?}");
-    let first = stage.claim("target", 4).await?.into_iter().map(|one| one.message.id);
+    let first = harness.claim("target", 4).await?.into_iter().map(|one| one.message.id);
     let found: Vec<_> = first.filter(|id| calm.contains(id)).collect();
     ensure_eq!(found, calm, "the calm sender's messages among the first four");
     Ok(())

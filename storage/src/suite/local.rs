@@ -9,12 +9,12 @@ use hub_core::codec::{Reply as _, decode_batch, encode_batch};
 use hub_core::control::Formats;
 use hub_core::id::NodeId;
 use hub_core::port::{
-    AppliedMark, Clock, Committed, Entry, Leadership, NoCopies, ProposeError, ReadError, Replicator, Stamper,
-    StateMachine, Submitted,
+    AppliedMark, Clock, Committed, Entry, Leadership, NoReplicas, ProposeError, ReadError, Replicator,
+    Stamper, StateMachine, Submitted,
 };
 use tokio::sync::{Mutex, watch};
 
-use super::Ids;
+use super::SequentialIds;
 use crate::sqlite::{Command, Feed, Reader, Reply, StorePorts};
 
 /// The ports of an embedded store that is alone.
@@ -30,10 +30,10 @@ pub fn store_ports(
         reader,
         feed,
         clock,
-        ids: Arc::new(Ids::default()),
-        log_surplus: Arc::new(|| 0),
+        ids: Arc::new(SequentialIds::default()),
+        purgeable_log_bytes: Arc::new(|| 0),
         formats: Arc::new(|| Formats::NEWEST),
-        copies: Arc::new(NoCopies),
+        replicas: Arc::new(NoReplicas),
     }
 }
 

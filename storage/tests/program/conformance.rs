@@ -6,15 +6,15 @@ use std::time::Duration;
 use hub_core::control::Formats;
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::port::{AcceptMode, Clock, Retries, Want};
+use hub_core::port::{AcceptMode, Clock, FreeSlots, RetryScope};
 use hub_storage::sqlite::{DiskLimit, Feed, Options, StoreOptions, StorePorts};
 use hub_storage::suite::{
-    self, BACKLOG, LocalReplicator, ManualClock, Stage, TestSlots, Verdict, plain_message, store_ports,
+    self, BACKLOG, CaseResult, Harness, LocalReplicator, ManualClock, TestSlots, plain_message, store_ports,
 };
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-async fn on_fresh_stage(formats: Formats, case: impl AsyncFnOnce(&Stage) -> Verdict) -> Verdict {
+async fn with_harness(formats: Formats, case: impl AsyncFnOnce(&Harness) -> CaseResult) -> CaseResult {
     let folder = tempfile::tempdir().unwrap();
     let clock = Arc::new(ManualClock::default());
     let slots = Arc::new(TestSlots::default());
@@ -29,18 +29,18 @@ async fn on_fresh_stage(formats: Formats, case: impl AsyncFnOnce(&Stage) -> Verd
     let ports = store_ports(Arc::new(replicator), reader, feed, clock.clone());
     let (service, store) = options.build(StorePorts { formats: Arc::new(move || formats), ..ports });
     let stop = CancellationToken::new();
-    let stage = Stage {
+    let harness = Harness {
         store: Arc::new(store.clone()),
         transactions: Arc::new(store.clone()),
         audit: Arc::new(store.clone()),
         queue: Arc::new(store),
         clock,
         slots,
-        moved: None,
+        clock_hook: None,
         has_broker: false,
     };
     let run = async {
-        let verdict = case(&stage).await;
+        let verdict = case(&harness).await;
         stop.cancel();
         verdict
     };
@@ -52,7 +52,7 @@ async fn on_fresh_stage(formats: Formats, case: impl AsyncFnOnce(&Stage) -> Verd
 async fn sqlite_passes_every_case() {
     let cases = suite::cases();
     for case in &cases {
-        if let Err(failure) = on_fresh_stage(Formats::NEWEST, async |stage| (case.run)(stage).await).await {
+        if let Err(failure) = with_harness(Formats::NEWEST, async |harness| (case.run)(harness).await).await {
             panic!("{}: {failure}", case.name);
         }
     }
@@ -62,22 +62,25 @@ async fn sqlite_passes_every_case() {
 /// A node of version 0.2 could apply neither of these commands.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn before_the_upgrade_is_finished_sqlite_claims_no_untried_message_and_gives_no_retry_back() {
-    let case = async |stage: &Stage| {
+    let case = async |harness: &Harness| {
         let lease = Duration::from_secs(20);
-        let deadline = stage.clock.instant() + Duration::from_secs(60);
-        let now = stage.clock.now();
+        let deadline = harness.clock.instant() + Duration::from_secs(60);
+        let now = harness.clock.now();
         let target: ServiceName = "target".parse().unwrap();
         let message = plain_message(MessageId(Uuid::from_u128(1)), target.clone(), target.clone(), now);
-        stage.store.accept(vec![message], AcceptMode::Each, deadline).await?;
-        assert_eq!(stage.queue.claim_untried(&target, lease, deadline).await?, None);
+        harness.store.accept(vec![message], AcceptMode::Each, deadline).await?;
+        assert_eq!(harness.queue.claim_untried(&target, lease, deadline).await?, None);
 
-        let want = || vec![Want { target: target.clone(), count: 1, lease }];
-        let claim = stage.queue.claim(want(), deadline).await?.remove(0).claim;
+        let want = || vec![FreeSlots { target: target.clone(), count: 1, lease }];
+        let claim = harness.queue.claim(want(), deadline).await?.remove(0).claim;
         let outcome = SettleOutcome::RetryAt { at: now.plus(lease), counted: true };
-        stage.queue.settle(vec![Settlement { claim, outcome, attempt: None, error: None }], deadline).await?;
-        assert_eq!(stage.store.hasten(&target, Retries::Planned, 1, deadline).await?, 1);
-        assert_eq!(stage.queue.claim(want(), deadline).await?.remove(0).retry_count, 1);
+        harness
+            .queue
+            .settle(vec![Settlement { claim, outcome, attempt: None, error: None }], deadline)
+            .await?;
+        assert_eq!(harness.store.expedite_retries(&target, RetryScope::Planned, 1, deadline).await?, 1);
+        assert_eq!(harness.queue.claim(want(), deadline).await?.remove(0).retry_count, 1);
         Ok(())
     };
-    on_fresh_stage(Formats::V0_2, case).await.unwrap();
+    with_harness(Formats::V0_2, case).await.unwrap();
 }

@@ -12,8 +12,8 @@ use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, NewMessage, Record, Status};
 use hub_core::port::{
     AcceptMode, AppliedMark, BacklogLimits, CancelOutcome, Clock, Committed, Consistency, DeliveryQueue,
-    Entry, Leadership, MessageCopies, MessageStore, ProposeError, QueueSignal, ReadError, Replicator,
-    StateMachine, StoreError, Submitted, Want,
+    Entry, FreeSlots, Leadership, MessageReplicas, MessageStore, ProposeError, QueueSignal, ReadError,
+    Replicator, StateMachine, StoreError, Submitted,
 };
 use hub_core::time::Timestamp;
 use hub_storage::sqlite::command::{Insert, Item};
@@ -35,29 +35,29 @@ enum Fault {
     /// It is written.
     None,
     /// It is written, but the answer is lost.
-    AnswerLost,
+    ResponseLost,
     /// It is not written.
-    Refused(ProposeError),
+    Rejected(ProposeError),
 }
 
 /// How the store made a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Way {
+enum ProposeCall {
     Anywhere(RequestId),
     InTerm(u64, RequestId),
 }
 
 /// A local replicator that treats the next proposals as planned, and records how they were made.
-struct Faulty {
+struct FaultyReplicator {
     local: Arc<LocalReplicator<SqliteMachine>>,
     tasks: TaskTracker,
     plan: Mutex<VecDeque<Fault>>,
-    seen: Mutex<Vec<Way>>,
+    calls: Mutex<Vec<ProposeCall>>,
 }
 
-impl Faulty {
-    fn next(&self, way: Way) -> Fault {
-        self.seen.lock().push(way);
+impl FaultyReplicator {
+    fn next(&self, call: ProposeCall) -> Fault {
+        self.calls.lock().push(call);
         self.plan.lock().pop_front().unwrap_or(Fault::None)
     }
 
@@ -65,8 +65,8 @@ impl Faulty {
         self.plan.lock().extend(faults);
     }
 
-    fn seen(&self) -> Vec<Way> {
-        std::mem::take(&mut self.seen.lock())
+    fn calls(&self) -> Vec<ProposeCall> {
+        std::mem::take(&mut self.calls.lock())
     }
 }
 
@@ -75,16 +75,16 @@ fn lost<T>(written: Result<T, ProposeError>) -> Result<T, ProposeError> {
 }
 
 #[async_trait]
-impl Replicator<Command, Reply> for Faulty {
+impl Replicator<Command, Reply> for FaultyReplicator {
     async fn propose(
         &self,
         proposal: Submitted<Command>,
         deadline: Instant,
     ) -> Result<Committed<Reply>, ProposeError> {
-        match self.next(Way::Anywhere(proposal.request)) {
+        match self.next(ProposeCall::Anywhere(proposal.request)) {
             Fault::None => self.local.propose(proposal, deadline).await,
-            Fault::AnswerLost => lost(self.local.propose(proposal, deadline).await),
-            Fault::Refused(error) => Err(error),
+            Fault::ResponseLost => lost(self.local.propose(proposal, deadline).await),
+            Fault::Rejected(error) => Err(error),
         }
     }
 
@@ -95,14 +95,14 @@ impl Replicator<Command, Reply> for Faulty {
         proposals: Vec<Submitted<Command>>,
         deadline: Instant,
     ) -> Result<Vec<Committed<Reply>>, ProposeError> {
-        let fault = self.next(Way::InTerm(term, proposals[0].request));
-        if let Fault::Refused(error) = fault {
+        let fault = self.next(ProposeCall::InTerm(term, proposals[0].request));
+        if let Fault::Rejected(error) = fault {
             return Err(error);
         }
         let local = Arc::clone(&self.local);
         let write = async move { local.propose_in_term(term, proposals, deadline).await };
         let written = self.tasks.spawn(write).await.unwrap();
-        if matches!(fault, Fault::AnswerLost) { lost(written) } else { written }
+        if matches!(fault, Fault::ResponseLost) { lost(written) } else { written }
     }
 
     async fn read_barrier(&self, deadline: Instant) -> Result<u64, ReadError> {
@@ -121,33 +121,33 @@ impl Replicator<Command, Reply> for Faulty {
 /// No message is refused because of a full disk.
 const NO_LIMIT: DiskLimit = DiskLimit { bytes: 0, percent: 0 };
 
-struct Stage {
+struct Harness {
     store: Store,
-    replicator: Arc<Faulty>,
+    replicator: Arc<FaultyReplicator>,
     clock: Arc<ManualClock>,
     slots: Arc<TestSlots>,
     folder: tempfile::TempDir,
 }
 
 /// Runs `test` with a running store.
-async fn on_stage<F: Future<Output = ()>>(test: impl FnOnce(Arc<Stage>) -> F) {
-    on_stage_with(tempfile::tempdir().unwrap(), NO_LIMIT, test).await;
+async fn with_harness<F: Future<Output = ()>>(test: impl FnOnce(Arc<Harness>) -> F) {
+    with_harness_in(tempfile::tempdir().unwrap(), NO_LIMIT, test).await;
 }
 
-async fn on_stage_with<F: Future<Output = ()>>(
+async fn with_harness_in<F: Future<Output = ()>>(
     folder: tempfile::TempDir,
     disk_limit: DiskLimit,
-    test: impl FnOnce(Arc<Stage>) -> F,
+    test: impl FnOnce(Arc<Harness>) -> F,
 ) {
-    on_stage_beside(Arc::new(hub_core::port::NoCopies), folder, disk_limit, test).await;
+    with_harness_and_replicas(Arc::new(hub_core::port::NoReplicas), folder, disk_limit, test).await;
 }
 
 /// Runs `test` with a running store. `copies` are the messages of other nodes.
-async fn on_stage_beside<F: Future<Output = ()>>(
-    copies: Arc<dyn MessageCopies>,
+async fn with_harness_and_replicas<F: Future<Output = ()>>(
+    replicas: Arc<dyn MessageReplicas>,
     folder: tempfile::TempDir,
     disk_limit: DiskLimit,
-    test: impl FnOnce(Arc<Stage>) -> F,
+    test: impl FnOnce(Arc<Harness>) -> F,
 ) {
     let clock = Arc::new(ManualClock::default());
     let slots = Arc::new(TestSlots::default());
@@ -158,16 +158,16 @@ async fn on_stage_beside<F: Future<Output = ()>>(
     let local = Arc::new(LocalReplicator::new(machine, ME, feed.clone(), clock.clone()));
     let tasks = TaskTracker::new();
     let plan = Mutex::default();
-    let seen = Mutex::default();
-    let replicator = Arc::new(Faulty { local, tasks, plan, seen });
+    let calls = Mutex::default();
+    let replicator = Arc::new(FaultyReplicator { local, tasks, plan, calls });
     let mut options = StoreOptions::new(folder.path().to_owned());
     options.disk_limit = disk_limit.into();
     let ports = store_ports(replicator.clone(), reader, feed, clock.clone());
-    let (service, store) = options.build(StorePorts { copies, ..ports });
+    let (service, store) = options.build(StorePorts { replicas, ..ports });
     let stop = CancellationToken::new();
-    let stage = Arc::new(Stage { store, replicator, clock, slots, folder });
+    let harness = Arc::new(Harness { store, replicator, clock, slots, folder });
     let run = async {
-        test(stage).await;
+        test(harness).await;
         stop.cancel();
     };
     tokio::join!(service.run(stop.clone()), run);
@@ -183,7 +183,7 @@ fn message(number: u64, now: Timestamp) -> NewMessage {
     NewMessage { content, ..plain_message(id, "sender".parse().unwrap(), target(), now) }
 }
 
-impl Stage {
+impl Harness {
     fn deadline(&self) -> Instant {
         self.clock.instant() + Duration::from_secs(60)
     }
@@ -215,7 +215,7 @@ impl Stage {
     }
 
     async fn claim(&self) -> Result<Vec<hub_core::port::Claimed>, StoreError> {
-        let want = Want { target: target(), count: 10, lease: LEASE };
+        let want = FreeSlots { target: target(), count: 10, lease: LEASE };
         self.store.claim(vec![want], self.deadline()).await
     }
 
@@ -225,7 +225,7 @@ impl Stage {
     }
 
     /// Waits until the message has this status.
-    async fn becomes(&self, id: MessageId, wanted: Status) {
+    async fn wait_for_status(&self, id: MessageId, wanted: Status) {
         let wait = async {
             while self.status(id).await != wanted {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -263,15 +263,15 @@ fn delivered(claim: &Claim, now: Timestamp) -> Settlement {
 
 #[tokio::test]
 async fn a_lost_answer_is_asked_for_again_under_the_same_request() {
-    on_stage(|stage| async move {
-        stage.replicator.plan([Fault::AnswerLost, Fault::AnswerLost]);
-        let id = stage.accept(1).await;
-        let ways = stage.replicator.seen();
+    with_harness(|harness| async move {
+        harness.replicator.plan([Fault::ResponseLost, Fault::ResponseLost]);
+        let id = harness.accept(1).await;
+        let ways = harness.replicator.calls();
         assert_eq!(ways.len(), 3);
-        assert!(ways.iter().all(|way| *way == ways[0]), "{ways:?}");
-        assert_eq!(stage.store.backlog(&target()).await.unwrap().accepted_total, 1);
-        stage.replicator.plan([Fault::AnswerLost]);
-        let cancelled = stage.store.cancel(id, stage.deadline()).await.unwrap();
+        assert!(ways.iter().all(|call| *call == ways[0]), "{ways:?}");
+        assert_eq!(harness.store.backlog(&target()).await.unwrap().accepted_total, 1);
+        harness.replicator.plan([Fault::ResponseLost]);
+        let cancelled = harness.store.cancel(id, harness.deadline()).await.unwrap();
         assert_eq!(cancelled, CancelOutcome::Cancelled { may_have_arrived: false });
     })
     .await;
@@ -279,18 +279,20 @@ async fn a_lost_answer_is_asked_for_again_under_the_same_request() {
 
 #[tokio::test]
 async fn an_unknown_outcome_stays_unknown_until_it_is_known() {
-    on_stage(|stage| async move {
+    with_harness(|harness| async move {
         // The second error only says that the second try was not written.
-        stage.replicator.plan([Fault::AnswerLost, Fault::Refused(ProposeError::NoLeader)]);
-        let answer = stage.store.accept(vec![stage.message(1)], AcceptMode::Each, stage.deadline()).await;
+        harness.replicator.plan([Fault::ResponseLost, Fault::Rejected(ProposeError::NoLeader)]);
+        let answer =
+            harness.store.accept(vec![harness.message(1)], AcceptMode::Each, harness.deadline()).await;
         assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
-        stage.replicator.plan([Fault::Refused(ProposeError::NoLeader)]);
-        let answer = stage.store.accept(vec![stage.message(2)], AcceptMode::Each, stage.deadline()).await;
+        harness.replicator.plan([Fault::Rejected(ProposeError::NoLeader)]);
+        let answer =
+            harness.store.accept(vec![harness.message(2)], AcceptMode::Each, harness.deadline()).await;
         assert!(matches!(answer, Err(StoreError::Unavailable { retryable: true, .. })), "{answer:?}");
         // The deadline passes while the outcome is unknown.
-        stage.replicator.plan(vec![Fault::AnswerLost; 1_000]);
-        let soon = stage.clock.instant() + Duration::from_millis(100);
-        let answer = stage.store.accept(vec![stage.message(3)], AcceptMode::Each, soon).await;
+        harness.replicator.plan(vec![Fault::ResponseLost; 1_000]);
+        let soon = harness.clock.instant() + Duration::from_millis(100);
+        let answer = harness.store.accept(vec![harness.message(3)], AcceptMode::Each, soon).await;
         assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
     })
     .await;
@@ -298,41 +300,41 @@ async fn an_unknown_outcome_stays_unknown_until_it_is_known() {
 
 #[tokio::test]
 async fn settlements_go_through_the_new_leader_and_take_effect_once() {
-    on_stage(|stage| async move {
-        let ids = [stage.accept(1).await, stage.accept(2).await];
-        let claimed = stage.claim().await.unwrap();
-        stage.replicator.seen();
+    with_harness(|harness| async move {
+        let ids = [harness.accept(1).await, harness.accept(2).await];
+        let claimed = harness.claim().await.unwrap();
+        harness.replicator.calls();
         // As the leader, whose first answer is lost: the repeat is recognised by its attempt.
-        stage.replicator.plan([Fault::AnswerLost]);
-        let now = stage.clock.now();
-        let settled = stage.store.settle(vec![delivered(&claimed[0].claim, now)], stage.deadline()).await;
+        harness.replicator.plan([Fault::ResponseLost]);
+        let now = harness.clock.now();
+        let settled = harness.store.settle(vec![delivered(&claimed[0].claim, now)], harness.deadline()).await;
         assert_eq!(settled.unwrap(), [true]);
-        let ways = stage.replicator.seen();
+        let ways = harness.replicator.calls();
         assert!(
-            matches!(ways[..], [Way::InTerm(1, first), Way::InTerm(1, again)] if first == again),
+            matches!(ways[..], [ProposeCall::InTerm(1, first), ProposeCall::InTerm(1, again)] if first == again),
             "{ways:?}"
         );
         // Leadership moves between the check and the proposal. So the proposal goes to the new leader, and the claim still holds.
-        stage.replicator.plan([Fault::Refused(ProposeError::LeadershipMoved)]);
-        let settle = stage.store.settle(vec![delivered(&claimed[1].claim, now)], stage.deadline());
+        harness.replicator.plan([Fault::Rejected(ProposeError::LeadershipMoved)]);
+        let settle = harness.store.settle(vec![delivered(&claimed[1].claim, now)], harness.deadline());
         let moved = async {
-            while stage.replicator.seen().is_empty() {
+            while harness.replicator.calls().is_empty() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
-            stage.follow(2);
+            harness.follow(2);
         };
         let (settled, ()) = tokio::join!(settle, moved);
         assert_eq!(settled.unwrap(), [true]);
-        let ways = stage.replicator.seen();
-        assert!(matches!(ways[..], [Way::Anywhere(_)]), "{ways:?}");
+        let ways = harness.replicator.calls();
+        assert!(matches!(ways[..], [ProposeCall::Anywhere(_)]), "{ways:?}");
         for id in ids {
-            assert_eq!(stage.status(id).await, Status::Delivered);
+            assert_eq!(harness.status(id).await, Status::Delivered);
         }
-        let record = stage.store.get(ids[0], Consistency::Stale, stage.deadline()).await.unwrap().unwrap();
+        let record = harness.store.get(ids[0], Consistency::Stale, harness.deadline()).await.unwrap().unwrap();
         assert_eq!(record.attempts.len(), 1);
         // There is no leader, so the settlement was certainly not written. The store says so.
-        stage.replicator.plan([Fault::Refused(ProposeError::NoLeader)]);
-        let late = stage.store.settle(vec![delivered(&claimed[0].claim, now)], stage.deadline()).await;
+        harness.replicator.plan([Fault::Rejected(ProposeError::NoLeader)]);
+        let late = harness.store.settle(vec![delivered(&claimed[0].claim, now)], harness.deadline()).await;
         assert!(matches!(late, Err(StoreError::Unavailable { retryable: true, .. })), "{late:?}");
     })
     .await;
@@ -340,48 +342,48 @@ async fn settlements_go_through_the_new_leader_and_take_effect_once() {
 
 #[tokio::test]
 async fn settlements_in_parts_are_not_certainly_undone_when_one_part_fails() {
-    on_stage(|stage| async move {
-        stage.accept(1).await;
-        let claimed = stage.claim().await.unwrap();
-        let one = delivered(&claimed[0].claim, stage.clock.now());
+    with_harness(|harness| async move {
+        harness.accept(1).await;
+        let claimed = harness.claim().await.unwrap();
+        let one = delivered(&claimed[0].claim, harness.clock.now());
         // More than fit into one entry.
-        stage.replicator.plan([Fault::None, Fault::Refused(ProposeError::NoLeader)]);
-        let answer = stage.store.settle(vec![one.clone(); 1_200], stage.deadline()).await;
+        harness.replicator.plan([Fault::None, Fault::Rejected(ProposeError::NoLeader)]);
+        let answer = harness.store.settle(vec![one.clone(); 1_200], harness.deadline()).await;
         assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
-        stage.replicator.seen();
-        let repeated = stage.store.settle(vec![one; 1_200], stage.deadline()).await;
+        harness.replicator.calls();
+        let repeated = harness.store.settle(vec![one; 1_200], harness.deadline()).await;
         assert_eq!(repeated.unwrap(), [true; 1_200]);
-        assert_eq!(stage.replicator.seen().len(), 3, "as few commands as possible");
+        assert_eq!(harness.replicator.calls().len(), 3, "as few commands as possible");
     })
     .await;
 }
 
 #[tokio::test]
 async fn claims_whose_answer_is_lost_are_given_back() {
-    on_stage(|stage| async move {
-        let ids = [stage.accept(1).await, stage.accept(2).await];
-        stage.replicator.plan([Fault::AnswerLost]);
-        let answer = stage.claim().await;
+    with_harness(|harness| async move {
+        let ids = [harness.accept(1).await, harness.accept(2).await];
+        harness.replicator.plan([Fault::ResponseLost]);
+        let answer = harness.claim().await;
         assert!(matches!(answer, Err(StoreError::Unknown(_))), "{answer:?}");
         // The clock does not move, so no lease ends.
         for id in ids {
-            stage.becomes(id, Status::Pending).await;
+            harness.wait_for_status(id, Status::Pending).await;
         }
-        let again = stage.claim().await.unwrap();
+        let again = harness.claim().await.unwrap();
         assert_eq!(again.iter().map(|one| one.claim.attempt).collect::<Vec<_>>(), [2, 2]);
-        assert_eq!(stage.store.backlog(&target()).await.unwrap().in_flight, 2);
+        assert_eq!(harness.store.backlog(&target()).await.unwrap().in_flight, 2);
     })
     .await;
 }
 
 #[tokio::test]
 async fn a_claim_that_is_not_waited_for_is_given_back() {
-    on_stage(|stage| async move {
-        let id = stage.accept(1).await;
+    with_harness(|harness| async move {
+        let id = harness.accept(1).await;
         // Drops the call at different points: before the claim is written, after it, and while the messages are read.
         let mut taken = None;
         for polls in 1..1_000 {
-            let mut claim = Box::pin(stage.claim());
+            let mut claim = Box::pin(harness.claim());
             for _ in 0..polls {
                 if let Poll::Ready(claimed) = futures::poll!(&mut claim) {
                     taken = claimed.unwrap().pop();
@@ -393,12 +395,12 @@ async fn a_claim_that_is_not_waited_for_is_given_back() {
             if taken.is_some() {
                 break;
             }
-            stage.becomes(id, Status::Pending).await;
+            harness.wait_for_status(id, Status::Pending).await;
         }
         let claim = taken.unwrap().claim;
         let release = Settlement { claim, outcome: SettleOutcome::Released, attempt: None, error: None };
-        assert_eq!(stage.store.settle(vec![release], stage.deadline()).await.unwrap(), [true]);
-        let cancelled = stage.store.cancel(id, stage.deadline()).await.unwrap();
+        assert_eq!(harness.store.settle(vec![release], harness.deadline()).await.unwrap(), [true]);
+        let cancelled = harness.store.cancel(id, harness.deadline()).await.unwrap();
         assert_eq!(cancelled, CancelOutcome::Cancelled { may_have_arrived: false }, "nothing was sent");
     })
     .await;
@@ -406,29 +408,29 @@ async fn a_claim_that_is_not_waited_for_is_given_back() {
 
 #[tokio::test]
 async fn messages_claimed_at_accept_wait_for_no_lease_when_leadership_is_lost() {
-    on_stage(|stage| async move {
-        assert_eq!(stage.signal().await, QueueSignal::Started);
-        stage.slots.grant(&target(), 2);
-        let first = stage.accept(1).await;
-        let second = stage.accept(2).await;
-        let QueueSignal::Claimed(taken) = stage.signal().await else { panic!("no claims") };
+    with_harness(|harness| async move {
+        assert_eq!(harness.signal().await, QueueSignal::Started);
+        harness.slots.grant(&target(), 2);
+        let first = harness.accept(1).await;
+        let second = harness.accept(2).await;
+        let QueueSignal::Claimed(taken) = harness.signal().await else { panic!("no claims") };
         let third = {
-            stage.slots.grant(&target(), 1);
-            stage.accept(3).await
+            harness.slots.grant(&target(), 1);
+            harness.accept(3).await
         };
         let taken: Vec<_> = taken.iter().map(|one| one.message.id).collect();
         assert_eq!(taken, [first, second]);
-        stage.follow(2);
+        harness.follow(2);
         // The third message was not handed over yet, so it is free at once. The others may be on their way to the target.
-        stage.becomes(third, Status::Pending).await;
-        assert_eq!(stage.signal().await, QueueSignal::Stopped);
-        assert_eq!(stage.status(first).await, Status::Delivering);
-        assert_eq!(stage.slots.free(&target()), 1);
-        let cancelled = stage.store.cancel(third, stage.deadline()).await.unwrap();
+        harness.wait_for_status(third, Status::Pending).await;
+        assert_eq!(harness.signal().await, QueueSignal::Stopped);
+        assert_eq!(harness.status(first).await, Status::Delivering);
+        assert_eq!(harness.slots.free(&target()), 1);
+        let cancelled = harness.store.cancel(third, harness.deadline()).await.unwrap();
         assert_eq!(cancelled, CancelOutcome::Cancelled { may_have_arrived: false });
         // A message may have arrived if its lease ends while it is being delivered.
-        stage.clock.advance(LEASE);
-        let cancelled = stage.store.cancel(first, stage.deadline()).await.unwrap();
+        harness.clock.advance(LEASE);
+        let cancelled = harness.store.cancel(first, harness.deadline()).await.unwrap();
         assert_eq!(cancelled, CancelOutcome::Cancelled { may_have_arrived: true });
     })
     .await;
@@ -436,31 +438,31 @@ async fn messages_claimed_at_accept_wait_for_no_lease_when_leadership_is_lost() 
 
 #[tokio::test]
 async fn a_damaged_message_does_not_hold_up_the_others() {
-    on_stage(|stage| async move {
-        let ids = [stage.accept(1).await, stage.accept(2).await, stage.accept(3).await];
-        assert_eq!(stage.store.backlog(&target()).await.unwrap().depth, 3);
-        stage.damage(2).await;
-        let claimed: Vec<_> = stage.claim().await.unwrap().iter().map(|one| one.message.id).collect();
+    with_harness(|harness| async move {
+        let ids = [harness.accept(1).await, harness.accept(2).await, harness.accept(3).await];
+        assert_eq!(harness.store.backlog(&target()).await.unwrap().depth, 3);
+        harness.damage(2).await;
+        let claimed: Vec<_> = harness.claim().await.unwrap().iter().map(|one| one.message.id).collect();
         assert_eq!(claimed, [ids[0], ids[2]]);
-        let shown = stage.store.get(ids[1], Consistency::Stale, stage.deadline()).await;
+        let shown = harness.store.get(ids[1], Consistency::Stale, harness.deadline()).await;
         assert!(matches!(shown, Err(StoreError::Corrupt(_))), "{shown:?}");
         // The damaged message is not claimed again and again.
-        assert!(stage.claim().await.unwrap().is_empty());
-        let (due, next) = stage.store.due().await.unwrap();
-        assert_eq!((due, next), (vec![], Some(stage.clock.now().plus(LEASE))));
-        stage.clock.advance(Duration::from_secs(600));
-        assert_eq!(stage.store.due().await.unwrap().0, [target()]);
+        assert!(harness.claim().await.unwrap().is_empty());
+        let (due, next) = harness.store.due().await.unwrap();
+        assert_eq!((due, next), (vec![], Some(harness.clock.now().plus(LEASE))));
+        harness.clock.advance(Duration::from_secs(600));
+        assert_eq!(harness.store.due().await.unwrap().0, [target()]);
     })
     .await;
 }
 
 /// Another node, which answers once the test has said what.
 #[derive(Default)]
-struct Other(Mutex<Option<Option<Record>>>);
+struct FakePeer(Mutex<Option<Option<Record>>>);
 
 #[async_trait]
-impl MessageCopies for Other {
-    async fn copy(&self, _: MessageId) -> Option<Record> {
+impl MessageReplicas for FakePeer {
+    async fn fetch(&self, _: MessageId) -> Option<Record> {
         loop {
             let answer = self.0.lock().clone();
             if let Some(copy) = answer {
@@ -482,19 +484,19 @@ async fn a_message_that_is_intact_again_needs_no_copy() {
 }
 
 async fn delivered_after_repair(by_copy: bool) {
-    let other = Arc::<Other>::default();
-    on_stage_beside(other.clone(), tempfile::tempdir().unwrap(), NO_LIMIT, |stage| async move {
-        let id = stage.accept(1).await;
-        let whole = stage.store.get(id, Consistency::Stale, stage.deadline()).await.unwrap();
-        stage.damage(1).await;
-        assert!(stage.claim().await.unwrap().is_empty());
+    let other = Arc::<FakePeer>::default();
+    with_harness_and_replicas(other.clone(), tempfile::tempdir().unwrap(), NO_LIMIT, |harness| async move {
+        let id = harness.accept(1).await;
+        let whole = harness.store.get(id, Consistency::Stale, harness.deadline()).await.unwrap();
+        harness.damage(1).await;
+        assert!(harness.claim().await.unwrap().is_empty());
         if !by_copy {
-            stage.overwrite(1, &stage.message(1).content).await;
+            harness.overwrite(1, &harness.message(1).content).await;
         }
         *other.0.lock() = Some(whole.filter(|_| by_copy));
         let claimed = async {
             loop {
-                let claimed = stage.claim().await.unwrap();
+                let claimed = harness.claim().await.unwrap();
                 if let Some(first) = claimed.first() {
                     return first.message.id;
                 }
@@ -510,23 +512,24 @@ async fn delivered_after_repair(by_copy: bool) {
 #[tokio::test]
 async fn without_free_disk_new_messages_are_refused_and_all_else_goes_on() {
     let full = DiskLimit { bytes: u64::MAX, percent: 0 };
-    on_stage_with(tempfile::tempdir().unwrap(), full, |stage| async move {
-        let refused = stage.store.accept(vec![stage.message(1)], AcceptMode::Each, stage.deadline()).await;
+    with_harness_in(tempfile::tempdir().unwrap(), full, |harness| async move {
+        let refused =
+            harness.store.accept(vec![harness.message(1)], AcceptMode::Each, harness.deadline()).await;
         assert!(matches!(refused, Err(StoreError::DiskLow)), "{refused:?}");
-        assert_eq!(stage.replicator.seen(), [], "nothing was proposed");
+        assert_eq!(harness.replicator.calls(), [], "nothing was proposed");
         // Messages that other nodes accept are still replicated, claimed and settled here.
         for number in [2, 3] {
-            let items = vec![Item::from(stage.message(number))];
+            let items = vec![Item::from(harness.message(number))];
             let command = Command::Insert(Insert::new(items, false, BacklogLimits::NONE));
             let proposal = Submitted { request: RequestId(Uuid::nil()), command };
-            stage.replicator.local.propose(proposal, stage.deadline()).await.unwrap();
+            harness.replicator.local.propose(proposal, harness.deadline()).await.unwrap();
         }
-        let claimed = stage.claim().await.unwrap();
+        let claimed = harness.claim().await.unwrap();
         assert_eq!(claimed.len(), 2);
-        let end = delivered(&claimed[0].claim, stage.clock.now());
-        assert_eq!(stage.store.settle(vec![end], stage.deadline()).await.unwrap(), [true]);
-        stage.clock.advance(LEASE);
-        let cancelled = stage.store.cancel(claimed[1].message.id, stage.deadline()).await.unwrap();
+        let end = delivered(&claimed[0].claim, harness.clock.now());
+        assert_eq!(harness.store.settle(vec![end], harness.deadline()).await.unwrap(), [true]);
+        harness.clock.advance(LEASE);
+        let cancelled = harness.store.cancel(claimed[1].message.id, harness.deadline()).await.unwrap();
         assert_eq!(cancelled, CancelOutcome::Cancelled { may_have_arrived: true });
     })
     .await;
@@ -555,7 +558,7 @@ async fn large_database(folder: &std::path::Path) -> (sqlx::SqliteConnection, st
 }
 
 /// Writes all that is in the write-ahead log to the database file.
-async fn write_back(connection: &mut sqlx::SqliteConnection) {
+async fn checkpoint_wal(connection: &mut sqlx::SqliteConnection) {
     let busy: i64 =
         sqlx::query_scalar("PRAGMA wal_checkpoint(TRUNCATE)").fetch_one(connection).await.unwrap();
     assert_eq!(busy, 0, "a reader prevents it");
@@ -566,18 +569,18 @@ async fn a_node_that_refuses_messages_gets_room_again_without_a_commit() {
     let folder = tempfile::tempdir().unwrap();
     let (mut connection, database) = large_database(folder.path()).await;
     sqlx::query("DELETE FROM messages").execute(&mut connection).await.unwrap();
-    write_back(&mut connection).await;
+    checkpoint_wal(&mut connection).await;
     <sqlx::SqliteConnection as sqlx::Connection>::close(connection).await.unwrap();
     let size = || std::fs::metadata(&database).unwrap().len();
     let full = size();
-    on_stage_with(folder, DiskLimit { bytes: u64::MAX, percent: 0 }, |stage| async move {
+    with_harness_in(folder, DiskLimit { bytes: u64::MAX, percent: 0 }, |harness| async move {
         let smaller = async {
             while size() > full * 3 / 4 {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(60), smaller).await.unwrap();
-        assert_eq!(stage.replicator.seen(), [], "nothing was proposed");
+        assert_eq!(harness.replicator.calls(), [], "nothing was proposed");
     })
     .await;
 }
@@ -586,7 +589,7 @@ async fn a_node_that_refuses_messages_gets_room_again_without_a_commit() {
 async fn damaged_database(folder: &std::path::Path) {
     let (mut connection, database) = large_database(folder).await;
     // What is left in the write-ahead log would hide the damage.
-    write_back(&mut connection).await;
+    checkpoint_wal(&mut connection).await;
     let page: i64 = sqlx::query_scalar("SELECT rootpage FROM sqlite_schema WHERE name = 'attempts'")
         .fetch_one(&mut connection)
         .await
@@ -602,12 +605,13 @@ async fn damaged_database(folder: &std::path::Path) {
 async fn damage_in_a_large_database_is_found_while_it_runs_and_stops_the_machine() {
     let folder = tempfile::tempdir().unwrap();
     damaged_database(folder.path()).await;
-    on_stage_with(folder, NO_LIMIT, |stage| async move {
+    with_harness_in(folder, NO_LIMIT, |harness| async move {
         // The store opens, and accepts messages until the check has found the damage.
         let stopped = async {
             for number in 100.. {
-                let soon = stage.clock.instant() + Duration::from_millis(100);
-                let answer = stage.store.accept(vec![stage.message(number)], AcceptMode::Each, soon).await;
+                let soon = harness.clock.instant() + Duration::from_millis(100);
+                let answer =
+                    harness.store.accept(vec![harness.message(number)], AcceptMode::Each, soon).await;
                 match answer {
                     Ok(_) => tokio::time::sleep(Duration::from_millis(5)).await,
                     Err(error) => return error.to_string(),

@@ -9,14 +9,16 @@ use hub_core::audit::Record;
 use hub_core::codec::{Command as _, Decoded, Envelope, Reply as _};
 use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId};
-use hub_core::message::{Attempt, Fingerprint, Hold, IdempotencyKey, NewMessage, Priority, Status};
+use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status};
 use hub_core::port::{
-    AcceptRefusal, Accepted, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome, SweepReport, Want,
+    AcceptRefusal, Accepted, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome, FreeSlots,
+    SweepReport,
 };
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_storage::sqlite::command::{
-    ClaimDue, ClaimOne, Ended, ForgetArchived, ForgetAudits, Given, Granted, Insert, Item, Sweep,
+    ArchiveEntry, ClaimDue, ClaimOne, GrantedClaim, HoldDecision, Insert, Item, PruneArchive, PruneAudit,
+    Sweep,
 };
 use hub_storage::sqlite::{Command, Reply};
 use uuid::Uuid;
@@ -58,7 +60,7 @@ fn message() -> NewMessage {
     }
 }
 
-fn bare() -> NewMessage {
+fn minimal_message() -> NewMessage {
     NewMessage {
         id: id(2),
         metadata: None,
@@ -128,44 +130,45 @@ fn audits() -> Vec<Record> {
 
 /// One that is held for a transaction, one that is not held, one that is held until its sender confirms it.
 fn held() -> Insert {
-    let transaction = Some(Hold::Transaction(TransactionId(id(9).0)));
-    let sender = Some(Hold::Sender { path: "/check?a=\u{e4}".into(), check_at: at(6) });
+    let transaction = Some(HoldKind::Transaction(TransactionId(id(9).0)));
+    let sender = Some(HoldKind::Sender { path: "/check?a=\u{e4}".into(), check_at: at(6) });
     let messages = [
         NewMessage { hold: transaction, ..message() },
-        bare(),
-        NewMessage { hold: sender, id: id(3), ..bare() },
+        minimal_message(),
+        NewMessage { hold: sender, id: id(3), ..minimal_message() },
     ];
     let limits = BacklogLimits { count: 100_000, bytes: 1 << 30, age: None };
     Insert::new(messages.map(Item::from).into(), false, limits)
 }
 
 /// One that stands ahead of others.
-fn ahead() -> Insert {
-    let mut insert = Insert { extra_room: true, ..held() };
-    insert.items[1].turn = Some(at(-9_000));
+fn with_virtual_time() -> Insert {
+    let mut insert = Insert { extra_headroom: true, ..held() };
+    insert.items[1].virtual_time = Some(at(-9_000));
     insert
 }
 
 fn commands() -> Vec<(&'static str, Command)> {
-    let items = vec![Item { claim: Some(claim(1)), ..message().into() }, Item::from(bare())];
+    let items = vec![Item { claim: Some(claim(1)), ..message().into() }, Item::from(minimal_message())];
     let limits = BacklogLimits { count: 100_000, bytes: 1 << 30, age: Some(Duration::from_secs(9)) };
     let insert = Insert::new(items, true, limits);
-    let want = Want { target: "world".parse().unwrap(), count: 50, lease: Duration::from_secs(20) };
+    let want = FreeSlots { target: "world".parse().unwrap(), count: 50, lease: Duration::from_secs(20) };
     let claim_one = ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease };
-    let claim = ClaimDue { owner: NodeId(300), term: 7, wants: vec![want], lift: Duration::ZERO };
+    let claim = ClaimDue { owner: NodeId(300), term: 7, wants: vec![want], aging_interval: Duration::ZERO };
     let sweep = Sweep {
         limit: 1_000,
         retention: Duration::from_secs(30 * 24 * 3_600),
-        gone: vec!["gone".parse().unwrap()],
+        unregistered: vec!["gone".parse().unwrap()],
     };
     // As it was before backlogs were bounded by bytes and age.
     let limits = BacklogLimits { count: 100_000, ..BacklogLimits::NONE };
     let first = Insert { limits, ..insert.clone() };
     let hold_ends = vec![
-        Given { message: id(1), dropped: None },
-        Given { message: id(2), dropped: Some("rolled_back".into()) },
+        HoldDecision { message: id(1), drop_reason: None },
+        HoldDecision { message: id(2), drop_reason: Some("rolled_back".into()) },
     ];
-    let ended = Ended { id: TransactionId(id(3).0), ended_at: at(8), record: [1, 0, 255, 7][..].into() };
+    let ended =
+        ArchiveEntry { id: TransactionId(id(3).0), ended_at: at(8), record: [1, 0, 255, 7][..].into() };
     vec![
         ("insert", Command::Insert(first)),
         ("insert_v2", Command::Insert(insert)),
@@ -173,20 +176,20 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("replay", Command::Replay(id(2))),
         ("discard", Command::Discard(id(3))),
         ("claim", Command::Claim(claim.clone())),
-        ("claim_v2", Command::Claim(ClaimDue { lift: Duration::from_secs(600), ..claim })),
+        ("claim_v2", Command::Claim(ClaimDue { aging_interval: Duration::from_secs(600), ..claim })),
         ("settle", Command::Settle(settlements())),
         ("sweep", Command::Sweep(sweep)),
         ("audit", Command::Audit(audits())),
         ("insert_v3", Command::Insert(held())),
-        ("insert_v4", Command::Insert(ahead())),
+        ("insert_v4", Command::Insert(with_virtual_time())),
         ("give_word", Command::EndHold(hold_ends)),
         ("archive", Command::Archive(vec![ended])),
-        ("forget_archived", Command::ForgetArchived(ForgetArchived { before: at(9), limit: 1_000 })),
-        ("hasten", Command::Hasten(vec![id(1), id(2)])),
+        ("forget_archived", Command::PruneArchive(PruneArchive { before: at(9), limit: 1_000 })),
+        ("hasten", Command::MakeDue(vec![id(1), id(2)])),
         ("expedite", Command::Expedite(vec![id(1), id(2)])),
         ("claim_one", Command::ClaimOne(claim_one)),
         ("drop_dead_letters", Command::DropDeadLetters(vec![id(1), id(2)])),
-        ("forget_audits", Command::ForgetAudits(ForgetAudits { before: at(9), limit: 1_000 })),
+        ("forget_audits", Command::PruneAudit(PruneAudit { before: at(9), limit: 1_000 })),
     ]
 }
 
@@ -202,9 +205,15 @@ fn replies() -> Vec<(&'static str, Reply)> {
         full(BacklogBound::Count),
         Err(AcceptRefusal::BatchRefused),
     ];
-    let granted = Granted { message: id(1), attempt: 2, lease_end: at(20_000), retry_count: 1 };
-    let report =
-        SweepReport { expired: 1, buried: 2, dead: vec![], pruned: 300, more: true, next: Some(at(9)) };
+    let granted = GrantedClaim { message: id(1), attempt: 2, lease_end: at(20_000), retry_count: 1 };
+    let report = SweepReport {
+        expired: 1,
+        dead_lettered: 2,
+        dead: vec![],
+        pruned: 300,
+        more: true,
+        next: Some(at(9)),
+    };
     let mut all = vec![
         ("skipped", Reply::Skipped),
         ("inserted", Reply::Inserted(inserted)),
@@ -219,7 +228,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("settled", Reply::Settled(vec![true, false])),
         ("swept", Reply::Swept(report)),
         ("audited", Reply::Audited),
-        ("given", Reply::Given(vec![Some(Status::Pending), None, Some(Status::Cancelled)])),
+        ("given", Reply::HoldsEnded(vec![Some(Status::Pending), None, Some(Status::Cancelled)])),
         ("archived", Reply::Archived),
     ];
     let names = [

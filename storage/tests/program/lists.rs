@@ -183,7 +183,7 @@ async fn store(folder: &std::path::Path, seeds: &[Seed]) -> (Store, Vec<NewMessa
     (store, messages)
 }
 
-fn meets(filter: &Filter, message: &NewMessage, status: Status) -> bool {
+fn matches_filter(filter: &Filter, message: &NewMessage, status: Status) -> bool {
     fn fits<T: PartialEq>(wanted: &Option<T>, found: &T) -> bool {
         wanted.as_ref().is_none_or(|wanted| wanted == found)
     }
@@ -227,7 +227,7 @@ async fn pages(
 }
 
 fn expected(messages: &[NewMessage], seeds: &[Seed], filter: &Filter) -> Vec<(MessageId, Status)> {
-    let all = messages.iter().zip(seeds).filter(|(message, seed)| meets(filter, message, seed.fate));
+    let all = messages.iter().zip(seeds).filter(|(message, seed)| matches_filter(filter, message, seed.fate));
     let mut all: Vec<_> = all.map(|(message, seed)| (message.id, seed.fate)).collect();
     all.sort_unstable_by(|one, other| other.cmp(one));
     all

@@ -9,5 +9,5 @@ mod golden;
 mod lists;
 mod model;
 mod postgres;
-mod sharing;
+mod shared_cache;
 mod stored;

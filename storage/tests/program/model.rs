@@ -16,9 +16,9 @@ use hub_storage::sqlite::{Command, Feed, Options, Reply, SqliteMachine};
 use hub_storage::suite::{ManualClock, TestSlots};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
-use support::audit::audit;
-use support::command::{Op, World, ops};
-use support::dump::{dump, shown};
+use support::command::{CommandGenerator, Op, ops};
+use support::dump::{dump, read_state};
+use support::invariants::check_invariants;
 use support::model::Model;
 
 async fn machine(folder: &std::path::Path, slots: Arc<TestSlots>) -> (SqliteMachine, Arc<Feed>) {
@@ -35,18 +35,18 @@ fn mark(index: u64) -> AppliedMark {
 type Tamper = fn(&mut Command);
 
 /// Puts some messages ahead of others, as if the leader had seen a line.
-fn put_ahead(command: &mut Command, now: Timestamp) {
+fn assign_virtual_times(command: &mut Command, now: Timestamp) {
     let Command::Insert(insert) = command else { return };
-    insert.extra_room = insert.items.len() == 2;
+    insert.extra_headroom = insert.items.len() == 2;
     for item in insert.items.iter_mut().filter(|item| item.claim.is_none() && item.message.may_start(now)) {
         let number = item.message.id.0.as_u128() % 4;
-        item.turn = (number > 1).then(|| now.minus(Duration::from_secs(number as u64)));
+        item.virtual_time = (number > 1).then(|| now.minus(Duration::from_secs(number as u64)));
     }
 }
 
 /// Runs the operations on the machine and on the model, and compares every reply and every resulting state. No step may break
 /// an invariant of a message or of a counter.
-async fn against_the_model(
+async fn check_against_model(
     all: &[Op],
     tamper: Tamper,
 ) -> Result<(Vec<Entry<Command>>, Vec<Vec<Vec<Reply>>>, String), TestCaseError> {
@@ -55,7 +55,7 @@ async fn against_the_model(
     let slots = Arc::new(TestSlots::default());
     let (mut machine, feed) = machine(folder.path(), slots.clone()).await;
     let mut model = Model::default();
-    let mut world = World::default();
+    let mut world = CommandGenerator::default();
     let mut entries = Vec::new();
     let mut answers = Vec::new();
     let mut before = BTreeMap::new();
@@ -68,7 +68,7 @@ async fn against_the_model(
         let request = world.request(op);
         let mut proposals = vec![Submitted { request, command }];
         feed.stamp(1, clock.now(), &mut proposals);
-        put_ahead(&mut proposals[0].command, clock.now());
+        assign_virtual_times(&mut proposals[0].command, clock.now());
         let index = entries.len() as u64 + 1;
         let expected = model.apply(clock.now().as_millis(), request, &proposals[0].command);
         tamper(&mut proposals[0].command);
@@ -76,12 +76,12 @@ async fn against_the_model(
         let replies = machine.apply(vec![entry.clone()], mark(index)).await.unwrap();
         let reply = &replies[0][0];
         prop_assert_eq!(reply, &expected, "step {} {:?}", at, op);
-        world.learn(reply);
+        world.record_reply(reply);
         entries.push(entry);
         answers.push(replies);
         machine.close().await.unwrap();
-        prop_assert_eq!(shown(folder.path()).await, model.shown(), "after step {} {:?}", at, op);
-        before = audit(folder.path(), &before)
+        prop_assert_eq!(read_state(folder.path()).await, model.state(), "after step {} {:?}", at, op);
+        before = check_invariants(folder.path(), &before)
             .await
             .map_err(|problem| TestCaseError::fail(format!("after step {at} {op:?}: {problem}")))?;
     }
@@ -101,7 +101,7 @@ async fn records(machine: &SqliteMachine, entries: &[Entry<Command>]) -> Vec<Opt
 }
 
 /// Applies the same entries in batches of these sizes. Without `restarts`, changes stay in memory for as long as they can.
-async fn in_portions(
+async fn apply_in_batches(
     entries: &[Entry<Command>],
     answers: &[Vec<Vec<Reply>>],
     sizes: &[usize],
@@ -145,9 +145,9 @@ proptest! {
     fn the_machine_does_what_the_model_does(all in ops(70), sizes in prop::collection::vec(1_usize..9, 1..6)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let (entries, answers, rows) = against_the_model(&all, |_| {}).await?;
+            let (entries, answers, rows) = check_against_model(&all, |_| {}).await?;
             for restarts in [true, false] {
-                let other = in_portions(&entries, &answers, &sizes, restarts).await?;
+                let other = apply_in_batches(&entries, &answers, &sizes, restarts).await?;
                 prop_assert_eq!(&other, &rows, "rows in other portions, with restarts: {}", restarts);
             }
             Ok(())
@@ -161,7 +161,7 @@ fn is_caught(tamper: Tamper) -> bool {
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let run = runner.run(&ops(70), |all| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(against_the_model(&all, tamper)).map(|_| ())
+        runtime.block_on(check_against_model(&all, tamper)).map(|_| ())
     });
     run.is_err()
 }
@@ -206,7 +206,7 @@ fn the_model_catches_a_machine_that_lets_a_message_of_an_aborted_transaction_go(
     assert!(is_caught(|command| {
         if let Command::EndHold(all) = command {
             for given in all {
-                given.dropped = None;
+                given.drop_reason = None;
             }
         }
     }));

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId};
-use hub_core::message::{Attempt, Fingerprint, Hold, IdempotencyKey, NewMessage, Priority, Status};
+use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status};
 use hub_core::port::{
-    AcceptRefusal, AppliedMark, BacklogLimits, Clock, Consistency, Entry, MessageStore, StateMachine,
-    Submitted, Want,
+    AcceptRefusal, AppliedMark, BacklogLimits, Clock, Consistency, Entry, FreeSlots, MessageStore,
+    StateMachine, Submitted,
 };
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
-use hub_storage::sqlite::command::{ClaimDue, Ended, Given, Insert, Item};
+use hub_storage::sqlite::command::{ArchiveEntry, ClaimDue, HoldDecision, Insert, Item};
 use hub_storage::sqlite::{Command, DiskLimit, Feed, Options, Reply, SqliteMachine, StoreOptions};
 use hub_storage::suite::{LocalReplicator, ManualClock, TestSlots, store_ports};
 use sqlx::sqlite::SqliteConnectOptions;
@@ -154,7 +154,7 @@ fn golden(name: &str) -> String {
 /// What was ever released: how many steps of the schema were taken, and the rows.
 const RELEASED: [(usize, &str); 2] = [(1, "rows.sql"), (3, "rows_3.sql")];
 
-const STEPS: [&str; 4] = [
+const MIGRATIONS: [&str; 4] = [
     include_str!("../../../migrations/sqlite/0001_messages.sql"),
     include_str!("../../../migrations/sqlite/0002_audit.sql"),
     include_str!("../../../migrations/sqlite/0003_backlog_bytes.sql"),
@@ -162,10 +162,10 @@ const STEPS: [&str; 4] = [
 ];
 
 /// The database as a release left it.
-async fn released(folder: &Path, (steps, rows): (usize, &str)) {
+async fn create_released_database(folder: &Path, (steps, rows): (usize, &str)) {
     std::fs::write(folder.join("current"), golden("current")).unwrap();
     let mut connection = connect(folder).await;
-    let schema = STEPS[..steps].concat();
+    let schema = MIGRATIONS[..steps].concat();
     let ours = format!("PRAGMA application_id = 1296586050; PRAGMA user_version = {steps};");
     for text in [&schema, "DELETE FROM machine;", &golden(rows), &ours] {
         sqlx::raw_sql(AssertSqlSafe(text.to_owned())).execute(&mut connection).await.unwrap();
@@ -189,12 +189,12 @@ async fn this_version_writes_the_rows_of_its_release() {
 }
 
 /// Held for a transaction, and until the sender confirms it; and a transaction that has ended.
-fn holding() -> Vec<Command> {
-    let check = Hold::Sender { path: "/check".into(), check_at: at(30_000) };
+fn held_commands() -> Vec<Command> {
+    let check = HoldKind::Sender { path: "/check".into(), check_at: at(30_000) };
     let held = |number, hold| NewMessage { hold: Some(hold), ..message(number) };
-    let messages = [held(8, Hold::Transaction(TransactionId(id(90).0))), held(9, check)];
+    let messages = [held(8, HoldKind::Transaction(TransactionId(id(90).0))), held(9, check)];
     let items = messages.map(Item::from).into();
-    let ended = Ended { id: TransactionId(id(91).0), ended_at: at(5), record: [1, 0, 255][..].into() };
+    let ended = ArchiveEntry { id: TransactionId(id(91).0), ended_at: at(5), record: [1, 0, 255][..].into() };
     vec![Command::Insert(Insert::new(items, false, BacklogLimits::NONE)), Command::Archive(vec![ended])]
 }
 
@@ -213,21 +213,24 @@ async fn held_messages_and_ended_transactions_are_written_as_released_and_read()
     const HOLDING: [&str; 4] = ["archive", "backlog", "held", "messages"];
     let folder = tempfile::tempdir().unwrap();
     let (mut machine, _) = open(folder.path()).await;
-    apply(&mut machine, 300, holding()).await;
+    apply(&mut machine, 300, held_commands()).await;
     assert_eq!(rows(folder.path(), &HOLDING).await, golden("rows_4_held.sql"));
     drop(machine);
 
     let folder = tempfile::tempdir().unwrap();
-    released(folder.path(), (4, "rows_4_held.sql")).await;
+    create_released_database(folder.path(), (4, "rows_4_held.sql")).await;
     let mut connection = connect(folder.path()).await;
     let machine = "INSERT INTO machine VALUES (1, 0, x'', 0, 1, 0, 0)";
     sqlx::query(machine).execute(&mut connection).await.unwrap();
     connection.close().await.unwrap();
     let (mut machine, _) = open(folder.path()).await;
-    let dropped = Some("rolled_back".into());
-    let hold_ends = vec![Given { message: id(8), dropped: None }, Given { message: id(9), dropped }];
+    let drop_reason = Some("rolled_back".into());
+    let hold_ends = vec![
+        HoldDecision { message: id(8), drop_reason: None },
+        HoldDecision { message: id(9), drop_reason },
+    ];
     let replies = apply(&mut machine, 301, vec![Command::EndHold(hold_ends)]).await;
-    assert_eq!(replies, [Reply::Given(vec![Some(Status::Pending), Some(Status::Cancelled)])]);
+    assert_eq!(replies, [Reply::HoldsEnded(vec![Some(Status::Pending), Some(Status::Cancelled)])]);
     assert_eq!(rows(folder.path(), &["held"]).await, "\n");
 }
 
@@ -235,24 +238,30 @@ async fn held_messages_and_ended_transactions_are_written_as_released_and_read()
 async fn rows_of_every_release_are_read_and_worked_with() {
     for release in RELEASED {
         let folder = tempfile::tempdir().unwrap();
-        released(folder.path(), release).await;
-        works_with(folder.path()).await;
+        create_released_database(folder.path(), release).await;
+        check_database(folder.path()).await;
     }
 }
 
-async fn works_with(folder: &Path) {
+async fn check_database(folder: &Path) {
     let (mut machine, feed) = open(folder).await;
     assert_eq!(machine.applied(), mark());
     assert_eq!(rows(folder, &TABLES).await, golden("rows_3.sql"), "brought up to date");
     // Keys, open rows and ended ones are all believed, checksums included.
-    let want = Want { target: "world.state-1".parse().unwrap(), count: 9, lease: Duration::from_secs(20) };
+    let want =
+        FreeSlots { target: "world.state-1".parse().unwrap(), count: 9, lease: Duration::from_secs(20) };
     let other = IdempotencyKey { fingerprint: Fingerprint([8; 16]), ..message(2).idempotency.unwrap() };
     let reused = NewMessage { idempotency: Some(other), ..message(8) };
     let next = vec![
         Command::Insert(Insert::new(vec![Item::from(reused)], false, BacklogLimits::NONE)),
         Command::Replay(id(5)),
         settle(2, SettleOutcome::Delivered, AttemptOutcome::Delivered),
-        Command::Claim(ClaimDue { owner: NodeId(300), term: 8, wants: vec![want], lift: Duration::ZERO }),
+        Command::Claim(ClaimDue {
+            owner: NodeId(300),
+            term: 8,
+            wants: vec![want],
+            aging_interval: Duration::ZERO,
+        }),
     ];
     let request = RequestId(Uuid::from_u128(1 << 64));
     let commands = next.into_iter().map(|command| Submitted { request, command }).collect();

@@ -38,7 +38,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 const LAST: Duration = Duration::from_secs(1);
 
 /// Sends spans to the collector.
-pub struct Courier {
+pub struct BatchExporter {
     spans: mpsc::Receiver<SpanData>,
     collector: Collector,
     resource: Vec<KeyValue>,
@@ -60,7 +60,7 @@ impl Options {
         authorities: Option<&[u8]>,
         ids: Arc<dyn IdSource>,
         registry: &Registry,
-    ) -> Result<(Recorder, Courier), BuildError> {
+    ) -> Result<(Recorder, BatchExporter), BuildError> {
         let collector = Collector::new(&self, authorities, SILENCE)?;
         let opts = Opts::new("hub_spans_total", "Trace spans of this node, by result: sent or dropped");
         let counters = IntCounterVec::new(opts, &["result"])?;
@@ -74,12 +74,12 @@ impl Options {
         let resource = self.resource;
         let failing_since = None;
         let pause = FIRST_PAUSE;
-        let courier = Courier { spans, collector, resource, sent, dropped, failing_since, pause };
+        let courier = BatchExporter { spans, collector, resource, sent, dropped, failing_since, pause };
         Ok((recorder, courier))
     }
 }
 
-impl Courier {
+impl BatchExporter {
     /// Sends the spans of the node called `instance` until `stop`, and then the remaining ones, within a short time limit. Can be
     /// called again after a panic.
     pub async fn run(&mut self, instance: String, stop: CancellationToken) {

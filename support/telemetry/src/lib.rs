@@ -1,7 +1,7 @@
 //! Spans for an OpenTelemetry collector. No other crate of the hub names OpenTelemetry.
 //!
 //! [`Settings`] says where the collector is. [`Options::build`] creates the [`Recorder`], with which the hub begins spans,
-//! and the [`Courier`], which sends them to the collector.
+//! and the [`BatchExporter`], which sends them to the collector.
 
 mod collector;
 mod courier;
@@ -12,6 +12,6 @@ mod settings;
 mod tests;
 
 pub use collector::BuildError;
-pub use courier::Courier;
+pub use courier::BatchExporter;
 pub use recorder::Recorder;
-pub use settings::{Mistake, Options, Settings};
+pub use settings::{InvalidSetting, Options, Settings};

@@ -17,7 +17,7 @@ use prometheus::IntCounter;
 use tokio::sync::mpsc;
 
 /// About as many attributes as a span gets, so that their list does not grow step by step.
-const ATTRIBUTES: usize = 8;
+const TYPICAL_ATTRIBUTES: usize = 8;
 
 /// Records spans.
 pub struct Recorder {
@@ -44,26 +44,32 @@ impl Queue {
 
 impl Recorder {
     fn random(&self) -> u64 {
-        self.ids.below(u64::MAX - 1) + 1
+        self.ids.random_below(u64::MAX - 1) + 1
     }
 
     fn trace_id(&self) -> TraceId {
         TraceId::from((u128::from(self.random()) << 64) | u128::from(self.random()))
     }
 
-    fn samples(&self, parent: Option<&SpanContext>, trace: TraceId, kind: &Kind) -> bool {
+    fn should_sample(&self, parent: Option<&SpanContext>, trace: TraceId, kind: &Kind) -> bool {
         let parent = parent.map(|parent| Context::new().with_remote_span_context(parent.clone()));
         let result = self.sampler.should_sample(parent.as_ref(), trace, "", kind, &[], &[]);
         result.decision == SamplingDecision::RecordAndSample
     }
 
     /// Whether a transaction's calls are recorded. The id is hashed, since it is not random enough for the sampler.
-    fn samples_transaction(&self, id: u128) -> bool {
+    fn should_sample_transaction(&self, id: u128) -> bool {
         let spread = StableHash::default().bytes(&id.to_be_bytes()).finish();
-        self.samples(None, TraceId::from(u128::from(spread)), &Kind::Internal)
+        self.should_sample(None, TraceId::from(u128::from(spread)), &Kind::Internal)
     }
 
-    fn data(&self, name: String, span_kind: Kind, span_context: SpanContext, parent: SpanId) -> SpanData {
+    fn span_data(
+        &self,
+        name: String,
+        span_kind: Kind,
+        span_context: SpanContext,
+        parent: SpanId,
+    ) -> SpanData {
         let now = now();
         SpanData {
             span_context,
@@ -73,7 +79,7 @@ impl Recorder {
             name: name.into(),
             start_time: now,
             end_time: now,
-            attributes: Vec::with_capacity(ATTRIBUTES),
+            attributes: Vec::with_capacity(TYPICAL_ATTRIBUTES),
             dropped_attributes_count: 0,
             events: SpanEvents::default(),
             links: SpanLinks::default(),
@@ -90,43 +96,43 @@ impl Tracer for Recorder {
             SpanKind::Client => Kind::Client,
             SpanKind::Internal => Kind::Internal,
         };
-        let given = parent.and_then(TraceContext::read);
+        let given = parent.and_then(TraceContext::parse);
         let above = given.map(span_context);
         let trace = above.as_ref().map_or_else(|| self.trace_id(), SpanContext::trace_id);
-        let sampled = self.samples(above.as_ref(), trace, &kind);
+        let sampled = self.should_sample(above.as_ref(), trace, &kind);
         if let (false, Some(given)) = (sampled, given) {
-            return Arc::new(Unrecorded(given.to_text()));
+            return Arc::new(NonRecordingSpan(given.to_text()));
         }
         let flags = above.as_ref().map(SpanContext::trace_flags).unwrap_or_default().with_sampled(sampled);
         let state = above.as_ref().map_or(TraceState::NONE, |above| above.trace_state().clone());
         let own = SpanContext::new(trace, SpanId::from(self.random()), flags, false, state);
-        let context = text(&own, given.and_then(|given| given.state));
+        let context = format_context(&own, given.and_then(|given| given.state));
         if !sampled {
-            return Arc::new(Unrecorded(context));
+            return Arc::new(NonRecordingSpan(context));
         }
         let parent = above.map_or(SpanId::INVALID, |above| above.span_id());
-        let data = Mutex::new(Some(self.data(name, kind, own, parent)));
-        Arc::new(Recorded { context, data, queue: self.queue.clone() })
+        let data = Mutex::new(Some(self.span_data(name, kind, own, parent)));
+        Arc::new(RecordingSpan { context, data, queue: self.queue.clone() })
     }
 
     fn transaction(&self, id: u128) -> Arc<str> {
-        text(&first_of(id, self.samples_transaction(id)), None)
+        format_context(&transaction_root(id, self.should_sample_transaction(id)), None)
     }
 
     fn begin_transaction(&self, id: u128, begun_in: &dyn Span) {
-        let first = first_of(id, self.samples_transaction(id));
+        let first = transaction_root(id, self.should_sample_transaction(id));
         if !first.is_sampled() {
             return;
         }
-        begun_in.link(&text(&first, None));
-        let mut data = self.data("transaction".to_owned(), Kind::Internal, first, SpanId::INVALID);
+        begun_in.link(&format_context(&first, None));
+        let mut data = self.span_data("transaction".to_owned(), Kind::Internal, first, SpanId::INVALID);
         data.links.links.extend(link(&begun_in.context()));
         self.queue.push(data);
     }
 }
 
 /// The root span of a transaction's trace. All nodes derive the same one from its id.
-fn first_of(id: u128, sampled: bool) -> SpanContext {
+fn transaction_root(id: u128, sampled: bool) -> SpanContext {
     let [.., a, b, c, d, e, f, g, h] = id.to_be_bytes();
     let span = SpanId::from_bytes([a, b, c, d, e, f, g, h]);
     let flags = TraceFlags::default().with_sampled(sampled);
@@ -142,14 +148,14 @@ fn span_context(context: TraceContext<'_>) -> SpanContext {
     SpanContext::new(trace, span, TraceFlags::new(context.flags()), true, state)
 }
 
-fn text(context: &SpanContext, state: Option<&str>) -> Arc<str> {
+fn format_context(context: &SpanContext, state: Option<&str>) -> Arc<str> {
     let flags = context.trace_flags().to_u8();
     let parent = format!("00-{}-{}-{flags:02x}", context.trace_id(), context.span_id());
-    TraceContext::of(&parent, state).map_or_else(|| parent.as_str().into(), TraceContext::to_text)
+    TraceContext::from_headers(&parent, state).map_or_else(|| parent.as_str().into(), TraceContext::to_text)
 }
 
 fn link(context: &str) -> Option<Link> {
-    TraceContext::read(context).map(|context| Link::with_context(span_context(context)))
+    TraceContext::parse(context).map(|context| Link::with_context(span_context(context)))
 }
 
 /// Collectors align the spans of many machines by their clocks.
@@ -163,9 +169,9 @@ fn now() -> SystemTime {
 
 /// A span that only passes on its context.
 #[derive(Debug)]
-struct Unrecorded(Arc<str>);
+struct NonRecordingSpan(Arc<str>);
 
-impl Span for Unrecorded {
+impl Span for NonRecordingSpan {
     fn context(&self) -> Arc<str> {
         Arc::clone(&self.0)
     }
@@ -177,28 +183,28 @@ impl Span for Unrecorded {
     fn link(&self, _context: &str) {}
 }
 
-struct Recorded {
+struct RecordingSpan {
     context: Arc<str>,
     /// `None` once the span has ended.
     data: Mutex<Option<SpanData>>,
     queue: Queue,
 }
 
-impl Recorded {
-    fn change(&self, change: impl FnOnce(&mut SpanData)) {
+impl RecordingSpan {
+    fn update(&self, change: impl FnOnce(&mut SpanData)) {
         if let Some(data) = self.data.lock().as_mut() {
             change(data);
         }
     }
 }
 
-impl fmt::Debug for Recorded {
+impl fmt::Debug for RecordingSpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Recorded").field(&self.context).finish()
     }
 }
 
-impl Span for Recorded {
+impl Span for RecordingSpan {
     fn context(&self) -> Arc<str> {
         Arc::clone(&self.context)
     }
@@ -208,22 +214,22 @@ impl Span for Recorded {
             Value::Text(text) => text.into(),
             Value::Number(number) => opentelemetry::Value::I64(number),
         };
-        self.change(|data| data.attributes.push(KeyValue::new(key, value)));
+        self.update(|data| data.attributes.push(KeyValue::new(key, value)));
     }
 
     fn fail(&self, error: &str) {
-        self.change(|data| {
+        self.update(|data| {
             data.status = Status::error("");
             data.attributes.push(KeyValue::new("error.type", error.to_owned()));
         });
     }
 
     fn link(&self, context: &str) {
-        self.change(|data| data.links.links.extend(link(context)));
+        self.update(|data| data.links.links.extend(link(context)));
     }
 }
 
-impl Drop for Recorded {
+impl Drop for RecordingSpan {
     fn drop(&mut self) {
         let data = self.data.get_mut();
         if let Some(mut data) = data.take() {

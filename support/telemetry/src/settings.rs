@@ -10,12 +10,12 @@ use opentelemetry_sdk::trace::Sampler;
 use percent_encoding::percent_decode_str;
 
 /// Path of the collector for spans over HTTP, below its base URL.
-const PATH: &str = "/v1/traces";
+const TRACES_PATH: &str = "/v1/traces";
 /// The usual HTTP port of collectors; their gRPC port is 4317.
 const HTTP_PORT: u16 = 4318;
-const URL: &str = "must be a URL such as http://collector:4317";
+const INVALID_URL: &str = "must be a URL such as http://collector:4317";
 /// The default service name of spans.
-const SERVICE: &str = "message-hub";
+const DEFAULT_SERVICE_NAME: &str = "message-hub";
 
 /// The settings as they were written.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,7 +40,7 @@ pub struct Settings<'a> {
 
 /// A setting that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct InvalidSetting {
     /// Its name in [`Settings`].
     pub setting: &'static str,
     /// What it must be.
@@ -69,15 +69,15 @@ impl Settings<'_> {
     ///
     /// # Errors
     /// All settings that cannot be used.
-    pub fn read(&self) -> Result<Option<Options>, Vec<Mistake>> {
+    pub fn validate(&self) -> Result<Option<Options>, Vec<InvalidSetting>> {
         let (setting, url, path) = match (self.traces_endpoint, self.endpoint) {
             (Some(url), _) => ("traces_endpoint", url, ""),
-            (None, Some(url)) => ("endpoint", url, PATH),
+            (None, Some(url)) => ("endpoint", url, TRACES_PATH),
             (None, None) => return Ok(None),
         };
         let mut mistakes = Vec::new();
-        let mut take = |setting, detail| mistakes.push(Mistake { setting, detail });
-        let base = base(url).map_err(|detail| take(setting, detail)).ok();
+        let mut take = |setting, detail| mistakes.push(InvalidSetting { setting, detail });
+        let base = parse_endpoint(url).map_err(|detail| take(setting, detail)).ok();
         let protocol = protocol(self.protocol, base.as_ref()).map_err(|detail| take("protocol", detail)).ok();
         let headers = headers(self.headers).map_err(|detail| take("headers", detail)).ok();
         let resource = self.resource().map_err(|detail| take("resource_attributes", detail)).ok();
@@ -92,15 +92,16 @@ impl Settings<'_> {
             Protocol::Grpc => format!("{}://{}", base.scheme_str().unwrap_or("http"), authority(&base)),
             Protocol::Http => format!("{}{path}", base.to_string().trim_end_matches('/')),
         };
-        let uri = uri.parse().map_err(|_| vec![Mistake { setting, detail: URL.to_owned() }])?;
+        let uri =
+            uri.parse().map_err(|_| vec![InvalidSetting { setting, detail: INVALID_URL.to_owned() }])?;
         Ok(Some(Options { protocol, uri, headers, resource, sampler }))
     }
 
     /// Attributes that all spans of a node share.
     fn resource(&self) -> Result<Vec<KeyValue>, String> {
         let version = KeyValue::new("service.version", env!("CARGO_PKG_VERSION"));
-        let mut attributes = vec![KeyValue::new("service.name", SERVICE), version];
-        for (name, value) in pairs(self.resource_attributes)? {
+        let mut attributes = vec![KeyValue::new("service.name", DEFAULT_SERVICE_NAME), version];
+        for (name, value) in parse_pairs(self.resource_attributes)? {
             attributes.push(KeyValue::new(name, value));
         }
         if let Some(name) = self.service_name {
@@ -114,10 +115,10 @@ impl Settings<'_> {
         Ok(match self.sampler.unwrap_or("parentbased_always_on") {
             "always_on" => Sampler::AlwaysOn,
             "always_off" => Sampler::AlwaysOff,
-            "traceidratio" => Sampler::TraceIdRatioBased(self.share()?),
+            "traceidratio" => Sampler::TraceIdRatioBased(self.sample_ratio()?),
             "parentbased_always_on" => below(Sampler::AlwaysOn),
             "parentbased_always_off" => below(Sampler::AlwaysOff),
-            "parentbased_traceidratio" => below(Sampler::TraceIdRatioBased(self.share()?)),
+            "parentbased_traceidratio" => below(Sampler::TraceIdRatioBased(self.sample_ratio()?)),
             _ => {
                 let known = "must be one of parentbased_always_on, parentbased_always_off, parentbased_traceidratio, \
                              always_on, always_off, traceidratio";
@@ -126,7 +127,7 @@ impl Settings<'_> {
         })
     }
 
-    fn share(&self) -> Result<f64, (&'static str, String)> {
+    fn sample_ratio(&self) -> Result<f64, (&'static str, String)> {
         let share = self.sampler_arg.map_or(Ok(1.0), str::parse);
         let share = share.ok().filter(|share| (0.0..=1.0).contains(share));
         share.ok_or_else(|| ("sampler_arg", "must be a number from 0 to 1".to_owned()))
@@ -137,12 +138,12 @@ fn authority(uri: &Uri) -> &str {
     uri.authority().map_or("", Authority::as_str)
 }
 
-fn base(url: &str) -> Result<Uri, String> {
+fn parse_endpoint(url: &str) -> Result<Uri, String> {
     let uri = Uri::from_str(url).ok().filter(|uri| {
         let is_host = !authority(uri).is_empty() && !authority(uri).contains('@');
         is_host && matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none()
     });
-    uri.ok_or_else(|| URL.to_owned())
+    uri.ok_or_else(|| INVALID_URL.to_owned())
 }
 
 fn protocol(name: Option<&str>, base: Option<&Uri>) -> Result<Protocol, String> {
@@ -158,7 +159,7 @@ fn protocol(name: Option<&str>, base: Option<&Uri>) -> Result<Protocol, String> 
 /// Header values may be secrets, so no error shows one.
 fn headers(text: Option<&str>) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
-    for (name, value) in pairs(text)? {
+    for (name, value) in parse_pairs(text)? {
         let name = HeaderName::from_str(&name).map_err(|_| "has an invalid header name".to_owned())?;
         let mut value =
             HeaderValue::from_str(&value).map_err(|_| format!("has an invalid value for {name}"))?;
@@ -168,7 +169,7 @@ fn headers(text: Option<&str>) -> Result<HeaderMap, String> {
     Ok(headers)
 }
 
-fn pairs(text: Option<&str>) -> Result<Vec<(String, String)>, String> {
+fn parse_pairs(text: Option<&str>) -> Result<Vec<(String, String)>, String> {
     let items = text.unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty());
     let pair = |item: &str| {
         let (name, value) = item.split_once('=')?;

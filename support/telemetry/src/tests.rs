@@ -28,9 +28,9 @@ const SAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-r
 const UNSAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00-rojo=1";
 
 #[derive(Default)]
-struct Counted(AtomicU64);
+struct SequentialIds(AtomicU64);
 
-impl IdSource for Counted {
+impl IdSource for SequentialIds {
     fn message_id(&self, _now: Timestamp) -> MessageId {
         unreachable!("spans are not messages")
     }
@@ -39,21 +39,21 @@ impl IdSource for Counted {
         unreachable!("spans are not requests")
     }
 
-    fn below(&self, bound: u64) -> u64 {
+    fn random_below(&self, bound: u64) -> u64 {
         self.0.fetch_add(1, Ordering::Relaxed) % bound
     }
 
-    fn secret(&self, _bytes: &mut [u8]) {}
+    fn fill_secret(&self, _bytes: &mut [u8]) {}
 }
 
 fn settings(endpoint: &str) -> Settings<'_> {
     Settings { endpoint: Some(endpoint), ..Settings::default() }
 }
 
-fn built(settings: Settings<'_>) -> (Recorder, Courier, Registry) {
-    let options = settings.read().unwrap().unwrap();
+fn build(settings: Settings<'_>) -> (Recorder, BatchExporter, Registry) {
+    let options = settings.validate().unwrap().unwrap();
     let registry = Registry::new();
-    let (recorder, courier) = options.build(None, Arc::new(Counted::default()), &registry).unwrap();
+    let (recorder, courier) = options.build(None, Arc::new(SequentialIds::default()), &registry).unwrap();
     (recorder, courier, registry)
 }
 
@@ -67,7 +67,7 @@ fn count(registry: &Registry, result: &str) -> u64 {
 #[test]
 fn without_a_collector_nothing_counts() {
     let settings = Settings { protocol: Some("smoke signals"), sampler: Some("?"), ..Settings::default() };
-    assert!(settings.read().unwrap().is_none());
+    assert!(settings.validate().unwrap().is_none());
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn endpoints_lead_where_collectors_listen() {
         (Some("http://c:1"), Some("http://d:2/x"), Some("http/protobuf"), (Protocol::Http, "http://d:2/x")),
     ] {
         let settings = Settings { endpoint, traces_endpoint: traces, protocol, ..Settings::default() };
-        let options = settings.read().unwrap().unwrap();
+        let options = settings.validate().unwrap().unwrap();
         assert_eq!((options.protocol, &*options.uri.to_string()), expected, "{settings:?}");
     }
 }
@@ -102,7 +102,7 @@ fn what_cannot_be_used_is_named_without_secrets() {
         (Settings { sampler: Some("jaeger_remote"), ..good }, "sampler"),
         (Settings { sampler: Some("traceidratio"), sampler_arg: Some("2"), ..good }, "sampler_arg"),
     ] {
-        let mistakes = settings.read().unwrap_err();
+        let mistakes = settings.validate().unwrap_err();
         assert_eq!(mistakes.iter().map(|one| one.setting).collect::<Vec<_>>(), [setting]);
         assert!(
             !mistakes[0].detail.contains("secret") && !mistakes[0].detail.contains("word"),
@@ -119,7 +119,7 @@ fn headers_and_names_are_taken_as_written() {
         service_name: Some("hub"),
         ..settings("http://c:4317")
     };
-    let options = settings.read().unwrap().unwrap();
+    let options = settings.validate().unwrap().unwrap();
     assert_eq!(
         (&options.headers["authorization"], &options.headers["x-scope"]),
         (&"Basic eDp5".parse().unwrap(), &"a".parse().unwrap())
@@ -135,25 +135,25 @@ fn headers_and_names_are_taken_as_written() {
 
 #[test]
 fn a_span_stands_between_its_parent_and_what_follows() {
-    let (recorder, _courier, _registry) = built(settings("http://127.0.0.1:9"));
+    let (recorder, _courier, _registry) = build(settings("http://127.0.0.1:9"));
     let span = recorder.begin("a".into(), SpanKind::Server, Some(SAMPLED)).context();
-    let parent = TraceContext::read(SAMPLED).unwrap();
-    let own = TraceContext::read(&span).unwrap();
+    let parent = TraceContext::parse(SAMPLED).unwrap();
+    let own = TraceContext::parse(&span).unwrap();
     assert_eq!((own.trace_id(), own.state, own.flags()), (parent.trace_id(), Some("rojo=1"), 1));
     assert_ne!(own.span_id(), parent.span_id());
     let unsampled = recorder.begin("a".into(), SpanKind::Server, Some(UNSAMPLED)).context();
     assert_eq!(&*unsampled, UNSAMPLED, "it is passed on unchanged");
     let first = recorder.begin("a".into(), SpanKind::Server, None).context();
-    assert_eq!(TraceContext::read(&first).unwrap().flags(), 1);
+    assert_eq!(TraceContext::parse(&first).unwrap().flags(), 1);
 }
 
 #[test]
 fn a_trace_that_is_not_sampled_is_not_sampled_further_on() {
     let (recorder, _courier, _registry) =
-        built(Settings { sampler: Some("parentbased_always_off"), ..settings("http://127.0.0.1:9") });
+        build(Settings { sampler: Some("parentbased_always_off"), ..settings("http://127.0.0.1:9") });
     let first = recorder.begin("a".into(), SpanKind::Server, None).context();
-    assert_eq!(TraceContext::read(&first).unwrap().flags(), 0);
-    assert_eq!(TraceContext::read(&recorder.transaction(7)).unwrap().flags(), 0);
+    assert_eq!(TraceContext::parse(&first).unwrap().flags(), 0);
+    assert_eq!(TraceContext::parse(&recorder.transaction(7)).unwrap().flags(), 0);
 }
 
 #[test]
@@ -163,14 +163,14 @@ fn nodes_agree_on_the_share_of_transactions() {
         sampler_arg: Some("0.25"),
         ..settings("http://127.0.0.1:9")
     };
-    let (one, ..) = built(share());
-    let (other, ..) = built(share());
+    let (one, ..) = build(share());
+    let (other, ..) = build(share());
     // Like the ids of transactions, they differ little, and only at the front.
     let ids = (0..4_000_u128).map(|index| (index << 80) | 0x8000_0000_0000_0000_8000_0000_0000_0001);
     let sampled = ids.filter(|id| {
         let context = one.transaction(*id);
         assert_eq!(context, other.transaction(*id));
-        TraceContext::read(&context).unwrap().flags() == 1
+        TraceContext::parse(&context).unwrap().flags() == 1
     });
     let sampled = sampled.count();
     assert!((800..1_200).contains(&sampled), "{sampled} of 4000");
@@ -180,7 +180,7 @@ fn nodes_agree_on_the_share_of_transactions() {
 async fn a_collector_that_never_answers_costs_a_bounded_number_of_spans_and_no_time() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (recorder, mut courier, registry) =
-        built(settings(&format!("http://{}", silent.local_addr().unwrap())));
+        build(settings(&format!("http://{}", silent.local_addr().unwrap())));
     let stop = CancellationToken::new();
     let carried = courier.run("1".into(), stop.clone());
     let worked = async {
@@ -195,7 +195,7 @@ async fn a_collector_that_never_answers_costs_a_bounded_number_of_spans_and_no_t
 }
 
 /// Answers each call with the next status.
-async fn answer(listener: TcpListener, statuses: [u16; 3]) {
+async fn respond_with(listener: TcpListener, statuses: [u16; 3]) {
     for status in statuses {
         let (stream, _) = listener.accept().await.unwrap();
         let service = service_fn(|request: Request<Incoming>| async move {
@@ -216,7 +216,7 @@ async fn spans_wait_for_a_collector_that_is_busy_and_not_for_one_that_refuses() 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (recorder, mut courier, registry) =
-        built(Settings { protocol: Some("http/protobuf"), ..settings(&url) });
+        build(Settings { protocol: Some("http/protobuf"), ..settings(&url) });
     let stop = CancellationToken::new();
     let carried = courier.run("1".into(), stop.clone());
     let record = async |spans: u64, result: &str| {
@@ -232,7 +232,7 @@ async fn spans_wait_for_a_collector_that_is_busy_and_not_for_one_that_refuses() 
         record(2, "dropped").await;
         stop.cancel();
     };
-    let all = async { tokio::join!(answer(listener, [503, 200, 401]), worked, carried) };
+    let all = async { tokio::join!(respond_with(listener, [503, 200, 401]), worked, carried) };
     tokio::time::timeout(Duration::from_secs(60), all).await.unwrap();
     assert_eq!((count(&registry, "sent"), count(&registry, "dropped")), (1, 2));
 }
@@ -241,7 +241,7 @@ async fn spans_wait_for_a_collector_that_is_busy_and_not_for_one_that_refuses() 
 async fn a_connection_that_has_died_in_silence_is_replaced() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let options = settings(&url).read().unwrap().unwrap();
+    let options = settings(&url).validate().unwrap().unwrap();
     let collector = Collector::new(&options, None, Duration::from_millis(50)).unwrap();
     let calls = async { while collector.send(Bytes::new()).await.is_err() {} };
     // Both connections stay open, and nobody reads from them.

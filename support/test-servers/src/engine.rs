@@ -111,7 +111,7 @@ impl Engine {
 /// Makes testcontainers use a version of the API that the engine knows, because a distribution's engine may be older than the
 /// one version that testcontainers requests. Call this while one of its clients exists and has sent no request yet: the
 /// version belongs to that client, which this call shares.
-pub(crate) fn agree_on_version() {
+pub(crate) fn negotiate_api_version() {
     let agree = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
         runtime.block_on(Engine::connect()).ok()

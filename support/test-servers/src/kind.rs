@@ -46,7 +46,7 @@ impl Kind {
     }
 
     /// The folder inside its container that outlives its process.
-    pub(crate) fn data(self) -> &'static str {
+    pub(crate) fn data_dir(self) -> &'static str {
         match self {
             Self::Postgres => "/var/lib/postgresql/data",
             Self::RabbitMq => "/var/lib/rabbitmq",
@@ -78,7 +78,7 @@ impl Kind {
     }
 
     /// The database, virtual host or database number that exists from the start, as written in a URL.
-    pub(crate) fn first_place(self) -> &'static str {
+    pub(crate) fn default_namespace(self) -> &'static str {
         match self {
             Self::Postgres => LOGIN,
             Self::RabbitMq => "%2f",
@@ -87,11 +87,11 @@ impl Kind {
     }
 
     /// The URL of `place` on the server behind `port`.
-    pub(crate) fn url(self, port: u16, place: &str) -> String {
+    pub(crate) fn url(self, port: u16, namespace: &str) -> String {
         match self {
-            Self::Postgres => format!("postgres://{LOGIN}:{LOGIN}@127.0.0.1:{port}/{place}"),
-            Self::RabbitMq => format!("amqp://{LOGIN}:{LOGIN}@127.0.0.1:{port}/{place}"),
-            Self::Redis => format!("redis://:{LOGIN}@127.0.0.1:{port}/{place}"),
+            Self::Postgres => format!("postgres://{LOGIN}:{LOGIN}@127.0.0.1:{port}/{namespace}"),
+            Self::RabbitMq => format!("amqp://{LOGIN}:{LOGIN}@127.0.0.1:{port}/{namespace}"),
+            Self::Redis => format!("redis://:{LOGIN}@127.0.0.1:{port}/{namespace}"),
         }
     }
 }

@@ -12,24 +12,24 @@ use testcontainers::runners::AsyncRunner;
 use testcontainers::{ContainerAsync, ContainerRequest, GenericImage, ImageExt};
 use tokio::sync::Mutex;
 
-use crate::engine::{Engine, agree_on_version};
+use crate::engine::{Engine, negotiate_api_version};
 use crate::owner::{self, Owner};
 use crate::{Kind, probe};
 
 /// Time limit until a started server accepts connections, on a busy machine.
-const READY: Duration = Duration::from_secs(180);
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The pause between two checks.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Another process may take a port after it was found free and before the engine uses it.
-const ATTEMPTS: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 /// The label with the port on loopback.
 pub(crate) const PORT_LABEL: &str = "message-hub.port";
 
 /// A container to start.
-pub(crate) struct Launch<'a> {
+pub(crate) struct ContainerSpec<'a> {
     kind: Kind,
     owner: &'a Owner,
     arguments: Vec<String>,
@@ -37,13 +37,13 @@ pub(crate) struct Launch<'a> {
 }
 
 /// A container whose server accepts connections.
-pub(crate) struct Started {
+pub(crate) struct RunningContainer {
     pub(crate) container: ContainerAsync<GenericImage>,
     /// Its port on loopback, the same for as long as the container exists.
     pub(crate) port: u16,
 }
 
-impl<'a> Launch<'a> {
+impl<'a> ContainerSpec<'a> {
     pub(crate) fn new(kind: Kind, owner: &'a Owner) -> Self {
         Self { kind, owner, arguments: Vec::new(), labels: Vec::new() }
     }
@@ -63,7 +63,7 @@ impl<'a> Launch<'a> {
     ///
     /// # Errors
     /// There is no engine or no image, or the server does not start; the error contains its last output.
-    pub(crate) async fn start(self) -> anyhow::Result<Started> {
+    pub(crate) async fn start(self) -> anyhow::Result<RunningContainer> {
         owner::prepare().await?;
         let mut attempt = 1;
         loop {
@@ -71,9 +71,9 @@ impl<'a> Launch<'a> {
             match run(self.request(port)).await {
                 Ok(container) => {
                     wait_until_ready(self.kind, port, container.id()).await?;
-                    return Ok(Started { container, port });
+                    return Ok(RunningContainer { container, port });
                 }
-                Err(error) if attempt < ATTEMPTS && is_taken(&error) => attempt += 1,
+                Err(error) if attempt < MAX_ATTEMPTS && is_port_in_use(&error) => attempt += 1,
                 Err(error) => {
                     let image = format!("message-hub/{}:{}", self.kind.name(), self.kind.tag());
                     return Err(error).with_context(|| {
@@ -97,7 +97,7 @@ impl<'a> Launch<'a> {
             // Each check would start a process in the container, and nobody reads the result.
             .with_health_check(Healthcheck::none())
             .with_host_config_modifier(move |host| {
-                agree_on_version();
+                negotiate_api_version();
                 let binding = PortBinding {
                     host_ip: Some(Ipv4Addr::LOCALHOST.to_string()),
                     host_port: Some(port.to_string()),
@@ -131,17 +131,17 @@ async fn run(request: ContainerRequest<GenericImage>) -> anyhow::Result<Containe
 ///
 /// # Errors
 /// The engine refused, or a file could not be deleted.
-pub(crate) async fn empty(kind: Kind, container: &str) -> anyhow::Result<()> {
-    let owner = Owner::this()?;
+pub(crate) async fn wipe_data_dir(kind: Kind, container: &str) -> anyhow::Result<()> {
+    let owner = Owner::current()?;
     let from = container.to_owned();
     let deleted = WaitFor::exit(ExitWaitStrategy::new().with_exit_code(0));
     let request = image(kind)
         .with_wait_for(deleted)
         .with_entrypoint("find")
-        .with_cmd([kind.data(), "-mindepth", "1", "-delete"])
+        .with_cmd([kind.data_dir(), "-mindepth", "1", "-delete"])
         .with_label(owner::LABEL, owner.label())
         .with_host_config_modifier(move |host| {
-            agree_on_version();
+            negotiate_api_version();
             host.volumes_from = Some(vec![from.clone()]);
         });
     run(request).await.context("emptying a volume")?.rm().await?;
@@ -155,17 +155,20 @@ pub(crate) async fn empty(kind: Kind, container: &str) -> anyhow::Result<()> {
 pub(crate) async fn wait_until_ready(kind: Kind, port: u16, container: &str) -> anyhow::Result<()> {
     let ready = async {
         while !probe::is_ready(kind, port).await {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    if tokio::time::timeout(READY, ready).await.is_err() {
+    if tokio::time::timeout(READY_TIMEOUT, ready).await.is_err() {
         let words = Engine::get().await?.log_tail(container).await;
-        anyhow::bail!("{} accepts no connections after {READY:?}; its last output: {words}", kind.name());
+        anyhow::bail!(
+            "{} accepts no connections after {READY_TIMEOUT:?}; its last output: {words}",
+            kind.name()
+        );
     }
     Ok(())
 }
 
-fn is_taken(error: &anyhow::Error) -> bool {
+fn is_port_in_use(error: &anyhow::Error) -> bool {
     let text = format!("{error:#}");
     text.contains("port is already allocated") || text.contains("address already in use")
 }

@@ -1,11 +1,11 @@
 //! PostgreSQL, RabbitMQ and Redis for tests, in containers made from the images of `deploy/images`.
 //!
-//! [`Server::launch`] gives a test its own server, which it may break. [`Place::on_shared`] gives it a place on the one
+//! [`Server::launch`] gives a test its own server, which it may break. [`Namespace::on_shared`] gives it a place on the one
 //! server that all tests of a run share, which costs much less. Tests need not clean up: a container is removed when its
 //! handle is dropped, and at the latest a second after its process has ended for any reason.
 
 mod broker;
-mod closed;
+mod closed_port;
 mod engine;
 mod kind;
 mod launch;
@@ -19,7 +19,7 @@ mod shared;
 pub const POSTGRES_VERSION: &str = "HUB_TEST_POSTGRES";
 
 pub use broker::{BrokerAdmin, Queue};
-pub use closed::Closed;
+pub use closed_port::ClosedPort;
 pub use kind::Kind;
 pub use server::Server;
-pub use shared::Place;
+pub use shared::Namespace;

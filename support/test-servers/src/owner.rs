@@ -22,24 +22,24 @@ impl Owner {
     ///
     /// # Errors
     /// `/proc` cannot be read.
-    pub(crate) fn this() -> anyhow::Result<Self> {
-        Self::of(std::process::id())
+    pub(crate) fn current() -> anyhow::Result<Self> {
+        Self::from_pid(std::process::id())
     }
 
     /// The process that started this test program: the runner, which outlives it and also starts the other programs of the
     /// run.
     ///
     /// # Errors
-    /// As [`Owner::this`].
+    /// As [`Owner::current`].
     pub(crate) fn runner() -> anyhow::Result<Self> {
-        Self::of(std::os::unix::process::parent_id())
+        Self::from_pid(std::os::unix::process::parent_id())
     }
 
     /// A running process.
     ///
     /// # Errors
     /// The process has ended, or `/proc` cannot be read.
-    pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
+    pub(crate) fn from_pid(pid: u32) -> anyhow::Result<Self> {
         let path = format!("/proc/{pid}/stat");
         let stat = std::fs::read_to_string(&path).with_context(|| path.clone())?;
         // The fields after the name in brackets, which may contain anything.
@@ -57,7 +57,7 @@ impl Owner {
     ///
     /// # Errors
     /// The script cannot be run.
-    pub(crate) fn remove_after(&self) -> anyhow::Result<()> {
+    pub(crate) fn spawn_reaper(&self) -> anyhow::Result<()> {
         // In its own process group, so that whatever ends a test does not end it, too.
         script(&["sweep", &self.pid.to_string()]).process_group(0).spawn().context("deploy/servers sweep")?;
         Ok(())
@@ -71,7 +71,7 @@ impl Owner {
 /// The script cannot be run.
 pub(crate) async fn prepare() -> anyhow::Result<()> {
     static DONE: OnceCell<()> = OnceCell::const_new();
-    DONE.get_or_try_init(async || Owner::this()?.remove_after()).await.copied()
+    DONE.get_or_try_init(async || Owner::current()?.spawn_reaper()).await.copied()
 }
 
 /// The path of `deploy/servers`.
@@ -90,18 +90,18 @@ mod tests {
     use super::*;
     use crate::Kind;
     use crate::engine::Engine;
-    use crate::launch::Launch;
+    use crate::launch::ContainerSpec;
 
     #[tokio::test]
     async fn a_container_goes_when_its_owner_is_killed() -> anyhow::Result<()> {
         let mut process = Command::new("sleep").arg("600").spawn()?;
-        let owner = Owner::of(process.id().context("it runs")?)?;
-        let started = Launch::new(Kind::Redis, &owner).start().await?;
+        let owner = Owner::from_pid(process.id().context("it runs")?)?;
+        let started = ContainerSpec::new(Kind::Redis, &owner).start().await?;
         // As after a kill of the process that holds the handle.
         let id = started.container.id().to_owned();
         std::mem::forget(started);
 
-        owner.remove_after()?;
+        owner.spawn_reaper()?;
         let engine = Engine::get().await?;
         assert!(engine.exists(&id).await?, "while its owner lives it stays");
         process.kill().await?;

@@ -10,15 +10,15 @@ use crate::Kind;
 use crate::kind::LOGIN;
 
 /// Time limit for one attempt.
-const LIMIT: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether the server behind `port` answers like one that is ready for clients.
 pub(crate) async fn is_ready(kind: Kind, port: u16) -> bool {
-    matches!(tokio::time::timeout(LIMIT, answer(kind, port)).await, Ok(Ok(answer)) if means_ready(kind, answer))
+    matches!(tokio::time::timeout(PROBE_TIMEOUT, first_response_byte(kind, port)).await, Ok(Ok(response)) if means_ready(kind, response))
 }
 
 /// The first byte of its answer to a client's first message.
-async fn answer(kind: Kind, port: u16) -> std::io::Result<u8> {
+async fn first_response_byte(kind: Kind, port: u16) -> std::io::Result<u8> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
     stream.write_all(&greeting(kind)).await?;
     stream.read_u8().await
@@ -37,8 +37,8 @@ fn greeting(kind: Kind) -> Vec<u8> {
     }
 }
 
-fn means_ready(kind: Kind, answer: u8) -> bool {
-    answer
+fn means_ready(kind: Kind, response: u8) -> bool {
+    response
         == match kind {
             // It asks for the password. While it starts or recovers, it answers E.
             Kind::Postgres => b'R',

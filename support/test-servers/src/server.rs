@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use crate::engine::Engine;
 use crate::kind::{self, LOGIN};
-use crate::launch::{self, Launch, Started};
+use crate::launch::{self, ContainerSpec, RunningContainer};
 use crate::owner::Owner;
 use crate::{BrokerAdmin, Kind, probe};
 
 /// Maximum number of attempts to freeze a server that writes to its disk all the time.
-const ATTEMPTS: u32 = 1_000;
+const MAX_PAUSE_ATTEMPTS: u32 = 1_000;
 
 /// A server in its own container, which is removed when this is dropped. Its URL stays the same for as long as it exists,
 /// whatever happens to it. Drop it inside the async runtime.
 pub struct Server {
     kind: Kind,
-    started: Started,
+    started: RunningContainer,
 }
 
 impl fmt::Debug for Server {
@@ -41,13 +41,13 @@ impl Server {
     /// As [`Server::launch`].
     pub async fn launch_with(kind: Kind, arguments: &[&str]) -> anyhow::Result<Self> {
         anyhow::ensure!(kind != Kind::RabbitMq || arguments.is_empty(), "RabbitMQ takes no arguments");
-        let started = Launch::new(kind, &Owner::this()?).arguments(arguments).start().await?;
+        let started = ContainerSpec::new(kind, &Owner::current()?).arguments(arguments).start().await?;
         Ok(Self { kind, started })
     }
 
     /// The URL for clients: the database `message_hub`, the virtual host `/`, the database 0.
     pub fn url(&self) -> String {
-        self.kind.url(self.started.port, self.kind.first_place())
+        self.kind.url(self.started.port, self.kind.default_namespace())
     }
 
     /// Its port on 127.0.0.1.
@@ -94,7 +94,7 @@ impl Server {
     /// # Errors
     /// It is not running.
     pub async fn pause(&self) -> anyhow::Result<()> {
-        for _ in 1..ATTEMPTS {
+        for _ in 1..MAX_PAUSE_ATTEMPTS {
             match self.started.container.pause().await {
                 // A process that waits for the disk cannot be frozen: the engine then gives up at once, and lets all
                 // processes continue.
@@ -121,7 +121,7 @@ impl Server {
     /// It is not running, or does not start again.
     pub async fn wipe(&self) -> anyhow::Result<()> {
         self.kill().await?;
-        launch::empty(self.kind, self.id()).await?;
+        launch::wipe_data_dir(self.kind, self.id()).await?;
         self.start().await
     }
 

@@ -8,7 +8,7 @@ use anyhow::Context;
 
 use crate::engine::Engine;
 use crate::kind::{self, LOGIN};
-use crate::launch::{self, Launch, PORT_LABEL};
+use crate::launch::{self, ContainerSpec, PORT_LABEL};
 use crate::owner::{self, Owner};
 use crate::{BrokerAdmin, Kind, probe};
 
@@ -21,14 +21,14 @@ const REDIS_DATABASES: &str = "4096";
 /// A test's own place on the shared server: a new, empty PostgreSQL database, RabbitMQ virtual host or Redis database. The
 /// server must stay healthy: a test that stops it, flushes it or fills it up must launch its own.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Namespace {
     url: String,
     port: u16,
     container: String,
     name: String,
 }
 
-impl Place {
+impl Namespace {
     /// Creates a place on this run's shared server. The first caller starts the server, which lives as long as the test
     /// runner.
     ///
@@ -37,7 +37,7 @@ impl Place {
     pub async fn on_shared(kind: Kind) -> anyhow::Result<Self> {
         let (container, port) = find_or_start(kind).await?;
         let engine = Engine::get().await?;
-        let name = make(engine, kind, &container).await?;
+        let name = create_namespace(engine, kind, &container).await?;
         Ok(Self { url: kind.url(port, &name), port, container, name })
     }
 
@@ -84,8 +84,8 @@ async fn find_or_start(kind: Kind) -> anyhow::Result<(String, u16)> {
         return Ok((container, port));
     }
     let started =
-        Launch::new(kind, &owner).arguments(arguments(kind)).label(LABEL, kind.name()).start().await?;
-    owner.remove_after()?;
+        ContainerSpec::new(kind, &owner).arguments(arguments(kind)).label(LABEL, kind.name()).start().await?;
+    owner.spawn_reaper()?;
     let found = (started.container.id().to_owned(), started.port);
     // Other processes use it after this one. It is removed when the runner ends.
     std::mem::forget(started);
@@ -118,9 +118,9 @@ async fn lock() -> anyhow::Result<File> {
 }
 
 /// Creates a place and returns its name as written in a URL.
-async fn make(engine: &Engine, kind: Kind, container: &str) -> anyhow::Result<String> {
+async fn create_namespace(engine: &Engine, kind: Kind, container: &str) -> anyhow::Result<String> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    let process = Owner::this()?.label().replace(':', "_");
+    let process = Owner::current()?.label().replace(':', "_");
     let name = format!("test_{process}_{}", NEXT.fetch_add(1, Ordering::Relaxed));
     match kind {
         Kind::Postgres => {

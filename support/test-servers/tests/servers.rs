@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hub_test_servers::{Kind, Place, Server};
+use hub_test_servers::{Kind, Namespace, Server};
 
 /// Stores something that the server must keep.
 async fn put(kind: Kind, server: &Server) -> anyhow::Result<()> {
@@ -69,8 +69,8 @@ async fn a_paused_server_takes_connections_and_says_nothing() -> anyhow::Result<
     let server = Server::launch(Kind::Redis).await?;
     server.pause().await?;
     tokio::net::TcpStream::connect(("127.0.0.1", server.port())).await?;
-    let answer = tokio::time::timeout(Duration::from_millis(300), server.is_ready()).await;
-    assert!(answer.is_err(), "it hangs");
+    let response = tokio::time::timeout(Duration::from_millis(300), server.is_ready()).await;
+    assert!(response.is_err(), "it hangs");
 
     server.unpause().await?;
     server.wait_until_ready().await?;
@@ -87,19 +87,19 @@ async fn arguments_reach_the_program() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_call_that_the_broker_refuses_is_an_error() -> anyhow::Result<()> {
-    let place = Place::on_shared(Kind::RabbitMq).await?;
-    assert!(place.admin().permit("nobody", [".*"; 3]).await.is_err(), "it throws");
-    assert!(place.admin().limit("nonsense").await.is_err(), "it returns an error");
+    let namespace = Namespace::on_shared(Kind::RabbitMq).await?;
+    assert!(namespace.admin().permit("nobody", [".*"; 3]).await.is_err(), "it throws");
+    assert!(namespace.admin().limit("nonsense").await.is_err(), "it returns an error");
     Ok(())
 }
 
 /// The part of a URL before its last slash.
-fn server_of(place: &Place) -> &str {
-    place.url().rsplit_once('/').map_or("", |(server, _)| server)
+fn server_of(namespace: &Namespace) -> &str {
+    namespace.url().rsplit_once('/').map_or("", |(server, _)| server)
 }
 
 async fn places_are_apart_on_one_server(kind: Kind) -> anyhow::Result<()> {
-    let (one, other) = tokio::try_join!(Place::on_shared(kind), Place::on_shared(kind))?;
+    let (one, other) = tokio::try_join!(Namespace::on_shared(kind), Namespace::on_shared(kind))?;
     assert_ne!(one.url(), other.url());
     assert_eq!(server_of(&one), server_of(&other));
     Ok(())

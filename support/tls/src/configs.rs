@@ -14,13 +14,13 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::failure::flaw;
-use super::files::{Cause, Contents, FileError, Files};
+use super::failure::certificate_problem;
+use super::files::{Cause, FileContents, FileError, Files};
 use super::pem::{certificates, private_key};
 
 /// The purpose of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum PortKind {
     /// Other nodes: both sides present a certificate of the authority, whatever its name.
     Peers,
     /// HTTP clients, which present no certificate.
@@ -29,7 +29,7 @@ pub enum Purpose {
 
 /// Everything that a port needs to speak TLS.
 #[derive(Debug)]
-pub(super) struct Configs {
+pub(super) struct TlsConfigs {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Option<Arc<ClientConfig>>,
     /// The certificate, and the intermediate ones.
@@ -43,45 +43,47 @@ pub(super) struct Configs {
 #[derive(Debug)]
 enum Verifiers {
     Clients(Arc<CryptoProvider>),
-    Peers { as_client: Arc<dyn ClientCertVerifier>, as_server: Arc<OfAuthority> },
+    Peers { as_client: Arc<dyn ClientCertVerifier>, as_server: Arc<AnyNameVerifier> },
 }
 
-fn unfit(error: &Error) -> Cause {
-    Cause::Unfit(match error {
+fn incompatible(error: &Error) -> Cause {
+    Cause::Incompatible(match error {
         Error::InconsistentKeys(_) => "the key does not belong to the certificate".to_owned(),
         error => error.to_string(),
     })
 }
 
-impl Configs {
-    pub(super) fn new(purpose: Purpose, files: &Files, contents: &Contents) -> Result<Self, FileError> {
+impl TlsConfigs {
+    pub(super) fn new(kind: PortKind, files: &Files, contents: &FileContents) -> Result<Self, FileError> {
         let chain =
             certificates(contents.certificate(files)?).map_err(|error| files.certificate_error(error))?;
         if let Some(Err(error)) = chain.first().map(ParsedCertificate::try_from) {
-            return Err(files.certificate_error(unfit(&error)));
+            return Err(files.certificate_error(incompatible(&error)));
         }
         let key = private_key(contents.key(files)?).map_err(|error| files.key_error(error))?;
         let provider = Arc::new(aws_lc_rs::default_provider());
-        match purpose {
-            Purpose::Clients => {
-                let server = of_clients(Arc::clone(&provider), chain.clone(), key);
-                let server = Arc::new(server.map_err(|error| files.key_error(unfit(&error)))?);
+        match kind {
+            PortKind::Clients => {
+                let server = client_port_config(Arc::clone(&provider), chain.clone(), key);
+                let server = Arc::new(server.map_err(|error| files.key_error(incompatible(&error)))?);
                 let verifiers = Verifiers::Clients(provider);
                 Ok(Self { server, client: None, chain, authorities: Vec::new(), verifiers })
             }
-            Purpose::Peers => {
+            PortKind::Peers => {
                 let named = certificates(contents.authorities(files)?);
                 let named = named.map_err(|error| files.authorities_error(error))?;
-                let roots = store(named.clone()).map_err(|error| files.authorities_error(unfit(&error)))?;
-                of_peers(&provider, named, roots, chain, key).map_err(|error| files.key_error(unfit(&error)))
+                let roots = root_store(named.clone())
+                    .map_err(|error| files.authorities_error(incompatible(&error)))?;
+                peer_port_configs(&provider, named, roots, chain, key)
+                    .map_err(|error| files.key_error(incompatible(&error)))
             }
         }
     }
 
     /// Why others refuse the certificate at this time, as far as this node can tell.
-    pub(super) fn refusal(&self, now: UnixTime) -> Option<String> {
+    pub(super) fn rejection_reason(&self, now: UnixTime) -> Option<String> {
         match &self.verifiers {
-            Verifiers::Clients(provider) => refusal_of_clients(provider, &self.chain, now),
+            Verifiers::Clients(provider) => client_rejection_reason(provider, &self.chain, now),
             Verifiers::Peers { as_client, as_server } => {
                 let (own, intermediates) = self.chain.split_first()?;
                 let refused = as_client.verify_client_cert(own, intermediates, now).err();
@@ -91,13 +93,13 @@ impl Configs {
     }
 }
 
-fn store(authorities: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, Error> {
+fn root_store(authorities: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, Error> {
     let mut roots = RootCertStore::empty();
     authorities.into_iter().try_for_each(|authority| roots.add(authority))?;
     Ok(Arc::new(roots))
 }
 
-fn of_clients(
+fn client_port_config(
     provider: Arc<CryptoProvider>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -109,11 +111,11 @@ fn of_clients(
 }
 
 fn refusal(error: &Error) -> String {
-    flaw(error).map_or_else(|| error.to_string(), |flaw| format!("it {flaw}"))
+    certificate_problem(error).map_or_else(|| error.to_string(), |problem| format!("it {problem}"))
 }
 
 /// Checks the dates and the purpose, since this node does not know whom its clients trust.
-fn refusal_of_clients(
+fn client_rejection_reason(
     provider: &CryptoProvider,
     chain: &[CertificateDer<'_>],
     now: UnixTime,
@@ -128,22 +130,22 @@ fn refusal_of_clients(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
         )) => Some("it is not valid for servers".to_owned()),
         // Some clients accept what this library does not.
-        Err(error) => flaw(&error).map(|_| refusal(&error)),
+        Err(error) => certificate_problem(&error).map(|_| refusal(&error)),
     }
 }
 
 /// Both ends are nodes of the hub, so TLS 1.3 alone is enough. Sessions are never resumed, because there are few connections, and
 /// each must present its certificate.
-fn of_peers(
+fn peer_port_configs(
     provider: &Arc<CryptoProvider>,
     authorities: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-) -> Result<Configs, Error> {
+) -> Result<TlsConfigs, Error> {
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider));
     let verifier = verifier.build().map_err(|error| Error::General(error.to_string()))?;
-    let nodes = Arc::new(OfAuthority { roots, provider: Arc::clone(provider) });
+    let nodes = Arc::new(AnyNameVerifier { roots, provider: Arc::clone(provider) });
     let verifiers = Verifiers::Peers { as_client: Arc::clone(&verifier), as_server: Arc::clone(&nodes) };
     let mut server = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(&[&TLS13])?
@@ -157,17 +159,17 @@ fn of_peers(
         .with_client_auth_cert(chain.clone(), key)?;
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
-    Ok(Configs { server: Arc::new(server), client: Some(Arc::new(client)), chain, authorities, verifiers })
+    Ok(TlsConfigs { server: Arc::new(server), client: Some(Arc::new(client)), chain, authorities, verifiers })
 }
 
 /// Accepts every certificate of an authority, whatever its name: nodes move, and prove their identity with the cluster's key.
 #[derive(Debug)]
-struct OfAuthority {
+struct AnyNameVerifier {
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,
 }
 
-impl OfAuthority {
+impl AnyNameVerifier {
     fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -180,7 +182,7 @@ impl OfAuthority {
     }
 }
 
-impl ServerCertVerifier for OfAuthority {
+impl ServerCertVerifier for AnyNameVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -4,20 +4,20 @@ use std::io::{self, ErrorKind};
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-fn behind(error: &io::Error) -> Option<&Error> {
+fn rustls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
 /// Whether the peer closed the connection silently, as one without TLS does. A peer with TLS says why it refuses, and one
 /// that is down accepts no connection at all.
 #[must_use]
-pub fn is_unspoken(error: &io::Error) -> bool {
+pub fn is_silent_close(error: &io::Error) -> bool {
     let ended = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
-    behind(error).is_none() && ended.contains(&error.kind())
+    rustls_error(error).is_none() && ended.contains(&error.kind())
 }
 
 /// Why a certificate is refused; `None` for any other error.
-pub(super) const fn flaw(error: &Error) -> Option<&'static str> {
+pub(super) const fn certificate_problem(error: &Error) -> Option<&'static str> {
     Some(match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "was not issued by an authority that this node trusts"
@@ -39,9 +39,9 @@ pub(super) const fn flaw(error: &Error) -> Option<&'static str> {
 /// What is wrong with either certificate, if that is why the connection failed.
 #[must_use]
 pub fn explain(error: &io::Error) -> Option<String> {
-    let error = behind(error)?;
-    if let Some(flaw) = flaw(error) {
-        return Some(format!("the peer's certificate {flaw}"));
+    let error = rustls_error(error)?;
+    if let Some(problem) = certificate_problem(error) {
+        return Some(format!("the peer's certificate {problem}"));
     }
     let ours = |what: &str| format!("the peer rejects this node's certificate: it {what}");
     Some(match error {
@@ -62,16 +62,16 @@ pub fn explain(error: &io::Error) -> Option<String> {
 }
 
 /// How to make a certificate that every client accepts.
-const MAKE_ONE: &str = "this client accepts only a server certificate that names its host and is not marked as an authority's; \
+const CERTIFICATE_HINT: &str = "this client accepts only a server certificate that names its host and is not marked as an authority's; \
      make one with `openssl req -x509 -newkey rsa:2048 -nodes -days 825 -keyout server.key -out server.pem -subj /CN=HOST \
      -addext subjectAltName=DNS:HOST -addext basicConstraints=critical,CA:FALSE`";
 
 /// What to do if a client that does not use [`trust`](super::trust()) refuses a server's certificate as `openssl req -x509` makes
 /// it by default. `error` is the text of its error, because such clients hand on no more; `None` if it is about anything else.
 #[must_use]
-pub fn advice(error: &str) -> Option<&'static str> {
+pub fn certificate_hint(error: &str) -> Option<&'static str> {
     let flaws = ["CaUsedAsEndEntity", "is not valid for any names"];
-    flaws.iter().any(|flaw| error.contains(flaw)).then_some(MAKE_ONE)
+    flaws.iter().any(|problem| error.contains(problem)).then_some(CERTIFICATE_HINT)
 }
 
 #[cfg(test)]
@@ -110,16 +110,16 @@ mod tests {
             params.subject_alt_names.clear();
         });
         for error in [marked, nameless.unwrap_err()] {
-            assert!(advice(&error).is_some_and(|advice| advice.contains("CA:FALSE")), "{error}");
+            assert!(certificate_hint(&error).is_some_and(|advice| advice.contains("CA:FALSE")), "{error}");
         }
         let expired = strictly(|params| params.not_after = rcgen::date_time_ymd(2020, 1, 1)).unwrap_err();
-        assert_eq!(advice(&expired), None, "{expired}");
+        assert_eq!(certificate_hint(&expired), None, "{expired}");
     }
 
     #[test]
     fn only_silence_means_that_tls_is_not_spoken() {
-        assert!(is_unspoken(&ErrorKind::UnexpectedEof.into()));
-        assert!(is_unspoken(&ErrorKind::ConnectionReset.into()));
+        assert!(is_silent_close(&ErrorKind::UnexpectedEof.into()));
+        assert!(is_silent_close(&ErrorKind::ConnectionReset.into()));
         for other in [
             ErrorKind::ConnectionRefused.into(),
             ErrorKind::TimedOut.into(),
@@ -129,7 +129,7 @@ mod tests {
                 Error::InvalidCertificate(CertificateError::UnknownIssuer),
             ),
         ] {
-            assert!(!is_unspoken(&other), "{other}");
+            assert!(!is_silent_close(&other), "{other}");
         }
     }
 

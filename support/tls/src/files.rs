@@ -38,24 +38,24 @@ pub enum Cause {
     Pem(#[from] PemError),
     /// It does not match the other files, or is of an unsupported kind.
     #[error("{0}")]
-    Unfit(String),
+    Incompatible(String),
 }
 
 /// The content of a file, or why it could not be read.
-type Content = Result<Vec<u8>, String>;
+type FileContent = Result<Vec<u8>, String>;
 
 /// The contents at the last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Contents {
-    certificate: Content,
-    key: Content,
-    authorities: Option<Content>,
+pub(super) struct FileContents {
+    certificate: FileContent,
+    key: FileContent,
+    authorities: Option<FileContent>,
 }
 
 impl Files {
-    pub(super) fn read(&self) -> Contents {
+    pub(super) fn read(&self) -> FileContents {
         let read = |path: &Path| std::fs::read(path).map_err(|error| error.to_string());
-        Contents {
+        FileContents {
             certificate: read(&self.certificate),
             key: read(&self.key),
             authorities: self.authorities.as_deref().map(read),
@@ -76,22 +76,22 @@ impl Files {
     }
 }
 
-fn known(content: &Content) -> Result<&[u8], Cause> {
+fn bytes_of(content: &FileContent) -> Result<&[u8], Cause> {
     content.as_deref().map_err(|reason| Cause::Unreadable(reason.clone()))
 }
 
-impl Contents {
+impl FileContents {
     pub(super) fn certificate(&self, files: &Files) -> Result<&[u8], FileError> {
-        known(&self.certificate).map_err(|cause| files.certificate_error(cause))
+        bytes_of(&self.certificate).map_err(|cause| files.certificate_error(cause))
     }
 
     pub(super) fn key(&self, files: &Files) -> Result<&[u8], FileError> {
-        known(&self.key).map_err(|cause| files.key_error(cause))
+        bytes_of(&self.key).map_err(|cause| files.key_error(cause))
     }
 
     /// Empty if no file is set.
     pub(super) fn authorities(&self, files: &Files) -> Result<&[u8], FileError> {
-        let content = self.authorities.as_ref().map_or(Ok(&[][..]), known);
+        let content = self.authorities.as_ref().map_or(Ok(&[][..]), bytes_of);
         content.map_err(|cause| files.authorities_error(cause))
     }
 }

@@ -10,11 +10,11 @@ mod port;
 mod stream;
 mod trust;
 
-pub use configs::Purpose;
-pub use failure::{advice, explain, is_unspoken};
+pub use configs::PortKind;
+pub use failure::{certificate_hint, explain, is_silent_close};
 pub use files::{Cause, FileError, Files};
-pub use mode::{Mode, Spoken};
-pub use pem::{PemError, authorities, certificates, key_text, private_key};
+pub use mode::{Mode, WireProtocol};
+pub use pem::{PemError, authorities, certificates, private_key, private_key_pem};
 pub use port::Tls;
-pub use stream::{Binding, Stream};
+pub use stream::{ChannelBinding, Stream};
 pub use trust::{TrustError, trust};

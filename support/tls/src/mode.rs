@@ -16,7 +16,7 @@ pub enum Mode {
 
 /// The protocol of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Spoken {
+pub enum WireProtocol {
     /// Plain text.
     Plain,
     /// TLS.
@@ -39,20 +39,20 @@ impl Mode {
 
     /// Whether the port serves such a connection.
     #[must_use]
-    pub const fn takes(self, spoken: Spoken) -> bool {
-        match spoken {
-            Spoken::Plain => !matches!(self, Self::Require),
-            Spoken::Tls => !matches!(self, Self::Off),
+    pub const fn accepts(self, protocol: WireProtocol) -> bool {
+        match protocol {
+            WireProtocol::Plain => !matches!(self, Self::Require),
+            WireProtocol::Tls => !matches!(self, Self::Off),
         }
     }
 
     /// How to call another node. `plain_lately`: a moment ago it spoke only plain text.
     #[must_use]
-    pub const fn dials(self, plain_lately: bool) -> Spoken {
+    pub const fn dial_protocol(self, was_plaintext: bool) -> WireProtocol {
         match self {
-            Self::Off => Spoken::Plain,
-            Self::Allow if plain_lately => Spoken::Plain,
-            Self::Allow | Self::Require => Spoken::Tls,
+            Self::Off => WireProtocol::Plain,
+            Self::Allow if was_plaintext => WireProtocol::Plain,
+            Self::Allow | Self::Require => WireProtocol::Tls,
         }
     }
 }
@@ -65,11 +65,11 @@ impl FromStr for Mode {
     }
 }
 
-impl Spoken {
+impl WireProtocol {
     /// Detects it from the first byte: a TLS handshake begins with its record type, which neither text nor a node's greeting
     /// does.
     #[must_use]
-    pub const fn of(first: u8) -> Self {
+    pub const fn sniff(first: u8) -> Self {
         if first == 0x16 { Self::Tls } else { Self::Plain }
     }
 }
@@ -84,7 +84,8 @@ mod tests {
         for (before, after) in steps {
             for (caller, called) in [(before, after), (after, before), (after, after)] {
                 // A caller that may speak plain text does so if the other side has no TLS.
-                let fits = called.takes(caller.dials(false)) || called.takes(caller.dials(true));
+                let fits =
+                    called.accepts(caller.dial_protocol(false)) || called.accepts(caller.dial_protocol(true));
                 assert!(fits, "{caller:?} calls {called:?}");
             }
         }
@@ -92,17 +93,23 @@ mod tests {
 
     #[test]
     fn who_requires_encryption_neither_takes_nor_speaks_plain() {
-        assert!(!Mode::Require.takes(Spoken::Plain));
-        assert_eq!(Mode::Require.dials(true), Spoken::Tls);
-        assert_eq!((Mode::Off.dials(false), Mode::Off.takes(Spoken::Tls)), (Spoken::Plain, false));
-        assert_eq!((Mode::Allow.dials(false), Mode::Allow.dials(true)), (Spoken::Tls, Spoken::Plain));
+        assert!(!Mode::Require.accepts(WireProtocol::Plain));
+        assert_eq!(Mode::Require.dial_protocol(true), WireProtocol::Tls);
+        assert_eq!(
+            (Mode::Off.dial_protocol(false), Mode::Off.accepts(WireProtocol::Tls)),
+            (WireProtocol::Plain, false)
+        );
+        assert_eq!(
+            (Mode::Allow.dial_protocol(false), Mode::Allow.dial_protocol(true)),
+            (WireProtocol::Tls, WireProtocol::Plain)
+        );
     }
 
     #[test]
     fn the_first_byte_tells_them_apart() {
-        assert_eq!(Spoken::of(0x16), Spoken::Tls);
+        assert_eq!(WireProtocol::sniff(0x16), WireProtocol::Tls);
         for plain in [b"MHP\x01".as_slice(), b"GET / HTTP/1.1", b"PRI * HTTP/2.0"] {
-            assert_eq!(Spoken::of(plain[0]), Spoken::Plain);
+            assert_eq!(WireProtocol::sniff(plain[0]), WireProtocol::Plain);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hub_core::written;
+use hub_core::parse;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -27,7 +27,7 @@ pub enum PemError {
 }
 
 /// A binary file, by its content.
-enum Der {
+enum DerKind {
     Certificate,
     Key,
     Archive,
@@ -38,13 +38,14 @@ enum Der {
 /// # Errors
 /// There is none, or one is damaged.
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    match der(bytes) {
-        Some(Der::Certificate) => return Ok(vec![CertificateDer::from(bytes.to_vec())]),
-        Some(Der::Archive) => return Err(PemError::Archive),
-        Some(Der::Key) => return Err(PemError::NoCertificate),
+    match detect_der(bytes) {
+        Some(DerKind::Certificate) => return Ok(vec![CertificateDer::from(bytes.to_vec())]),
+        Some(DerKind::Archive) => return Err(PemError::Archive),
+        Some(DerKind::Key) => return Err(PemError::NoCertificate),
         None => {}
     }
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(tidy(&text(bytes))?.as_bytes()).collect();
+    let found: Result<Vec<_>, _> =
+        CertificateDer::pem_slice_iter(normalize(&decode_text(bytes))?.as_bytes()).collect();
     match found {
         Ok(found) if found.is_empty() => Err(PemError::NoCertificate),
         Ok(found) => Ok(found),
@@ -57,10 +58,10 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErr
 /// # Errors
 /// There is none, or one is damaged.
 pub fn authorities(bytes: &[u8]) -> Result<String, PemError> {
-    Ok(certificates(bytes)?.iter().map(|found| block("CERTIFICATE", found)).collect())
+    Ok(certificates(bytes)?.iter().map(|found| pem_block("CERTIFICATE", found)).collect())
 }
 
-fn block(label: &str, content: &[u8]) -> String {
+fn pem_block(label: &str, content: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(content))
 }
 
@@ -69,18 +70,18 @@ fn block(label: &str, content: &[u8]) -> String {
 /// # Errors
 /// There is none, it is damaged, or only a password opens it.
 pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
-    match der(bytes) {
-        Some(Der::Key) => return PrivateKeyDer::try_from(bytes.to_vec()).map_err(|_| PemError::NoKey),
-        Some(Der::Archive) => return Err(PemError::Archive),
-        Some(Der::Certificate) => return Err(PemError::NoKey),
+    match detect_der(bytes) {
+        Some(DerKind::Key) => return PrivateKeyDer::try_from(bytes.to_vec()).map_err(|_| PemError::NoKey),
+        Some(DerKind::Archive) => return Err(PemError::Archive),
+        Some(DerKind::Certificate) => return Err(PemError::NoKey),
         None => {}
     }
-    let text = text(bytes);
+    let text = decode_text(bytes);
     // An encrypted key is marked in the name of its block, or in older formats by a line in the block.
     if ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].iter().any(|mark| text.contains(mark)) {
         return Err(PemError::EncryptedKey);
     }
-    PrivateKeyDer::from_pem_slice(tidy(&text)?.as_bytes()).map_err(|error| match error {
+    PrivateKeyDer::from_pem_slice(normalize(&text)?.as_bytes()).map_err(|error| match error {
         pem::Error::NoItemsFound => PemError::NoKey,
         error => PemError::Damaged(error),
     })
@@ -90,18 +91,18 @@ pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
 ///
 /// # Errors
 /// As [`private_key`].
-pub fn key_text(bytes: &[u8]) -> Result<String, PemError> {
+pub fn private_key_pem(bytes: &[u8]) -> Result<String, PemError> {
     let key = private_key(bytes)?;
     let label = match &key {
         PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
         PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
         _ => "PRIVATE KEY",
     };
-    Ok(block(label, key.secret_der()))
+    Ok(pem_block(label, key.secret_der()))
 }
 
 /// Recognises DER by its beginning: a sequence that is as long as the file, and in it a sequence (a certificate) or a version.
-fn der(bytes: &[u8]) -> Option<Der> {
+fn detect_der(bytes: &[u8]) -> Option<DerKind> {
     let (content, length) = match bytes {
         [0x30, 0x81, length, content @ ..] => (content, usize::from(*length)),
         [0x30, 0x82, high, low, content @ ..] => (content, usize::from(u16::from_be_bytes([*high, *low]))),
@@ -111,21 +112,21 @@ fn der(bytes: &[u8]) -> Option<Der> {
     };
     match content {
         _ if content.len() != length => None,
-        [0x30, ..] => Some(Der::Certificate),
-        [0x02, 0x01, 0x03, ..] => Some(Der::Archive),
-        [0x02, ..] => Some(Der::Key),
+        [0x30, ..] => Some(DerKind::Certificate),
+        [0x02, 0x01, 0x03, ..] => Some(DerKind::Archive),
+        [0x02, ..] => Some(DerKind::Key),
         _ => None,
     }
 }
 
 /// Comments between the blocks may be in any encoding.
-fn text(bytes: &[u8]) -> String {
-    written::text(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), Into::into)
+fn decode_text(bytes: &[u8]) -> String {
+    parse::text(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), Into::into)
 }
 
 /// Returns only the blocks, with each mark on a line of its own. In real files, marks are indented or joined to the text around
 /// them, their hyphens have become dashes, or line ends are written as `\n`, as in JSON. The parser would overlook such blocks.
-fn tidy(text: &str) -> Result<String, PemError> {
+fn normalize(text: &str) -> Result<String, PemError> {
     let text =
         text.replace("\\r", "").replace("\\n", "\n").replace(['\u{2013}', '\u{2014}', '\u{2212}'], "--");
     let is_kept = |name: &&str| name.ends_with("CERTIFICATE") || name.ends_with("KEY");
@@ -139,7 +140,7 @@ fn tidy(text: &str) -> Result<String, PemError> {
             if let Some(name) = mark("BEGIN ") {
                 // The end of the block before was lost.
                 if let Some(label) = open.replace(name) {
-                    return Err(cut(label));
+                    return Err(truncated_block(label));
                 }
                 tidy.extend(["-----BEGIN ", name, "-----\n"]);
             } else if let (Some(_), Some(name)) = (open, mark("END ")) {
@@ -151,10 +152,10 @@ fn tidy(text: &str) -> Result<String, PemError> {
             }
         }
     }
-    open.map_or(Ok(tidy), |label| Err(cut(label)))
+    open.map_or(Ok(tidy), |label| Err(truncated_block(label)))
 }
 
-fn cut(label: &str) -> PemError {
+fn truncated_block(label: &str) -> PemError {
     PemError::Damaged(pem::Error::MissingSectionEnd { end_marker: label.as_bytes().to_vec() })
 }
 
@@ -224,7 +225,7 @@ mod tests {
             };
             assert_eq!(found, form, "{name}");
             assert_eq!(
-                key_text(text.replace("-----BEGIN", "\u{feff}  -----BEGIN").as_bytes()).unwrap(),
+                private_key_pem(text.replace("-----BEGIN", "\u{feff}  -----BEGIN").as_bytes()).unwrap(),
                 text
             );
         }

@@ -8,12 +8,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-use super::mode::Spoken;
+use super::mode::WireProtocol;
 
 /// A secret that only the two ends of one encrypted connection know. Empty for a plain one.
-pub type Binding = Vec<u8>;
+pub type ChannelBinding = Vec<u8>;
 
-const LABEL: &[u8] = b"EXPORTER-message-hub-nodes";
+const EXPORTER_LABEL: &[u8] = b"EXPORTER-message-hub-nodes";
 
 /// A connection.
 #[derive(Debug)]
@@ -27,10 +27,10 @@ pub enum Stream {
 impl Stream {
     /// Its protocol.
     #[must_use]
-    pub const fn spoken(&self) -> Spoken {
+    pub const fn protocol(&self) -> WireProtocol {
         match self {
-            Self::Plain(_) => Spoken::Plain,
-            Self::Tls(_) => Spoken::Tls,
+            Self::Plain(_) => WireProtocol::Plain,
+            Self::Tls(_) => WireProtocol::Tls,
         }
     }
 
@@ -38,16 +38,16 @@ impl Stream {
     ///
     /// # Errors
     /// The handshake is not complete.
-    pub fn binding(&self) -> io::Result<Binding> {
+    pub fn channel_binding(&self) -> io::Result<ChannelBinding> {
         let mut secret = vec![0; 32];
         match self {
-            Self::Plain(_) => return Ok(Binding::new()),
+            Self::Plain(_) => return Ok(ChannelBinding::new()),
             Self::Tls(stream) => match &**stream {
                 TlsStream::Client(stream) => {
-                    stream.get_ref().1.export_keying_material(&mut secret, LABEL, None)
+                    stream.get_ref().1.export_keying_material(&mut secret, EXPORTER_LABEL, None)
                 }
                 TlsStream::Server(stream) => {
-                    stream.get_ref().1.export_keying_material(&mut secret, LABEL, None)
+                    stream.get_ref().1.export_keying_material(&mut secret, EXPORTER_LABEL, None)
                 }
             }
             .map_err(io::Error::other)?,

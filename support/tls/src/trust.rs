@@ -32,18 +32,18 @@ pub enum TrustError {
 /// The text holds no certificate, or one that cannot be used.
 pub fn trust(authorities: Option<&[u8]>) -> Result<ClientConfig, TrustError> {
     let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
-    let named = authorities.map(certificates).transpose()?.unwrap_or_default();
-    for authority in &named {
+    let pinned = authorities.map(certificates).transpose()?.unwrap_or_default();
+    for authority in &pinned {
         roots.add(authority.clone())?;
     }
     let provider = Arc::new(aws_lc_rs::default_provider());
     let config =
         ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
-    if named.is_empty() {
+    if pinned.is_empty() {
         return Ok(config.with_root_certificates(roots).with_no_client_auth());
     }
     let strict = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
-    let verifier = Arc::new(Lenient { strict, named });
+    let verifier = Arc::new(LenientVerifier { strict, pinned });
     Ok(config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
@@ -52,12 +52,12 @@ pub fn trust(authorities: Option<&[u8]>) -> Result<ClientConfig, TrustError> {
 /// - a server's own certificate that is trusted explicitly and claims to be an authority, as `openssl req -x509` makes it;
 /// - one that has its host only in the subject's common name.
 #[derive(Debug)]
-struct Lenient {
+struct LenientVerifier {
     strict: Arc<WebPkiServerVerifier>,
-    named: Vec<CertificateDer<'static>>,
+    pinned: Vec<CertificateDer<'static>>,
 }
 
-impl ServerCertVerifier for Lenient {
+impl ServerCertVerifier for LenientVerifier {
     fn verify_server_cert(
         &self,
         server: &CertificateDer<'_>,
@@ -68,7 +68,7 @@ impl ServerCertVerifier for Lenient {
     ) -> Result<ServerCertVerified, Error> {
         let verified = match self.strict.verify_server_cert(server, intermediates, name, ocsp, now) {
             // The dates are valid: the library checks them before anything that it reports as `Other`.
-            Err(Error::InvalidCertificate(CertificateError::Other(_))) if self.named.contains(server) => {
+            Err(Error::InvalidCertificate(CertificateError::Other(_))) if self.pinned.contains(server) => {
                 verify_server_name(&ParsedCertificate::try_from(server)?, name)
                     .map(|()| ServerCertVerified::assertion())
             }

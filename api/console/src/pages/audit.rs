@@ -5,22 +5,24 @@ use serde_json::Value as Json;
 
 use super::list as listed;
 use crate::api::Problem;
-use crate::ask::Ask;
 use crate::page::Page;
+use crate::request::PageRequest;
 
 /// The parameters of the API that the page offers.
 pub(crate) const FILTER: [&str; 3] = ["actor", "action", "target"];
 
 /// The log.
-pub(crate) async fn page(ask: Ask) -> Result<Page, Problem> {
-    let (page, answer) = listed(&ask, ("audit.html", "Audit log"), "/api/v1/audit", &FILTER, &[]).await?;
-    let items =
-        Value::from_serialize(without_questions(answer["items"].as_array().map_or(&[], Vec::as_slice)));
+pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
+    let (page, response) =
+        listed(&request, ("audit.html", "Audit log"), "/api/v1/audit", &FILTER, &[]).await?;
+    let items = Value::from_serialize(without_superseded_requests(
+        response["items"].as_array().map_or(&[], Vec::as_slice),
+    ));
     Ok(Page { data: context! { items, ..page.data }, ..page })
 }
 
 /// Leaves out the entry that something was asked for if the log also has its outcome.
-fn without_questions(items: &[Json]) -> Vec<&Json> {
+fn without_superseded_requests(items: &[Json]) -> Vec<&Json> {
     let of = |item: &Json| (item["actor"].clone(), item["target"].clone());
     let is_answered = |question: &&Json| {
         let action = question["action"].as_str().and_then(|action| action.strip_suffix(".asked"));
@@ -49,6 +51,6 @@ mod tests {
             item("service.pause.asked", "b"),
             item("service.pause.asked", "c"),
         ];
-        assert_eq!(without_questions(&items), [&items[0], &items[2], &items[4]]);
+        assert_eq!(without_superseded_requests(&items), [&items[0], &items[2], &items[4]]);
     }
 }

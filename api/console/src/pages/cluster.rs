@@ -4,27 +4,27 @@ use futures::future::try_join_all;
 use minijinja::{Value, context};
 
 use crate::api::Problem;
-use crate::ask::Ask;
 use crate::page::Page;
+use crate::request::PageRequest;
 
 /// All nodes.
-pub(crate) async fn page(ask: Ask) -> Result<Page, Problem> {
-    let cluster = ask.get("/api/v1/cluster").await?;
+pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
+    let cluster = request.get("/api/v1/cluster").await?;
     let nodes = cluster["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
     let paths: Vec<String> =
         nodes.iter().map(|node| format!("/api/v1/cluster/quorum?without={}", node["id"])).collect();
-    let stops = try_join_all(paths.iter().map(|path| ask.find(path))).await?;
+    let stops = try_join_all(paths.iter().map(|path| request.get_optional(path))).await?;
     let nodes: Vec<Value> = nodes
         .iter()
         .zip(stops)
         .map(|(node, stop)| context! { stop => Value::from_serialize(stop), ..Value::from_serialize(node) })
         .collect();
-    let health = ask.get("/health").await?;
+    let health = request.get("/health").await?;
     Ok(Page {
         template: "cluster.html",
         title: "Cluster".to_owned(),
         data: context! { nodes, health => Value::from_serialize(health), cluster => Value::from_serialize(&cluster) },
-        reads: "/api/v1/cluster".to_owned(),
+        api_path: "/api/v1/cluster".to_owned(),
         command: "message-hub cluster status".to_owned(),
     })
 }

@@ -5,24 +5,25 @@ use minijinja::{Value, context};
 
 use super::list as listed;
 use crate::api::Problem;
-use crate::ask::Ask;
 use crate::bulk;
 use crate::page::Page;
+use crate::request::PageRequest;
 use crate::shell::quoted;
 
 /// The parameters of the API that the page offers.
 pub(crate) const FILTER: [&str; 4] = ["service", "sender_service", "message_type", "correlation_id"];
 
 /// Groups, jobs and the newest messages.
-pub(crate) async fn page(ask: Ask) -> Result<Page, Problem> {
-    let service = ask.query().select(&["service"], &[]);
+pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
+    let service = request.query().select(&["service"], &[]);
     let groups = format!("/api/v1/dead-letters/groups?{service}");
-    let (mut groups, jobs) = try_join(ask.find(&groups), ask.find("/api/v1/dead-letters/jobs")).await?;
-    bulk::mark(&mut groups);
+    let (mut groups, jobs) =
+        try_join(request.get_optional(&groups), request.get_optional("/api/v1/dead-letters/jobs")).await?;
+    bulk::mark_disjoint(&mut groups);
     let (page, _) =
-        listed(&ask, ("dead_letters.html", "Dead letters"), "/api/v1/dead-letters", &FILTER, &[]).await?;
+        listed(&request, ("dead_letters.html", "Dead letters"), "/api/v1/dead-letters", &FILTER, &[]).await?;
     let data = context! { groups => Value::from_serialize(groups), jobs => Value::from_serialize(jobs), ..page.data };
-    let query = ask.query();
+    let query = request.query();
     let flag = query.get("service").map(|name| format!(" --service {}", quoted(name))).unwrap_or_default();
     // The command has no flags for the other fields, so it would show something else.
     let is_narrower = FILTER.iter().any(|name| *name != "service" && query.get(name).is_some());

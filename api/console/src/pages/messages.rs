@@ -11,11 +11,11 @@ use serde_json::value::RawValue;
 use super::list as listed;
 use crate::advice::advise;
 use crate::api::Problem;
-use crate::ask::Ask;
 use crate::correction::correction;
 use crate::page::Page;
 use crate::pretty::pretty;
-use crate::query::Pairs;
+use crate::query::Params;
+use crate::request::PageRequest;
 use crate::shell::quoted;
 
 /// The parameters of the API that the page offers, with the flags of the command line.
@@ -28,21 +28,26 @@ pub(crate) const FILTER: [(&str, &str); 5] = [
 ];
 
 /// The list.
-pub(crate) async fn list(ask: Ask) -> Result<Page, Problem> {
+pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
     let names = FILTER.map(|(name, _)| name);
-    let since = since(ask.query());
+    let since = since(request.query());
     let extra: Vec<(&str, &str)> = since.iter().map(|since| ("created_after", since.as_str())).collect();
-    let (page, _) = listed(&ask, ("messages.html", "Messages"), "/api/v1/messages", &names, &extra).await?;
-    let flags =
-        FILTER.iter().filter_map(|(name, flag)| Some(format!(" {flag} {}", quoted(ask.query().get(name)?))));
-    let age =
-        ask.query().get("since").filter(|_| since.is_some()).map(|age| format!(" --since {}", quoted(age)));
+    let (page, _) =
+        listed(&request, ("messages.html", "Messages"), "/api/v1/messages", &names, &extra).await?;
+    let flags = FILTER
+        .iter()
+        .filter_map(|(name, flag)| Some(format!(" {flag} {}", quoted(request.query().get(name)?))));
+    let age = request
+        .query()
+        .get("since")
+        .filter(|_| since.is_some())
+        .map(|age| format!(" --since {}", quoted(age)));
     let command = format!("message-hub messages list{}", flags.chain(age).collect::<String>());
     Ok(Page { command, ..page })
 }
 
 /// The time that `since=1h` means.
-pub(crate) fn since(query: &Pairs) -> Option<String> {
+pub(crate) fn since(query: &Params) -> Option<String> {
     let hours = match query.get("since")? {
         "1h" => 1,
         "1d" => 24,
@@ -68,27 +73,30 @@ struct Sent<'a> {
 }
 
 /// One message.
-pub(crate) async fn one(ask: Ask) -> Result<Page, Problem> {
-    let id = ask.name();
-    let reads = format!("/api/v1/messages/{}", path_part(&id));
-    let answer = ask.read(&reads).await?;
-    let sent: Option<Sent<'_>> = serde_json::from_slice(&answer.text).ok();
+pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
+    let id = request.last_segment();
+    let api_path = format!("/api/v1/messages/{}", path_segment(&id));
+    let response = request.get_response(&api_path).await?;
+    let sent: Option<Sent<'_>> = serde_json::from_slice(&response.text).ok();
     let text = |part: Option<&RawValue>| {
         part.map(|json| pretty(json.get())).filter(|text| text != "{}" && text != "null")
     };
-    let message = &answer.body;
+    let message = &response.body;
     let target = message["target_service"].as_str().unwrap_or_default();
-    let service = format!("/api/v1/services/{}", path_part(target));
-    let audit = format!("/api/v1/audit?target={}", path_part(&id));
-    let breaker = format!("/api/v1/circuit-breakers/{}", path_part(target));
+    let service = format!("/api/v1/services/{}", path_segment(target));
+    let audit = format!("/api/v1/audit?target={}", path_segment(&id));
+    let breaker = format!("/api/v1/circuit-breakers/{}", path_segment(target));
     let breaker = async {
         // Only for these does the page offer to change the breaker.
         match message["waiting_for"]["reason"].as_str() {
-            Some("circuit_breaker" | "retry_after" | "retry" | "hub_fault") => ask.find(&breaker).await,
+            Some("circuit_breaker" | "retry_after" | "retry" | "hub_fault") => {
+                request.get_optional(&breaker).await
+            }
             _ => Ok(Json::Null),
         }
     };
-    let (service, audit, breaker) = try_join!(ask.find(&service), ask.find(&audit), breaker)?;
+    let (service, audit, breaker) =
+        try_join!(request.get_optional(&service), request.get_optional(&audit), breaker)?;
     Ok(Page {
         template: "message.html",
         title: format!("Message {id}"),
@@ -103,12 +111,12 @@ pub(crate) async fn one(ask: Ask) -> Result<Page, Problem> {
             breaker => Value::from_serialize(breaker),
         },
         command: format!("message-hub messages get {}", quoted(&id)),
-        reads,
+        api_path,
     })
 }
 
 /// Text as one part of a path.
-pub(crate) fn path_part(text: &str) -> String {
+pub(crate) fn path_segment(text: &str) -> String {
     const OTHERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(text, OTHERS).to_string()
 }

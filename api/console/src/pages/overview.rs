@@ -5,15 +5,16 @@ use minijinja::{Value, context};
 use serde_json::Value as Json;
 
 use crate::api::Problem;
-use crate::ask::Ask;
 use crate::page::Page;
+use crate::request::PageRequest;
 
 /// How high the chart is.
-const HEIGHT: u64 = 56;
+const CHART_HEIGHT: u64 = 56;
 
 /// Findings, traffic and nodes.
-pub(crate) async fn page(ask: Ask) -> Result<Page, Problem> {
-    let (overview, cluster) = try_join(ask.get("/api/v1/overview"), ask.find("/api/v1/cluster")).await?;
+pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
+    let (overview, cluster) =
+        try_join(request.get("/api/v1/overview"), request.get_optional("/api/v1/cluster")).await?;
     let bars = bars(&overview["minutes"]);
     let sum = |what: &str| -> u64 {
         let minutes = overview["minutes"].as_array().into_iter().flatten();
@@ -29,7 +30,7 @@ pub(crate) async fn page(ask: Ask) -> Result<Page, Problem> {
             overview => Value::from_serialize(&overview),
             cluster => Value::from_serialize(&cluster),
         },
-        reads: "/api/v1/overview".to_owned(),
+        api_path: "/api/v1/overview".to_owned(),
         command: "message-hub overview".to_owned(),
     })
 }
@@ -51,7 +52,7 @@ fn bars(minutes: &Json) -> Vec<Value> {
     let most =
         minutes.iter().map(|(accepted, delivered, _)| *accepted.max(delivered)).max().unwrap_or(0).max(1);
     // Every number above zero has a visible bar.
-    let height = |number: u64| if number == 0 { 0 } else { (number * HEIGHT / most).max(2) };
+    let height = |number: u64| if number == 0 { 0 } else { (number * CHART_HEIGHT / most).max(2) };
     let bar = |(accepted, delivered, at): &(u64, u64, &Json)| {
         context! {
             at => at.as_str(), accepted, delivered,

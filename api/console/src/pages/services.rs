@@ -6,49 +6,50 @@ use minijinja::{Value, context};
 use serde_json::Value as Json;
 
 use super::list as listed;
-use super::messages::path_part;
+use super::messages::path_segment;
 use crate::advice::advise;
 use crate::api::Problem;
-use crate::ask::Ask;
 use crate::bulk;
 use crate::page::Page;
+use crate::request::PageRequest;
 use crate::shell::quoted;
 
 /// How many changes of its circuit breaker the page of a service lists.
-const CHANGES: usize = 10;
+const MAX_BREAKER_CHANGES: usize = 10;
 
 /// The list.
-pub(crate) async fn list(ask: Ask) -> Result<Page, Problem> {
+pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
     let names = ["status", "tag"];
     let (page, _) =
-        listed(&ask, ("services.html", "Services"), "/api/v1/services/health", &names, &[]).await?;
-    let flags = names.iter().filter_map(|name| Some(format!(" --{name} {}", quoted(ask.query().get(name)?))));
+        listed(&request, ("services.html", "Services"), "/api/v1/services/health", &names, &[]).await?;
+    let flags =
+        names.iter().filter_map(|name| Some(format!(" --{name} {}", quoted(request.query().get(name)?))));
     let command = format!("message-hub services list{}", flags.collect::<String>());
     Ok(Page { command, ..page })
 }
 
 /// One service. It may get messages although it is not registered.
-pub(crate) async fn one(ask: Ask) -> Result<Page, Problem> {
-    let name = ask.name();
-    let part = path_part(&name);
-    let reads = format!("/api/v1/services/{part}");
-    let health = format!("{reads}/health");
-    let backlog = format!("{reads}/backlog");
+pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
+    let name = request.last_segment();
+    let part = path_segment(&name);
+    let api_path = format!("/api/v1/services/{part}");
+    let health = format!("{api_path}/health");
+    let backlog = format!("{api_path}/backlog");
     let breaker = format!("/api/v1/circuit-breakers/{part}");
     let events = format!("{breaker}/events");
     let groups = format!("/api/v1/dead-letters/groups?service={part}");
     let recent = format!("/api/v1/messages?target_service={part}&limit=50");
     let ((service, hidden), health, backlog, breaker, events, mut groups, recent) = try_join!(
-        service(&ask, &reads),
-        ask.find(&health),
-        ask.find(&backlog),
-        ask.find(&breaker),
-        ask.find(&events),
-        ask.find(&groups),
-        ask.find(&recent)
+        service(&request, &api_path),
+        request.get_optional(&health),
+        request.get_optional(&backlog),
+        request.get_optional(&breaker),
+        request.get_optional(&events),
+        request.get_optional(&groups),
+        request.get_optional(&recent)
     )?;
-    bulk::mark(&mut groups);
-    let failed = failed(&ask, &recent).await?;
+    bulk::mark_disjoint(&mut groups);
+    let failed = last_failed_message(&request, &recent).await?;
     Ok(Page {
         template: "service.html",
         title: name.clone(),
@@ -68,13 +69,13 @@ pub(crate) async fn one(ask: Ask) -> Result<Page, Problem> {
             part,
         },
         command: format!("message-hub services get {}", quoted(&name)),
-        reads,
+        api_path,
     })
 }
 
 /// The service; null if it is not registered, or if the person may not see it. Then the second value is true.
-async fn service(ask: &Ask, path: &str) -> Result<(Json, bool), Problem> {
-    match ask.get(path).await {
+async fn service(request: &PageRequest, path: &str) -> Result<(Json, bool), Problem> {
+    match request.get(path).await {
         Err(problem) if problem.status == StatusCode::FORBIDDEN => Ok((Json::Null, true)),
         Err(problem) if problem.status == StatusCode::NOT_FOUND => Ok((Json::Null, false)),
         answer => Ok((answer?, false)),
@@ -92,17 +93,19 @@ fn changes(events: &Json) -> Vec<&Json> {
             changes.push(event);
         }
     }
-    changes.truncate(CHANGES);
+    changes.truncate(MAX_BREAKER_CHANGES);
     changes
 }
 
 /// The newest message that the service did not take, with its attempts; null if it took the last one that was tried.
-async fn failed(ask: &Ask, recent: &Json) -> Result<Json, Problem> {
+async fn last_failed_message(request: &PageRequest, recent: &Json) -> Result<Json, Problem> {
     let tried = ["delivered", "retrying", "dead_letter"];
     let mut recent = recent["items"].as_array().into_iter().flatten();
     match recent.find(|message| tried.iter().any(|status| message["status"] == *status)) {
         Some(last) if last["status"] != "delivered" => {
-            ask.find(&format!("/api/v1/messages/{}", last["id"].as_str().unwrap_or_default())).await
+            request
+                .get_optional(&format!("/api/v1/messages/{}", last["id"].as_str().unwrap_or_default()))
+                .await
         }
         _ => Ok(Json::Null),
     }

@@ -10,14 +10,14 @@ use hub_core::control::BreakerChange;
 use hub_core::error::{FieldError, code};
 
 use super::input::BreakerConfigInput;
-use super::operate::{operated, order, propose, reason};
+use super::operate::{authorized_service, breaker_override, propose, read_reason};
 use super::view::BreakerDetail;
-use crate::extract::{Params, read_order};
+use crate::extract::{Params, read_priority_body};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
-use crate::parameters::RepeatKey;
+use crate::parameters::IdempotencyKeyHeader;
 use crate::problem::Problem;
-use crate::v1::control::{Change, read};
+use crate::v1::control::{ChangeRequest, read};
 
 /// Set when a circuit breaker opens, and for how long
 ///
@@ -31,7 +31,7 @@ use crate::v1::control::{Change, read};
     params(
         ("service" = String, Path, description = "The service's name."),
         ("If-Match" = Option<String>, Header, description = "Only if the breaker is at this epoch."),
-        RepeatKey,
+        IdempotencyKeyHeader,
     ),
     request_body = BreakerConfigInput,
     responses((status = 200, description = "The breaker as it is now.", body = BreakerDetail, headers(
@@ -40,29 +40,29 @@ use crate::v1::control::{Change, read};
 )]
 pub(super) async fn configure(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(service): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let service = operated(&change, &service)?;
+    let service = authorized_service(&change, &service)?;
     params.finish()?;
-    let body = read_order(&hub, &change.headers, body).await?;
+    let body = read_priority_body(&hub, &change.headers, body).await?;
     // Settings left out get their defaults from the newest state, so that every node gives the same result.
     let state = read(&hub, hub_core::port::Consistency::Linearizable).await?.state;
-    let base = *state.breaker_base(&service);
+    let base = *state.base_breaker_config(&service);
     let ((reason, config), mut errors) =
-        json::read_fields(&body.bytes, |reader| (reason(reader), settings(reader, base)))?;
-    errors.extend(config.iter().flat_map(Config::check).map(told));
+        json::read_fields(&body.bytes, |reader| (read_reason(reader), read_settings(reader, base)))?;
+    errors.extend(config.iter().flat_map(Config::check).map(with_api_field_name));
     if !errors.is_empty() {
         return Err(Problem::fields(errors));
     }
-    let order = order(&hub, &change, &service, reason)?;
+    let order = breaker_override(&hub, &change, &service, reason)?;
     propose(&hub, &change, service, order, BreakerChange::Configure(config)).await
 }
 
 /// The settings in the body, with those left out taken from `base`; `None` if the body has none.
-pub(in crate::v1) fn settings(reader: &mut Reader<'_, '_, '_>, base: Config) -> Option<Config> {
+pub(in crate::v1) fn read_settings(reader: &mut Reader<'_, '_, '_>, base: Config) -> Option<Config> {
     let mut named = false;
     let mut whole = |reader: &mut Reader<'_, '_, '_>, name: &str| {
         let number = reader.typed::<i64>(name, "a whole number")?;
@@ -95,7 +95,7 @@ pub(in crate::v1) fn settings(reader: &mut Reader<'_, '_, '_>, base: Config) -> 
 }
 
 /// An error for a setting out of range, under its name in the API.
-pub(in crate::v1) fn told(error: FieldError) -> FieldError {
+pub(in crate::v1) fn with_api_field_name(error: FieldError) -> FieldError {
     let rate = error.pointer.strip_suffix("_permille").map(|name| format!("{name}_rate"));
     let detail = if rate.is_some() { "must be 0.001 to 1".to_owned() } else { error.detail };
     FieldError { pointer: rate.unwrap_or(error.pointer), code: code::BREAKER_CONFIG, detail }

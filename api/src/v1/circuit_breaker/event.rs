@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hub_core::breaker::{Mode, Record, Transition, Who, Why};
+use hub_core::breaker::{Initiator, Mode, Record, Transition, TransitionReason};
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -88,31 +88,33 @@ pub struct BreakerEvent {
 }
 
 /// The reason as the API names it, with its mode and votes.
-fn explained(why: Why) -> (EventWhy, Option<Mode>, Option<(u32, u32)>) {
+fn reason_view(why: TransitionReason) -> (EventWhy, Option<Mode>, Option<(u32, u32)>) {
     match why {
-        Why::Votes { unhealthy, objections } => (EventWhy::Votes, None, Some((unhealthy, objections))),
-        Why::WouldOpen { unhealthy, objections } => {
+        TransitionReason::Votes { unhealthy, objections } => {
+            (EventWhy::Votes, None, Some((unhealthy, objections)))
+        }
+        TransitionReason::WouldOpen { unhealthy, objections } => {
             (EventWhy::WouldOpen, None, Some((unhealthy, objections)))
         }
-        Why::ProbeGranted => (EventWhy::ProbeGranted, None, None),
-        Why::ProbesSucceeded => (EventWhy::ProbesSucceeded, None, None),
-        Why::ProbeFailed => (EventWhy::ProbeFailed, None, None),
-        Why::ProbeThrottled => (EventWhy::ProbeThrottled, None, None),
-        Why::LeaseEnded => (EventWhy::LeaseEnded, None, None),
-        Why::ModeSet { mode } => (EventWhy::ModeSet, Some(mode), None),
-        Why::ModeEnded { mode } => (EventWhy::ModeEnded, Some(mode), None),
-        Why::Reset => (EventWhy::Reset, None, None),
-        Why::Configured => (EventWhy::Configured, None, None),
+        TransitionReason::ProbeGranted => (EventWhy::ProbeGranted, None, None),
+        TransitionReason::ProbesSucceeded => (EventWhy::ProbesSucceeded, None, None),
+        TransitionReason::ProbeFailed => (EventWhy::ProbeFailed, None, None),
+        TransitionReason::ProbeThrottled => (EventWhy::ProbeThrottled, None, None),
+        TransitionReason::LeaseEnded => (EventWhy::LeaseEnded, None, None),
+        TransitionReason::ModeSet { mode } => (EventWhy::ModeSet, Some(mode), None),
+        TransitionReason::ModeEnded { mode } => (EventWhy::ModeEnded, Some(mode), None),
+        TransitionReason::Reset => (EventWhy::Reset, None, None),
+        TransitionReason::Configured => (EventWhy::Configured, None, None),
     }
 }
 
 impl From<&Transition> for BreakerEvent {
     fn from(transition: &Transition) -> Self {
-        let (why, mode, votes) = explained(transition.why);
+        let (why, mode, votes) = reason_view(transition.why);
         let (by, node_id, actor, reason) = match &transition.who {
-            Who::Cluster => (EventSource::Cluster, None, None, None),
-            Who::Node { node } => (EventSource::Node, Some(node.0), None, None),
-            Who::Operator { actor, reason } => {
+            Initiator::Cluster => (EventSource::Cluster, None, None, None),
+            Initiator::Node { node } => (EventSource::Node, Some(node.0), None, None),
+            Initiator::Operator { actor, reason } => {
                 (EventSource::Operator, None, Some(actor.clone()), reason.clone())
             }
         };

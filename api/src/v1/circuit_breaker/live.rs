@@ -7,7 +7,7 @@ use futures::future::join_all;
 use hub_core::control;
 use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::outlier::Cooldown;
-use hub_core::port::Window;
+use hub_core::port::PeerWindow;
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -16,7 +16,7 @@ use super::view::{CauseView, CountsView};
 use crate::hub::Hub;
 
 /// How long to wait for other nodes: the call must answer promptly even while a node is down.
-const ANSWER: Duration = Duration::from_millis(500);
+const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Whether a node's window is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -86,21 +86,21 @@ impl RestView {
 }
 
 impl WindowView {
-    fn new(node: NodeId, window: &Window) -> Self {
+    fn new(node: NodeId, window: &PeerWindow) -> Self {
         let (status, live) = match window {
-            Window::Seen(live) => (WindowStatus::Seen, Some(live)),
-            Window::Unused => (WindowStatus::Unused, None),
-            Window::Unreachable => (WindowStatus::Unreachable, None),
-            Window::Unsaid => (WindowStatus::Unsaid, None),
+            PeerWindow::Reported(live) => (WindowStatus::Seen, Some(live)),
+            PeerWindow::Unused => (WindowStatus::Unused, None),
+            PeerWindow::Unreachable => (WindowStatus::Unreachable, None),
+            PeerWindow::Unsupported => (WindowStatus::Unsaid, None),
         };
         Self {
             node_id: node.0,
             status,
             unhealthy: live.and_then(|live| live.verdict).map(CauseView::from),
             since: live.and_then(|live| live.since),
-            counts: live.map(|live| live.sight.counts.into()),
-            last_success_time: live.and_then(|live| live.sight.last_success),
-            last_failure_time: live.and_then(|live| live.sight.last_failure),
+            counts: live.map(|live| live.window.counts.into()),
+            last_success_time: live.and_then(|live| live.window.last_success),
+            last_failure_time: live.and_then(|live| live.window.last_failure),
             limit: live.map(|live| live.limit),
             resting: live.map_or_else(Vec::new, |live| live.cooldowns.iter().map(RestView::new).collect()),
         }
@@ -114,27 +114,27 @@ impl WindowView {
 
 /// The windows of all nodes, queried in parallel, sorted by node.
 pub(super) async fn windows(hub: &Hub, state: &control::State, service: &ServiceName) -> Vec<WindowView> {
-    let windows = ask(hub, state, service).await;
+    let windows = query_nodes(hub, state, service).await;
     windows.iter().map(|(node, window)| WindowView::new(*node, window)).collect()
 }
 
-async fn ask(hub: &Hub, state: &control::State, service: &ServiceName) -> Vec<(NodeId, Window)> {
+async fn query_nodes(hub: &Hub, state: &control::State, service: &ServiceName) -> Vec<(NodeId, PeerWindow)> {
     let me = hub.cluster.node_id();
     let nodes: BTreeSet<NodeId> = state.members.keys().copied().chain([me]).collect();
-    let asked = nodes.into_iter().map(|node| async move {
+    let queries = nodes.into_iter().map(|node| async move {
         let window = if node == me {
-            hub.breakers.live(service).map_or(Window::Unused, Window::Seen)
+            hub.breakers.live(service).map_or(PeerWindow::Unused, PeerWindow::Reported)
         } else {
-            hub.neighbours.window(node, service, ANSWER).await
+            hub.peer_breakers.window(node, service, PEER_TIMEOUT).await
         };
         (node, window)
     });
-    join_all(asked).await
+    join_all(queries).await
 }
 
 /// Which instances of a service are resting: nodes send nothing to them for a while.
 #[derive(Debug, Default)]
-pub(crate) struct Resting {
+pub(crate) struct Ejected {
     /// Each instance that rests on some node, with its longest cooldown.
     pub(crate) instances: BTreeMap<InstanceId, Cooldown>,
     /// Set if some nodes send nothing to the whole service: the cooldown that ends first.
@@ -142,11 +142,11 @@ pub(crate) struct Resting {
 }
 
 /// Asks all nodes which instances of the service are resting.
-pub(crate) async fn resting(hub: &Hub, service: &ServiceName) -> Resting {
-    let state = hub.view.now();
-    let mut resting = Resting::default();
-    for (_, window) in ask(hub, &state, service).await {
-        let Window::Seen(live) = window else { continue };
+pub(crate) async fn resting(hub: &Hub, service: &ServiceName) -> Ejected {
+    let state = hub.view.current();
+    let mut resting = Ejected::default();
+    for (_, window) in query_nodes(hub, &state, service).await {
+        let PeerWindow::Reported(live) = window else { continue };
         for (instance, cooldown) in live.cooldowns {
             let longest = resting.instances.entry(instance).or_insert(cooldown);
             *longest = cooldown.max(*longest);

@@ -14,12 +14,12 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(super) use config::{settings, told};
+pub(super) use config::{read_settings, with_api_field_name};
 pub use event::{BreakerEvent, BreakerEvents, EventSource, EventWhy};
 pub use input::{BreakerConfigInput, ModeInput, ResetInput};
 pub(super) use live::resting;
 pub use live::{RestView, WindowStatus, WindowView};
-pub(super) use operate::end_rests;
+pub(super) use operate::end_cooldowns;
 pub use view::{
     BreakerBacklog, BreakerConfigView, BreakerDetail, BreakerPage, BreakerSettings, BreakerView, CauseView,
     CountsView, EffectiveState, ModeView, ProbeView, StandView, StateView, VoteView,

@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::audit;
-use hub_core::breaker::{self, Mode, Order, Record};
+use hub_core::breaker::{self, BreakerOverride, Mode, Record};
 use hub_core::control::{BreakerChange, BreakerCommand, Command, Reply};
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
@@ -19,69 +19,84 @@ use super::input::{ModeInput, ResetInput};
 use super::live::resting;
 use super::read::{detail, record};
 use super::view::BreakerDetail;
-use crate::extract::{Params, if_match, is_bare, read_order, refuse_untyped, service_name};
+use crate::extract::{Params, has_no_body, if_match, read_priority_body, reject_untyped_body, service_name};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
-use crate::parameters::RepeatKey;
+use crate::parameters::IdempotencyKeyHeader;
 use crate::problem::Problem;
-use crate::v1::control::{Change, mark, submit, tag, unexpected, write_down};
+use crate::v1::control::{
+    ChangeRequest, set_etag, set_revision_headers, submit, unexpected_reply, write_audit_records,
+};
 
 /// Longest reason in the audit log, in bytes.
-const MAX_TEXT: usize = 200;
+const MAX_REASON_BYTES: usize = 200;
 
 /// The service of a path, if the caller may operate breakers.
-pub(super) fn operated(change: &Change, name: &str) -> Result<ServiceName, Problem> {
+pub(super) fn authorized_service(change: &ChangeRequest, name: &str) -> Result<ServiceName, Problem> {
     change.caller.require(Scope::BreakersAdmin)?;
     service_name(name)
 }
 
 /// The operator, the reason, and the expected epoch.
-pub(super) fn order(
+pub(super) fn breaker_override(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     service: &ServiceName,
     reason: Option<Arc<str>>,
-) -> Result<Order, Problem> {
+) -> Result<BreakerOverride, Problem> {
     let expected = if_match(&change.headers)?;
-    let if_epoch = expected.and_then(|expected| expected.pick(Some(record(&hub.view.now(), service).epoch)));
-    Ok(Order { actor: change.actor(), reason, if_epoch })
+    let if_epoch =
+        expected.and_then(|expected| expected.pick(Some(record(&hub.view.current(), service).epoch)));
+    Ok(BreakerOverride { actor: change.actor(), reason, if_epoch })
 }
 
 /// Proposes the change and shows the breaker after it.
 pub(super) async fn propose(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     service: ServiceName,
-    order: Order,
+    order: BreakerOverride,
     what: BreakerChange,
 ) -> Result<Response, Problem> {
-    change.names(&service);
+    change.set_resource(&service);
     let command = BreakerCommand::Order { service: service.clone(), order, change: what };
     let changed = change.propose(hub, Command::Breaker(command), hub.deadline()).await?;
     let record: Arc<Record> = match changed.reply {
         Reply::Breaker(record) => record,
-        other => return Err(unexpected(&other, "a breaker")),
+        other => return Err(unexpected_reply(&other, "a breaker")),
     };
     // The leader also writes this audit record. Writing it here makes it visible at once.
-    let moved = record.transitions.iter().rev().find_map(|moved| audit::Record::of_breaker(&service, moved));
-    write_down(hub, moved.into_iter().collect()).await;
-    let state = hub.view.now();
+    let moved = record
+        .transitions
+        .iter()
+        .rev()
+        .find_map(|moved| audit::Record::from_breaker_transition(&service, moved));
+    write_audit_records(hub, moved.into_iter().collect()).await;
+    let state = hub.view.current();
     let mut response = Json(detail(hub, &state, &service, &record).await).into_response();
-    mark(hub, response.headers_mut(), changed.index, Consistency::Linearizable);
-    tag(response.headers_mut(), record.epoch);
+    set_revision_headers(hub, response.headers_mut(), changed.index, Consistency::Linearizable);
+    set_etag(response.headers_mut(), record.epoch);
     Ok(response)
 }
 
 /// When an operator resumes a service, instances that nodes have paused get deliveries again at once, too. A breaker that is
 /// open, or held by an operator, stays as it is.
-pub(crate) async fn end_rests(hub: &Hub, change: &Change, service: &ServiceName) -> Result<(), Problem> {
-    let record = record(&hub.view.now(), service);
+pub(crate) async fn end_cooldowns(
+    hub: &Hub,
+    change: &ChangeRequest,
+    service: &ServiceName,
+) -> Result<(), Problem> {
+    let record = record(&hub.view.current(), service);
     let is_free = record.mode == Mode::Auto && record.state() == breaker::State::Closed;
     if !is_free || resting(hub, service).await.instances.is_empty() {
         return Ok(());
     }
     // An operator may have set a mode since this node looked, and the reset must not end it.
-    let order = Order { actor: change.actor(), reason: Some("resumed".into()), if_epoch: Some(record.epoch) };
+    let order = BreakerOverride {
+        actor: change.actor(),
+        reason: Some("resumed".into()),
+        if_epoch: Some(record.epoch),
+    };
     let command = BreakerCommand::Order { service: service.clone(), order, change: BreakerChange::Reset };
     submit(hub, hub.ids.request_id(), Command::Breaker(command), hub.deadline()).await??;
     Ok(())
@@ -99,7 +114,7 @@ pub(crate) async fn end_rests(hub: &Hub, change: &Change, service: &ServiceName)
     params(
         ("service" = String, Path, description = "The service's name."),
         ("If-Match" = Option<String>, Header, description = "Only if the breaker is at this epoch."),
-        RepeatKey,
+        IdempotencyKeyHeader,
     ),
     request_body(content = Option<ResetInput>),
     responses((status = 200, description = "The breaker as it is now.", body = BreakerDetail, headers(
@@ -108,15 +123,15 @@ pub(crate) async fn end_rests(hub: &Hub, change: &Change, service: &ServiceName)
 )]
 pub(super) async fn reset(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(service): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let service = operated(&change, &service)?;
+    let service = authorized_service(&change, &service)?;
     params.finish()?;
-    let reason = said(&hub, &change, body, reason).await?.flatten();
-    let order = order(&hub, &change, &service, reason)?;
+    let reason = parse_optional_body(&hub, &change, body, read_reason).await?.flatten();
+    let order = breaker_override(&hub, &change, &service, reason)?;
     propose(&hub, &change, service, order, BreakerChange::Reset).await
 }
 
@@ -132,7 +147,7 @@ pub(super) async fn reset(
     params(
         ("service" = String, Path, description = "The service's name."),
         ("If-Match" = Option<String>, Header, description = "Only if the breaker is at this epoch."),
-        RepeatKey,
+        IdempotencyKeyHeader,
     ),
     request_body = ModeInput,
     responses((status = 200, description = "The breaker as it is now.", body = BreakerDetail, headers(
@@ -141,7 +156,7 @@ pub(super) async fn reset(
 )]
 pub(super) async fn force_open(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(service): Path<String>,
     params: Params,
     body: Body,
@@ -160,7 +175,7 @@ pub(super) async fn force_open(
     params(
         ("service" = String, Path, description = "The service's name."),
         ("If-Match" = Option<String>, Header, description = "Only if the breaker is at this epoch."),
-        RepeatKey,
+        IdempotencyKeyHeader,
     ),
     request_body = ModeInput,
     responses((status = 200, description = "The breaker as it is now.", body = BreakerDetail, headers(
@@ -169,7 +184,7 @@ pub(super) async fn force_open(
 )]
 pub(super) async fn force_close(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(service): Path<String>,
     params: Params,
     body: Body,
@@ -188,7 +203,7 @@ pub(super) async fn force_close(
     params(
         ("service" = String, Path, description = "The service's name."),
         ("If-Match" = Option<String>, Header, description = "Only if the breaker is at this epoch."),
-        RepeatKey,
+        IdempotencyKeyHeader,
     ),
     request_body = ModeInput,
     responses((status = 200, description = "The breaker as it is now.", body = BreakerDetail, headers(
@@ -197,7 +212,7 @@ pub(super) async fn force_close(
 )]
 pub(super) async fn observe(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(service): Path<String>,
     params: Params,
     body: Body,
@@ -216,7 +231,7 @@ pub(super) async fn observe(
     params(
         ("service" = String, Path, description = "The service's name."),
         ("If-Match" = Option<String>, Header, description = "Only if the breaker is at this epoch."),
-        RepeatKey,
+        IdempotencyKeyHeader,
     ),
     request_body(content = Option<ResetInput>),
     responses((status = 200, description = "The breaker as it is now.", body = BreakerDetail, headers(
@@ -225,7 +240,7 @@ pub(super) async fn observe(
 )]
 pub(super) async fn auto(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(service): Path<String>,
     params: Params,
     body: Body,
@@ -235,23 +250,23 @@ pub(super) async fn auto(
 
 async fn set_mode(
     hub: &Arc<Hub>,
-    change: &Change,
+    change: &ChangeRequest,
     service: &str,
     params: Params,
     body: Body,
     mode: Mode,
 ) -> Result<Response, Problem> {
-    let service = operated(change, service)?;
+    let service = authorized_service(change, service)?;
     params.finish()?;
-    let asked = |reader: &mut Reader<'_, '_, '_>| (reason(reader), until(reader));
-    let (reason, until) = said(hub, change, body, asked).await?.unwrap_or_default();
+    let asked = |reader: &mut Reader<'_, '_, '_>| (read_reason(reader), read_until(reader));
+    let (reason, until) = parse_optional_body(hub, change, body, asked).await?.unwrap_or_default();
     if reason.is_none() && mode != Mode::Auto {
         let detail = "is required: explain why you override the breaker";
         let pointer = "/reason".to_owned();
         let error = FieldError { pointer, code: code::BREAKER_REASON, detail: detail.into() };
         return Err(Problem::fields(vec![error]));
     }
-    let order = order(hub, change, &service, reason)?;
+    let order = breaker_override(hub, change, &service, reason)?;
     if let Some(error) = order.check_mode(mode, until, hub.clock.now()) {
         return Err(Problem::fields(vec![error]));
     }
@@ -259,29 +274,29 @@ async fn set_mode(
 }
 
 /// The content of the body; `None` if there is no body.
-pub(super) async fn said<T>(
+pub(super) async fn parse_optional_body<T>(
     hub: &Arc<Hub>,
-    change: &Change,
+    change: &ChangeRequest,
     body: Body,
     read: impl FnOnce(&mut Reader<'_, '_, '_>) -> T,
 ) -> Result<Option<T>, Problem> {
-    if is_bare(&change.headers) {
-        refuse_untyped(hub, &change.headers, body).await?;
+    if has_no_body(&change.headers) {
+        reject_untyped_body(hub, &change.headers, body).await?;
         return Ok(None);
     }
-    let body = read_order(hub, &change.headers, body).await?;
-    json::read_whole(body.optional(), read).map(Some)
+    let body = read_priority_body(hub, &change.headers, body).await?;
+    json::read_valid(body.or_empty_object(), read).map(Some)
 }
 
-pub(super) fn reason(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
+pub(super) fn read_reason(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
     let reason = reader.text("reason")?;
-    if reason.trim().is_empty() || reason.len() > MAX_TEXT || reason.chars().any(char::is_control) {
-        reader.invalid("reason", format!("must be 1 to {MAX_TEXT} bytes without control characters"));
+    if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES || reason.chars().any(char::is_control) {
+        reader.invalid("reason", format!("must be 1 to {MAX_REASON_BYTES} bytes without control characters"));
     }
     Some(reason.into())
 }
 
-fn until(reader: &mut Reader<'_, '_, '_>) -> Option<Timestamp> {
+fn read_until(reader: &mut Reader<'_, '_, '_>) -> Option<Timestamp> {
     let until = reader.text("until")?.parse().ok();
     if until.is_none() {
         reader.invalid("until", "must be a time such as 2026-11-23T08:55:00Z");

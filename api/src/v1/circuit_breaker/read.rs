@@ -13,23 +13,23 @@ use hub_core::id::ServiceName;
 use super::event::BreakerEvents;
 use super::live::windows;
 use super::view::{BreakerDetail, BreakerPage, BreakerView, StateView};
-use crate::edge::InMotion;
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
-use crate::parameters::Freshness;
+use crate::middleware::SkipNotModified;
+use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
-use crate::v1::control::{Seen, read, tag};
-use crate::v1::page::Page;
+use crate::v1::control::{ControlRead, read, set_etag};
+use crate::v1::page::ServicePager;
 
 /// Scopes that may read all breakers.
 pub(super) const READERS: [Scope; 3] = [Scope::ServicesRead, Scope::BreakersAdmin, Scope::ClusterAdmin];
 
 /// Reads the `state` parameter.
-pub(super) fn wanted_state(params: &mut Params) -> Option<StateView> {
+pub(super) fn state_filter(params: &mut Params) -> Option<StateView> {
     let word = params.text("state")?;
     let state = StateView::parse(&word);
     if state.is_none() {
-        params.wrong("`state` must be closed, open or half_open");
+        params.invalid("`state` must be closed, open or half_open");
     }
     state
 }
@@ -51,7 +51,7 @@ pub(super) fn record(state: &control::State, name: &ServiceName) -> Arc<Record> 
         ("state" = Option<String>, Query, description = "`closed`, `open` or `half_open`."),
         ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "A page, sorted by service.", body = BreakerPage)),
 )]
@@ -62,38 +62,38 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     caller.require_any(&READERS)?;
     let consistency = params.consistency();
-    let wanted = wanted_state(&mut params);
-    let page = Page::take(&mut params);
+    let wanted = state_filter(&mut params);
+    let page = ServicePager::from_params(&mut params);
     params.finish()?;
-    let seen = read(&hub, consistency).await?;
-    let state = &seen.state;
+    let control_read = read(&hub, consistency).await?;
+    let state = &control_read.state;
     let now = hub.clock.now();
     // Every registered service has a breaker, even if it has never changed.
-    let (items, next_cursor) = page.of(state, |service| {
+    let (items, next_cursor) = page.page(state, |service| {
         let record = record(state, &service.name);
         let fits = wanted.is_none_or(|wanted| StateView::from(record.state()) == wanted);
         fits.then(|| BreakerView::new(&service.name, &record, state, now))
     });
-    Ok(seen.answer(&hub, Json(BreakerPage { items, next_cursor })))
+    Ok(control_read.respond(&hub, Json(BreakerPage { items, next_cursor })))
 }
 
 /// One breaker, if the caller may see it: a service may see its own.
-async fn one(
+async fn find_breaker(
     hub: &Hub,
     caller: &Caller,
     name: &str,
     mut params: Params,
-) -> Result<(Seen, ServiceName, Arc<Record>), Problem> {
+) -> Result<(ControlRead, ServiceName, Arc<Record>), Problem> {
     let name = service_name(name)?;
-    if !(caller.0.has(Scope::ServicesRegister) && caller.0.is(&name)) {
+    if !(caller.0.has_scope(Scope::ServicesRegister) && caller.0.is_service(&name)) {
         caller.require_any(&READERS)?;
     }
     let consistency = params.consistency();
     params.finish()?;
-    let seen = read(hub, consistency).await?;
-    seen.service(&name)?;
-    let record = record(&seen.state, &name);
-    Ok((seen, name, record))
+    let control_read = read(hub, consistency).await?;
+    control_read.service(&name)?;
+    let record = record(&control_read.state, &name);
+    Ok((control_read, name, record))
 }
 
 /// The breaker with each node's view and its backlog. It is shown even if the message store does not answer.
@@ -119,7 +119,7 @@ pub(super) async fn detail(
     tag = "circuit breakers",
     params(
         ("service" = String, Path, description = "The service's name."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The breaker.", body = BreakerDetail, headers(
         ("ETag" = String, description = "Its epoch."),
@@ -131,12 +131,12 @@ pub(super) async fn get(
     Path(service): Path<String>,
     params: Params,
 ) -> Result<Response, Problem> {
-    let (seen, name, record) = one(&hub, &caller, &service, params).await?;
-    let view = detail(&hub, &seen.state, &name, &record).await;
-    let mut response = seen.answer(&hub, Json(view));
-    tag(response.headers_mut(), record.epoch);
+    let (control_read, name, record) = find_breaker(&hub, &caller, &service, params).await?;
+    let view = detail(&hub, &control_read.state, &name, &record).await;
+    let mut response = control_read.respond(&hub, Json(view));
+    set_etag(response.headers_mut(), record.epoch);
     // The views of the nodes and the backlog change within an epoch.
-    response.extensions_mut().insert(InMotion);
+    response.extensions_mut().insert(SkipNotModified);
     Ok(response)
 }
 
@@ -150,7 +150,7 @@ pub(super) async fn get(
     tag = "circuit breakers",
     params(
         ("service" = String, Path, description = "The service's name."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The changes.", body = BreakerEvents, headers(
         ("ETag" = String, description = "The breaker's epoch."),
@@ -162,8 +162,8 @@ pub(super) async fn events(
     Path(service): Path<String>,
     params: Params,
 ) -> Result<Response, Problem> {
-    let (seen, _, record) = one(&hub, &caller, &service, params).await?;
-    let mut response = seen.answer(&hub, Json(BreakerEvents::from(&*record)));
-    tag(response.headers_mut(), record.epoch);
+    let (control_read, _, record) = find_breaker(&hub, &caller, &service, params).await?;
+    let mut response = control_read.respond(&hub, Json(BreakerEvents::from(&*record)));
+    set_etag(response.headers_mut(), record.epoch);
     Ok(response)
 }

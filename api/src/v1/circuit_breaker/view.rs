@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hub_core::breaker::{Cause, Config, Counts, Mode, Phase, Probe, Record, Stand, State, Vote};
+use hub_core::breaker::{BreakerVote, Cause, Config, Counts, Mode, Phase, Probe, Record, State, Vote};
 use hub_core::control;
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::port::Backlog;
@@ -160,7 +160,7 @@ impl BreakerView {
     #[must_use]
     pub fn new(service: &ServiceName, record: &Record, state: &control::State, now: Timestamp) -> Self {
         // The record keeps the last order, even after the breaker has moved on by itself.
-        let is_ordered = record.is_ordered();
+        let is_ordered = record.is_overridden();
         Self {
             service: service.to_string(),
             state: record.state().into(),
@@ -172,7 +172,7 @@ impl BreakerView {
             actor: record.actor.clone().filter(|_| is_ordered),
             reason: record.reason.clone().filter(|_| is_ordered),
             failure_count: record.failure_count,
-            trip_count: record.trips_at(state.breaker_base(service), now),
+            trip_count: record.trips_at(state.base_breaker_config(service), now),
             last_failure_time: record.last_failure,
             last_success_time: record.last_success,
             epoch: record.epoch,
@@ -245,7 +245,7 @@ impl BreakerDetail {
             config: BreakerConfigView {
                 own: record.config.is_some(),
                 registered: state.services.get(service).is_some_and(|service| service.breaker.is_some()),
-                settings: record.settings(state.breaker_base(service)).into(),
+                settings: record.settings(state.base_breaker_config(service)).into(),
             },
             votes,
             decide_at,
@@ -391,8 +391,10 @@ pub struct VoteView {
 impl VoteView {
     fn new(node: NodeId, vote: &Vote) -> Self {
         let (stand, cause, since) = match vote.stand {
-            Stand::Unhealthy { cause, since } => (StandView::Unhealthy, Some(cause.into()), Some(since)),
-            Stand::Healthy { success } => (StandView::Healthy, None, success),
+            BreakerVote::Unhealthy { cause, since } => {
+                (StandView::Unhealthy, Some(cause.into()), Some(since))
+            }
+            BreakerVote::Healthy { success } => (StandView::Healthy, None, success),
         };
         Self { node_id: node.0, stand, cause, at: vote.at, since, counts: vote.counts.into() }
     }

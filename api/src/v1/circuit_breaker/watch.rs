@@ -14,12 +14,12 @@ use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::read::{READERS, wanted_state};
+use super::read::{READERS, state_filter};
 use super::view::{BreakerView, StateView};
 use crate::extract::{Caller, HalfClose, Params};
-use crate::hub::{Hub, Part};
+use crate::hub::{Hub, WatchTopic};
 use crate::problem::Problem;
-use crate::v1::watch::{Query, Watched, watch as answer};
+use crate::v1::watch::{WatchQuery, WatchSource, watch as answer};
 
 /// The breakers that have ever changed and match the filter, at one log index.
 #[derive(Debug, Serialize, ToSchema)]
@@ -30,31 +30,31 @@ pub struct BreakersWatch {
     pub items: Vec<BreakerView>,
 }
 
-struct Breakers {
-    wanted: Option<StateView>,
+struct BreakerWatchSource {
+    state_filter: Option<StateView>,
     clock: Arc<dyn Clock>,
 }
 
-impl Breakers {
-    fn fitting<'a>(
+impl BreakerWatchSource {
+    fn matching<'a>(
         &self,
         state: &'a control::State,
     ) -> impl Iterator<Item = (&'a ServiceName, &'a Arc<Record>)> {
-        let wanted = self.wanted;
+        let wanted = self.state_filter;
         let fits =
             move |record: &Record| wanted.is_none_or(|wanted| StateView::from(record.state()) == wanted);
         state.breakers.iter().filter(move |(_, record)| fits(record))
     }
 }
 
-impl Watched for Breakers {
-    const PART: Part = Part::Breakers;
+impl WatchSource for BreakerWatchSource {
+    const TOPIC: WatchTopic = WatchTopic::Breakers;
     const EVENT: &'static str = "breakers";
     type View = BreakersWatch;
 
     // A single node's vote changes neither epoch nor next probe, so it wakes no watcher.
-    fn mark(&self, state: &control::State) -> u64 {
-        let hash = self.fitting(state).fold(StableHash::default(), |hash, (service, record)| {
+    fn fingerprint(&self, state: &control::State) -> u64 {
+        let hash = self.matching(state).fold(StableHash::default(), |hash, (service, record)| {
             let retry_at = record.retry_at().map_or(0, Timestamp::as_millis);
             hash.text(service.as_str()).number(record.epoch).number(retry_at.unsigned_abs())
         });
@@ -65,7 +65,7 @@ impl Watched for Breakers {
         let now = self.clock.now();
         let view =
             |(service, record): (&ServiceName, &Arc<Record>)| BreakerView::new(service, record, state, now);
-        BreakersWatch { index: state.revision, items: self.fitting(state).map(view).collect() }
+        BreakersWatch { index: state.revision, items: self.matching(state).map(view).collect() }
     }
 }
 
@@ -100,8 +100,15 @@ pub(super) async fn watch(
     mut params: Params,
 ) -> Result<Response, Problem> {
     caller.require_any(&READERS)?;
-    let query = Query::take(&mut params);
-    let wanted = wanted_state(&mut params);
+    let query = WatchQuery::from_params(&mut params);
+    let wanted = state_filter(&mut params);
     params.finish()?;
-    answer(&hub, &headers, half_close, query, Breakers { wanted, clock: Arc::clone(&hub.clock) }).await
+    answer(
+        &hub,
+        &headers,
+        half_close,
+        query,
+        BreakerWatchSource { state_filter: wanted, clock: Arc::clone(&hub.clock) },
+    )
+    .await
 }

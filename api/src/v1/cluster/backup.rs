@@ -16,21 +16,21 @@ use hub_core::port::BackupError;
 
 use crate::extract::Params;
 use crate::hub::Hub;
-use crate::parameters::HubReason;
+use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
-use crate::v1::control::Change;
+use crate::v1::control::ChangeRequest;
 
 /// How long to wait before a retry: backups take their time, and so does making room for one.
-const RETRY: Duration = Duration::from_secs(30);
+const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 impl From<BackupError> for Problem {
     fn from(error: BackupError) -> Self {
         let detail = error.to_string();
         match error {
-            BackupError::Busy => Self::new(code::OVERLOADED, detail).retry_after(RETRY),
-            BackupError::NoRoom { .. } => Self::new(code::DISK_LOW, detail).retry_after(RETRY),
+            BackupError::Busy => Self::new(code::OVERLOADED, detail).retry_after(RETRY_AFTER),
+            BackupError::NoSpace { .. } => Self::new(code::DISK_LOW, detail).retry_after(RETRY_AFTER),
             BackupError::Behind(error) => error.into(),
-            BackupError::Store(_) => Self::new(code::STORE_UNAVAILABLE, detail).retry_after(RETRY),
+            BackupError::Store(_) => Self::new(code::STORE_UNAVAILABLE, detail).retry_after(RETRY_AFTER),
             BackupError::Failed(_) => {
                 tracing::error!(%detail, "no backup could be taken");
                 Self::internal()
@@ -49,19 +49,19 @@ impl From<BackupError> for Problem {
     path = "/api/v1/cluster/backup",
     operation_id = "backUpCluster",
     tag = "cluster",
-    params(HubReason),
+    params(ReasonHeader),
     responses((status = 200, description = "The backup.", body = Vec<u8>, content_type = "application/octet-stream")),
 )]
 pub(super) async fn save(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
 ) -> Result<Response, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
     params.finish()?;
     let work = async { Ok(hub.backups.begin(hub.long_deadline()).await?) };
     let backup = change.audited(&hub, "cluster.backup", hub.cluster.node_id(), work).await?;
-    change.audit();
+    change.log_change();
     let pieces = stream::unfold(backup, |mut backup| async move {
         backup.next().await.map(|piece| (Ok::<_, Infallible>(piece), backup))
     });

@@ -12,12 +12,12 @@ use hub_core::port::{ClusterError, Group};
 
 use super::input::{DrainInput, TransferInput};
 use super::view::{DrainView, TransferView};
-use crate::extract::{Params, is_bare, no_condition, read_body, refuse_untyped};
+use crate::extract::{Params, has_no_body, read_body, reject_preconditions, reject_untyped_body};
 use crate::hub::Hub;
 use crate::json;
-use crate::parameters::HubReason;
+use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
-use crate::v1::control::Change;
+use crate::v1::control::ChangeRequest;
 
 /// Maximum size of the request bodies here, in bytes.
 const MAX_BODY: usize = 16 << 10;
@@ -31,13 +31,13 @@ const MAX_BODY: usize = 16 << 10;
     path = "/api/v1/cluster/drain",
     operation_id = "drainNode",
     tag = "cluster",
-    params(HubReason),
+    params(ReasonHeader),
     request_body(content = Option<DrainInput>),
     responses((status = 200, description = "The node is draining.", body = DrainView)),
 )]
 pub(super) async fn drain(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Json<DrainView>, Problem> {
@@ -50,13 +50,13 @@ pub(super) async fn drain(
     path = "/api/v1/cluster/undrain",
     operation_id = "undrainNode",
     tag = "cluster",
-    params(HubReason),
+    params(ReasonHeader),
     request_body(content = Option<DrainInput>),
     responses((status = 200, description = "The node takes traffic again.", body = DrainView)),
 )]
 pub(super) async fn undrain(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Json<DrainView>, Problem> {
@@ -65,20 +65,20 @@ pub(super) async fn undrain(
 
 async fn set_draining(
     hub: &Arc<Hub>,
-    change: &Change,
+    change: &ChangeRequest,
     params: Params,
     body: Body,
     draining: bool,
 ) -> Result<Json<DrainView>, Problem> {
-    let node = chosen_node(hub, change, params, body).await?;
+    let node = requested_node(hub, change, params, body).await?;
     let work = async {
         let cluster = &hub.cluster;
         let deadline = hub.long_deadline();
         let call = if draining { cluster.drain(node, deadline) } else { cluster.undrain(node, deadline) };
-        Ok(hub.bounded(deadline, call).await.unwrap_or_else(unfinished)?)
+        Ok(hub.with_deadline(deadline, call).await.unwrap_or_else(unfinished)?)
     };
     change.audited(hub, if draining { "cluster.drain" } else { "cluster.undrain" }, node, work).await?;
-    change.audit();
+    change.log_change();
     Ok(Json(DrainView { node_id: node.0, draining }))
 }
 
@@ -90,28 +90,28 @@ async fn set_draining(
     path = "/api/v1/cluster/transfer-leader",
     operation_id = "transferLeader",
     tag = "cluster",
-    params(HubReason),
+    params(ReasonHeader),
     request_body = TransferInput,
     responses((status = 200, description = "Another node leads.", body = TransferView)),
 )]
 pub(super) async fn transfer(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Json<TransferView>, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
     params.finish()?;
-    no_condition(&change.headers)?;
+    reject_preconditions(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
     let (group, to) = read_transfer(&body.bytes)?;
     let work = async {
         let deadline = hub.long_deadline();
-        let done = hub.bounded(deadline, hub.cluster.transfer(group, to, deadline)).await;
+        let done = hub.with_deadline(deadline, hub.cluster.transfer(group, to, deadline)).await;
         Ok(done.unwrap_or_else(unfinished)?)
     };
     let leader = change.audited(&hub, "cluster.transfer_leader", group.as_str(), work).await?;
-    change.audit();
+    change.log_change();
     Ok(Json(TransferView { group: group.as_str(), leader: leader.0 }))
 }
 
@@ -126,28 +126,28 @@ pub(super) async fn transfer(
     tag = "cluster",
     params(
         ("id" = u64, Path, description = "The node."),
-        HubReason,
+        ReasonHeader,
     ),
     responses((status = 204, description = "Removed.")),
 )]
 pub(super) async fn remove(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<StatusCode, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
-    change.bare(&hub, params, body).await?;
+    change.require_path_only(&hub, params, body).await?;
     // No node has an id that cannot be parsed.
     let node = id.parse().map(NodeId).map_err(|_| Problem::from(ClusterError::NoNode))?;
     let work = async {
         let deadline = hub.long_deadline();
-        let done = hub.bounded(deadline, hub.cluster.remove(node, deadline)).await;
+        let done = hub.with_deadline(deadline, hub.cluster.remove(node, deadline)).await;
         Ok(done.unwrap_or_else(unfinished)?)
     };
     change.audited(&hub, "cluster.remove_node", node, work).await?;
-    change.audit();
+    change.log_change();
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -156,16 +156,21 @@ fn unfinished<T>() -> Result<T, ClusterError> {
 }
 
 /// The node to drain or undrain: the one named in the body, or this one.
-async fn chosen_node(hub: &Arc<Hub>, change: &Change, params: Params, body: Body) -> Result<NodeId, Problem> {
+async fn requested_node(
+    hub: &Arc<Hub>,
+    change: &ChangeRequest,
+    params: Params,
+    body: Body,
+) -> Result<NodeId, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
     params.finish()?;
-    no_condition(&change.headers)?;
-    if is_bare(&change.headers) {
-        refuse_untyped(hub, &change.headers, body).await?;
+    reject_preconditions(&change.headers)?;
+    if has_no_body(&change.headers) {
+        reject_untyped_body(hub, &change.headers, body).await?;
         return Ok(hub.cluster.node_id());
     }
     let body = read_body(hub, &change.headers, body, MAX_BODY, false).await?;
-    let node = json::read_whole(body.optional(), |reader| reader.number("node_id", 0, u64::MAX))?;
+    let node = json::read_valid(body.or_empty_object(), |reader| reader.number("node_id", 0, u64::MAX))?;
     Ok(node.map_or_else(|| hub.cluster.node_id(), NodeId))
 }
 

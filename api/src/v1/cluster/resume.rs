@@ -11,9 +11,9 @@ use hub_core::control::Command;
 use super::view::ResumeView;
 use crate::extract::Params;
 use crate::hub::Hub;
-use crate::parameters::HubReason;
+use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
-use crate::v1::control::Change;
+use crate::v1::control::ChangeRequest;
 
 /// Resume a restored cluster
 ///
@@ -25,17 +25,17 @@ use crate::v1::control::Change;
     path = "/api/v1/cluster/resume",
     operation_id = "resumeCluster",
     tag = "cluster",
-    params(HubReason),
+    params(ReasonHeader),
     responses((status = 200, description = "The cluster calls services again.", body = ResumeView)),
 )]
 pub(super) async fn resume(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Json<ResumeView>, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
-    change.bare(&hub, params, body).await?;
+    change.require_path_only(&hub, params, body).await?;
     let deadline = hub.deadline();
     let state = hub.read_control(true, deadline).await?;
     // A cluster that needs no resuming may have nodes of an earlier version, which cannot read the command.

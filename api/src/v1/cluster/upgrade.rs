@@ -12,9 +12,9 @@ use hub_core::error::code;
 use super::view::UpgradeView;
 use crate::extract::Params;
 use crate::hub::Hub;
-use crate::parameters::HubReason;
+use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
-use crate::v1::control::Change;
+use crate::v1::control::ChangeRequest;
 
 /// Finish an upgrade
 ///
@@ -25,24 +25,24 @@ use crate::v1::control::Change;
     path = "/api/v1/cluster/upgrade/finish",
     operation_id = "finishUpgrade",
     tag = "cluster",
-    params(HubReason),
+    params(ReasonHeader),
     responses((status = 200, description = "The upgrade is finished.", body = UpgradeView)),
 )]
 pub(super) async fn finish(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Json<UpgradeView>, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
-    change.bare(&hub, params, body).await?;
+    change.require_path_only(&hub, params, body).await?;
     let deadline = hub.deadline();
     let state = hub.read_control(true, deadline).await?;
     let newest = Formats::NEWEST;
     let old: Vec<String> =
         state.too_old_for(newest).map(|member| format!("{} ({})", member.id, member.version)).collect();
     if !old.is_empty() {
-        let since = newest.since();
+        let since = newest.min_version();
         let detail = format!("upgrade these nodes to {since} or newer, or remove them: {}", old.join(", "));
         return Err(Problem::new(code::OLD_NODES, detail));
     }

@@ -48,16 +48,16 @@ pub struct UpgradeView {
 impl UpgradeView {
     /// The view of a cluster without an upgrade to finish.
     pub(super) const fn finished(formats: Formats) -> Self {
-        let version = formats.since();
+        let version = formats.min_version();
         Self { oldest_version: version, next_oldest_version: version, outdated_nodes: Vec::new() }
     }
 
     fn of(status: &ClusterStatus) -> Self {
         let next = Formats::NEWEST.max(status.formats);
-        let outdated = status.nodes.iter().filter(|node| Formats::read_by(&node.version) < next);
+        let outdated = status.nodes.iter().filter(|node| Formats::supported_by(&node.version) < next);
         Self {
-            oldest_version: status.formats.since(),
-            next_oldest_version: next.since(),
+            oldest_version: status.formats.min_version(),
+            next_oldest_version: next.min_version(),
             outdated_nodes: outdated.map(|node| node.id.0).collect(),
         }
     }
@@ -181,13 +181,13 @@ impl From<NodeStatus> for NodeView {
             draining: node.draining,
             applied: node.applied,
             tls: node.tls,
-            troubles: node.troubles.into_iter().map(shown).collect(),
+            troubles: node.troubles.into_iter().map(check_view).collect(),
         }
     }
 }
 
 /// The name and the result of a check.
-fn shown(trouble: Trouble) -> (String, CheckView) {
+fn check_view(trouble: Trouble) -> (String, CheckView) {
     let status = if trouble.failing { CheckStatus::Failing } else { CheckStatus::Degraded };
     (trouble.check, CheckView { status: status.as_str(), detail: trouble.detail })
 }

@@ -14,10 +14,10 @@ use utoipa::ToSchema;
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
 use crate::problem::Problem;
-use crate::v1::message::{NAME, read_fault, visible_to};
+use crate::v1::message::{NAME, read_problem, visible_to};
 
 /// Limit on the dead letters counted, which bounds the time an answer takes.
-const MOST: u32 = 10_000;
+const MAX_COUNTED: u32 = 10_000;
 /// The value of `error` for dead letters without an error message.
 const NO_ERROR: &str = "none";
 
@@ -85,7 +85,7 @@ impl From<DeadGroup> for DeadLetterGroup {
 }
 
 /// The parameters for a cause, in the form of a [`Filter`](hub_core::message::Filter).
-pub(super) fn cause(params: &mut Params) -> (Option<DeadReason>, Option<Arc<str>>) {
+pub(super) fn cause_filter(params: &mut Params) -> (Option<DeadReason>, Option<Arc<str>>) {
     let reason = params.parsed("reason", &one_of(DeadReason::ALL.map(DeadReason::as_str)));
     let error = params.text("error").map(|error| if error == NO_ERROR { "".into() } else { error.into() });
     (reason, error)
@@ -111,8 +111,8 @@ pub(super) async fn groups(
     let visible_to = visible_to(&caller)?;
     let service = params.parsed("service", NAME);
     params.finish()?;
-    let groups = hub.store.dead_groups(service.as_ref(), visible_to.as_ref(), MOST);
-    let found = hub.store_call(hub.deadline(), groups).await.map_err(read_fault)?;
+    let groups = hub.store.dead_groups(service.as_ref(), visible_to.as_ref(), MAX_COUNTED);
+    let found = hub.store_call(hub.deadline(), groups).await.map_err(read_problem)?;
     let items = found.groups.into_iter().map(DeadLetterGroup::from).collect();
     Ok(Json(DeadLetterGroups { items, complete: found.complete }))
 }

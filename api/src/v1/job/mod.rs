@@ -36,26 +36,26 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 
 /// The messages that a job is about. Each kind has its own calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum About {
-    Letters,
+enum JobKind {
+    DeadLetters,
     Messages,
 }
 
-impl About {
+impl JobKind {
     /// The path of its jobs, without the prefix of the API.
-    const fn folder(self) -> &'static str {
+    const fn path(self) -> &'static str {
         match self {
-            Self::Letters => "dead-letters/jobs",
+            Self::DeadLetters => "dead-letters/jobs",
             Self::Messages => "messages/jobs",
         }
     }
 
-    const fn fits(self, action: Action) -> bool {
-        action.is_for_dead_letters() == matches!(self, Self::Letters)
+    const fn allows(self, action: Action) -> bool {
+        action.is_for_dead_letters() == matches!(self, Self::DeadLetters)
     }
 
-    const fn has(self, job: &Job) -> bool {
-        self.fits(job.order.action)
+    const fn includes(self, job: &Job) -> bool {
+        self.allows(job.order.action)
     }
 }
 

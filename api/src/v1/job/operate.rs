@@ -11,18 +11,18 @@ use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::control::{Command, Formats, JobCommand, Refusal, Reply};
 use hub_core::error::FieldError;
-use hub_core::job::{Action, Job, Order};
+use hub_core::job::{Action, Job, JobSpec};
 
-use super::parse::{Giver, order};
+use super::parse::{Requester, job_spec};
 use super::preview::preview;
-use super::{About, JobView, job_id};
 use super::{JobInput, JobPreview};
-use crate::extract::{Params, no_condition, read_body};
+use super::{JobKind, JobView, job_id};
+use crate::extract::{Params, read_body, reject_preconditions};
 use crate::hub::Hub;
-use crate::parameters::{HubReason, RepeatKey};
+use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
-use crate::v1::control::{Change, Changed, unexpected};
+use crate::v1::control::{ChangeRequest, ChangeResult, unexpected_reply};
 
 /// Largest body: a thousand ids, and white space.
 const MAX_BODY: usize = 128 << 10;
@@ -39,7 +39,7 @@ const MAX_BODY: usize = 128 << 10;
     tag = "dead letters",
     params(
         ("Hub-Reason" = Option<String>, Header, description = "The reason, for the audit log, if the body has none."),
-        RepeatKey,
+        IdempotencyKeyHeader,
     ),
     request_body = JobInput,
     responses(
@@ -49,11 +49,11 @@ const MAX_BODY: usize = 128 << 10;
 )]
 pub(super) async fn begin_with_letters(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    begin(&hub, change, params, body, About::Letters).await
+    begin(&hub, change, params, body, JobKind::DeadLetters).await
 }
 
 /// Cancel or resend many messages
@@ -67,7 +67,7 @@ pub(super) async fn begin_with_letters(
     tag = "messages",
     params(
         ("Hub-Reason" = Option<String>, Header, description = "The reason, for the audit log, if the body has none."),
-        RepeatKey,
+        IdempotencyKeyHeader,
     ),
     request_body(
         content = JobInput,
@@ -80,46 +80,49 @@ pub(super) async fn begin_with_letters(
 )]
 pub(super) async fn begin_with_messages(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    begin(&hub, change, params, body, About::Messages).await
+    begin(&hub, change, params, body, JobKind::Messages).await
 }
 
 async fn begin(
     hub: &Arc<Hub>,
-    mut change: Change,
+    mut change: ChangeRequest,
     params: Params,
     body: Body,
-    about: About,
+    kind: JobKind,
 ) -> Result<Response, Problem> {
     change.caller.require(Scope::MessagesAdmin)?;
     params.finish()?;
-    no_condition(&change.headers)?;
+    reject_preconditions(&change.headers)?;
     let body = read_body(hub, &change.headers, body, MAX_BODY, false).await?;
-    let given_at = hub.clock.now();
-    let giver = Giver { by: change.actor(), reason: change.comment(), given_at };
-    let (order, is_dry) = order(&body.bytes, about, giver)?;
+    let requested_at = hub.clock.now();
+    let requester = Requester { by: change.actor(), reason: change.comment(), requested_at };
+    let (spec, is_dry) = job_spec(&body.bytes, kind, requester)?;
     if is_dry {
-        return preview(hub, &change.caller, &order).await;
+        return preview(hub, &change.caller, &spec).await;
     }
-    if !hub.writes(Formats::V0_2, hub.deadline()).await? {
-        return Err(Problem::fields(vec![FieldError::invalid("/action", Formats::V0_2.needed())]));
+    if !hub.writes_formats(Formats::V0_2, hub.deadline()).await? {
+        return Err(Problem::fields(vec![FieldError::invalid(
+            "/action",
+            Formats::V0_2.upgrade_required_message(),
+        )]));
     }
-    change.reason.clone_from(&order.reason);
-    let action = audited_as(order.action);
-    let target = target(&order);
-    let command = Command::Job(JobCommand::Begin(Box::new(order)));
+    change.reason.clone_from(&spec.reason);
+    let action = audit_action(spec.action);
+    let target = audit_target(&spec);
+    let command = Command::Job(JobCommand::Begin(Box::new(spec)));
     let work = async { change.propose(hub, command, hub.deadline()).await };
-    let job = job(change.audited(hub, action, target, work).await?)?;
-    let location = format!("{PREFIX}/{}/{}", about.folder(), job.id);
+    let job = job_from_reply(change.audited(hub, action, target, work).await?)?;
+    let location = format!("{PREFIX}/{}/{}", kind.path(), job.id);
     let headers: [(HeaderName, String); 1] = [(LOCATION, location)];
     Ok((StatusCode::ACCEPTED, headers, Json(JobView::from(&*job))).into_response())
 }
 
 /// The name of the action in the audit log.
-const fn audited_as(action: Action) -> &'static str {
+const fn audit_action(action: Action) -> &'static str {
     match action {
         Action::Replay => "dead_letters.replay",
         Action::Discard => "dead_letters.discard",
@@ -129,14 +132,14 @@ const fn audited_as(action: Action) -> &'static str {
 }
 
 /// The target of the action in the audit log.
-fn target(order: &Order) -> String {
-    order.choice.target.as_ref().map_or_else(|| "all services".to_owned(), ToString::to_string)
+fn audit_target(spec: &JobSpec) -> String {
+    spec.choice.target.as_ref().map_or_else(|| "all services".to_owned(), ToString::to_string)
 }
 
-fn job(changed: Changed) -> Result<Arc<Job>, Problem> {
+fn job_from_reply(changed: ChangeResult) -> Result<Arc<Job>, Problem> {
     match changed.reply {
         Reply::Job(job) => Ok(job),
-        other => Err(unexpected(&other, "a job")),
+        other => Err(unexpected_reply(&other, "a job")),
     }
 }
 
@@ -150,18 +153,18 @@ fn job(changed: Changed) -> Result<Arc<Job>, Problem> {
     tag = "dead letters",
     params(
         ("id" = u64, Path, description = "The job's number."),
-        HubReason,
+        ReasonHeader,
     ),
     responses((status = 200, description = "The job as it is now.", body = JobView)),
 )]
 pub(super) async fn stop_with_letters(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Json<JobView>, Problem> {
-    stop(&hub, &change, &id, params, body, About::Letters).await
+    stop(&hub, &change, &id, params, body, JobKind::DeadLetters).await
 }
 
 /// Stop a job on messages
@@ -174,37 +177,37 @@ pub(super) async fn stop_with_letters(
     tag = "messages",
     params(
         ("id" = u64, Path, description = "The job's number."),
-        HubReason,
+        ReasonHeader,
     ),
     responses((status = 200, description = "The job as it is now.", body = JobView)),
 )]
 pub(super) async fn stop_with_messages(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Json<JobView>, Problem> {
-    stop(&hub, &change, &id, params, body, About::Messages).await
+    stop(&hub, &change, &id, params, body, JobKind::Messages).await
 }
 
 async fn stop(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     id: &str,
     params: Params,
     body: Body,
-    about: About,
+    kind: JobKind,
 ) -> Result<Json<JobView>, Problem> {
     change.caller.require(Scope::MessagesAdmin)?;
-    change.bare(hub, params, body).await?;
+    change.require_path_only(hub, params, body).await?;
     let id = job_id(id)?;
     let state = hub.read_control(true, hub.deadline()).await?;
-    state.jobs.get(id).filter(|job| about.has(job)).ok_or(Refusal::NoJob)?;
+    state.jobs.get(id).filter(|job| kind.includes(job)).ok_or(Refusal::NoJob)?;
     let by = change.actor();
     let at = hub.clock.now();
     let command = Command::Job(JobCommand::Stop { job: id, by, at });
     let work = async { change.propose(hub, command, hub.deadline()).await };
-    let job = job(change.audited(hub, "job.stop", id, work).await?)?;
+    let job = job_from_reply(change.audited(hub, "job.stop", id, work).await?)?;
     Ok(Json(JobView::from(&*job)))
 }

@@ -5,33 +5,33 @@ use std::sync::Arc;
 use hub_core::delivery::DeadReason;
 use hub_core::error::FieldError;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::job::{Action, Choice, MAX_IDS, MAX_PER_SECOND, Order};
+use hub_core::job::{Action, JobSpec, MAX_IDS, MAX_PER_SECOND, Selector};
 use hub_core::message::Status;
 use hub_core::time::Timestamp;
 
-use super::About;
+use super::JobKind;
 use crate::extract::one_of;
 use crate::json::{self, Reader};
 use crate::problem::Problem;
 
 /// Default rate, in messages a second.
-const PER_SECOND: u32 = 100;
+const DEFAULT_RATE: u32 = 100;
 
 /// Who gives the order, and when.
-pub(super) struct Giver {
+pub(super) struct Requester {
     pub(super) by: Arc<str>,
     pub(super) reason: Option<Arc<str>>,
-    pub(super) given_at: Timestamp,
+    pub(super) requested_at: Timestamp,
 }
 
 /// Reads an order. The flag says whether it is a dry run.
-pub(super) fn order(body: &[u8], about: About, giver: Giver) -> Result<(Order, bool), Problem> {
+pub(super) fn job_spec(body: &[u8], kind: JobKind, requester: Requester) -> Result<(JobSpec, bool), Problem> {
     let mut errors = Vec::new();
     let mut reader = json::read_object(body, &mut errors)?;
-    let is_object = reader.is_good();
-    let action = action(&mut reader, about);
+    let is_object = reader.has_no_errors();
+    let action = action(&mut reader, kind);
     let choice = reader.object("filter", |mut reader| {
-        let choice = choice(&mut reader, about);
+        let choice = selection(&mut reader, kind);
         reader.finish();
         choice
     });
@@ -39,54 +39,54 @@ pub(super) fn order(body: &[u8], about: About, giver: Giver) -> Result<(Order, b
         reader.invalid("filter", "is required: say which messages");
     }
     let rate = reader.number("rate_per_second", 1, MAX_PER_SECOND.into());
-    let reason = reader.text("reason").map(Arc::from).or(giver.reason);
+    let reason = reader.text("reason").map(Arc::from).or(requester.reason);
     let is_dry = reader.typed("dry_run", "true or false").unwrap_or(false);
     reader.finish();
     let (Some(action), Some(choice), true) = (action, choice, errors.is_empty()) else {
         return Err(Problem::fields(errors));
     };
-    let order = Order {
+    let spec = JobSpec {
         action,
         choice,
-        per_second: rate.and_then(|rate| rate.try_into().ok()).unwrap_or(PER_SECOND),
-        by: giver.by,
+        per_second: rate.and_then(|rate| rate.try_into().ok()).unwrap_or(DEFAULT_RATE),
+        by: requester.by,
         reason,
-        given_at: giver.given_at,
+        given_at: requester.requested_at,
     };
-    order.check().map_err(|error| Problem::fields(vec![error]))?;
-    Ok((order, is_dry))
+    spec.check().map_err(|error| Problem::fields(vec![error]))?;
+    Ok((spec, is_dry))
 }
 
-fn action(reader: &mut Reader<'_, '_, '_>, about: About) -> Option<Action> {
+fn action(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Option<Action> {
     let text = reader.required_text("action")?;
     let all = [Action::Replay, Action::Discard, Action::Cancel, Action::Resend];
-    let found = all.into_iter().find(|action| about.fits(*action) && action.as_str() == text);
+    let found = all.into_iter().find(|action| kind.allows(*action) && action.as_str() == text);
     if found.is_none() {
-        let detail = match about {
-            About::Letters => "must be \"replay\" or \"discard\"",
-            About::Messages => "must be \"cancel\" or \"resend\"",
+        let detail = match kind {
+            JobKind::DeadLetters => "must be \"replay\" or \"discard\"",
+            JobKind::Messages => "must be \"cancel\" or \"resend\"",
         };
         reader.invalid("action", detail);
     }
     found
 }
 
-fn choice(reader: &mut Reader<'_, '_, '_>, about: About) -> Choice {
+fn selection(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Selector {
     const NAME: &str = "must be a service's name";
     const TIME: &str = "must be a time such as 2026-11-23T08:55:00Z";
-    let (status, reason, times) = match about {
-        About::Letters => {
+    let (status, reason, times) = match kind {
+        JobKind::DeadLetters => {
             let valid = format!("must be {}", one_of(DeadReason::ALL.map(DeadReason::as_str)));
             let reason = parsed::<DeadReason>(reader, "reason", &valid);
             (None, reason.map(|reason| reason.as_str().into()), ["died_after", "died_before"])
         }
-        About::Messages => {
+        JobKind::Messages => {
             let valid = format!("must be {}", one_of(Status::ALL.map(Status::as_str)));
             (parsed::<Status>(reader, "status", &valid), None, ["created_after", "created_before"])
         }
     };
     let [after, before] = times.map(|name| parsed::<Timestamp>(reader, name, TIME));
-    Choice {
+    Selector {
         target: parsed::<ServiceName>(reader, "service", NAME),
         sender: parsed::<ServiceName>(reader, "sender", NAME),
         message_type: reader.text("message_type").map(Arc::from),
@@ -129,16 +129,20 @@ mod tests {
 
     #[test]
     fn an_unknown_word_is_answered_with_those_that_are_valid() {
-        for (about, body, valid) in [
+        for (kind, body, valid) in [
             (
-                About::Messages,
+                JobKind::Messages,
                 r#"{"action": "cancel", "filter": {"status": "failed"}}"#,
                 "retrying, delivered",
             ),
-            (About::Letters, r#"{"action": "replay", "filter": {"reason": "failed"}}"#, "exhausted, too_old"),
+            (
+                JobKind::DeadLetters,
+                r#"{"action": "replay", "filter": {"reason": "failed"}}"#,
+                "exhausted, too_old",
+            ),
         ] {
-            let giver = Giver { by: "ann".into(), reason: None, given_at: Timestamp::EPOCH };
-            let problem = order(body.as_bytes(), about, giver).unwrap_err();
+            let requester = Requester { by: "ann".into(), reason: None, requested_at: Timestamp::EPOCH };
+            let problem = job_spec(body.as_bytes(), kind, requester).unwrap_err();
             assert!(problem.reason().contains(valid), "{}", problem.reason());
         }
     }

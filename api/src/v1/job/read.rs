@@ -8,10 +8,10 @@ use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::control::Refusal;
 
-use super::{About, JobPage, JobView, job_id};
+use super::{JobKind, JobPage, JobView, job_id};
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
-use crate::parameters::Freshness;
+use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
 use crate::v1::control::read;
 
@@ -23,7 +23,7 @@ use crate::v1::control::read;
     path = "/api/v1/dead-letters/jobs",
     operation_id = "listDeadLetterJobs",
     tag = "dead letters",
-    params(Freshness),
+    params(ConsistencyParam),
     responses((status = 200, description = "The jobs.", body = JobPage)),
 )]
 pub(super) async fn list_of_letters(
@@ -31,7 +31,7 @@ pub(super) async fn list_of_letters(
     caller: Caller,
     params: Params,
 ) -> Result<Response, Problem> {
-    list(&hub, &caller, params, About::Letters).await
+    list(&hub, &caller, params, JobKind::DeadLetters).await
 }
 
 /// List the jobs on messages
@@ -42,7 +42,7 @@ pub(super) async fn list_of_letters(
     path = "/api/v1/messages/jobs",
     operation_id = "listMessageJobs",
     tag = "messages",
-    params(Freshness),
+    params(ConsistencyParam),
     responses((status = 200, description = "The jobs.", body = JobPage)),
 )]
 pub(super) async fn list_of_messages(
@@ -50,17 +50,17 @@ pub(super) async fn list_of_messages(
     caller: Caller,
     params: Params,
 ) -> Result<Response, Problem> {
-    list(&hub, &caller, params, About::Messages).await
+    list(&hub, &caller, params, JobKind::Messages).await
 }
 
-async fn list(hub: &Hub, caller: &Caller, mut params: Params, about: About) -> Result<Response, Problem> {
+async fn list(hub: &Hub, caller: &Caller, mut params: Params, kind: JobKind) -> Result<Response, Problem> {
     caller.require(Scope::MessagesAdmin)?;
     let consistency = params.consistency();
     params.finish()?;
-    let seen = read(hub, consistency).await?;
-    let jobs = seen.state.jobs.all().values().rev().filter(|job| about.has(job));
+    let control_read = read(hub, consistency).await?;
+    let jobs = control_read.state.jobs.all().values().rev().filter(|job| kind.includes(job));
     let items = jobs.map(|job| JobView::from(&**job)).collect();
-    Ok(seen.answer(hub, Json(JobPage { items })))
+    Ok(control_read.respond(hub, Json(JobPage { items })))
 }
 
 /// Show a job on dead letters
@@ -71,7 +71,7 @@ async fn list(hub: &Hub, caller: &Caller, mut params: Params, about: About) -> R
     tag = "dead letters",
     params(
         ("id" = u64, Path, description = "The job's number."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The job.", body = JobView)),
 )]
@@ -81,7 +81,7 @@ pub(super) async fn get_of_letters(
     Path(id): Path<String>,
     params: Params,
 ) -> Result<Response, Problem> {
-    get(&hub, &caller, &id, params, About::Letters).await
+    get(&hub, &caller, &id, params, JobKind::DeadLetters).await
 }
 
 /// Show a job on messages
@@ -92,7 +92,7 @@ pub(super) async fn get_of_letters(
     tag = "messages",
     params(
         ("id" = u64, Path, description = "The job's number."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The job.", body = JobView)),
 )]
@@ -102,7 +102,7 @@ pub(super) async fn get_of_messages(
     Path(id): Path<String>,
     params: Params,
 ) -> Result<Response, Problem> {
-    get(&hub, &caller, &id, params, About::Messages).await
+    get(&hub, &caller, &id, params, JobKind::Messages).await
 }
 
 async fn get(
@@ -110,13 +110,13 @@ async fn get(
     caller: &Caller,
     id: &str,
     mut params: Params,
-    about: About,
+    kind: JobKind,
 ) -> Result<Response, Problem> {
     caller.require(Scope::MessagesAdmin)?;
     let consistency = params.consistency();
     params.finish()?;
     let id = job_id(id)?;
-    let seen = read(hub, consistency).await?;
-    let job = seen.state.jobs.get(id).filter(|job| about.has(job)).ok_or(Refusal::NoJob)?;
-    Ok(seen.answer(hub, Json(JobView::from(&**job))))
+    let control_read = read(hub, consistency).await?;
+    let job = control_read.state.jobs.get(id).filter(|job| kind.includes(job)).ok_or(Refusal::NoJob)?;
+    Ok(control_read.respond(hub, Json(JobView::from(&**job))))
 }

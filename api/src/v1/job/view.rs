@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hub_core::id::MessageId;
-use hub_core::job::{Choice, Job, Order};
+use hub_core::job::{Job, JobSpec, Selector};
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -88,9 +88,9 @@ pub struct JobFilter {
     pub ids: Arc<[MessageId]>,
 }
 
-impl From<&Order> for JobFilter {
-    fn from(order: &Order) -> Self {
-        let Choice { after, before, .. } = order.choice;
+impl From<&JobSpec> for JobFilter {
+    fn from(order: &JobSpec) -> Self {
+        let Selector { after, before, .. } = order.choice;
         let choice = order.choice.clone();
         let is_dead = order.action.is_for_dead_letters();
         Self {

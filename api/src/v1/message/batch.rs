@@ -17,19 +17,19 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::BatchInput;
+use super::accept::{Outcome, accept};
 use super::batch_body::{split_json, split_lines};
-use super::join::attach_taken;
-use super::rate::{Passage, pass};
-use super::repeat::{Outcome, accept};
+use super::join::attach_accepted;
+use super::rate::{RateLimitDecision, check_rate_limits};
 use super::send::{AcceptedView, Admission, Item, REPLAYED};
-use crate::extract::{Caller, Media, Params, Trace, idempotency_key, read_body};
+use crate::extract::{Caller, MediaType, Params, Trace, idempotency_key, read_body};
 use crate::hub::Hub;
 use crate::json;
-use crate::load::Worth;
+use crate::load::ShedClass;
 use crate::problem::{self, Problem};
 
 /// The error for an atomic batch with messages of different transactions.
-const MIXED: &str = "must belong to the same transaction, all or none of them, to be atomic";
+const MIXED_TRANSACTIONS: &str = "must belong to the same transaction, all or none of them, to be atomic";
 
 /// Send several messages
 ///
@@ -81,14 +81,14 @@ pub(super) async fn send_batch(
     let allow_unregistered = params.flag("allow_unregistered");
     params.finish()?;
     let key = idempotency_key(&headers)?;
-    hub.shed(Worth::Batch)?;
+    hub.shed(ShedClass::Batch)?;
     let options = hub.options.get();
     let most = if atomic { options.max_atomic_bytes } else { options.max_batch_bytes };
     let body = read_body(&hub, &headers, body, most, true).await?;
     let text = json::text(&body.bytes)?;
     let items = match body.media {
-        Media::Json => split_json(text, options.max_batch_messages)?,
-        Media::Ndjson => split_lines(text, options.max_batch_messages)?,
+        MediaType::Json => split_json(text, options.max_batch_messages)?,
+        MediaType::Ndjson => split_lines(text, options.max_batch_messages)?,
     };
     let mut admission = Admission::new(&hub, &caller, &trace, allow_unregistered);
     let mut admitted = Vec::with_capacity(items.len());
@@ -98,38 +98,39 @@ pub(super) async fn send_batch(
     }
     admission.admit_repeats(&mut admitted).await;
     if atomic && admitted.iter().any(Result::is_err) {
-        return Err(spoiled_batch(&hub, admitted));
+        return Err(invalid_atomic_batch(&hub, admitted));
     }
     let mut ties = admitted.iter().flatten().map(NewMessage::transaction);
     let first = ties.next();
     if atomic && ties.any(|tie| Some(tie) != first) {
-        return Err(Problem::fields(vec![FieldError::invalid("/messages", MIXED)]));
+        return Err(Problem::fields(vec![FieldError::invalid("/messages", MIXED_TRANSACTIONS)]));
     }
-    let passage = permits(&hub, &caller, &mut admitted, atomic).await?;
+    let rate_limits = check_batch_rate_limits(&hub, &caller, &mut admitted, atomic).await?;
     let outcomes = if atomic {
         accept_all(&hub, admitted, &admission).await
     } else {
         accept_each(&hub, admitted, &admission).await
     };
-    passage.mark(outcomes.map(|outcomes| answer(&hub, &outcomes)))
+    rate_limits.add_headers(outcomes.map(|outcomes| batch_response(&hub, &outcomes)))
 }
 
 /// Takes a permit for each valid message. Messages for a target over its limit are refused, too.
-async fn permits(
+async fn check_batch_rate_limits(
     hub: &Hub,
     caller: &Caller,
     admitted: &mut [Result<NewMessage, Problem>],
-    whole: bool,
-) -> Result<Passage, Problem> {
+    atomic: bool,
+) -> Result<RateLimitDecision, Problem> {
     let targets = admitted.iter().filter_map(|item| item.as_ref().ok()).map(|message| &message.target);
-    let passage = pass(hub, caller, targets, whole).await;
-    let passage = passage.inspect_err(|_| hub.metrics.refused.inc_by(admitted.len() as u64))?;
+    let rate_limits = check_rate_limits(hub, caller, targets, atomic).await;
+    let rate_limits = rate_limits.inspect_err(|_| hub.metrics.refused.inc_by(admitted.len() as u64))?;
     for item in admitted {
-        if let Some(problem) = item.as_ref().ok().and_then(|message| passage.refuses(&message.target)) {
+        if let Some(problem) = item.as_ref().ok().and_then(|message| rate_limits.problem_for(&message.target))
+        {
             *item = Err(problem);
         }
     }
-    Ok(passage)
+    Ok(rate_limits)
 }
 
 /// Stores the valid messages in one call, and puts the results back in their places.
@@ -154,9 +155,10 @@ async fn accept_each(
 }
 
 /// The problem for an atomic batch with an invalid message.
-fn spoiled_batch(hub: &Hub, admitted: Vec<Result<NewMessage, Problem>>) -> Problem {
-    let outcomes: Vec<Outcome> = admitted.into_iter().map(|item| item.and_then(|_| Err(spoiled()))).collect();
-    refused_batch(hub, &outcomes)
+fn invalid_atomic_batch(hub: &Hub, admitted: Vec<Result<NewMessage, Problem>>) -> Problem {
+    let outcomes: Vec<Outcome> =
+        admitted.into_iter().map(|item| item.and_then(|_| Err(batch_aborted()))).collect();
+    rejected_batch(hub, &outcomes)
 }
 
 /// Stores all messages atomically.
@@ -173,10 +175,10 @@ async fn accept_all(
     let outcomes = write(hub, messages, AcceptMode::Atomic, admission, ids).await?;
     let problems = || outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     // Whether they were stored is unknown, so the batch cannot be called refused.
-    if let Some(unknown) = problems().find(|problem| !problem.says_not_done()) {
+    if let Some(unknown) = problems().find(|problem| !problem.had_no_effect()) {
         return Err(unknown.clone());
     }
-    if problems().next().is_some() { Err(refused_batch(hub, &outcomes)) } else { Ok(outcomes) }
+    if problems().next().is_some() { Err(rejected_batch(hub, &outcomes)) } else { Ok(outcomes) }
 }
 
 async fn write(
@@ -196,7 +198,7 @@ async fn write(
     });
     match written {
         Ok(mut outcomes) => {
-            attach_taken(hub, &ties, &mut outcomes, deadline).await;
+            attach_accepted(hub, &ties, &mut outcomes, deadline).await;
             Ok(outcomes)
         }
         Err(error @ StoreError::Unknown(_)) => Err(Problem::from(error).message_ids(ids)),
@@ -204,17 +206,17 @@ async fn write(
     }
 }
 
-fn spoiled() -> Problem {
+fn batch_aborted() -> Problem {
     Problem::new(code::BATCH_REFUSED, "another message of the batch was refused; nothing was stored")
 }
 
 /// The problem of an atomic batch, with the problem of each message.
-fn refused_batch(hub: &Hub, outcomes: &[Outcome]) -> Problem {
+fn rejected_batch(hub: &Hub, outcomes: &[Outcome]) -> Problem {
     hub.metrics.refused.inc_by(outcomes.len() as u64);
     let bodies: Vec<_> = outcomes
         .iter()
         .map(|outcome| match outcome {
-            Ok(_) => spoiled(),
+            Ok(_) => batch_aborted(),
             Err(problem) => problem.clone(),
         })
         .collect();
@@ -244,7 +246,7 @@ pub struct BatchView<'a> {
     pub results: Vec<BatchItem<'a>>,
 }
 
-fn answer(hub: &Hub, outcomes: &[Outcome]) -> Response {
+fn batch_response(hub: &Hub, outcomes: &[Outcome]) -> Response {
     let taken = |outcome: &&Outcome| outcome.is_ok();
     let replayed =
         outcomes.iter().filter(|outcome| matches!(outcome, Ok(accepted) if accepted.replayed)).count();
@@ -252,7 +254,7 @@ fn answer(hub: &Hub, outcomes: &[Outcome]) -> Response {
     hub.metrics.accepted.inc_by((accepted - replayed) as u64);
     hub.metrics.replayed.inc_by(replayed as u64);
     hub.metrics.refused.inc_by((outcomes.len() - accepted) as u64);
-    let results = outcomes.iter().map(show).collect();
+    let results = outcomes.iter().map(batch_item).collect();
     let Ok(bytes) = serde_json::to_vec(&BatchView { results }) else {
         return Problem::internal().into_response();
     };
@@ -265,7 +267,7 @@ fn answer(hub: &Hub, outcomes: &[Outcome]) -> Response {
     response
 }
 
-fn show(outcome: &Outcome) -> BatchItem<'_> {
+fn batch_item(outcome: &Outcome) -> BatchItem<'_> {
     match outcome {
         Ok(accepted) => BatchItem::Accepted(accepted.clone().into()),
         Err(problem) => BatchItem::Refused(Box::new(problem.body(None, None))),

@@ -7,17 +7,17 @@ use crate::json::{self, Path, Reader, Shape};
 use crate::problem::Problem;
 
 /// Splits a JSON body `{"messages": [...]}`, or the array alone.
-pub(super) fn split_json(text: &str, most: usize) -> Result<Vec<&str>, Problem> {
+pub(super) fn split_json(text: &str, max: usize) -> Result<Vec<&str>, Problem> {
     if text.trim_ascii_start().starts_with('[') {
-        let items = split_list(text, most)?;
-        return if items.len() > most { Err(too_many(most)) } else { Ok(items) };
+        let items = split_list(text, max)?;
+        return if items.len() > max { Err(too_many(max)) } else { Ok(items) };
     }
     let shape: Shape<'_> = serde_json::from_str(text).map_err(|error| json::malformed(&error))?;
     let mut errors = Vec::new();
     let is_object = matches!(shape, Shape::Object(_));
     let mut reader = Reader::new(shape, &Path::Root, &mut errors);
     let items = match reader.raw("messages") {
-        Some(list) if list.get().starts_with('[') => split_list(list.get(), most)?,
+        Some(list) if list.get().starts_with('[') => split_list(list.get(), max)?,
         Some(_) => {
             reader.invalid("messages", "must be an array");
             Vec::new()
@@ -29,29 +29,29 @@ pub(super) fn split_json(text: &str, most: usize) -> Result<Vec<&str>, Problem> 
             Vec::new()
         }
     };
-    if items.len() > most {
-        reader.invalid("messages", format!("must have at most {most} messages"));
+    if items.len() > max {
+        reader.invalid("messages", format!("must have at most {max} messages"));
     }
     reader.finish();
     if errors.is_empty() { Ok(items) } else { Err(Problem::fields(errors)) }
 }
 
 /// Splits NDJSON: one message a line, empty lines left out.
-pub(super) fn split_lines(text: &str, most: usize) -> Result<Vec<&str>, Problem> {
-    let lines: Vec<&str> = text.lines().filter(|line| !line.trim_ascii().is_empty()).take(most + 1).collect();
-    if lines.len() > most {
-        return Err(too_many(most));
+pub(super) fn split_lines(text: &str, max: usize) -> Result<Vec<&str>, Problem> {
+    let lines: Vec<&str> = text.lines().filter(|line| !line.trim_ascii().is_empty()).take(max + 1).collect();
+    if lines.len() > max {
+        return Err(too_many(max));
     }
     Ok(lines)
 }
 
-fn too_many(most: usize) -> Problem {
-    Problem::fields(vec![FieldError::invalid("", format!("must have at most {most} messages"))])
+fn too_many(max: usize) -> Problem {
+    Problem::fields(vec![FieldError::invalid("", format!("must have at most {max} messages"))])
 }
 
 /// Keeps at most one item more than allowed.
-fn split_list(list: &str, most: usize) -> Result<Vec<&str>, Problem> {
-    let (items, _) = json::first_items(list, most + 1).map_err(|error| json::malformed(&error))?;
+fn split_list(list: &str, max: usize) -> Result<Vec<&str>, Problem> {
+    let (items, _) = json::first_items(list, max + 1).map_err(|error| json::malformed(&error))?;
     Ok(items.into_iter().map(RawValue::get).collect())
 }
 

@@ -13,7 +13,7 @@ pub(crate) const READERS: [Scope; 3] = [Scope::MessagesRead, Scope::MessagesTrac
 const DEFAULT_LIMIT: u32 = 50;
 const MAX_LIMIT: u32 = 500;
 /// The longest type or `correlation_id` of a message, in characters.
-const MAX_LABEL: usize = 255;
+const MAX_LABEL_LEN: usize = 255;
 /// The format of a parameter that names a service.
 pub(crate) const NAME: &str = "a service's name";
 
@@ -60,20 +60,20 @@ pub(crate) fn list_query(
 /// The service whose messages the caller may list; `None` if it may list all.
 pub(crate) fn visible_to(caller: &Caller) -> Result<Option<ServiceName>, Problem> {
     caller.require_any(&READERS)?;
-    if caller.sees_all() {
+    if caller.can_see_all() {
         return Ok(None);
     }
     let nobody = || {
         let detail = "the token speaks for no service, so it needs the scope messages:admin";
-        Problem::new(code::FOREIGN_SERVICE, detail).needs(Scope::MessagesAdmin)
+        Problem::new(code::FOREIGN_SERVICE, detail).required_scope(Scope::MessagesAdmin)
     };
     caller.0.service.clone().ok_or_else(nobody).map(Some)
 }
 
 fn label(params: &mut Params, name: &str) -> Option<std::sync::Arc<str>> {
     let text = params.text(name)?;
-    if text.chars().count() > MAX_LABEL {
-        params.wrong(format!("`{name}` is longer than any"));
+    if text.chars().count() > MAX_LABEL_LEN {
+        params.invalid(format!("`{name}` is longer than any"));
         return None;
     }
     Some(text.into())

@@ -8,24 +8,24 @@ use hub_core::access::Scope;
 use hub_core::control::{Command, Refusal, TransactionCommand};
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
-use hub_core::message::{Hold, IdempotencyKey, NewMessage};
-use hub_core::port::{AcceptMode, Accepted, Consistency, HoldEnd, StoreError};
-use hub_core::transaction::{Asked, Refused, TransactionId};
+use hub_core::message::{HoldKind, IdempotencyKey, NewMessage};
+use hub_core::port::{AcceptMode, Accepted, Consistency, HoldResolution, StoreError};
+use hub_core::transaction::{Refused, RequestedPhase, TransactionId};
 
-use super::rate::{Passage, pass};
-use super::repeat::{Outcome, accept};
-use super::send::{Admission, Item, Within};
+use super::accept::{Outcome, accept};
+use super::rate::{RateLimitDecision, check_rate_limits};
+use super::send::{Admission, CommitScope, Item};
 use crate::extract::{Caller, Trace};
 use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::submit;
-use crate::v1::transaction::{Found, find as find_transaction};
+use crate::v1::transaction::{FoundTransaction, find as find_transaction};
 
 /// The reason shown for a message that could not join and is never delivered.
 const NOT_ATTACHED: &str = "not_attached";
 
 /// The sender of messages in a transaction, and its options.
-pub(crate) struct Sending<'a> {
+pub(crate) struct TransactionSender<'a> {
     /// The node's components.
     pub(crate) hub: &'a Hub,
     /// The sender.
@@ -38,7 +38,7 @@ pub(crate) struct Sending<'a> {
     pub(crate) transaction: Option<TransactionId>,
 }
 
-impl Sending<'_> {
+impl TransactionSender<'_> {
     /// Reads and validates the `messages` of a body, and adds errors in their fields to `errors`. The message at index `i`
     /// has the key `{key}#{i}`, unless it brings its own.
     pub(crate) async fn read(
@@ -55,7 +55,7 @@ impl Sending<'_> {
         let caller = self.caller;
         let trace = self.trace;
         let mut admission = Admission::new(hub, caller, trace, self.allow_unregistered)
-            .within(Within::Transaction(self.transaction));
+            .scope(CommitScope::Transaction(self.transaction));
         let mut admitted = Vec::with_capacity(texts.len());
         for (at, text) in texts.iter().enumerate() {
             let key = key.map(|key| format!("{key}#{at}"));
@@ -77,20 +77,23 @@ impl Sending<'_> {
     }
 
     /// Takes a permit for each message, or none at all.
-    pub(crate) async fn pass(&self, messages: &[NewMessage]) -> Result<Passage, Problem> {
+    pub(crate) async fn check_rate_limits(
+        &self,
+        messages: &[NewMessage],
+    ) -> Result<RateLimitDecision, Problem> {
         let targets = messages.iter().map(|message| &message.target);
-        pass(self.hub, self.caller, targets, true).await
+        check_rate_limits(self.hub, self.caller, targets, true).await
     }
 }
 
 /// Ties a message to a transaction. It is not delivered before the commit.
-pub(super) fn tie(message: &mut NewMessage, id: TransactionId) {
-    message.hold = Some(Hold::Transaction(id));
-    message.idempotency = message.idempotency.take().map(|key| within_transaction(key, id));
+pub(super) fn bind_to_transaction(message: &mut NewMessage, id: TransactionId) {
+    message.hold = Some(HoldKind::Transaction(id));
+    message.idempotency = message.idempotency.take().map(|key| scope_key_to_transaction(key, id));
 }
 
 /// The same key, but it applies only within the transaction, so that a message that was rolled back can be sent again.
-pub(super) fn within_transaction(key: IdempotencyKey, id: TransactionId) -> IdempotencyKey {
+pub(super) fn scope_key_to_transaction(key: IdempotencyKey, id: TransactionId) -> IdempotencyKey {
     IdempotencyKey { key: format!("{id}#{}", key.key), ..key }
 }
 
@@ -99,11 +102,11 @@ pub(crate) async fn join(
     hub: &Hub,
     id: TransactionId,
     mut messages: Vec<NewMessage>,
-    asked: Option<Asked>,
+    next_step: Option<RequestedPhase>,
     deadline: Instant,
-) -> Result<(Found, Vec<Accepted>), Problem> {
+) -> Result<(FoundTransaction, Vec<Accepted>), Problem> {
     let count = messages.len();
-    messages.iter_mut().for_each(|message| tie(message, id));
+    messages.iter_mut().for_each(|message| bind_to_transaction(message, id));
     let results = accept(hub, messages, AcceptMode::Atomic, deadline).await?;
     let mut accepted = Vec::with_capacity(count);
     let mut refusals = Vec::new();
@@ -121,7 +124,7 @@ pub(crate) async fn join(
     if accepted.len() != count {
         return Err(StoreError::Unknown("the store gave too few results".into()).into());
     }
-    let found = attach(hub, id, &accepted, asked, deadline).await?;
+    let found = attach(hub, id, &accepted, next_step, deadline).await?;
     hub.metrics.accepted.inc_by(count as u64);
     Ok((found, accepted))
 }
@@ -132,13 +135,14 @@ pub(super) async fn attach(
     hub: &Hub,
     id: TransactionId,
     accepted: &[Accepted],
-    asked: Option<Asked>,
+    next_step: Option<RequestedPhase>,
     deadline: Instant,
-) -> Result<Found, Problem> {
+) -> Result<FoundTransaction, Problem> {
     let messages: Vec<MessageId> = accepted.iter().map(|message| message.id).collect();
-    let command = Command::Transaction(TransactionCommand::Attach { id, messages: messages.clone(), asked });
+    let command =
+        Command::Transaction(TransactionCommand::Attach { id, messages: messages.clone(), asked: next_step });
     let refusal = match submit(hub, hub.ids.request_id(), command, deadline).await? {
-        Ok(changed) => return Found::after(changed),
+        Ok(changed) => return FoundTransaction::from_change(changed),
         // The transaction has ended, and only the archive still has it.
         Err(Refusal::Transaction(Refused::Missing)) => {
             let ended = find_transaction(hub, id, Consistency::Linearizable, deadline).await?;
@@ -153,13 +157,14 @@ pub(super) async fn attach(
     // them join. If none comes, they are cleaned up when the transaction is over.
     if matches!(refusal, Refusal::Transaction(_) | Refusal::Invalid { .. }) {
         let fresh = accepted.iter().filter(|message| !message.replayed);
-        forget(hub, fresh.map(|message| message.id).collect()).await;
+        drop_unattached(hub, fresh.map(|message| message.id).collect()).await;
     }
     Err(refusal.into())
 }
 
-async fn forget(hub: &Hub, messages: Vec<MessageId>) {
-    let hold_ends = messages.into_iter().map(|id| (id, HoldEnd::Drop { reason: NOT_ATTACHED })).collect();
+async fn drop_unattached(hub: &Hub, messages: Vec<MessageId>) {
+    let hold_ends =
+        messages.into_iter().map(|id| (id, HoldResolution::Drop { reason: NOT_ATTACHED })).collect();
     let deadline = hub.deadline();
     if let Err(error) = hub.store_call(deadline, hub.transactions.end_hold(hold_ends, deadline)).await {
         tracing::debug!(%error, "messages that could not join are dropped later");
@@ -167,14 +172,14 @@ async fn forget(hub: &Hub, messages: Vec<MessageId>) {
 }
 
 /// Adds the accepted messages of a batch to their transactions. `ties` has the transaction of each message, if any.
-pub(super) async fn attach_taken(
+pub(super) async fn attach_accepted(
     hub: &Hub,
-    ties: &[Option<TransactionId>],
+    transactions: &[Option<TransactionId>],
     outcomes: &mut [Outcome],
     deadline: Instant,
 ) {
     let mut joining: BTreeMap<TransactionId, Vec<Accepted>> = BTreeMap::new();
-    for (tie, outcome) in ties.iter().zip(&*outcomes) {
+    for (tie, outcome) in transactions.iter().zip(&*outcomes) {
         if let (Some(id), Ok(accepted)) = (tie, outcome) {
             joining.entry(*id).or_default().push(accepted.clone());
         }
@@ -183,7 +188,7 @@ pub(super) async fn attach_taken(
         joining.iter().map(async |(id, accepted)| (*id, attach(hub, *id, accepted, None, deadline).await));
     for (id, result) in join_all(attached).await {
         let Err(problem) = result else { continue };
-        for (tie, outcome) in ties.iter().zip(&mut *outcomes) {
+        for (tie, outcome) in transactions.iter().zip(&mut *outcomes) {
             if let (true, Ok(accepted)) = (*tie == Some(id), &*outcome) {
                 *outcome = Err(problem.clone().message_id(accepted.id));
             }

@@ -1,5 +1,6 @@
 //! Messages: sending them one by one or in batches, showing and cancelling them.
 
+mod accept;
 mod batch;
 mod batch_body;
 mod filter;
@@ -7,7 +8,6 @@ mod input;
 mod join;
 mod rate;
 mod read;
-mod repeat;
 mod send;
 mod two_phase;
 mod view;
@@ -24,13 +24,13 @@ pub use send::AcceptedView;
 pub use view::{AttemptView, CancelledView, HeldView, MessagePage, MessageView};
 pub use waiting::WaitingFor;
 
-pub(super) use waiting::{held_open, obstacle};
+pub(super) use waiting::{forced_open, service_blocker};
 
 pub(super) use filter::{NAME, READERS, list_query, visible_to};
-pub(super) use join::{Sending, join};
-pub(super) use read::{changeable, conflict, find, read_fault};
+pub(super) use join::{TransactionSender, join};
+pub(super) use read::{authorize_change, conflict, find, read_problem};
 pub(super) use send::REPLAYED;
-pub(super) use view::{id_view, page_answer, preview_answer};
+pub(super) use view::{message_response, page_response, preview_response};
 
 use crate::hub::Hub;
 

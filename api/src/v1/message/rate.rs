@@ -8,16 +8,18 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::limit::{Ask, Demand, Fate, Key, MOST_PERMITS, Rate, Ruling, Verdict};
+use hub_core::limit::{
+    DemandResult, Key, LimitDecision, LimitOutcome, LimitRequest, MAX_PERMITS, PermitDemand, Rate,
+};
 
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::problem::Problem;
 
 /// `RateLimit-Policy`: the limits that apply to the request, each for the whole cluster.
-const POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
+const RATELIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
 /// `RateLimit`: what is left of them on this node. Without a cache that the nodes share, each allows only its part of a limit.
-const LIMIT: HeaderName = HeaderName::from_static("ratelimit");
+const RATELIMIT: HeaderName = HeaderName::from_static("ratelimit");
 
 /// The names of the two limits, in headers and in labels.
 const CALLER: &str = "caller";
@@ -25,23 +27,23 @@ const TARGET: &str = "target";
 
 /// The result of the limits for one request.
 #[derive(Debug, Default)]
-pub(crate) struct Passage {
+pub(crate) struct RateLimitDecision {
     headers: HeaderMap,
     /// The targets over their limit, and when they accept messages again.
-    refused: BTreeMap<ServiceName, Duration>,
+    limited_targets: BTreeMap<ServiceName, Duration>,
 }
 
 /// Takes a permit for every message; `targets` has the target of each. With `whole`, all are accepted or none. An error
 /// refuses all messages: the caller is over its limit or, with `whole`, one of the targets is.
-pub(super) async fn pass<'a>(
+pub(super) async fn check_rate_limits<'a>(
     hub: &Hub,
     caller: &Caller,
     targets: impl Iterator<Item = &'a ServiceName>,
-    whole: bool,
-) -> Result<Passage, Problem> {
+    atomic: bool,
+) -> Result<RateLimitDecision, Problem> {
     let rates = hub.options.get().rates;
     if rates.caller.is_none() && rates.target.is_none() {
-        return Ok(Passage::default());
+        return Ok(RateLimitDecision::default());
     }
     let mut counted: BTreeMap<&ServiceName, u32> = BTreeMap::new();
     for target in targets {
@@ -49,82 +51,85 @@ pub(super) async fn pass<'a>(
     }
     let total: u32 = counted.values().sum();
     let key = || Key::Caller(caller.0.subject.as_str().into());
-    let ask = Ask {
+    let ask = LimitRequest {
         caller: rates.caller.filter(|_| total > 0).map(|rate| demand(key(), rate, total)),
         targets: rates.target.map_or_else(Vec::new, |rate| {
             let each = counted.iter().map(|(name, permits)| (Key::Target((*name).clone()), *permits));
             each.map(|(key, permits)| demand(key, rate, permits)).collect()
         }),
-        whole,
+        atomic,
     };
     if ask.is_empty() {
-        return Ok(Passage::default());
+        return Ok(RateLimitDecision::default());
     }
     // If a rate cannot be counted, messages are not refused for it.
-    match hub.cache.take(&ask).await {
-        Ok(verdict) => judge(hub, &ask, &verdict),
+    match hub.cache.take_permits(&ask).await {
+        Ok(verdict) => decide(hub, &ask, &verdict),
         Err(error) => {
             tracing::warn!(%error, "rates are not limited");
-            Ok(Passage::default())
+            Ok(RateLimitDecision::default())
         }
     }
 }
 
-fn demand(key: Key, rate: Rate, permits: u32) -> Demand {
-    Demand { key, rate, permits: permits.min(MOST_PERMITS) }
+fn demand(key: Key, rate: Rate, permits: u32) -> PermitDemand {
+    PermitDemand { key, rate, permits: permits.min(MAX_PERMITS) }
 }
 
-fn judge(hub: &Hub, ask: &Ask, verdict: &Verdict) -> Result<Passage, Problem> {
+fn decide(hub: &Hub, ask: &LimitRequest, verdict: &LimitDecision) -> Result<RateLimitDecision, Problem> {
     let headers = headers(ask, verdict);
     if let (Some(demand), Some(ruling)) = (&ask.caller, &verdict.caller)
-        && ruling.fate == Fate::Refused
+        && ruling.outcome == LimitOutcome::Rejected
     {
-        hub.metrics.limited(CALLER, demand.permits);
-        let detail = format!("this caller sends too fast: {}", told(demand.rate, ruling));
-        return Err(problem(CALLER, detail, ruling.wait).headers(headers));
+        hub.metrics.rate_limited(CALLER, demand.permits);
+        let detail = format!("this caller sends too fast: {}", describe_limit(demand.rate, ruling));
+        return Err(rate_limited(CALLER, detail, ruling.retry_after).headers(headers));
     }
-    let mut refused = BTreeMap::new();
+    let mut limited_targets = BTreeMap::new();
     for (demand, ruling) in ask.targets.iter().zip(&verdict.targets) {
         if let Key::Target(name) = &demand.key
-            && ruling.fate == Fate::Refused
+            && ruling.outcome == LimitOutcome::Rejected
         {
-            hub.metrics.limited(TARGET, demand.permits);
-            refused.insert(name.clone(), ruling.wait);
+            hub.metrics.rate_limited(TARGET, demand.permits);
+            limited_targets.insert(name.clone(), ruling.retry_after);
         }
     }
     // If all or none are accepted, the request has to wait for the slowest target.
-    let last = refused.iter().max_by_key(|(_, wait)| **wait).filter(|_| ask.whole);
+    let last = limited_targets.iter().max_by_key(|(_, wait)| **wait).filter(|_| ask.atomic);
     match last {
-        Some((name, wait)) => Err(of_target(name, *wait).headers(headers)),
-        None => Ok(Passage { headers, refused }),
+        Some((name, wait)) => Err(target_limited(name, *wait).headers(headers)),
+        None => Ok(RateLimitDecision { headers, limited_targets }),
     }
 }
 
-fn told(rate: Rate, ruling: &Ruling) -> String {
+fn describe_limit(rate: Rate, ruling: &DemandResult) -> String {
     let quota = rate.burst();
-    let window = seconds(rate.window());
-    format!("the whole cluster allows {quota} messages in {window} s, and this node has {} left", ruling.left)
+    let window = ceil_seconds(rate.window());
+    format!(
+        "the whole cluster allows {quota} messages in {window} s, and this node has {} left",
+        ruling.remaining
+    )
 }
 
-fn of_target(name: &ServiceName, wait: Duration) -> Problem {
-    problem(TARGET, format!("{name} is sent messages too fast"), wait)
+fn target_limited(name: &ServiceName, wait: Duration) -> Problem {
+    rate_limited(TARGET, format!("{name} is sent messages too fast"), wait)
 }
 
-fn problem(policy: &'static str, detail: String, wait: Duration) -> Problem {
+fn rate_limited(policy: &'static str, detail: String, wait: Duration) -> Problem {
     // Rounded up, since a client that retries slightly too early is refused again.
     let wait = Duration::from_millis(u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX));
     Problem::new(code::RATE_LIMITED, detail).retry_after(wait).violated_policy(policy)
 }
 
-impl Passage {
+impl RateLimitDecision {
     /// The problem of a message whose target is over its limit.
-    pub(super) fn refuses(&self, target: &ServiceName) -> Option<Problem> {
-        self.refused.get(target).map(|wait| of_target(target, *wait))
+    pub(super) fn problem_for(&self, target: &ServiceName) -> Option<Problem> {
+        self.limited_targets.get(target).map(|wait| target_limited(target, *wait))
     }
 
     /// Adds the remaining limits to the answer.
-    pub(crate) fn mark(self, answer: Result<Response, Problem>) -> Result<Response, Problem> {
-        match answer {
+    pub(crate) fn add_headers(self, result: Result<Response, Problem>) -> Result<Response, Problem> {
+        match result {
             Ok(mut response) => {
                 response.headers_mut().extend(self.headers);
                 Ok(response)
@@ -137,35 +142,38 @@ impl Passage {
 /// Writes the limits in the form of the newest draft of the IETF's HTTPAPI group, in which each message counts as a request. A
 /// bucket of permits becomes a quota for the time that it takes to fill. Of several targets, only the one with the least left is
 /// shown.
-fn headers(ask: &Ask, verdict: &Verdict) -> HeaderMap {
+fn headers(ask: &LimitRequest, verdict: &LimitDecision) -> HeaderMap {
     let caller = ask.caller.iter().zip(&verdict.caller).map(|pair| (CALLER, pair));
-    let scarcest = ask.targets.iter().zip(&verdict.targets).min_by_key(|(_, ruling)| ruling.left);
+    let scarcest = ask.targets.iter().zip(&verdict.targets).min_by_key(|(_, ruling)| ruling.remaining);
     let mut policy = String::new();
     let mut limit = String::new();
     for (name, (demand, ruling)) in caller.chain(scarcest.map(|pair| (TARGET, pair))) {
         let comma = if policy.is_empty() { "" } else { ", " };
         let quota = demand.rate.burst();
-        let window = seconds(demand.rate.window());
+        let window = ceil_seconds(demand.rate.window());
         let _ = write!(policy, "{comma}\"{name}\";q={quota};w={window}");
-        let more =
-            if ruling.fate == Fate::Refused { ruling.wait } else { more_in(demand.rate, ruling.full_in) };
-        let _ = write!(limit, "{comma}\"{name}\";r={};t={}", ruling.left, seconds(more));
+        let more = if ruling.outcome == LimitOutcome::Rejected {
+            ruling.retry_after
+        } else {
+            next_permit_in(demand.rate, ruling.reset_after)
+        };
+        let _ = write!(limit, "{comma}\"{name}\";r={};t={}", ruling.remaining, ceil_seconds(more));
     }
-    [(POLICY, policy), (LIMIT, limit)]
+    [(RATELIMIT_POLICY, policy), (RATELIMIT, limit)]
         .into_iter()
         .filter_map(|(name, text)| Some((name, HeaderValue::from_str(&text).ok()?)))
         .collect()
 }
 
-/// How long until there is one more permit, if the bucket is full after `full_in`.
-fn more_in(rate: Rate, full_in: Duration) -> Duration {
+/// How long until there is one more permit, if the bucket is full after `reset_after`.
+fn next_permit_in(rate: Rate, full_in: Duration) -> Duration {
     let interval = Duration::from_nanos(rate.interval_nanos());
     let rest = Duration::from_nanos((full_in.as_nanos() % interval.as_nanos()) as u64);
     if rest.is_zero() { interval.min(full_in) } else { rest }
 }
 
 /// Whole seconds, rounded up.
-fn seconds(time: Duration) -> u64 {
+fn ceil_seconds(time: Duration) -> u64 {
     time.as_secs() + u64::from(time.subsec_nanos() > 0)
 }
 
@@ -176,7 +184,7 @@ mod tests {
     #[test]
     fn the_next_permit_comes_before_the_bucket_is_full() {
         let rate = Rate::every(Duration::from_secs(10), 6);
-        let more = |full| more_in(rate, Duration::from_secs(full)).as_secs();
+        let more = |full| next_permit_in(rate, Duration::from_secs(full)).as_secs();
         assert_eq!([0, 3, 10, 43, 60].map(more), [0, 3, 10, 3, 10]);
     }
 }

@@ -11,27 +11,27 @@ use hub_core::access::Scope;
 use hub_core::control;
 use hub_core::error::code;
 use hub_core::id::MessageId;
-use hub_core::message::{Hold, Record, Status};
-use hub_core::port::{CancelOutcome, Consistency, StoreError, can_be_shared};
+use hub_core::message::{HoldKind, Record, Status};
+use hub_core::port::{CancelOutcome, Consistency, StoreError, is_cacheable};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::filter::{READERS, list_query};
-use super::view::{CancelledView, id_view, page_answer, waiting_view};
+use super::view::{CancelledView, message_response, page_response, waiting_message_response};
 use super::view::{MessagePage, MessageView};
-use super::waiting::{HeldBy, joined, obstacle, waiting_for};
+use super::waiting::{HeldBy, joined_transaction, service_blocker, waiting_for};
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
-use crate::parameters::Freshness;
+use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::resting;
-use crate::v1::control::Change;
+use crate::v1::control::ChangeRequest;
 
 /// How long a message in a final state stays in the shared cache.
-const KEPT: Duration = Duration::from_secs(60);
+const CACHE_TTL: Duration = Duration::from_secs(60);
 
 /// A message that has been due for longer than this must be held back by something.
-const OVERDUE: Duration = Duration::from_secs(2);
+const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
 /// Finds a message that the caller may see. For all other callers it does not exist.
 pub(crate) async fn find(
@@ -42,28 +42,28 @@ pub(crate) async fn find(
     deadline: Instant,
 ) -> Result<Record, Problem> {
     let found =
-        hub.store_call(deadline, hub.store.get(id, consistency, deadline)).await.map_err(read_fault)?;
-    visible(caller, found)
+        hub.store_call(deadline, hub.store.get(id, consistency, deadline)).await.map_err(read_problem)?;
+    require_visible(caller, found)
 }
 
 /// The problem for a message that does not exist, or that the caller may not see.
-fn visible(caller: &Caller, found: Option<Record>) -> Result<Record, Problem> {
-    found.filter(|record| caller.sees(&record.message)).ok_or_else(no_message)
+fn require_visible(caller: &Caller, found: Option<Record>) -> Result<Record, Problem> {
+    found.filter(|record| caller.can_see(&record.message)).ok_or_else(no_message)
 }
 
 /// The id of a message that the caller may change as its sender or as an administrator, in a call that needs only a path.
-pub(crate) async fn changeable(
+pub(crate) async fn authorize_change(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     id: &str,
     params: Params,
     body: Body,
 ) -> Result<MessageId, Problem> {
     let caller = &change.caller;
     caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
-    change.bare(hub, params, body).await?;
+    change.require_path_only(hub, params, body).await?;
     let id = message_id(id)?;
-    if !caller.0.has(Scope::MessagesAdmin) {
+    if !caller.0.has_scope(Scope::MessagesAdmin) {
         let record = find(hub, caller, id, Consistency::Linearizable, hub.deadline()).await?;
         caller.require_sender(&record.message.sender)?;
     }
@@ -71,18 +71,18 @@ pub(crate) async fn changeable(
 }
 
 /// Whether the caller sent this message, which it may change. Only administrators may change those of others.
-async fn is_own(hub: &Hub, caller: &Caller, id: MessageId) -> bool {
-    if !caller.0.has(Scope::MessagesAdmin) {
+async fn is_sender(hub: &Hub, caller: &Caller, id: MessageId) -> bool {
+    if !caller.0.has_scope(Scope::MessagesAdmin) {
         return true;
     }
     let found = find(hub, caller, id, Consistency::Linearizable, hub.deadline()).await;
-    found.is_ok_and(|record| caller.0.is(&record.message.sender))
+    found.is_ok_and(|record| caller.0.is_service(&record.message.sender))
 }
 
 /// Runs a change of a message. The audit log records it, unless the sender itself makes it.
-pub(super) async fn recorded<T>(
+pub(super) async fn audited_unless_sender<T>(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     action: &'static str,
     (id, is_own): (MessageId, bool),
     work: impl Future<Output = Result<T, Problem>>,
@@ -91,12 +91,12 @@ pub(super) async fn recorded<T>(
         return work.await;
     }
     let done = change.audited(hub, action, id, work).await?;
-    change.audit();
+    change.log_change();
     Ok(done)
 }
 
 /// A failed read never has an unknown outcome: it can simply be repeated.
-pub(crate) fn read_fault(error: StoreError) -> Problem {
+pub(crate) fn read_problem(error: StoreError) -> Problem {
     match error {
         StoreError::Unknown(reason) => {
             Problem::new(code::STORE_UNAVAILABLE, reason).retry_after(Duration::from_secs(1))
@@ -119,7 +119,7 @@ pub(super) fn no_message() -> Problem {
     tag = "messages",
     params(
         ("id" = String, Path, description = "The message's id.", format = "uuid"),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The message.", body = MessageView)),
 )]
@@ -134,83 +134,90 @@ pub(super) async fn get(
     params.finish()?;
     let id = message_id(&id)?;
     // Messages in the cache are final, so even a fresh read of the store would return the same.
-    if let Ok(Some(record)) = hub.cache.ended(id).await {
-        return id_view(&caller, &visible(&caller, Some(record))?, consistency);
+    if let Ok(Some(record)) = hub.cache.get_finished(id).await {
+        return message_response(&caller, &require_visible(&caller, Some(record))?, consistency);
     }
     let mut record = find(&hub, &caller, id, consistency, hub.deadline()).await?;
-    keep_ended(&hub, &record).await;
+    cache_if_final(&hub, &record).await;
     let planned = record.retry_at.or(record.deliver_at);
-    let held_back_by = held_back(&hub, &mut record).await;
-    let state = hub.view.now();
+    let held_back_by = held_back_by(&hub, &mut record).await;
+    let state = hub.view.current();
     let now = hub.clock.now();
     let held_by = if record.status == Status::Held { held_by(&hub, id, &state).await? } else { None };
     let waiting_for = waiting_for(&record, held_by.as_ref(), planned, held_back_by, &state, now);
-    hide_past(&mut record, &state, now);
-    waiting_view(&caller, &record, held_back_by, waiting_for, consistency)
+    clear_overdue_attempt_time(&mut record, &state, now);
+    waiting_message_response(&caller, &record, held_back_by, waiting_for, consistency)
 }
 
 /// What holds a message; `None` if that ended meanwhile. Asks the store only if the control state does not know.
 async fn held_by(hub: &Hub, id: MessageId, state: &control::State) -> Result<Option<HeldBy>, Problem> {
-    match joined(id, state) {
+    match joined_transaction(id, state) {
         Some(transaction) => Ok(Some(HeldBy::Joined(transaction))),
-        None => Ok(hold(hub, id, hub.deadline()).await?.map(HeldBy::Hold)),
+        None => Ok(read_hold(hub, id, hub.deadline()).await?.map(HeldBy::Hold)),
     }
 }
 
 /// Whose decision a held message waits for; `None` if it was made meanwhile. This never changes.
-pub(super) async fn hold(hub: &Hub, id: MessageId, deadline: Instant) -> Result<Option<Hold>, Problem> {
+pub(super) async fn read_hold(
+    hub: &Hub,
+    id: MessageId,
+    deadline: Instant,
+) -> Result<Option<HoldKind>, Problem> {
     // Held messages are read in the order of their ids, so start right before this one.
     let before = MessageId(Uuid::from_u128(id.0.as_u128().saturating_sub(1)));
     let found = hub.transactions.held(Timestamp::MAX, Some(before), 1);
-    let found = hub.store_call(deadline, found).await.map_err(read_fault)?;
+    let found = hub.store_call(deadline, found).await.map_err(read_problem)?;
     Ok(found.into_iter().find(|held| held.id == id).map(|held| held.hold))
 }
 
 /// Whether the target's breaker holds the message back. If so, the message is not tried before the breaker allows a call, even if
 /// it is due.
-fn wait_for_breaker(hub: &Hub, record: &mut Record) -> bool {
+fn apply_breaker_delay(hub: &Hub, record: &mut Record) -> bool {
     let waits = matches!(record.status, Status::Pending | Status::Retrying);
     let Some(at) = hub.breakers.retry_at(&record.message.target).filter(|_| waits) else { return false };
-    not_before(record, at);
+    delay_until(record, at);
     true
 }
 
-fn not_before(record: &mut Record, at: Timestamp) {
+fn delay_until(record: &mut Record, at: Timestamp) {
     let own = record.retry_at.or(record.deliver_at);
     record.retry_at = Some(own.map_or(at, |own| own.max(at)));
 }
 
 /// Removes the time of the next attempt if it has passed while something other than time holds the message back, such as a pause.
-fn hide_past(record: &mut Record, state: &control::State, now: Timestamp) {
-    if record.retry_at.is_some_and(|at| at <= now) && obstacle(&record.message.target, state, now).is_some() {
+fn clear_overdue_attempt_time(record: &mut Record, state: &control::State, now: Timestamp) {
+    if record.retry_at.is_some_and(|at| at <= now)
+        && service_blocker(&record.message.target, state, now).is_some()
+    {
         record.retry_at = None;
     }
 }
 
 /// What holds back a waiting message, apart from its own schedule.
-async fn held_back(hub: &Hub, record: &mut Record) -> Option<&'static str> {
+async fn held_back_by(hub: &Hub, record: &mut Record) -> Option<&'static str> {
     let waits = matches!(record.status, Status::Pending | Status::Retrying);
-    if waits && hub.view.now().services.get(&record.message.target).is_some_and(|service| service.paused) {
+    if waits && hub.view.current().services.get(&record.message.target).is_some_and(|service| service.paused)
+    {
         return Some("pause");
     }
-    if wait_for_breaker(hub, record) {
+    if apply_breaker_delay(hub, record) {
         return Some("circuit_breaker");
     }
     // Ask the other nodes only about messages that should have been sent by now.
     let due = record.retry_at.or(record.deliver_at).unwrap_or(record.message.created_at);
-    if !waits || due.plus(OVERDUE) > hub.clock.now() {
+    if !waits || due.plus(OVERDUE_AFTER) > hub.clock.now() {
         return None;
     }
     let rest = resting(hub, &record.message.target).await.whole?;
-    not_before(record, rest.until);
+    delay_until(record, rest.until);
     Some(rest.cause.as_str())
 }
 
 /// Caches a final message, since clients often ask for it again. It is not cached for longer than the store keeps it.
-async fn keep_ended(hub: &Hub, record: &Record) {
-    let Some(ended) = record.processed_at.filter(|_| can_be_shared(record.status)) else { return };
+async fn cache_if_final(hub: &Hub, record: &Record) {
+    let Some(ended) = record.processed_at.filter(|_| is_cacheable(record.status)) else { return };
     let left = ended.plus(hub.options.get().retention).since(hub.clock.now());
-    if let Err(error) = hub.cache.keep_ended(record, left.min(KEPT)).await {
+    if let Err(error) = hub.cache.put_finished(record, left.min(CACHE_TTL)).await {
         tracing::debug!(%error, "a message was not kept in the cache");
     }
 }
@@ -244,14 +251,14 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     let query = list_query(params, &caller, "target_service", None)?;
     let page = hub.store.list(&query.filter, query.after, query.limit);
-    let mut page = hub.store_call(hub.deadline(), page).await.map_err(read_fault)?;
-    let state = hub.view.now();
+    let mut page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
+    let state = hub.view.current();
     let now = hub.clock.now();
     for record in &mut page.items {
-        wait_for_breaker(&hub, record);
-        hide_past(record, &state, now);
+        apply_breaker_delay(&hub, record);
+        clear_overdue_attempt_time(record, &state, now);
     }
-    page_answer(&caller, &page)
+    page_response(&caller, &page)
 }
 
 /// Cancel a message
@@ -268,13 +275,13 @@ pub(super) async fn list(
 )]
 pub(super) async fn cancel(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Json<CancelledView>, Problem> {
-    let id = changeable(&hub, &change, &id, params, body).await?;
-    let is_own = is_own(&hub, &change.caller, id).await;
+    let id = authorize_change(&hub, &change, &id, params, body).await?;
+    let is_own = is_sender(&hub, &change.caller, id).await;
     let work = async {
         let deadline = hub.deadline();
         match hub.store_call(deadline, hub.store.cancel(id, deadline)).await? {
@@ -285,7 +292,7 @@ pub(super) async fn cancel(
             CancelOutcome::NotFound => Err(no_message()),
         }
     };
-    recorded(&hub, &change, "message.cancel", (id, is_own), work).await
+    audited_unless_sender(&hub, &change, "message.cancel", (id, is_own), work).await
 }
 
 /// The problem for a message whose state does not allow the action.

@@ -23,14 +23,14 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::MessageInput;
-use super::join::{attach, tie, within_transaction};
-use super::rate::pass;
-use super::read::read_fault;
-use super::repeat::accept;
+use super::accept::accept;
+use super::join::{attach, bind_to_transaction, scope_key_to_transaction};
+use super::rate::check_rate_limits;
+use super::read::read_problem;
 use crate::extract::{Caller, Params, Trace, fingerprint, idempotency_key, read_body};
-use crate::hub::{Hub, describe};
+use crate::hub::{Hub, record_message_attributes};
 use crate::json;
-use crate::load::Worth;
+use crate::load::ShedClass;
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::transaction::may_send_in;
@@ -82,22 +82,22 @@ pub(super) async fn send(
 ) -> Result<Response, Problem> {
     caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
     let allow_unregistered = params.flag("allow_unregistered");
-    let within = if params.flag("hold") { Within::Hold } else { Within::Nothing };
+    let scope = if params.flag("hold") { CommitScope::Hold } else { CommitScope::Immediate };
     params.finish()?;
     let key = idempotency_key(&headers)?;
     let options = hub.options.get();
     let limits = &options.limits;
-    let most = limits.max_content_bytes + limits.max_metadata_bytes + BODY_SLACK;
-    let body = read_body(&hub, &headers, body, most, false).await?;
-    let mut admission = Admission::new(&hub, &caller, &trace, allow_unregistered).within(within);
+    let max_body_bytes = limits.max_content_bytes + limits.max_metadata_bytes + BODY_SLACK;
+    let body = read_body(&hub, &headers, body, max_body_bytes, false).await?;
+    let mut admission = Admission::new(&hub, &caller, &trace, allow_unregistered).scope(scope);
     let mut admitted = [admission.admit(Item { text: json::text(&body.bytes)?, key }).await];
     admission.admit_repeats(&mut admitted).await;
     let [admitted] = admitted;
     let message = admitted.inspect_err(|_| hub.metrics.refused.inc())?;
-    hub.shed(Worth::of(message.priority))?;
-    let passage = pass(&hub, &caller, std::iter::once(&message.target), true).await;
-    let passage = passage.inspect_err(|_| hub.metrics.refused.inc())?;
-    passage.mark(write(&hub, message, &trace, admission.deadline()).await)
+    hub.shed(ShedClass::of(message.priority))?;
+    let rate_limits = check_rate_limits(&hub, &caller, std::iter::once(&message.target), true).await;
+    let rate_limits = rate_limits.inspect_err(|_| hub.metrics.refused.inc())?;
+    rate_limits.add_headers(write(&hub, message, &trace, admission.deadline()).await)
 }
 
 async fn write(
@@ -113,25 +113,25 @@ async fn write(
     match accepted.map(|mut results| results.pop()) {
         Ok(Some(Ok(accepted))) => {
             if let Some((span, target)) = traced {
-                describe(&**span, &target, &accepted);
+                record_message_attributes(&**span, &target, &accepted);
             }
             if let Some(transaction) = transaction {
                 let joined = attach(hub, transaction, std::slice::from_ref(&accepted), None, deadline).await;
                 joined.map_err(|problem| problem.message_id(accepted.id))?;
             }
-            Ok(answer(hub, accepted))
+            Ok(accepted_response(hub, accepted))
         }
         Ok(Some(Err(refusal))) => {
             hub.metrics.refused.inc();
             Err(refusal)
         }
-        Ok(None) => Err(about(id, StoreError::Unknown("the store gave no result".into()))),
-        Err(error) => Err(about(id, error)),
+        Ok(None) => Err(store_problem(id, StoreError::Unknown("the store gave no result".into()))),
+        Err(error) => Err(store_problem(id, error)),
     }
 }
 
 /// Names the message in a problem whose outcome is unknown.
-fn about(id: MessageId, error: StoreError) -> Problem {
+fn store_problem(id: MessageId, error: StoreError) -> Problem {
     let unknown = matches!(error, StoreError::Unknown(_));
     let problem = Problem::from(error);
     if unknown { problem.message_id(id) } else { problem }
@@ -162,7 +162,7 @@ impl From<Accepted> for AcceptedView {
     }
 }
 
-fn answer(hub: &Hub, accepted: Accepted) -> Response {
+fn accepted_response(hub: &Hub, accepted: Accepted) -> Response {
     let replayed = accepted.replayed;
     let counter = if replayed { &hub.metrics.replayed } else { &hub.metrics.accepted };
     counter.inc();
@@ -183,27 +183,27 @@ fn answer(hub: &Hub, accepted: Accepted) -> Response {
 }
 
 /// How long a fresh read of the registry may take, when this node does not know a target.
-const LOOKUP: Duration = Duration::from_secs(3);
+const REGISTRY_READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Who decides whether the messages of a request are delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Within {
+pub(super) enum CommitScope {
     /// Nobody, or the transaction that a message names.
-    Nothing,
+    Immediate,
     /// Their sender: they wait for its decision.
     Hold,
     /// The transaction that the request is about; `None` if it has no id yet.
     Transaction(Option<TransactionId>),
 }
 
-impl Within {
+impl CommitScope {
     /// Refuses fields of a message that contradict this.
     fn check(self, draft: &mut Draft) {
         // A `check` that could not be read is reported already, so it does not count as missing.
-        let has_check = draft.check.is_some() || draft.bad.iter().any(|error| error.pointer == "/check");
-        let mut refuse = |pointer, detail| draft.bad.push(FieldError::invalid(pointer, detail));
+        let has_check = draft.check.is_some() || draft.errors.iter().any(|error| error.pointer == "/check");
+        let mut refuse = |pointer, detail| draft.errors.push(FieldError::invalid(pointer, detail));
         match self {
-            Self::Nothing if draft.check.take().is_some() => {
+            Self::Immediate if draft.check.take().is_some() => {
                 refuse("/check", "is allowed only with `?hold=true`");
             }
             Self::Hold if draft.transaction_id.take().is_some() => {
@@ -232,7 +232,7 @@ pub(super) struct Admission<'a> {
     now: Timestamp,
     deadline: Instant,
     view: control::State,
-    within: Within,
+    scope: CommitScope,
     /// The transactions that messages named, and whether the caller may send in them.
     transactions: BTreeMap<TransactionId, Result<(), Problem>>,
     /// The result of the fresh read after a target was missing. There is only one such read.
@@ -263,9 +263,9 @@ impl<'a> Admission<'a> {
     pub(super) fn new(hub: &'a Hub, caller: &'a Caller, trace: &'a Trace, allow_unregistered: bool) -> Self {
         let now = hub.clock.now();
         let deadline = hub.deadline();
-        let within = Within::Nothing;
+        let scope = CommitScope::Immediate;
         let transactions = BTreeMap::new();
-        let view = hub.view.now();
+        let view = hub.view.current();
         Self {
             hub,
             caller,
@@ -274,7 +274,7 @@ impl<'a> Admission<'a> {
             now,
             deadline,
             view,
-            within,
+            scope,
             transactions,
             fresh: None,
             count: 0,
@@ -283,8 +283,8 @@ impl<'a> Admission<'a> {
     }
 
     /// Sets who decides about the messages.
-    pub(super) fn within(self, within: Within) -> Self {
-        Self { within, ..self }
+    pub(super) fn scope(self, scope: CommitScope) -> Self {
+        Self { scope, ..self }
     }
 
     /// When the request must be answered.
@@ -296,8 +296,8 @@ impl<'a> Admission<'a> {
     pub(super) async fn admit(&mut self, item: Item<'_>) -> Result<NewMessage, Problem> {
         let place = self.count;
         self.count += 1;
-        let mut draft = Draft::read(item.text).map_err(|error| not_json(item.text, error))?;
-        self.within.check(&mut draft);
+        let mut draft = Draft::parse(item.text).map_err(|error| not_json(item.text, error))?;
+        self.scope.check(&mut draft);
         let key = draft.idempotency_key.clone().or(item.key);
         let options = self.hub.options.get();
         let entry = (self.hub.ids.message_id(self.now), self.now, options.max_age);
@@ -324,7 +324,7 @@ impl<'a> Admission<'a> {
         });
         if let Some(id) = message.transaction() {
             self.may_join(id).await?;
-            tie(&mut message, id);
+            bind_to_transaction(&mut message, id);
         }
         let Some(problem) = too_late else { return Ok(message) };
         self.late.extend(self.first_key(&message).map(|key| Late { place, message, key }));
@@ -334,9 +334,9 @@ impl<'a> Admission<'a> {
     /// The key under which the store has the first message if this one repeats it; `None` if that cannot be told.
     fn first_key(&self, message: &NewMessage) -> Option<IdempotencyKey> {
         let key = message.idempotency.clone()?;
-        match self.within {
-            Within::Transaction(id) => id.map(|id| within_transaction(key, id)),
-            Within::Nothing | Within::Hold => Some(key),
+        match self.scope {
+            CommitScope::Transaction(id) => id.map(|id| scope_key_to_transaction(key, id)),
+            CommitScope::Immediate | CommitScope::Hold => Some(key),
         }
     }
 
@@ -348,8 +348,8 @@ impl<'a> Admission<'a> {
         }
         let late = std::mem::take(&mut self.late);
         let keys: Vec<IdempotencyKey> = late.iter().map(|late| late.key.clone()).collect();
-        let asked = self.hub.store.repeats(&keys, self.deadline);
-        let repeats = self.hub.store_call(self.deadline, asked).await.map_err(read_fault);
+        let asked = self.hub.store.find_repeats(&keys, self.deadline);
+        let repeats = self.hub.store_call(self.deadline, asked).await.map_err(read_problem);
         for (at, Late { place, message, .. }) in late.into_iter().enumerate() {
             let Some(result) = admitted.get_mut(place) else { continue };
             match &repeats {
@@ -380,7 +380,7 @@ impl<'a> Admission<'a> {
             Err(problem) if problem.code() == code::UNKNOWN_TARGET => return Ok((None, Some(problem))),
             found => found?,
         };
-        let unfit = target.as_deref().filter(|service| !service.takes(&message.message_type));
+        let unfit = target.as_deref().filter(|service| !service.accepts(&message.message_type));
         let refusal = unfit.map(|service| type_refused(service, &message.message_type));
         Ok((target, refusal))
     }
@@ -395,7 +395,7 @@ impl<'a> Admission<'a> {
         }
         if self.fresh.is_none() {
             // Leave time for the write: messages to known targets are accepted even without a leader.
-            let deadline = self.deadline.min(self.hub.clock.instant() + LOOKUP);
+            let deadline = self.deadline.min(self.hub.clock.instant() + REGISTRY_READ_TIMEOUT);
             let read = self.hub.read_control(true, deadline).await;
             self.fresh = Some(read.map(|view| self.view = view));
         }

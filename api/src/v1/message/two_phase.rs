@@ -9,16 +9,16 @@ use axum::extract::{Path, State};
 use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::id::MessageId;
-use hub_core::message::{Hold, Status};
-use hub_core::port::{Consistency, HoldEnd, StoreError};
+use hub_core::message::{HoldKind, Status};
+use hub_core::port::{Consistency, HoldResolution, StoreError};
 use hub_core::transaction::TransactionId;
 
-use super::read::{conflict, find, hold, no_message, read_fault, recorded};
+use super::read::{audited_unless_sender, conflict, find, no_message, read_hold, read_problem};
 use super::view::HeldView;
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
 use crate::problem::Problem;
-use crate::v1::control::Change;
+use crate::v1::control::ChangeRequest;
 
 /// Confirm a held message
 ///
@@ -34,18 +34,18 @@ use crate::v1::control::Change;
 )]
 pub(super) async fn confirm(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Json<HeldView>, Problem> {
-    let confirmation = Decision {
+    let confirmation = HoldDecision {
         action: "message.confirm",
-        end: HoldEnd::Release,
+        end: HoldResolution::Release,
         what: "confirmed",
-        is_met: |status| !matches!(status, Status::Held | Status::Cancelled | Status::Expired),
+        is_applied: |status| !matches!(status, Status::Held | Status::Cancelled | Status::Expired),
     };
-    give(&hub, &change, &id, params, body, confirmation).await
+    apply_decision(&hub, &change, &id, params, body, confirmation).await
 }
 
 /// Discard a held message
@@ -62,62 +62,62 @@ pub(super) async fn confirm(
 )]
 pub(super) async fn discard(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Json<HeldView>, Problem> {
-    let discard = Decision {
+    let discard = HoldDecision {
         action: "message.discard",
-        end: HoldEnd::Drop { reason: "discarded" },
+        end: HoldResolution::Drop { reason: "discarded" },
         what: "discarded",
-        is_met: |status| status == Status::Cancelled,
+        is_applied: |status| status == Status::Cancelled,
     };
-    give(&hub, &change, &id, params, body, discard).await
+    apply_decision(&hub, &change, &id, params, body, discard).await
 }
 
 /// What is decided about a held message.
-struct Decision {
+struct HoldDecision {
     /// Its name in the audit log.
     action: &'static str,
-    end: HoldEnd,
+    end: HoldResolution,
     /// What happens to the message, for the refusal.
     what: &'static str,
     /// Whether a message in this state has followed the decision.
-    is_met: fn(Status) -> bool,
+    is_applied: fn(Status) -> bool,
 }
 
 /// Applies a decision to a message, and shows the state afterwards. Has no effect on a message that is no longer held.
-async fn give(
+async fn apply_decision(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     id: &str,
     params: Params,
     body: Body,
-    decision: Decision,
+    decision: HoldDecision,
 ) -> Result<Json<HeldView>, Problem> {
     let caller = &change.caller;
     caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
-    change.bare(hub, params, body).await?;
+    change.require_path_only(hub, params, body).await?;
     let id = message_id(id)?;
     let record = find(hub, caller, id, Consistency::Linearizable, hub.deadline()).await?;
     caller.require_sender(&record.message.sender)?;
-    let is_own = caller.0.is(&record.message.sender);
-    let Decision { action, end, what, is_met } = decision;
+    let is_own = caller.0.is_service(&record.message.sender);
+    let HoldDecision { action, end, what, is_applied } = decision;
     let work = async {
         let status =
-            if record.status == Status::Held { decide(hub, caller, id, end).await? } else { record.status };
-        if is_met(status) { Ok(Json(HeldView { id, status })) } else { Err(conflict(id, status, what)) }
+            if record.status == Status::Held { end_hold(hub, caller, id, end).await? } else { record.status };
+        if is_applied(status) { Ok(Json(HeldView { id, status })) } else { Err(conflict(id, status, what)) }
     };
-    recorded(hub, change, action, (id, is_own), work).await
+    audited_unless_sender(hub, change, action, (id, is_own), work).await
 }
 
 /// Ends the hold of a message, unless a transaction decides about it. If that transaction is known nowhere, only an administrator
 /// can decide. Returns the state afterwards.
-async fn decide(hub: &Hub, caller: &Caller, id: MessageId, end: HoldEnd) -> Result<Status, Problem> {
+async fn end_hold(hub: &Hub, caller: &Caller, id: MessageId, end: HoldResolution) -> Result<Status, Problem> {
     let deadline = hub.deadline();
-    if let Some(Hold::Transaction(transaction)) = hold(hub, id, deadline).await? {
-        if is_known(hub, transaction, deadline).await? {
+    if let Some(HoldKind::Transaction(transaction)) = read_hold(hub, id, deadline).await? {
+        if transaction_exists(hub, transaction, deadline).await? {
             let detail = format!("transaction {transaction} decides about this message");
             return Err(Problem::new(code::MESSAGE_CONFLICT, detail)
                 .message_id(id)
@@ -132,8 +132,8 @@ async fn decide(hub: &Hub, caller: &Caller, id: MessageId, end: HoldEnd) -> Resu
 
 /// Whether the control state or the archive has a transaction. The archive counts whichever cluster wrote it, because the hub
 /// decides about held messages by it, too.
-async fn is_known(hub: &Hub, id: TransactionId, deadline: Instant) -> Result<bool, Problem> {
-    if hub.view.now().transactions.get(id).is_some() {
+async fn transaction_exists(hub: &Hub, id: TransactionId, deadline: Instant) -> Result<bool, Problem> {
+    if hub.view.current().transactions.get(id).is_some() {
         return Ok(true);
     }
     let state = hub.read_control(true, deadline).await;
@@ -143,5 +143,5 @@ async fn is_known(hub: &Hub, id: TransactionId, deadline: Instant) -> Result<boo
         return Ok(true);
     }
     let archived = hub.store_call(deadline, hub.transactions.archived(id, deadline)).await;
-    Ok(archived.map_err(read_fault)?.is_some())
+    Ok(archived.map_err(read_problem)?.is_some())
 }

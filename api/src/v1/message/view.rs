@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;
 
-use super::waiting::{WaitingFor, given_up};
+use super::waiting::{WaitingFor, dead_lettered};
 use crate::extract::Caller;
 use crate::problem::Problem;
-use crate::v1::control::{HUB_CONSISTENCY, word};
+use crate::v1::control::{HUB_CONSISTENCY, consistency_name};
 
 /// A message with its current state.
 #[derive(Debug, Serialize, ToSchema)]
@@ -181,11 +181,11 @@ impl<'a> MessageView<'a> {
     /// Shows the caller as much of a record as it may see.
     fn for_caller(caller: &Caller, record: &'a Record, whole: bool) -> Result<Self, serde_json::Error> {
         let view = Self::new(record, whole)?;
-        if caller.reads(record) { Ok(view) } else { view.without_contents() }
+        if caller.can_read_content(record) { Ok(view) } else { view.without_contents() }
     }
 
     fn without_contents(mut self) -> Result<Self, serde_json::Error> {
-        let known: Option<Known<'_>> =
+        let known: Option<SearchableMetadata<'_>> =
             self.metadata.as_deref().map(|metadata| serde_json::from_str(metadata.get())).transpose()?;
         let known = known.filter(|known| known.correlation_id.is_some());
         let metadata = known.map(|known| to_raw_value(&known)).transpose()?.map(Cow::Owned);
@@ -198,7 +198,7 @@ impl<'a> MessageView<'a> {
 
 /// The part of the metadata by which people find a message.
 #[derive(Deserialize, Serialize)]
-struct Known<'a> {
+struct SearchableMetadata<'a> {
     #[serde(borrow)]
     correlation_id: Option<&'a RawValue>,
 }
@@ -239,13 +239,13 @@ pub struct HeldView {
 }
 
 /// A JSON answer, with a header for its consistency.
-fn json(value: &impl Serialize, consistency: Consistency) -> Response {
+fn json_response(value: &impl Serialize, consistency: Consistency) -> Response {
     match serde_json::to_vec(value) {
         Ok(bytes) => {
             let mut response = bytes.into_response();
             let headers = response.headers_mut();
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            headers.insert(HUB_CONSISTENCY, HeaderValue::from_static(word(consistency)));
+            headers.insert(HUB_CONSISTENCY, HeaderValue::from_static(consistency_name(consistency)));
             response
         }
         Err(error) => {
@@ -255,46 +255,46 @@ fn json(value: &impl Serialize, consistency: Consistency) -> Response {
     }
 }
 
-fn damaged(error: &serde_json::Error) -> Problem {
+fn corrupt_message(error: &serde_json::Error) -> Problem {
     tracing::error!(%error, "a stored message is not JSON");
     Problem::internal()
 }
 
 /// One message with its attempts.
-pub(crate) fn id_view(
+pub(crate) fn message_response(
     caller: &Caller,
     record: &Record,
     consistency: Consistency,
 ) -> Result<Response, Problem> {
-    let waiting_for = (record.status == Status::DeadLetter).then(|| given_up(record));
-    waiting_view(caller, record, None, waiting_for, consistency)
+    let waiting_for = (record.status == Status::DeadLetter).then(|| dead_lettered(record));
+    waiting_message_response(caller, record, None, waiting_for, consistency)
 }
 
 /// One message that may be held back.
-pub(super) fn waiting_view(
+pub(super) fn waiting_message_response(
     caller: &Caller,
     record: &Record,
     held_back_by: Option<&'static str>,
     waiting_for: Option<WaitingFor>,
     consistency: Consistency,
 ) -> Result<Response, Problem> {
-    let view = MessageView::for_caller(caller, record, true).map_err(|error| damaged(&error))?;
-    Ok(json(&MessageView { held_back_by, waiting_for, ..view }, consistency))
+    let view = MessageView::for_caller(caller, record, true).map_err(|error| corrupt_message(&error))?;
+    Ok(json_response(&MessageView { held_back_by, waiting_for, ..view }, consistency))
 }
 
 /// The answer with a page. Its header says that lists may lag behind writes.
-pub(crate) fn page_answer(caller: &Caller, page: &Page) -> Result<Response, Problem> {
+pub(crate) fn page_response(caller: &Caller, page: &Page) -> Result<Response, Problem> {
     let next_cursor = page.next.map(|cursor| cursor.0.to_string());
-    preview_answer(caller, &page.items, |items| MessagePage { items, next_cursor })
+    preview_response(caller, &page.items, |items| MessagePage { items, next_cursor })
 }
 
 /// The answer with some messages from lists, in the shape that `view` gives it.
-pub(crate) fn preview_answer<'a, T: Serialize>(
+pub(crate) fn preview_response<'a, T: Serialize>(
     caller: &Caller,
     records: &'a [Record],
     view: impl FnOnce(Vec<MessageView<'a>>) -> T,
 ) -> Result<Response, Problem> {
     let items = records.iter().map(|record| MessageView::for_caller(caller, record, false));
     let items: Result<Vec<_>, _> = items.collect();
-    Ok(json(&view(items.map_err(|error| damaged(&error))?), Consistency::Stale))
+    Ok(json_response(&view(items.map_err(|error| corrupt_message(&error))?), Consistency::Stale))
 }

@@ -4,7 +4,7 @@ use hub_core::breaker;
 use hub_core::control::State;
 use hub_core::delivery::{Admission, DeadReason, may_call};
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Attempt, Hold, Holder, Record, Status};
+use hub_core::message::{Attempt, ClaimHolder, HoldKind, Record, Status};
 use hub_core::registry::{Pause, PauseCause};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
@@ -53,11 +53,11 @@ pub(super) enum HeldBy {
     /// A transaction that the message has joined.
     Joined(TransactionId),
     /// Its sender, or a transaction that it has not joined yet.
-    Hold(Hold),
+    Hold(HoldKind),
 }
 
 /// The transaction that the message has joined, if the control state still has it.
-pub(super) fn joined(id: MessageId, state: &State) -> Option<TransactionId> {
+pub(super) fn joined_transaction(id: MessageId, state: &State) -> Option<TransactionId> {
     let mut all = state.transactions.all().values();
     all.find(|transaction| transaction.messages.contains(&id)).map(|transaction| transaction.id)
 }
@@ -73,14 +73,14 @@ pub(super) fn waiting_for(
     now: Timestamp,
 ) -> Option<WaitingFor> {
     match record.status {
-        Status::Delivering => Some(running(record)),
+        Status::Delivering => Some(delivering(record)),
         Status::Held => Some(held(record, held_by, state)),
-        Status::DeadLetter => Some(given_up(record)),
+        Status::DeadLetter => Some(dead_lettered(record)),
         Status::Pending | Status::Retrying => {
-            let obstacle = obstacle(&record.message.target, state, now);
+            let obstacle = service_blocker(&record.message.target, state, now);
             Some(obstacle.unwrap_or_else(|| {
                 let planned = planned.filter(|at| *at > now);
-                time(
+                scheduled(
                     record,
                     planned,
                     held_back_by,
@@ -93,9 +93,9 @@ pub(super) fn waiting_for(
 }
 
 /// A node is delivering it. If that node is gone, only the end of its lease shows it.
-fn running(record: &Record) -> WaitingFor {
+fn delivering(record: &Record) -> WaitingFor {
     match record.holder {
-        Some(Holder { node, until }) => {
+        Some(ClaimHolder { node, until }) => {
             let explanation =
                 format!("node {node} is delivering it; without a word from it, the message is tried again");
             WaitingFor::new("answer", explanation).until(Some(until))
@@ -111,7 +111,7 @@ fn held(record: &Record, held_by: Option<&HeldBy>, state: &State) -> WaitingFor 
             WaitingFor::new("transaction", format!("transaction {transaction} is not decided yet"))
                 .action(format!("transactions show {transaction}"))
         }
-        Some(HeldBy::Hold(Hold::Transaction(transaction)))
+        Some(HeldBy::Hold(HoldKind::Transaction(transaction)))
             if state.transactions.get(*transaction).is_none() =>
         {
             // If it has only ended, the hub drops the message within a minute.
@@ -122,14 +122,14 @@ fn held(record: &Record, held_by: Option<&HeldBy>, state: &State) -> WaitingFor 
             );
             WaitingFor::new("transaction", explanation).action(format!("messages confirm {id}"))
         }
-        Some(HeldBy::Hold(Hold::Transaction(transaction))) => {
+        Some(HeldBy::Hold(HoldKind::Transaction(transaction))) => {
             let explanation = format!(
                 "it has not joined transaction {transaction} yet; unless its sender repeats the request, the hub drops it when \
                  the transaction ends"
             );
             WaitingFor::new("transaction", explanation).action(format!("transactions show {transaction}"))
         }
-        Some(HeldBy::Hold(Hold::Sender { .. })) | None => {
+        Some(HeldBy::Hold(HoldKind::Sender { .. })) | None => {
             WaitingFor::new("sender", undecided(&record.message.sender, state))
                 .action(format!("messages confirm {id}"))
         }
@@ -149,7 +149,7 @@ fn undecided(sender: &ServiceName, state: &State) -> String {
 }
 
 /// A dead letter. If its target refused it for good, only other content helps, and the target's answer may say what is wrong.
-pub(super) fn given_up(record: &Record) -> WaitingFor {
+pub(super) fn dead_lettered(record: &Record) -> WaitingFor {
     let why =
         record.error_message.as_deref().or(record.dead_reason.as_deref()).unwrap_or("no reason is known");
     let id = record.message.id;
@@ -165,10 +165,10 @@ pub(super) fn given_up(record: &Record) -> WaitingFor {
 }
 
 /// The condition that must change before the service gets any message, whatever its breaker says.
-pub(crate) fn obstacle(name: &ServiceName, state: &State, now: Timestamp) -> Option<WaitingFor> {
+pub(crate) fn service_blocker(name: &ServiceName, state: &State, now: Timestamp) -> Option<WaitingFor> {
     let service = state.services.get(name).map(AsRef::as_ref);
     match may_call(state.standstill.as_ref(), service, None, now) {
-        Admission::Standstill => Some(
+        Admission::RestoreHold => Some(
             WaitingFor::new(
                 "cluster_resume",
                 "the cluster was restored from a backup and delivers nothing yet",
@@ -190,7 +190,7 @@ pub(crate) fn obstacle(name: &ServiceName, state: &State, now: Timestamp) -> Opt
             WaitingFor::new("instance", format!("no instance of {name} can take deliveries"))
                 .action(format!("services health {name}")),
         ),
-        Admission::Yes | Admission::SlowedUntil(_) => None,
+        Admission::Allowed | Admission::ThrottledUntil(_) => None,
     }
 }
 
@@ -209,7 +209,7 @@ fn paused(name: &ServiceName, pause: Option<&Pause>) -> String {
 }
 
 /// Who holds the breaker open, and why, if an operator does.
-pub(crate) fn held_open(name: &ServiceName, breaker: &breaker::Record) -> Option<String> {
+pub(crate) fn forced_open(name: &ServiceName, breaker: &breaker::Record) -> Option<String> {
     (breaker.mode == breaker::Mode::ForcedOpen).then(|| {
         let who = breaker.actor.as_deref().unwrap_or("an operator");
         let why = breaker.reason.as_deref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -218,7 +218,7 @@ pub(crate) fn held_open(name: &ServiceName, breaker: &breaker::Record) -> Option
 }
 
 /// The message waits for a time, or for its turn.
-fn time(
+fn scheduled(
     record: &Record,
     planned: Option<Timestamp>,
     held_back_by: Option<&'static str>,
@@ -226,10 +226,10 @@ fn time(
 ) -> WaitingFor {
     let name = &record.message.target;
     let reset = format!("breakers reset {name}");
-    let held_open = breaker.and_then(|breaker| held_open(name, breaker));
+    let held_open = breaker.and_then(|breaker| forced_open(name, breaker));
     match (held_back_by, planned) {
         // Its own schedule delays it for longer than anything else.
-        (Some(_), Some(planned)) if record.retry_at == Some(planned) => own_time(record, planned),
+        (Some(_), Some(planned)) if record.retry_at == Some(planned) => own_schedule(record, planned),
         (Some(reason @ "circuit_breaker"), _) => {
             let (explanation, action) = match held_open {
                 Some(explanation) => (explanation, format!("breakers auto {name}")),
@@ -248,7 +248,7 @@ fn time(
         )
         .until(record.retry_at)
         .action(reset),
-        (None, Some(planned)) => own_time(record, planned),
+        (None, Some(planned)) => own_schedule(record, planned),
         (None, None) => {
             let explanation = format!(
                 "it is due, and waits for a delivery slot: other messages for {name} are ahead of it, or the node has none free \
@@ -259,7 +259,7 @@ fn time(
     }
 }
 
-fn own_time(record: &Record, planned: Timestamp) -> WaitingFor {
+fn own_schedule(record: &Record, planned: Timestamp) -> WaitingFor {
     if record.status == Status::Pending {
         return WaitingFor::new("schedule", "its sender scheduled it for later").until(Some(planned));
     }

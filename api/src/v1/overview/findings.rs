@@ -14,11 +14,11 @@ use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::v1::message::{WaitingFor, held_open, obstacle};
+use crate::v1::message::{WaitingFor, forced_open, service_blocker};
 use crate::v1::service::ServiceStatus;
 
 /// If a message has waited for this long without another cause, its service does not keep up.
-const SLOW: Duration = Duration::from_secs(60);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// How bad a finding is. Later is worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
@@ -91,7 +91,7 @@ impl Finding {
     }
 
     /// Whether it explains why the messages of its service are not delivered.
-    pub(super) fn holds_up(&self) -> bool {
+    pub(super) fn blocks_delivery(&self) -> bool {
         self.service.is_some() && !matches!(self.kind, "dead_letters" | "health_check")
     }
 
@@ -105,7 +105,7 @@ impl Finding {
     }
 
     /// Names a message that got the answer 410. Resuming the service does not help while this message waits.
-    pub(super) fn blame(&mut self, id: MessageId) {
+    pub(super) fn set_culprit(&mut self, id: MessageId) {
         self.explanation.push_str(&format!(
             "; message {id} got this answer, and would pause them again: cancel or correct it before you resume them"
         ));
@@ -114,7 +114,7 @@ impl Finding {
 }
 
 /// The state that is examined.
-pub(super) struct Seen<'a> {
+pub(super) struct Inputs<'a> {
     /// The control state.
     pub(super) state: &'a State,
     /// The backlogs by service.
@@ -132,19 +132,19 @@ pub(super) struct Seen<'a> {
 }
 
 /// Finds everything that the state shows.
-pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
-    let mut found = of_cluster(seen);
-    found.extend(of_pause(seen.state));
-    found.extend(of_stuck(seen.state));
+pub(super) fn find(inputs: &Inputs<'_>) -> Vec<Finding> {
+    let mut found = cluster_findings(inputs);
+    found.extend(pause_finding(inputs.state));
+    found.extend(stuck_transactions_finding(inputs.state));
     // A restored cluster delivers nothing to anybody, which is one finding.
-    let standstill = seen.state.standstill.is_some();
-    let unregistered = seen.backlogs.keys().filter(|name| !seen.state.services.contains_key(*name));
-    for name in seen.state.services.keys().chain(unregistered) {
-        let backlog = seen.backlogs.get(name).copied().unwrap_or_default();
+    let standstill = inputs.state.standstill.is_some();
+    let unregistered = inputs.backlogs.keys().filter(|name| !inputs.state.services.contains_key(*name));
+    for name in inputs.state.services.keys().chain(unregistered) {
+        let backlog = inputs.backlogs.get(name).copied().unwrap_or_default();
         if !standstill {
-            found.extend(of_service(seen, name, &backlog));
+            found.extend(service_finding(inputs, name, &backlog));
         }
-        found.extend(of_dead_letters(name, &backlog));
+        found.extend(dead_letters_finding(name, &backlog));
     }
     found
 }
@@ -154,10 +154,10 @@ pub(super) fn sort(findings: &mut [Finding]) {
     findings.sort_by_key(|finding| (Reverse(finding.severity), Reverse(finding.messages)));
 }
 
-fn of_cluster(seen: &Seen<'_>) -> Vec<Finding> {
+fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
     let status = "cluster status";
-    for (group, state) in seen.cluster.groups().filter(|(_, group)| group.leader.is_none()) {
+    for (group, state) in inputs.cluster.groups().filter(|(_, group)| group.leader.is_none()) {
         let voters = state.voters.len();
         let explanation = format!(
             "{} has no leader: nothing can be written until a majority of its {voters} nodes answers",
@@ -165,12 +165,12 @@ fn of_cluster(seen: &Seen<'_>) -> Vec<Finding> {
         );
         found.push(Finding::new("no_leader", Severity::Critical, explanation, status));
     }
-    for node in &seen.cluster.nodes {
+    for node in &inputs.cluster.nodes {
         let id = node.id.0;
         let finding = if !node.live {
             let finding =
                 Finding::new("node_away", Severity::Critical, format!("node {id} does not answer"), status);
-            Finding { since: node.silence.map(|time| seen.now.minus(time)), ..finding }
+            Finding { since: node.silence.map(|time| inputs.now.minus(time)), ..finding }
         } else if node.draining {
             let undrain = format!("cluster undrain {id}");
             Finding::new("node_draining", Severity::Notice, format!("node {id} takes no new work"), &undrain)
@@ -179,25 +179,25 @@ fn of_cluster(seen: &Seen<'_>) -> Vec<Finding> {
         };
         found.push(Finding { node: Some(id), ..finding });
     }
-    let own = seen.readiness.troubles();
-    found.extend(of_few(seen, &own));
-    for node in seen.cluster.nodes.iter().filter(|node| node.live) {
-        let troubles = if node.id == seen.cluster.node_id { &own } else { &node.troubles };
-        found.extend(troubles.iter().filter_map(|trouble| of_check(node, trouble)));
+    let own = inputs.readiness.troubles();
+    found.extend(quorum_finding(inputs, &own));
+    for node in inputs.cluster.nodes.iter().filter(|node| node.live) {
+        let troubles = if node.id == inputs.cluster.node_id { &own } else { &node.troubles };
+        found.extend(troubles.iter().filter_map(|trouble| check_finding(node, trouble)));
     }
-    if let Some(standstill) = &seen.state.standstill {
+    if let Some(standstill) = &inputs.state.standstill {
         let explanation = "the cluster was restored from a backup and delivers nothing yet";
         let finding = Finding::new("cluster_resume", Severity::Critical, explanation, "cluster resume");
-        let messages = seen.backlogs.values().map(|backlog| backlog.depth).sum();
+        let messages = inputs.backlogs.values().map(|backlog| backlog.depth).sum();
         found.push(Finding { messages, since: Some(standstill.backup_at), ..finding });
     }
     found
 }
 
 /// What threatens the cluster although all its nodes seem to answer: one has just stopped, or only one or two are left.
-fn of_few(seen: &Seen<'_>, own: &[Trouble]) -> Option<Finding> {
-    let nodes = &seen.cluster.nodes;
-    let voters = &seen.cluster.control.voters;
+fn quorum_finding(inputs: &Inputs<'_>, own: &[Trouble]) -> Option<Finding> {
+    let nodes = &inputs.cluster.nodes;
+    let voters = &inputs.cluster.control.voters;
     if nodes.iter().any(|node| !node.live) {
         return None;
     }
@@ -205,7 +205,7 @@ fn of_few(seen: &Seen<'_>, own: &[Trouble]) -> Option<Finding> {
     let mut troubles = nodes.iter().flat_map(|node| &node.troubles).chain(own);
     let is_explained = troubles.any(|trouble| trouble.check == Check::RAFT_CERTIFICATE);
     let (severity, explanation) = match (nodes.as_slice(), voters.len()) {
-        (_, 3..) if seen.is_fragile && !is_explained => {
+        (_, 3..) if inputs.is_fragile && !is_explained => {
             let explanation = "a node has stopped answering, and the cluster cannot lose another one";
             (Severity::Critical, explanation.to_owned())
         }
@@ -214,7 +214,7 @@ fn of_few(seen: &Seen<'_>, own: &[Trouble]) -> Option<Finding> {
                 "only two nodes vote: if either stops, the cluster has no majority; add a third one";
             (Severity::Warning, explanation.to_owned())
         }
-        ([last], _) if had_others(seen.state) => {
+        ([last], _) if was_multi_node(inputs.state) => {
             let explanation = format!("node {} is the only one left of its cluster: add two others", last.id);
             (Severity::Warning, explanation)
         }
@@ -225,17 +225,17 @@ fn of_few(seen: &Seen<'_>, own: &[Trouble]) -> Option<Finding> {
 
 /// Whether all nodes are live, and each group can lose one. A cluster that grows is not there yet: newcomers vote in `control`
 /// before they have copied the database of `messages`.
-pub(super) fn seems_whole(cluster: &ClusterStatus) -> bool {
+pub(super) fn is_fully_redundant(cluster: &ClusterStatus) -> bool {
     cluster.groups().all(|(_, group)| group.voters.len() > 2) && cluster.nodes.iter().all(|node| node.live)
 }
 
 /// Whether the cluster has ever had more than one node: the first one has the id 1. Each restore gives its only node the next id.
-fn had_others(state: &State) -> bool {
+fn was_multi_node(state: &State) -> bool {
     usize::try_from(state.last_node.0).is_ok_and(|last| last > 1 + state.origins.len())
 }
 
 /// A check of a node that does not succeed, unless another finding covers it.
-fn of_check(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
+fn check_finding(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
     if ["control", "messages", "drain", "restore"].contains(&trouble.check.as_str()) {
         return None;
     }
@@ -247,7 +247,7 @@ fn of_check(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
     Some(Finding { node: Some(node.id.0), ..finding })
 }
 
-fn of_pause(state: &State) -> Option<Finding> {
+fn pause_finding(state: &State) -> Option<Finding> {
     let resume = if state.standstill.is_some() { "cluster resume" } else { "transactions resume" };
     let explanation = "all transactions are paused";
     let finding = || Finding::new("transactions_paused", Severity::Warning, explanation, resume);
@@ -255,7 +255,7 @@ fn of_pause(state: &State) -> Option<Finding> {
 }
 
 /// The transactions that need a person, also while all are paused.
-fn of_stuck(state: &State) -> Option<Finding> {
+fn stuck_transactions_finding(state: &State) -> Option<Finding> {
     let mut stuck = state.transactions.all().values().filter(|transaction| transaction.needs_operator());
     let first = stuck.next()?;
     let explanation = match stuck.count() {
@@ -270,9 +270,9 @@ fn of_stuck(state: &State) -> Option<Finding> {
 }
 
 /// Why the open messages of a service are not delivered.
-fn of_service(seen: &Seen<'_>, name: &ServiceName, backlog: &Backlog) -> Option<Finding> {
-    let service = seen.state.services.get(name);
-    if let Some(found) = obstacle(name, seen.state, seen.now) {
+fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -> Option<Finding> {
+    let service = inputs.state.services.get(name);
+    if let Some(found) = service_blocker(name, inputs.state, inputs.now) {
         let pause = service.and_then(|service| service.pause.as_ref());
         let is_gone = |pause: &Pause| pause.cause == PauseCause::Gone;
         let severity = match found.reason {
@@ -286,22 +286,22 @@ fn of_service(seen: &Seen<'_>, name: &ServiceName, backlog: &Backlog) -> Option<
         let since = pause.map(|pause| pause.since).or(backlog.oldest);
         return Some(Finding::of(severity, found).service(name, backlog.depth, since));
     }
-    let breaker = seen.state.breakers.get(name);
-    let idle_at = (backlog.depth == 0).then_some(seen.now);
+    let breaker = inputs.state.breakers.get(name);
+    let idle_at = (backlog.depth == 0).then_some(inputs.now);
     let found = service
         .zip(breaker)
-        .and_then(|(service, record)| Some((record, of_breaker(service, record, idle_at)?)));
+        .and_then(|(service, record)| Some((record, breaker_finding(service, record, idle_at)?)));
     if let Some((record, finding)) = found {
         return Some(finding.service(name, backlog.depth, record.opened_at()));
     }
-    if let Some(slow) = seen.waits.get(name).filter(|wait| **wait >= SLOW) {
+    if let Some(slow) = inputs.waits.get(name).filter(|wait| **wait >= SLOW_THRESHOLD) {
         let explanation = format!("{name} does not keep up with its messages");
         let backlogs = format!("services backlog {name}");
         let finding = Finding::new("backlog", Severity::Warning, explanation, &backlogs);
-        return Some(finding.service(name, backlog.depth, Some(seen.now.minus(*slow))));
+        return Some(finding.service(name, backlog.depth, Some(inputs.now.minus(*slow))));
     }
     let service =
-        service.filter(|service| ServiceStatus::of(service, seen.state) == ServiceStatus::Critical)?;
+        service.filter(|service| ServiceStatus::of(service, inputs.state) == ServiceStatus::Critical)?;
     let explanation = format!("no instance of {name} passes its health check; messages still go to all");
     let health = format!("services health {name}");
     let since = service.instances.values().map(|instance| instance.health_since).max();
@@ -310,7 +310,7 @@ fn of_service(seen: &Seen<'_>, name: &ServiceName, backlog: &Backlog) -> Option<
 }
 
 /// Messages that failed and will be tried again. `last` is one of them.
-pub(super) fn of_retries(backlog: &Backlog, last: &message::Record) -> Finding {
+pub(super) fn retries_finding(backlog: &Backlog, last: &message::Record) -> Finding {
     let name = &last.message.target;
     let why = last.error_message.as_deref().unwrap_or("no answer");
     let explanation = format!("deliveries to {name} fail and are tried again: {why}");
@@ -320,10 +320,10 @@ pub(super) fn of_retries(backlog: &Backlog, last: &message::Record) -> Finding {
 }
 
 /// `idle_at` is the current time, if no message waits.
-fn of_breaker(service: &Service, record: &Record, idle_at: Option<Timestamp>) -> Option<Finding> {
+fn breaker_finding(service: &Service, record: &Record, idle_at: Option<Timestamp>) -> Option<Finding> {
     let name = &service.name;
     let retry_at = record.retry_at();
-    if let Some(explanation) = held_open(name, record) {
+    if let Some(explanation) = forced_open(name, record) {
         let auto = format!("breakers auto {name}");
         let finding = Finding::new("circuit_breaker", Severity::Warning, explanation, &auto);
         return Some(Finding { until: record.mode_until, ..finding });
@@ -355,7 +355,7 @@ fn has_recovered(service: &Service, record: &Record) -> bool {
     service.health_check.kind != CheckKind::None && service.instances.values().any(is_back)
 }
 
-fn of_dead_letters(name: &ServiceName, backlog: &Backlog) -> Option<Finding> {
+fn dead_letters_finding(name: &ServiceName, backlog: &Backlog) -> Option<Finding> {
     let count = backlog.dead_letters;
     let explanation = match count {
         0 => return None,
@@ -407,7 +407,7 @@ mod tests {
     /// The findings, while `depth` messages wait for the only service.
     fn found(state: &State, cluster: &ClusterStatus, is_fragile: bool, depth: u64) -> Vec<Finding> {
         let backlog = Backlog { depth, ..Backlog::default() };
-        find(&Seen {
+        find(&Inputs {
             state,
             backlogs: &BTreeMap::from([("stock".parse().unwrap(), backlog)]),
             waits: &BTreeMap::new(),
@@ -485,10 +485,10 @@ mod tests {
             let messages = Some(cluster(voters).control);
             ClusterStatus { messages, ..cluster(&[1, 2, 3]) }
         };
-        assert!(seems_whole(&cluster(&[1, 2, 3])), "a database keeps the messages");
-        assert!(seems_whole(&with_messages(&[1, 2, 3])));
-        assert!(!seems_whole(&with_messages(&[1])), "newcomers still copy the messages");
-        assert!(!seems_whole(&cluster(&[1, 2])));
+        assert!(is_fully_redundant(&cluster(&[1, 2, 3])), "a database keeps the messages");
+        assert!(is_fully_redundant(&with_messages(&[1, 2, 3])));
+        assert!(!is_fully_redundant(&with_messages(&[1])), "newcomers still copy the messages");
+        assert!(!is_fully_redundant(&cluster(&[1, 2])));
     }
 
     #[test]
@@ -505,7 +505,7 @@ mod tests {
         let severity = |failed: i64, idle: bool| {
             let phase = Phase::Open { opened_at: at(1), retry_at: at(30), asked_until: None };
             let record = Record { phase, last_failure: Some(at(failed)), ..Record::default() };
-            let found = of_breaker(&state.services[&name], &record, idle.then(|| at(60)));
+            let found = breaker_finding(&state.services[&name], &record, idle.then(|| at(60)));
             found.map(|finding| finding.severity)
         };
         assert_eq!(severity(10, true), None);

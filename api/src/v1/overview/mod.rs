@@ -10,7 +10,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::delivery::answered;
+use hub_core::delivery::status_error_message;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Status};
 use hub_core::port::{Backlog, Check, CheckStatus, ClusterStatus, Consistency, Readiness, StoreError};
@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use self::findings::{Finding, Seen, find, of_retries, seems_whole, sort};
+use self::findings::{Finding, Inputs, find, is_fully_redundant, retries_finding, sort};
 use super::control::read;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
@@ -27,13 +27,13 @@ use crate::problem::Problem;
 use crate::traffic::MinuteView;
 
 /// Maximum number of findings shown.
-const MOST: usize = 100;
+const MAX_FINDINGS: usize = 100;
 
 /// Maximum number of services whose messages are examined.
-const MOST_RETRIES: usize = 20;
+const MAX_RETRYING_SERVICES: usize = 20;
 
 /// How many messages of a service are examined to find the one that was answered with 410.
-const MOST_GONE: u32 = 20;
+const MAX_GONE_CANDIDATES: u32 = 20;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new().routes(routes!(overview))
@@ -99,11 +99,11 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     // It has to answer while there is no leader, and while the message store does not answer.
     let control = read(&hub, Consistency::Stale).await?;
     let mut readiness = hub.cluster.readiness();
-    let stored = work(&hub).await.inspect_err(|error| blame_store(&mut readiness, error)).ok();
+    let stored = read_backlogs(&hub).await.inspect_err(|error| add_store_failure(&mut readiness, error)).ok();
     let messages = stored.as_ref().map(|(backlogs, _)| MessageCounts::of(backlogs));
     let (backlogs, waits) = stored.unwrap_or_default();
     let cluster = hub.cluster.status();
-    let mut findings = find(&Seen {
+    let mut findings = find(&Inputs {
         state: &control.state,
         backlogs: &backlogs,
         waits: &waits,
@@ -112,11 +112,11 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
         readiness: &readiness,
         now: hub.clock.now(),
     });
-    blame_messages(&hub, &mut findings).await;
-    findings.extend(retries(&hub, &backlogs, &findings).await);
+    find_gone_culprits(&hub, &mut findings).await;
+    findings.extend(retry_findings(&hub, &backlogs, &findings).await);
     sort(&mut findings);
     let findings_total = findings.len();
-    findings.truncate(MOST);
+    findings.truncate(MAX_FINDINGS);
     let view = OverviewView {
         findings,
         findings_total,
@@ -124,39 +124,39 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
         messages,
         minutes: hub.traffic.minutes(),
     };
-    Ok(control.answer(&hub, Json(view)))
+    Ok(control.respond(&hub, Json(view)))
 }
 
 /// The backlog of each service, and how long its first deliverable message has been waiting.
-type Work = (BTreeMap<ServiceName, Backlog>, BTreeMap<ServiceName, Duration>);
+type BacklogsAndWaits = (BTreeMap<ServiceName, Backlog>, BTreeMap<ServiceName, Duration>);
 
-async fn work(hub: &Hub) -> Result<Work, StoreError> {
+async fn read_backlogs(hub: &Hub) -> Result<BacklogsAndWaits, StoreError> {
     let deadline = hub.deadline();
     let backlogs = hub.store_call(deadline, hub.store.backlogs()).await?;
-    let waits = hub.store_call(deadline, hub.store.waits()).await?;
+    let waits = hub.store_call(deadline, hub.store.head_wait_times()).await?;
     Ok((backlogs.into_iter().collect(), waits.into_iter().collect()))
 }
 
 /// Whether the cluster would lose its majority with this node. The others are asked now, as for `cluster quorum`: the status
 /// still counts a node as live for seconds after its last answer.
 async fn is_fragile(hub: &Hub, cluster: &ClusterStatus) -> bool {
-    seems_whole(cluster)
+    is_fully_redundant(cluster)
         && hub.cluster.quorum_without(cluster.node_id).await.is_some_and(|verdict| !verdict.safe)
 }
 
 /// Names the messages that have paused their services with an answer 410.
-async fn blame_messages(hub: &Hub, findings: &mut [Finding]) {
-    let gone = answered(410);
-    for finding in findings.iter_mut().filter(|finding| finding.is_gone()).take(MOST_RETRIES) {
+async fn find_gone_culprits(hub: &Hub, findings: &mut [Finding]) {
+    let gone = status_error_message(410);
+    for finding in findings.iter_mut().filter(|finding| finding.is_gone()).take(MAX_RETRYING_SERVICES) {
         let target = finding.service.clone();
         let status = Some(Status::Retrying);
         let filter = Filter { target, status, ..Filter::default() };
-        match hub.store_call(hub.deadline(), hub.store.list(&filter, None, MOST_GONE)).await {
+        match hub.store_call(hub.deadline(), hub.store.list(&filter, None, MAX_GONE_CANDIDATES)).await {
             Ok(page) => {
                 let mut messages = page.items.iter();
                 let blamed = messages.find(|record| record.error_message.as_deref() == Some(gone.as_str()));
                 if let Some(record) = blamed {
-                    finding.blame(record.message.id);
+                    finding.set_culprit(record.message.id);
                 }
             }
             Err(error) => {
@@ -168,7 +168,7 @@ async fn blame_messages(hub: &Hub, findings: &mut [Finding]) {
 }
 
 /// Adds the message store to what is wrong with this node, unless its own check has found that already.
-fn blame_store(readiness: &mut Readiness, error: &StoreError) {
+fn add_store_failure(readiness: &mut Readiness, error: &StoreError) {
     const STORE: &str = "store";
     if !readiness.checks.iter().any(|check| check.name == STORE && check.status == CheckStatus::Failing) {
         let detail = error.to_string();
@@ -177,18 +177,22 @@ fn blame_store(readiness: &mut Readiness, error: &StoreError) {
 }
 
 /// Messages that failed and wait for another attempt, where nothing else was found to hold them up.
-async fn retries(hub: &Hub, backlogs: &BTreeMap<ServiceName, Backlog>, found: &[Finding]) -> Vec<Finding> {
+async fn retry_findings(
+    hub: &Hub,
+    backlogs: &BTreeMap<ServiceName, Backlog>,
+    found: &[Finding],
+) -> Vec<Finding> {
     let explained: BTreeSet<_> =
-        found.iter().filter(|finding| finding.holds_up()).map(|finding| &finding.service).collect();
+        found.iter().filter(|finding| finding.blocks_delivery()).map(|finding| &finding.service).collect();
     let waiting = backlogs.iter().filter(|(name, backlog)| {
         backlog.depth > backlog.in_flight && !explained.contains(&Some((*name).clone()))
     });
     let mut retries = Vec::new();
-    for (name, backlog) in waiting.take(MOST_RETRIES) {
+    for (name, backlog) in waiting.take(MAX_RETRYING_SERVICES) {
         let filter =
             Filter { target: Some(name.clone()), status: Some(Status::Retrying), ..Filter::default() };
         match hub.store_call(hub.deadline(), hub.store.list(&filter, None, 1)).await {
-            Ok(page) => retries.extend(page.items.first().map(|last| of_retries(backlog, last))),
+            Ok(page) => retries.extend(page.items.first().map(|last| retries_finding(backlog, last))),
             Err(error) => {
                 tracing::debug!(%error, "the overview lacks messages that are tried again");
                 break;

@@ -18,23 +18,23 @@ use hub_core::registry::{CheckKind, MAX_INSTANCES, MAX_SERVICES, Service};
 
 use super::command::ServiceRequest;
 use super::headers;
-use super::heartbeat::registered_again;
+use super::heartbeat::count_as_heartbeat;
 use super::input::RegistrationInput;
-use super::parse::{self, Parsed};
+use super::parse::{self, ParsedRegistration};
 use super::view::{RegisteredView, ServiceView};
-use crate::extract::{Expected, Params, if_match, only_new, read_body, refuse_body, service_name};
+use crate::extract::{IfMatch, Params, if_match, if_none_match_any, read_body, reject_body, service_name};
 use crate::hub::Hub;
-use crate::parameters::{HubReason, RepeatKey};
+use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
-use crate::v1::control::{Change, Changed, mark, submit, tag};
-use crate::v1::message::read_fault;
+use crate::v1::control::{ChangeRequest, ChangeResult, set_etag, set_revision_headers, submit};
+use crate::v1::message::read_problem;
 
 /// Largest registration, in bytes: enough for a thousand instances with long URLs.
 const MAX_BODY: usize = 1 << 20;
 
 /// How often a drain checks whether the backlog is empty.
-const DRAIN_LOOK: Duration = Duration::from_millis(100);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Register or update a service
 ///
@@ -49,7 +49,7 @@ const DRAIN_LOOK: Duration = Duration::from_millis(100);
     params(
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision, or at one of several; `*`: only if it exists."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: only if it does not exist."),
-        RepeatKey,
+        IdempotencyKeyHeader,
     ),
     request_body = RegistrationInput,
     responses(
@@ -64,32 +64,32 @@ const DRAIN_LOOK: Duration = Duration::from_millis(100);
 )]
 pub(super) async fn register(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     change.caller.require_any(&[Scope::ServicesRegister, Scope::ClusterAdmin])?;
     params.finish()?;
     let expected = if_match(&change.headers)?;
-    let only_new = only_new(&change.headers)?;
+    let only_new = if_none_match_any(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
-    let breakers = hub.view.now().breaker_defaults;
-    let mut parsed = parse::registration(&body.bytes, fresh_secret(&hub), breakers, &hub.urls)?;
+    let breakers = hub.view.current().breaker_defaults;
+    let mut parsed = parse::registration(&body.bytes, generate_secret(&hub), breakers, &hub.urls)?;
     change.caller.require_owner(&parsed.registration.name)?;
-    complete(&hub, &mut parsed, expected == Some(Expected::Any)).await?;
+    merge_with_registered(&hub, &mut parsed, expected == Some(IfMatch::Any)).await?;
     check_formats(&hub, &parsed.registration).await?;
-    guard(&hub, &mut parsed.registration, expected.as_ref(), only_new).await?;
+    add_preconditions(&hub, &mut parsed.registration, expected.as_ref(), only_new).await?;
     let name = parsed.registration.name.clone();
     let instances: Vec<_> = parsed.registration.instances.iter().map(|(id, ..)| id.clone()).collect();
     let command = Command::Register(Box::new(parsed.registration));
-    change.names(&name);
+    change.set_resource(&name);
     let work = async {
         let changed = change.propose(&hub, command.clone(), hub.deadline()).await;
-        if !is_undone(&changed, &instances) {
+        if !is_stale_replay(&changed, &instances) {
             return changed;
         }
         let again = submit(&hub, hub.ids.request_id(), command, hub.deadline()).await??;
-        change.audit();
+        change.log_change();
         Ok(again)
     };
     let changed = if is_audited(&hub, &change, &name) {
@@ -97,33 +97,33 @@ pub(super) async fn register(
     } else {
         work.await
     };
-    let changed = changed.map_err(|problem| with_limit(&hub, &name, problem))?;
+    let changed = changed.map_err(|problem| add_limit_detail(&hub, &name, problem))?;
     let index = changed.index;
     let (service, created, secret) = changed.service()?;
     if !created && service.health_check.kind == CheckKind::Ttl {
-        registered_again(&hub, &name, instances).await;
+        count_as_heartbeat(&hub, &name, instances).await;
     }
-    let shown = ServiceView::new(&service, &hub.view.now(), &change.caller.0);
+    let shown = ServiceView::new(&service, &hub.view.current(), &change.caller.0);
     let view = RegisteredView { service: shown, revision: service.revision, secret };
     let mut response = Json(view).into_response();
     *response.status_mut() = if created { StatusCode::CREATED } else { StatusCode::OK };
-    mark_changed(&hub, &mut response, &service, index);
-    if created && let Ok(place) = HeaderValue::from_str(&format!("{PREFIX}/services/{}", service.name)) {
-        response.headers_mut().insert(LOCATION, place);
+    set_change_headers(&hub, &mut response, &service, index);
+    if created && let Ok(location) = HeaderValue::from_str(&format!("{PREFIX}/services/{}", service.name)) {
+        response.headers_mut().insert(LOCATION, location);
     }
     Ok(response)
 }
 
 /// Whether the audit log records a registration. Services register whenever they start, so it records only calls with a reason,
 /// which come from people, and the return of a service that an operator's decision waits for.
-fn is_audited(hub: &Hub, change: &Change, name: &ServiceName) -> bool {
-    let state = hub.view.now();
+fn is_audited(hub: &Hub, change: &ChangeRequest, name: &ServiceName) -> bool {
+    let state = hub.view.current();
     let returns = !state.services.contains_key(name) && state.has_operator_decision(name);
-    returns || (change.reason.is_some() && !change.caller.0.is(name))
+    returns || (change.reason.is_some() && !change.caller.0.is_service(name))
 }
 
 /// Whether this is the answer to an earlier call with the same key, and the service or one of its instances was removed since.
-fn is_undone(changed: &Result<Changed, Problem>, instances: &[InstanceId]) -> bool {
+fn is_stale_replay(changed: &Result<ChangeResult, Problem>, instances: &[InstanceId]) -> bool {
     match changed.as_ref().map(|changed| &changed.reply) {
         Ok(Reply::Service { service, .. }) => instances.iter().any(|id| !service.instances.contains_key(id)),
         Ok(_) => false,
@@ -132,11 +132,11 @@ fn is_undone(changed: &Result<Changed, Problem>, instances: &[InstanceId]) -> bo
 }
 
 /// Names the limit that a full registry has reached. The refusal itself does not: nodes of earlier versions read it, too.
-fn with_limit(hub: &Hub, name: &ServiceName, problem: Problem) -> Problem {
+fn add_limit_detail(hub: &Hub, name: &ServiceName, problem: Problem) -> Problem {
     if problem.code() != code::REGISTRY_FULL {
         return problem;
     }
-    let detail = if hub.view.now().services.contains_key(name) {
+    let detail = if hub.view.current().services.contains_key(name) {
         format!(
             "{name} would have more than {MAX_INSTANCES} instances, the limit: remove those that are gone"
         )
@@ -147,15 +147,15 @@ fn with_limit(hub: &Hub, name: &ServiceName, problem: Problem) -> Problem {
 }
 
 /// Adds conditions on the registered service.
-async fn guard(
+async fn add_preconditions(
     hub: &Hub,
     registration: &mut Registration,
-    expected: Option<&Expected>,
+    expected: Option<&IfMatch>,
     only_new: bool,
 ) -> Result<(), Problem> {
     let name = &registration.name;
     if let Some(expected) = expected {
-        let current = hub.view.now().services.get(name).map(|service| service.revision);
+        let current = hub.view.current().services.get(name).map(|service| service.revision);
         // No service is at revision 0, but the cluster would take it for the condition that the service is new.
         registration.if_revision =
             expected.pick(current).map(|revision| if revision == 0 { u64::MAX } else { revision });
@@ -167,7 +167,7 @@ async fn guard(
         let detail = "`If-Match` asks for a service that exists, `If-None-Match: *` for one that does not";
         return Err(Problem::new(code::BAD_REQUEST, detail));
     }
-    if hub.writes(Formats::V0_2, hub.deadline()).await? {
+    if hub.writes_formats(Formats::V0_2, hub.deadline()).await? {
         registration.if_revision = Some(Registration::NEW);
     } else if hub.read_control(true, hub.deadline()).await?.services.contains_key(name) {
         // Until the upgrade is finished, two registrations at the same moment may both succeed.
@@ -178,10 +178,14 @@ async fn guard(
 
 /// Completes the registration from the registered service: all settings if it has none, and the values that its author could not
 /// see.
-async fn complete(hub: &Hub, parsed: &mut Parsed, must_exist: bool) -> Result<(), Problem> {
-    let Parsed { registration, bare, .. } = parsed;
+async fn merge_with_registered(
+    hub: &Hub,
+    parsed: &mut ParsedRegistration,
+    must_exist: bool,
+) -> Result<(), Problem> {
+    let ParsedRegistration { registration, instances_only, .. } = parsed;
     let checked = registration.health_check.headers.as_deref().unwrap_or_default();
-    if !*bare
+    if !*instances_only
         && !must_exist
         && !headers::has_hidden(&registration.delivery.headers)
         && !headers::has_hidden(checked)
@@ -195,7 +199,7 @@ async fn complete(hub: &Hub, parsed: &mut Parsed, must_exist: bool) -> Result<()
             format!("`If-Match: *` asks for a service {} that is registered already", registration.name);
         return Err(Problem::new(code::REVISION, detail));
     }
-    if *bare {
+    if *instances_only {
         if let Some(old) = old {
             keep_settings(registration, old);
         }
@@ -232,24 +236,24 @@ fn keep_settings(registration: &mut Registration, old: &Service) {
 /// Refuses settings that nodes of the previous version could not read, as long as there may be such nodes.
 async fn check_formats(hub: &Hub, registration: &Registration) -> Result<(), Problem> {
     match registration.needs_v0_2() {
-        Some(field) if !hub.writes(Formats::V0_2, hub.deadline()).await? => {
-            Err(Problem::fields(vec![FieldError::invalid(field, Formats::V0_2.needed())]))
+        Some(field) if !hub.writes_formats(Formats::V0_2, hub.deadline()).await? => {
+            Err(Problem::fields(vec![FieldError::invalid(field, Formats::V0_2.upgrade_required_message())]))
         }
         _ => Ok(()),
     }
 }
 
 /// Sets the headers for the service's revision and the log index of the change.
-pub(super) fn mark_changed(hub: &Hub, response: &mut Response, service: &Service, index: u64) {
-    mark(hub, response.headers_mut(), index, Consistency::Linearizable);
-    tag(response.headers_mut(), service.revision);
+pub(super) fn set_change_headers(hub: &Hub, response: &mut Response, service: &Service, index: u64) {
+    set_revision_headers(hub, response.headers_mut(), index, Consistency::Linearizable);
+    set_etag(response.headers_mut(), service.revision);
 }
 
 /// A signing secret: `whsec_` and base64 of 32 random bytes.
-pub(super) fn fresh_secret(hub: &Hub) -> Arc<str> {
+pub(super) fn generate_secret(hub: &Hub) -> Arc<str> {
     use base64::Engine as _;
     let mut bytes = [0; 32];
-    hub.ids.secret(&mut bytes);
+    hub.ids.fill_secret(&mut bytes);
     format!("whsec_{}", base64::engine::general_purpose::STANDARD.encode(bytes)).into()
 }
 
@@ -271,66 +275,66 @@ pub(super) fn fresh_secret(hub: &Hub) -> Arc<str> {
         ("drain" = Option<bool>, Query, description = "Wait for the backlog first."),
         ("force" = Option<bool>, Query, description = "Remove it even if it takes part in transactions that have not ended."),
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision."),
-        HubReason,
-        RepeatKey,
+        ReasonHeader,
+        IdempotencyKeyHeader,
     ),
     responses((status = 204, description = "Removed.")),
 )]
 pub(super) async fn deregister(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(name): Path<String>,
     mut params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let service = owned(&change, &name)?;
+    let service = authorized_service(&change, &name)?;
     let drain = params.flag("drain");
     let force = params.flag("force");
     params.finish()?;
     let expected = if_match(&change.headers)?;
-    refuse_body(&hub, body).await?;
+    reject_body(&hub, body).await?;
     if drain {
-        drained(&hub, &service, hub.long_deadline()).await?;
+        wait_until_drained(&hub, &service, hub.long_deadline()).await?;
     }
     let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
     let changed = request.remove(force).await?;
-    Ok(removed(&hub, changed.index))
+    Ok(removed_response(&hub, changed.index))
 }
 
 /// Reads `If-Match`, and refuses a query and a body, for changes of a service that need only a path.
-pub(super) async fn bare(
+pub(super) async fn if_match_only(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     params: Params,
     body: Body,
-) -> Result<Option<Expected>, Problem> {
+) -> Result<Option<IfMatch>, Problem> {
     params.finish()?;
     let expected = if_match(&change.headers)?;
-    refuse_body(hub, body).await?;
+    reject_body(hub, body).await?;
     Ok(expected)
 }
 
 /// Waits until the service has no open messages. If the service does not exist, there is no wait: an earlier attempt of the same
 /// request may have removed it.
-async fn drained(hub: &Hub, service: &ServiceName, deadline: Instant) -> Result<(), Problem> {
+async fn wait_until_drained(hub: &Hub, service: &ServiceName, deadline: Instant) -> Result<(), Problem> {
     if !hub.read_control(true, deadline).await?.services.contains_key(service) {
         return Ok(());
     }
     // On a node that lags, the counters leave out the newest messages. Reading any message makes the node catch up first.
     let any = hub.ids.message_id(hub.clock.now());
     let caught_up = hub.store.get(any, Consistency::Linearizable, deadline);
-    hub.store_call(deadline, caught_up).await.map_err(read_fault)?;
+    hub.store_call(deadline, caught_up).await.map_err(read_problem)?;
     loop {
-        let backlog = hub.store_call(deadline, hub.store.backlog(service)).await.map_err(read_fault)?;
+        let backlog = hub.store_call(deadline, hub.store.backlog(service)).await.map_err(read_problem)?;
         if backlog.depth == 0 {
             return Ok(());
         }
-        if hub.clock.instant() + DRAIN_LOOK >= deadline {
+        if hub.clock.instant() + DRAIN_POLL_INTERVAL >= deadline {
             let detail =
                 format!("{} messages are still open for {service}; it stays registered", backlog.depth);
             return Err(Problem::new(code::BACKLOG_LEFT, detail).retry_after(Duration::from_secs(5)));
         }
-        tokio::time::sleep(DRAIN_LOOK).await;
+        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
 }
 
@@ -347,28 +351,28 @@ async fn drained(hub: &Hub, service: &ServiceName, deadline: Instant) -> Result<
         ("name" = String, Path, description = "The service's name."),
         ("id" = String, Path, description = "The instance's id."),
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision."),
-        HubReason,
-        RepeatKey,
+        ReasonHeader,
+        IdempotencyKeyHeader,
     ),
     responses((status = 204, description = "Removed.")),
 )]
 pub(super) async fn deregister_instance(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path((name, id)): Path<(String, String)>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let service = owned(&change, &name)?;
-    let expected = bare(&hub, &change, params, body).await?;
+    let service = authorized_service(&change, &name)?;
+    let expected = if_match_only(&hub, &change, params, body).await?;
     let removal = ServiceChange::DeregisterInstance { instance: instance_id(&id)? };
     let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
     let changed = request.apply("service.remove_instance", removal).await?;
-    Ok(removed(&hub, changed.index))
+    Ok(removed_response(&hub, changed.index))
 }
 
 /// The service of a path, if the caller may change it.
-pub(super) fn owned(change: &Change, name: &str) -> Result<ServiceName, Problem> {
+pub(super) fn authorized_service(change: &ChangeRequest, name: &str) -> Result<ServiceName, Problem> {
     change.caller.require_any(&[Scope::ServicesRegister, Scope::ClusterAdmin])?;
     let service = service_name(name)?;
     change.caller.require_owner(&service)?;
@@ -380,9 +384,9 @@ pub(super) fn instance_id(text: &str) -> Result<InstanceId, Problem> {
     text.parse().map_err(|_| Problem::new(code::NO_INSTANCE, "no instance can have this id"))
 }
 
-fn removed(hub: &Hub, index: u64) -> Response {
+fn removed_response(hub: &Hub, index: u64) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
-    mark(hub, response.headers_mut(), index, Consistency::Linearizable);
+    set_revision_headers(hub, response.headers_mut(), index, Consistency::Linearizable);
     response
 }
 
@@ -396,10 +400,10 @@ mod tests {
         let state = with_stock(CheckKind::Http, Vec::new());
         let service = Arc::clone(state.services.values().next().unwrap());
         let reply = Reply::Service { service, created: true, secret: None };
-        let changed = Ok(Changed { index: 1, reply });
+        let changed = Ok(ChangeResult { index: 1, reply });
         let named = |id: &str| [id.parse::<InstanceId>().unwrap()];
-        assert!(!is_undone(&changed, &named("a")));
-        assert!(is_undone(&changed, &named("removed")));
-        assert!(is_undone(&Err(Problem::new(code::NO_SERVICE, "removed")), &named("a")));
+        assert!(!is_stale_replay(&changed, &named("a")));
+        assert!(is_stale_replay(&changed, &named("removed")));
+        assert!(is_stale_replay(&Err(Problem::new(code::NO_SERVICE, "removed")), &named("a")));
     }
 }

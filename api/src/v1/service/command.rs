@@ -11,18 +11,18 @@ use hub_core::control::{Command, Formats, Refusal, ServiceChange, State};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 
-use crate::extract::Expected;
+use crate::extract::IfMatch;
 use crate::hub::Hub;
 use crate::problem::Problem;
-use crate::v1::control::{Change, Changed, no_service};
+use crate::v1::control::{ChangeRequest, ChangeResult, no_service};
 
 /// A request about one service, from a caller that may change it.
 pub(super) struct ServiceRequest<'a> {
     pub(super) hub: &'a Hub,
-    pub(super) change: &'a Change,
+    pub(super) change: &'a ChangeRequest,
     pub(super) service: &'a ServiceName,
     /// The revisions that `If-Match` names.
-    pub(super) expected: Option<Expected>,
+    pub(super) expected: Option<IfMatch>,
 }
 
 impl ServiceRequest<'_> {
@@ -31,10 +31,11 @@ impl ServiceRequest<'_> {
         &self,
         action: &'static str,
         wanted: ServiceChange,
-    ) -> Result<Changed, Problem> {
+    ) -> Result<ChangeResult, Problem> {
         let service = self.service;
         let own = self.state_if_own().await?;
-        let concerns_decision = own.as_ref().is_some_and(|state| concerns_decision(state, service, &wanted));
+        let concerns_decision =
+            own.as_ref().is_some_and(|state| affects_operator_decision(state, service, &wanted));
         let target = match &wanted {
             ServiceChange::SetMaintenance { instance, .. }
             | ServiceChange::DeregisterInstance { instance } => {
@@ -56,7 +57,7 @@ impl ServiceRequest<'_> {
     }
 
     /// Removes the service.
-    pub(super) async fn remove(&self, force: bool) -> Result<Changed, Problem> {
+    pub(super) async fn remove(&self, force: bool) -> Result<ChangeResult, Problem> {
         let service = self.service;
         let own = self.state_if_own().await?;
         let concerns_decision = own.as_ref().is_some_and(|state| state.has_operator_decision(service));
@@ -70,7 +71,7 @@ impl ServiceRequest<'_> {
                         "removing {service} would end an operator's pause or breaker settings, which needs the scope \
                          cluster:admin until the upgrade is finished"
                     );
-                    Err(Problem::new(code::SCOPE, detail).needs(Scope::ClusterAdmin))
+                    Err(Problem::new(code::SCOPE, detail).required_scope(Scope::ClusterAdmin))
                 }
                 _ => self.removal_command(force).await,
             }
@@ -79,12 +80,12 @@ impl ServiceRequest<'_> {
     }
 
     fn is_operator(&self) -> bool {
-        self.change.caller.0.has(Scope::ClusterAdmin)
+        self.change.caller.0.has_scope(Scope::ClusterAdmin)
     }
 
     /// The current control state, if the caller is the service itself.
     async fn state_if_own(&self) -> Result<Option<State>, Problem> {
-        if !self.change.caller.0.is(self.service) {
+        if !self.change.caller.0.is_service(self.service) {
             return Ok(None);
         }
         Ok(Some(self.hub.read_control(true, self.hub.deadline()).await?))
@@ -96,22 +97,22 @@ impl ServiceRequest<'_> {
         target: String,
         is_audited: bool,
         command: impl Future<Output = Result<Command, Problem>>,
-    ) -> Result<Changed, Problem> {
-        let target = self.change.names(target);
+    ) -> Result<ChangeResult, Problem> {
+        let target = self.change.set_resource(target);
         let work = async { self.change.propose(self.hub, command.await?, self.hub.deadline()).await };
         if is_audited { self.change.audited(self.hub, action, target, work).await } else { work.await }
     }
 
     fn revisions(&self) -> Option<&[u64]> {
         match &self.expected {
-            Some(Expected::OneOf(revisions)) => Some(revisions),
-            Some(Expected::Any) | None => None,
+            Some(IfMatch::OneOf(revisions)) => Some(revisions),
+            Some(IfMatch::Any) | None => None,
         }
     }
 
     /// The expected revision, for a command that takes only one.
     fn revision(&self) -> Option<u64> {
-        let current = self.hub.view.now().services.get(self.service).map(|service| service.revision);
+        let current = self.hub.view.current().services.get(self.service).map(|service| service.revision);
         self.expected.as_ref()?.pick(current)
     }
 
@@ -120,19 +121,19 @@ impl ServiceRequest<'_> {
     async fn change_command(&self, change: ServiceChange) -> Result<Command, Problem> {
         let service = self.service.clone();
         if let Some(revisions) = self.revisions()
-            && self.hub.writes(Formats::V0_2, self.hub.deadline()).await?
+            && self.hub.writes_formats(Formats::V0_2, self.hub.deadline()).await?
         {
             return Ok(Command::ChangeAt { service, revisions: revisions.to_vec(), change });
         }
         self.check_revision().await?;
-        Ok(change.of(service))
+        Ok(change.into_command(service))
     }
 
     /// The command that removes the service, if it is at an expected revision.
     async fn removal_command(&self, force: bool) -> Result<Command, Problem> {
         let service = self.service.clone();
         if let Some(revision) = self.revision()
-            && self.hub.writes(Formats::V0_2, self.hub.deadline()).await?
+            && self.hub.writes_formats(Formats::V0_2, self.hub.deadline()).await?
         {
             return Ok(Command::DeregisterAt { service, force, revision });
         }
@@ -152,7 +153,7 @@ impl ServiceRequest<'_> {
 }
 
 /// Whether an operator has decided about what the change concerns.
-fn concerns_decision(state: &State, service: &ServiceName, change: &ServiceChange) -> bool {
+fn affects_operator_decision(state: &State, service: &ServiceName, change: &ServiceChange) -> bool {
     match change {
         ServiceChange::SetPaused { .. } | ServiceChange::Pause { .. } => {
             state.operator_pause(service).is_some()

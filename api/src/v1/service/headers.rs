@@ -17,11 +17,11 @@ type Headers = [(Arc<str>, Arc<str>)];
 
 /// Whether `caller` may see the values of the headers of `service`.
 pub(super) fn may_see(caller: &Principal, service: &ServiceName) -> bool {
-    caller.has(Scope::ClusterAdmin) || caller.is(service)
+    caller.has_scope(Scope::ClusterAdmin) || caller.is_service(service)
 }
 
 /// Headers as they are shown.
-pub(super) fn shown(headers: &Headers, with_values: bool) -> BTreeMap<String, String> {
+pub(super) fn to_view(headers: &Headers, with_values: bool) -> BTreeMap<String, String> {
     let value = |value: &Arc<str>| if with_values { value.to_string() } else { HIDDEN.to_owned() };
     headers.iter().map(|(name, text)| (name.to_string(), value(text))).collect()
 }

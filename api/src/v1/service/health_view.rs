@@ -207,7 +207,7 @@ impl From<&CheckResult> for InstanceCheck {
         Self {
             at: result.at,
             took_ms: result.took_ms,
-            result: result.seen.map(HealthView::from),
+            result: result.observed.map(HealthView::from),
             detail: Arc::clone(&result.detail),
         }
     }

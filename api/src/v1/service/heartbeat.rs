@@ -12,15 +12,15 @@ use hub_core::error::code;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::port::HeartbeatError;
 
-use super::change::owned;
+use super::change::authorized_service;
 use crate::extract::Params;
 use crate::hub::Hub;
 use crate::problem::Problem;
-use crate::v1::control::Change;
+use crate::v1::control::ChangeRequest;
 
 /// How long the answer to a registration waits for the leader, which remembers heartbeats. A new leader takes every instance as
 /// just heard from.
-const HEARD: Duration = Duration::from_secs(1);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Send a heartbeat
 ///
@@ -40,40 +40,40 @@ const HEARD: Duration = Duration::from_secs(1);
 )]
 pub(super) async fn heartbeat(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path((name, id)): Path<(String, String)>,
     params: Params,
     body: Body,
 ) -> Result<StatusCode, Problem> {
-    let service = owned(&change, &name)?;
-    change.bare(&hub, params, body).await?;
-    let instance: InstanceId = id.parse().map_err(|_| unknown(&service, &id))?;
+    let service = authorized_service(&change, &name)?;
+    change.require_path_only(&hub, params, body).await?;
+    let instance: InstanceId = id.parse().map_err(|_| no_instance(&service, &id))?;
     let deadline = hub.deadline();
-    let heard = hub.bounded(deadline, hub.heartbeats.heard(&service, &instance, deadline)).await;
+    let heard = hub.with_deadline(deadline, hub.heartbeats.record(&service, &instance, deadline)).await;
     match heard.unwrap_or(Err(HeartbeatError::NoLeader)) {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
-        Err(HeartbeatError::Unknown) => Err(unknown(&service, &id)),
+        Err(HeartbeatError::Unknown) => Err(no_instance(&service, &id)),
         Err(HeartbeatError::NotExpected) => Err(Problem::new(
             code::HEARTBEAT_NOT_EXPECTED,
             format!("{service} is not checked by heartbeats: its health check is not of kind `ttl`"),
         )),
-        Err(HeartbeatError::NoLeader) => Err(crate::fault::no_leader()),
+        Err(HeartbeatError::NoLeader) => Err(crate::port_errors::no_leader()),
     }
 }
 
 /// Counts a registration as a heartbeat of these instances. An instance that has restarted was silent for a while, and could
 /// otherwise be taken for dead before it sends its first heartbeat.
-pub(super) async fn registered_again(hub: &Hub, service: &ServiceName, instances: Vec<InstanceId>) {
-    let deadline = hub.clock.instant() + HEARD;
+pub(super) async fn count_as_heartbeat(hub: &Hub, service: &ServiceName, instances: Vec<InstanceId>) {
+    let deadline = hub.clock.instant() + HEARTBEAT_TIMEOUT;
     let beats = instances
         .into_iter()
-        .map(|instance| async move { hub.heartbeats.heard(service, &instance, deadline).await });
-    let heard = hub.bounded(deadline, join_all(beats)).await;
+        .map(|instance| async move { hub.heartbeats.record(service, &instance, deadline).await });
+    let heard = hub.with_deadline(deadline, join_all(beats)).await;
     if let Some(error) = heard.into_iter().flatten().find_map(Result::err) {
         tracing::debug!(%service, %error, "a registration did not count as a heartbeat");
     }
 }
 
-fn unknown(service: &ServiceName, instance: &str) -> Problem {
+fn no_instance(service: &ServiceName, instance: &str) -> Problem {
     Problem::new(code::HEARTBEAT_UNKNOWN, format!("no instance {instance:?} of {service} is registered"))
 }

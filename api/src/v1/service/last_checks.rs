@@ -5,31 +5,31 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hub_core::id::{InstanceId, NodeId, ServiceName};
-use hub_core::port::{CheckReport, Unreported};
+use hub_core::port::{CheckReport, PeerQueryError};
 
 use crate::hub::Hub;
 
 /// How long to wait for other nodes: the call must answer promptly even while a node is down.
-const ANSWER: Duration = Duration::from_millis(500);
+const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The checks of a service, as the nodes that make them report.
 pub(super) struct LastChecks {
     reports: BTreeMap<InstanceId, CheckReport>,
-    unreported: BTreeMap<NodeId, Unreported>,
+    unreported: BTreeMap<NodeId, PeerQueryError>,
 }
 
 impl LastChecks {
     /// Asks the nodes that check the service's instances.
-    pub(super) async fn ask(hub: &Hub, service: &ServiceName) -> Self {
+    pub(super) async fn fetch(hub: &Hub, service: &ServiceName) -> Self {
         let mut reports = hub.health.reports(service);
         let me = hub.cluster.node_id();
         let checkers = reports.values().filter_map(|report| report.checked_by);
         let others: BTreeSet<NodeId> = checkers.filter(|node| *node != me).collect();
-        let asked = others
-            .into_iter()
-            .map(|node| async move { (node, hub.neighbours.last_checks(node, service, ANSWER).await) });
+        let queries = others.into_iter().map(|node| async move {
+            (node, hub.peer_breakers.last_checks(node, service, PEER_TIMEOUT).await)
+        });
         let mut unreported = BTreeMap::new();
-        for (node, answer) in join_all(asked).await {
+        for (node, answer) in join_all(queries).await {
             match answer {
                 Ok(mut results) => {
                     let its = reports.iter_mut().filter(|(_, report)| report.checked_by == Some(node));

@@ -16,22 +16,22 @@ use hub_core::registry::{CheckKind, Service};
 use super::health_view::{HealthSummary, HealthSummaryPage, ServiceHealth, ServiceStatus};
 use super::last_checks::LastChecks;
 use super::view::{BacklogView, RoutesView, ServicePage, ServiceView};
-use crate::edge::InMotion;
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
-use crate::parameters::Freshness;
+use crate::middleware::SkipNotModified;
+use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::resting;
-use crate::v1::control::{HUB_CONSISTENCY, Seen, read, tag, word};
-use crate::v1::message::read_fault;
-use crate::v1::page::Page;
+use crate::v1::control::{ControlRead, HUB_CONSISTENCY, consistency_name, read, set_etag};
+use crate::v1::message::read_problem;
+use crate::v1::page::ServicePager;
 
 /// Scopes that may read the whole registry.
 pub(super) const READERS: [Scope; 2] = [Scope::ServicesRead, Scope::ClusterAdmin];
 
 /// Fails unless the caller may read this service: its own, or all of them.
 fn may_read(caller: &Caller, service: &ServiceName) -> Result<(), Problem> {
-    if caller.0.has(Scope::ServicesRegister) && caller.0.is(service) {
+    if caller.0.has_scope(Scope::ServicesRegister) && caller.0.is_service(service) {
         Ok(())
     } else {
         caller.require_any(&READERS)
@@ -46,17 +46,17 @@ pub(super) struct Filter {
 
 impl Filter {
     /// Reads the `tag` and `status` parameters.
-    pub(super) fn take(params: &mut Params) -> Self {
+    pub(super) fn from_params(params: &mut Params) -> Self {
         let word = params.text("status");
         let status = word.as_deref().and_then(ServiceStatus::parse);
         if word.is_some() && status.is_none() {
-            params.wrong("`status` must be passing, warning, critical or maintenance");
+            params.invalid("`status` must be passing, warning, critical or maintenance");
         }
         Self { tag: params.text("tag"), status }
     }
 
     /// Whether this service matches.
-    pub(super) fn fits(&self, service: &Service, state: &control::State) -> bool {
+    pub(super) fn matches(&self, service: &Service, state: &control::State) -> bool {
         self.tag.as_deref().is_none_or(|tag| service.tags.iter().any(|own| &**own == tag))
             && self.status.is_none_or(|status| ServiceStatus::of(service, state) == status)
     }
@@ -73,7 +73,7 @@ impl Filter {
         ("status" = Option<String>, Query, description = "`passing`, `warning`, `critical` or `maintenance`."),
         ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "A page, sorted by name.", body = ServicePage)),
 )]
@@ -83,8 +83,8 @@ pub(super) async fn list(
     params: Params,
 ) -> Result<Response, Problem> {
     let show = |service: &Service, state: &control::State| ServiceView::new(service, state, &caller.0);
-    let (seen, items, next_cursor) = page(&hub, &caller, params, show).await?;
-    Ok(seen.answer(&hub, Json(ServicePage { items, next_cursor })))
+    let (control_read, items, next_cursor) = page(&hub, &caller, params, show).await?;
+    Ok(control_read.respond(&hub, Json(ServicePage { items, next_cursor })))
 }
 
 /// One page of the registry, and where the next one starts.
@@ -93,16 +93,17 @@ async fn page<T>(
     caller: &Caller,
     mut params: Params,
     show: impl Fn(&Service, &control::State) -> T,
-) -> Result<(Seen, Vec<T>, Option<String>), Problem> {
+) -> Result<(ControlRead, Vec<T>, Option<String>), Problem> {
     caller.require_any(&READERS)?;
     let consistency = params.consistency();
-    let filter = Filter::take(&mut params);
-    let page = Page::take(&mut params);
+    let filter = Filter::from_params(&mut params);
+    let page = ServicePager::from_params(&mut params);
     params.finish()?;
-    let seen = read(hub, consistency).await?;
-    let state = &seen.state;
-    let (items, next) = page.of(state, |service| filter.fits(service, state).then(|| show(service, state)));
-    Ok((seen, items, next))
+    let control_read = read(hub, consistency).await?;
+    let state = &control_read.state;
+    let (items, next) =
+        page.page(state, |service| filter.matches(service, state).then(|| show(service, state)));
+    Ok((control_read, items, next))
 }
 
 /// Show a service
@@ -113,7 +114,7 @@ async fn page<T>(
     tag = "services",
     params(
         ("name" = String, Path, description = "The service's name."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The service.", body = ServiceView, headers(
         ("ETag" = String, description = "Its revision."),
@@ -125,30 +126,32 @@ pub(super) async fn get(
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Response, Problem> {
-    let (seen, service) = one(&hub, &caller, &name, params).await?;
-    let mut response = seen.answer(&hub, Json(ServiceView::new(&service, &seen.state, &caller.0)));
-    tag(response.headers_mut(), service.revision);
+    let (control_read, service) = find_service(&hub, &caller, &name, params).await?;
+    let mut response =
+        control_read.respond(&hub, Json(ServiceView::new(&service, &control_read.state, &caller.0)));
+    set_etag(response.headers_mut(), service.revision);
     // The status of an unchecked service is that of its breaker, which has revisions of its own.
-    if service.health_check.kind == CheckKind::None && seen.state.breakers.contains_key(&service.name) {
-        response.extensions_mut().insert(InMotion);
+    if service.health_check.kind == CheckKind::None && control_read.state.breakers.contains_key(&service.name)
+    {
+        response.extensions_mut().insert(SkipNotModified);
     }
     Ok(response)
 }
 
 /// One service of the registry.
-async fn one(
+async fn find_service(
     hub: &Hub,
     caller: &Caller,
     name: &str,
     mut params: Params,
-) -> Result<(Seen, Arc<Service>), Problem> {
+) -> Result<(ControlRead, Arc<Service>), Problem> {
     let name = service_name(name)?;
     may_read(caller, &name)?;
     let consistency = params.consistency();
     params.finish()?;
-    let seen = read(hub, consistency).await?;
-    let service = seen.service(&name)?;
-    Ok((seen, service))
+    let control_read = read(hub, consistency).await?;
+    let service = control_read.service(&name)?;
+    Ok((control_read, service))
 }
 
 /// List a service's available instances
@@ -161,7 +164,7 @@ async fn one(
     tag = "services",
     params(
         ("name" = String, Path, description = "The service's name."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The instances.", body = RoutesView)),
 )]
@@ -171,8 +174,8 @@ pub(super) async fn routes(
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Response, Problem> {
-    let (seen, service) = one(&hub, &caller, &name, params).await?;
-    Ok(seen.answer(&hub, Json(RoutesView::from(&*service))))
+    let (control_read, service) = find_service(&hub, &caller, &name, params).await?;
+    Ok(control_read.respond(&hub, Json(RoutesView::from(&*service))))
 }
 
 /// Show a service's health
@@ -185,7 +188,7 @@ pub(super) async fn routes(
     tag = "services",
     params(
         ("name" = String, Path, description = "The service's name."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The service and each of its instances.", body = ServiceHealth)),
 )]
@@ -195,10 +198,11 @@ pub(super) async fn health(
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Response, Problem> {
-    let (seen, service) = one(&hub, &caller, &name, params).await?;
-    let (resting, checks) = tokio::join!(resting(&hub, &service.name), LastChecks::ask(&hub, &service.name));
-    let view = ServiceHealth::new((&service, &seen.state), &checks, &resting.instances);
-    Ok(seen.answer(&hub, Json(view)))
+    let (control_read, service) = find_service(&hub, &caller, &name, params).await?;
+    let (resting, checks) =
+        tokio::join!(resting(&hub, &service.name), LastChecks::fetch(&hub, &service.name));
+    let view = ServiceHealth::new((&service, &control_read.state), &checks, &resting.instances);
+    Ok(control_read.respond(&hub, Json(view)))
 }
 
 /// List the health of all services
@@ -212,7 +216,7 @@ pub(super) async fn health(
         ("status" = Option<String>, Query, description = "`passing`, `warning`, `critical` or `maintenance`."),
         ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "A page, sorted by name.", body = HealthSummaryPage)),
 )]
@@ -222,8 +226,8 @@ pub(super) async fn health_of_all(
     params: Params,
 ) -> Result<Response, Problem> {
     let show = |service: &Service, state: &control::State| HealthSummary::from((service, state));
-    let (seen, items, next_cursor) = page(&hub, &caller, params, show).await?;
-    Ok(seen.answer(&hub, Json(HealthSummaryPage { items, next_cursor })))
+    let (control_read, items, next_cursor) = page(&hub, &caller, params, show).await?;
+    Ok(control_read.respond(&hub, Json(HealthSummaryPage { items, next_cursor })))
 }
 
 /// Show a service's backlog
@@ -244,14 +248,14 @@ pub(super) async fn backlog(
     params: Params,
 ) -> Result<Response, Problem> {
     let name = service_name(&name)?;
-    if !(caller.0.has(Scope::MessagesRead) && caller.0.is(&name)) {
+    if !(caller.0.has_scope(Scope::MessagesRead) && caller.0.is_service(&name)) {
         caller.require_any(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin])?;
     }
     params.finish()?;
     let deadline = hub.deadline();
-    let backlog = hub.store_call(deadline, hub.store.backlog(&name)).await.map_err(read_fault)?;
+    let backlog = hub.store_call(deadline, hub.store.backlog(&name)).await.map_err(read_problem)?;
     let known =
-        backlog.accepted_total > 0 || backlog.depth > 0 || hub.view.now().services.contains_key(&name);
+        backlog.accepted_total > 0 || backlog.depth > 0 || hub.view.current().services.contains_key(&name);
     if !known && !hub.read_control(true, deadline).await?.services.contains_key(&name) {
         return Err(Problem::new(
             code::NO_SERVICE,
@@ -259,6 +263,8 @@ pub(super) async fn backlog(
         ));
     }
     let mut response = Json(BacklogView::new(&name, &backlog, hub.clock.now())).into_response();
-    response.headers_mut().insert(HUB_CONSISTENCY, HeaderValue::from_static(word(Consistency::Stale)));
+    response
+        .headers_mut()
+        .insert(HUB_CONSISTENCY, HeaderValue::from_static(consistency_name(Consistency::Stale)));
     Ok(response)
 }

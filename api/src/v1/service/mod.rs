@@ -10,7 +10,7 @@ mod last_checks;
 mod list;
 mod operate;
 mod parse;
-mod probe;
+mod test_delivery;
 mod view;
 mod watch;
 
@@ -50,7 +50,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(operate::pause))
         .routes(routes!(operate::resume))
         .routes(routes!(operate::rotate_secret))
-        .routes(routes!(probe::test))
+        .routes(routes!(test_delivery::test))
         .routes(routes!(change::deregister_instance))
         .routes(routes!(operate::maintenance))
 }

@@ -10,17 +10,17 @@ use hub_core::control::{Formats, ServiceChange};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 
-use super::change::{bare, fresh_secret, instance_id, mark_changed, owned};
+use super::change::{authorized_service, generate_secret, if_match_only, instance_id, set_change_headers};
 use super::command::ServiceRequest;
 use super::input::MaintenanceInput;
 use super::view::{SecretView, ServiceView};
 use crate::extract::{Params, if_match, read_body};
 use crate::hub::Hub;
 use crate::json;
-use crate::parameters::{HubReason, RepeatKey};
+use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
-use crate::v1::circuit_breaker::end_rests;
-use crate::v1::control::{Change, Changed};
+use crate::v1::circuit_breaker::end_cooldowns;
+use crate::v1::control::{ChangeRequest, ChangeResult};
 
 /// Maximum size of the request bodies here, in bytes.
 const MAX_BODY: usize = 16 << 10;
@@ -36,13 +36,13 @@ const MAX_BODY: usize = 16 << 10;
     params(
         ("name" = String, Path, description = "The service's name."),
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision."),
-        HubReason,
+        ReasonHeader,
     ),
     responses((status = 200, description = "The service as it is now.", body = ServiceView)),
 )]
 pub(super) async fn pause(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(name): Path<String>,
     params: Params,
     body: Body,
@@ -62,13 +62,13 @@ pub(super) async fn pause(
     params(
         ("name" = String, Path, description = "The service's name."),
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision."),
-        HubReason,
+        ReasonHeader,
     ),
     responses((status = 200, description = "The service as it is now.", body = ServiceView)),
 )]
 pub(super) async fn resume(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(name): Path<String>,
     params: Params,
     body: Body,
@@ -78,15 +78,15 @@ pub(super) async fn resume(
 
 async fn set_paused(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     name: &str,
     params: Params,
     body: Body,
     paused: bool,
 ) -> Result<Response, Problem> {
-    let service = owned(change, name)?;
-    let expected = bare(hub, change, params, body).await?;
-    let pause = if paused && hub.writes(Formats::V0_2, hub.deadline()).await? {
+    let service = authorized_service(change, name)?;
+    let expected = if_match_only(hub, change, params, body).await?;
+    let pause = if paused && hub.writes_formats(Formats::V0_2, hub.deadline()).await? {
         ServiceChange::Pause { by: change.actor(), comment: change.comment() }
     } else {
         ServiceChange::SetPaused { paused }
@@ -94,18 +94,19 @@ async fn set_paused(
     let request = ServiceRequest { hub, change, service: &service, expected };
     let action = if paused { "service.pause" } else { "service.resume" };
     let changed = request.apply(action, pause).await?;
-    if !paused && let Err(problem) = end_rests(hub, change, &service).await {
+    if !paused && let Err(problem) = end_cooldowns(hub, change, &service).await {
         // The service is resumed, and the pauses of single instances end by themselves.
         tracing::warn!(%service, reason = problem.reason(), "its paused instances get no deliveries yet");
     }
-    show(hub, change, changed)
+    service_response(hub, change, changed)
 }
 
-fn show(hub: &Hub, change: &Change, changed: Changed) -> Result<Response, Problem> {
+fn service_response(hub: &Hub, change: &ChangeRequest, changed: ChangeResult) -> Result<Response, Problem> {
     let index = changed.index;
     let (service, ..) = changed.service()?;
-    let mut response = Json(ServiceView::new(&service, &hub.view.now(), &change.caller.0)).into_response();
-    mark_changed(hub, &mut response, &service, index);
+    let mut response =
+        Json(ServiceView::new(&service, &hub.view.current(), &change.caller.0)).into_response();
+    set_change_headers(hub, &mut response, &service, index);
     Ok(response)
 }
 
@@ -122,19 +123,19 @@ fn show(hub: &Hub, change: &Change, changed: Changed) -> Result<Response, Proble
         ("name" = String, Path, description = "The service's name."),
         ("id" = String, Path, description = "The instance's id."),
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision."),
-        HubReason,
+        ReasonHeader,
     ),
     request_body = MaintenanceInput,
     responses((status = 200, description = "The service as it is now.", body = ServiceView)),
 )]
 pub(super) async fn maintenance(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path((name, id)): Path<(String, String)>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let service = owned(&change, &name)?;
+    let service = authorized_service(&change, &name)?;
     params.finish()?;
     let expected = if_match(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
@@ -144,13 +145,13 @@ pub(super) async fn maintenance(
     let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
     let action = if maintenance { "service.maintenance" } else { "service.maintenance_end" };
     let changed = request.apply(action, wanted).await?;
-    show(&hub, &change, changed)
+    service_response(&hub, &change, changed)
 }
 
 fn read_maintenance(body: &[u8]) -> Result<bool, Problem> {
-    json::read_whole(body, |reader| {
+    json::read_valid(body, |reader| {
         let maintenance: Option<bool> = reader.typed("maintenance", "true or false");
-        if maintenance.is_none() && reader.is_good() {
+        if maintenance.is_none() && reader.has_no_errors() {
             reader.invalid("maintenance", "is required");
         }
         maintenance.unwrap_or_default()
@@ -168,24 +169,24 @@ fn read_maintenance(body: &[u8]) -> Result<bool, Problem> {
     params(
         ("name" = String, Path, description = "The service's name."),
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision."),
-        RepeatKey,
-        HubReason,
+        IdempotencyKeyHeader,
+        ReasonHeader,
     ),
     responses((status = 200, description = "The new secret.", body = SecretView)),
 )]
 pub(super) async fn rotate_secret(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(name): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let service = owned(&change, &name)?;
-    let expected = bare(&hub, &change, params, body).await?;
-    let rotation = ServiceChange::RotateSecret { secret: fresh_secret(&hub) };
+    let service = authorized_service(&change, &name)?;
+    let expected = if_match_only(&hub, &change, params, body).await?;
+    let rotation = ServiceChange::RotateSecret { secret: generate_secret(&hub) };
     let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
     let changed = request.apply("service.rotate_secret", rotation).await;
-    let changed = changed.map_err(|problem| too_often(&hub, &service, problem))?;
+    let changed = changed.map_err(|problem| too_many_secrets(&hub, &service, problem))?;
     let index = changed.index;
     let (service, _, secret) = changed.service()?;
     let Some(secret) = secret else {
@@ -195,18 +196,18 @@ pub(super) async fn rotate_secret(
     let previous_valid_until = service.secrets.iter().filter_map(|held| held.valid_until).max();
     let view = SecretView { secret, previous_valid_until, revision: service.revision };
     let mut response = Json(view).into_response();
-    mark_changed(&hub, &mut response, &service, index);
+    set_change_headers(&hub, &mut response, &service, index);
     let no_store = axum::http::HeaderValue::from_static("no-store");
     response.headers_mut().insert(axum::http::header::CACHE_CONTROL, no_store);
     Ok(response)
 }
 
 /// The call has no fields that could be invalid, so this refusal means that too many secrets are valid.
-fn too_often(hub: &Hub, service: &ServiceName, problem: Problem) -> Problem {
+fn too_many_secrets(hub: &Hub, service: &ServiceName, problem: Problem) -> Problem {
     if problem.code() != code::INVALID_FIELDS {
         return problem;
     }
-    let state = hub.view.now();
+    let state = hub.view.current();
     let secrets = state.services.get(service).map(|service| &*service.secrets).unwrap_or_default();
     let end = secrets.iter().filter_map(|secret| secret.valid_until).min();
     let wait = end.map(|end| end.since(hub.clock.now())).unwrap_or_default();

@@ -11,7 +11,7 @@ use hub_core::error::{FieldError, code};
 use hub_core::hash::StableHash;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{
-    CheckKind, DeliverySettings, HealthCheck, KeyForm, MAX_INSTANCES, TargetUrl, check_registration,
+    CheckKind, DeliverySettings, HealthCheck, KeyFormat, MAX_INSTANCES, TargetUrl, check_registration,
 };
 use serde_json::value::RawValue;
 
@@ -29,12 +29,12 @@ const DEFAULT_WEIGHT: u16 = 100;
 const MAX_ITEMS: usize = 1_000;
 
 /// A registration that was read.
-pub(super) struct Parsed {
+pub(super) struct ParsedRegistration {
     pub(super) registration: Registration,
     /// Whether it has only the service's name and instances, but no settings.
-    pub(super) bare: bool,
+    pub(super) instances_only: bool,
     /// Whether its only instance is given in the short form.
-    short: bool,
+    is_short_form: bool,
 }
 
 /// Reads and validates a registration. `breakers` has the defaults for breaker settings that it leaves out.
@@ -43,16 +43,20 @@ pub(super) fn registration(
     fresh_secret: Arc<str>,
     breakers: breaker::Config,
     urls: &UrlPolicy,
-) -> Result<Parsed, Problem> {
+) -> Result<ParsedRegistration, Problem> {
     let mut errors = Vec::new();
     let mut reader = json::read_object(body, &mut errors)?;
     let read = read(&mut reader, fresh_secret, breakers);
     reader.finish();
-    if let Some(Parsed { registration, short, .. }) = &read {
+    if let Some(ParsedRegistration { registration, is_short_form, .. }) = &read {
         errors.extend(check_registration(registration).into_iter().map(|error| {
-            if error.pointer.starts_with("/breaker/") { circuit_breaker::told(error) } else { error }
+            if error.pointer.starts_with("/breaker/") {
+                circuit_breaker::with_api_field_name(error)
+            } else {
+                error
+            }
         }));
-        refuse_urls(registration, *short, urls, &mut errors);
+        check_urls(registration, *is_short_form, urls, &mut errors);
     }
     match read {
         Some(parsed) if errors.is_empty() => Ok(parsed),
@@ -60,13 +64,17 @@ pub(super) fn registration(
     }
 }
 
-fn read(reader: &mut Reader<'_, '_, '_>, secret: Arc<str>, breakers: breaker::Config) -> Option<Parsed> {
+fn read(
+    reader: &mut Reader<'_, '_, '_>,
+    secret: Arc<str>,
+    breakers: breaker::Config,
+) -> Option<ParsedRegistration> {
     let name = name(reader);
     let short = reader.text("url");
     let is_short = short.is_some();
     let instances = reader.array("instances", MAX_INSTANCES, instance);
-    let instances = with_short(reader, short, instances);
-    let bare = reader.is_exhausted();
+    let instances = merge_short_form(reader, short, instances);
+    let instances_only = reader.is_exhausted();
     let delivery = reader.object("delivery", delivery).unwrap_or_default();
     let retry = reader.object("retry", retry).unwrap_or_default();
     let health_check = reader.object("health_check", health_check).unwrap_or_default();
@@ -74,9 +82,9 @@ fn read(reader: &mut Reader<'_, '_, '_>, secret: Arc<str>, breakers: breaker::Co
     let message_types = texts(reader, "message_types");
     let metadata = reader.value("metadata").map(|value| value.get().into());
     let tags = texts(reader, "tags");
-    later(reader, &["ordering"]);
+    reject_unsupported(reader, &["ordering"]);
     let breaker = reader.object("breaker", |mut reader| {
-        let config = circuit_breaker::settings(&mut reader, breakers);
+        let config = circuit_breaker::read_settings(&mut reader, breakers);
         reader.finish();
         config
     });
@@ -100,7 +108,7 @@ fn read(reader: &mut Reader<'_, '_, '_>, secret: Arc<str>, breakers: breaker::Co
         fresh_secret: secret,
         if_revision: None,
     };
-    Some(Parsed { registration, bare, short: is_short })
+    Some(ParsedRegistration { registration, instances_only, is_short_form: is_short })
 }
 
 fn name(reader: &mut Reader<'_, '_, '_>) -> Option<ServiceName> {
@@ -108,7 +116,7 @@ fn name(reader: &mut Reader<'_, '_, '_>) -> Option<ServiceName> {
     text.parse().map_err(|error: hub_core::id::NameError| reader.invalid("name", error.to_string())).ok()
 }
 
-fn with_short(
+fn merge_short_form(
     reader: &mut Reader<'_, '_, '_>,
     short: Option<Cow<'_, str>>,
     instances: Option<Vec<Instance>>,
@@ -162,25 +170,31 @@ fn delivery(mut reader: Reader<'_, '_, '_>) -> DeliverySettings {
     let defaults = DeliverySettings::default();
     match reader.text("mode").as_deref() {
         None | Some("push") => {}
-        Some("pull" | "amqp") => reader.later_value("mode"),
+        Some("pull" | "amqp") => reader.unsupported_value("mode"),
         Some(_) => reader.invalid("mode", "must be \"push\""),
     }
-    later(&mut reader, &["exchange", "routing_key"]);
+    reject_unsupported(&mut reader, &["exchange", "routing_key"]);
     let idempotency_key = match reader.text("idempotency_key").as_deref() {
-        None | Some("bare") => KeyForm::Bare,
-        Some("quoted") => KeyForm::Quoted,
+        None | Some("bare") => KeyFormat::Bare,
+        Some("quoted") => KeyFormat::Quoted,
         Some(_) => {
             reader.invalid("idempotency_key", "must be \"bare\" or \"quoted\"");
-            KeyForm::Bare
+            KeyFormat::Bare
         }
     };
     let settings = DeliverySettings {
         path: reader.text("path").map_or(defaults.path, arc),
-        timeout_ms: small(&mut reader, "timeout_ms", 100, 300_000).unwrap_or(defaults.timeout_ms),
-        max_concurrency: small(&mut reader, "max_concurrency", 1, 200).unwrap_or(defaults.max_concurrency),
+        timeout_ms: bounded_number(&mut reader, "timeout_ms", 100, 300_000).unwrap_or(defaults.timeout_ms),
+        max_concurrency: bounded_number(&mut reader, "max_concurrency", 1, 200)
+            .unwrap_or(defaults.max_concurrency),
         headers: headers(&mut reader).unwrap_or_default(),
-        max_age_s: small(&mut reader, "max_age_s", 1, 31_536_000),
-        rate_per_second: small(&mut reader, "rate_per_second", 1, DeliverySettings::MOST_PER_SECOND.into()),
+        max_age_s: bounded_number(&mut reader, "max_age_s", 1, 31_536_000),
+        rate_per_second: bounded_number(
+            &mut reader,
+            "rate_per_second",
+            1,
+            DeliverySettings::MAX_PER_SECOND.into(),
+        ),
         idempotency_key,
     };
     reader.finish();
@@ -195,9 +209,9 @@ fn headers(reader: &mut Reader<'_, '_, '_>) -> Option<Vec<(Arc<str>, Arc<str>)>>
 fn retry(mut reader: Reader<'_, '_, '_>) -> RetryPolicy {
     let defaults = RetryPolicy::default();
     let policy = RetryPolicy {
-        base_ms: small(&mut reader, "base_ms", 1, 3_600_000).unwrap_or(defaults.base_ms),
-        cap_ms: small(&mut reader, "cap_ms", 1, 86_400_000).unwrap_or(defaults.cap_ms),
-        max_retries: small(&mut reader, "max_retries", 0, 100),
+        base_ms: bounded_number(&mut reader, "base_ms", 1, 3_600_000).unwrap_or(defaults.base_ms),
+        cap_ms: bounded_number(&mut reader, "cap_ms", 1, 86_400_000).unwrap_or(defaults.cap_ms),
+        max_retries: bounded_number(&mut reader, "max_retries", 0, 100),
         retry_on: reader.typed("retry_on", "an array of status codes").unwrap_or_default(),
         never_on: reader.typed("never_on", "an array of status codes").unwrap_or_default(),
     };
@@ -217,16 +231,16 @@ fn health_check(mut reader: Reader<'_, '_, '_>) -> HealthCheck {
             CheckKind::None
         }
     };
-    let interval_s = small(&mut reader, "interval_s", 1, 3_600).unwrap_or(defaults.interval_s);
+    let interval_s = bounded_number(&mut reader, "interval_s", 1, 3_600).unwrap_or(defaults.interval_s);
     let check = HealthCheck {
         kind,
         path: reader.text("path").map_or(defaults.path, arc),
         interval_s,
-        timeout_s: small(&mut reader, "timeout_s", 1, 60)
+        timeout_s: bounded_number(&mut reader, "timeout_s", 1, 60)
             .unwrap_or_else(|| defaults.timeout_s.min(interval_s)),
-        healthy: small(&mut reader, "healthy", 1, 100).unwrap_or(defaults.healthy),
-        unhealthy: small(&mut reader, "unhealthy", 1, 100).unwrap_or(defaults.unhealthy),
-        deregister_after_s: small(&mut reader, "deregister_after_s", 1, 2_592_000),
+        healthy: bounded_number(&mut reader, "healthy", 1, 100).unwrap_or(defaults.healthy),
+        unhealthy: bounded_number(&mut reader, "unhealthy", 1, 100).unwrap_or(defaults.unhealthy),
+        deregister_after_s: bounded_number(&mut reader, "deregister_after_s", 1, 2_592_000),
         headers: headers(&mut reader),
     };
     reader.finish();
@@ -234,7 +248,7 @@ fn health_check(mut reader: Reader<'_, '_, '_>) -> HealthCheck {
 }
 
 /// Refuses addresses that may never be called. Malformed ones have been reported already.
-fn refuse_urls(registration: &Registration, short: bool, urls: &UrlPolicy, errors: &mut Vec<FieldError>) {
+fn check_urls(registration: &Registration, short: bool, urls: &UrlPolicy, errors: &mut Vec<FieldError>) {
     for (at, (_, url, _)) in registration.instances.iter().enumerate() {
         if url.parse::<TargetUrl>().is_err() {
             continue;
@@ -247,10 +261,10 @@ fn refuse_urls(registration: &Registration, short: bool, urls: &UrlPolicy, error
 }
 
 /// Reports fields that belong to a later version.
-fn later(reader: &mut Reader<'_, '_, '_>, names: &[&str]) {
+fn reject_unsupported(reader: &mut Reader<'_, '_, '_>, names: &[&str]) {
     for name in names {
         if reader.value(name).is_some() {
-            reader.later_value(name);
+            reader.unsupported_value(name);
         }
     }
 }
@@ -259,7 +273,12 @@ fn texts(reader: &mut Reader<'_, '_, '_>, name: &str) -> Vec<Arc<str>> {
     reader.texts(name, MAX_ITEMS).unwrap_or_default().into_iter().map(arc).collect()
 }
 
-fn small<T: TryFrom<u64>>(reader: &mut Reader<'_, '_, '_>, name: &str, min: u64, max: u64) -> Option<T> {
+fn bounded_number<T: TryFrom<u64>>(
+    reader: &mut Reader<'_, '_, '_>,
+    name: &str,
+    min: u64,
+    max: u64,
+) -> Option<T> {
     reader.number(name, min, max).and_then(|number| T::try_from(number).ok())
 }
 

@@ -196,7 +196,7 @@ impl ServiceView {
                 path: delivery.path.to_string(),
                 timeout_ms: delivery.timeout_ms,
                 max_concurrency: delivery.max_concurrency,
-                headers: headers::shown(&delivery.headers, values),
+                headers: headers::to_view(&delivery.headers, values),
                 max_age_s: delivery.max_age_s,
                 rate_per_second: delivery.rate_per_second,
                 idempotency_key: delivery.idempotency_key.as_str(),
@@ -221,7 +221,7 @@ impl ServiceView {
                 healthy: check.healthy,
                 unhealthy: check.unhealthy,
                 deregister_after_s: check.deregister_after_s,
-                headers: check.headers.as_ref().map(|headers| headers::shown(headers, values)),
+                headers: check.headers.as_ref().map(|headers| headers::to_view(headers, values)),
             },
             transactions: TransactionsView {
                 path: service.transactions_path.as_deref().unwrap_or(Service::TRANSACTIONS_PATH).to_owned(),

@@ -16,11 +16,11 @@ use utoipa::ToSchema;
 use super::health_view::ServiceStatus;
 use super::list::{Filter, READERS};
 use super::view::ServiceView;
-use crate::events::wants_stream;
 use crate::extract::{Caller, HalfClose, Params};
-use crate::hub::{Hub, Part};
+use crate::hub::{Hub, WatchTopic};
 use crate::problem::Problem;
-use crate::v1::watch::{Query, Watched, watch as answer};
+use crate::sse::accepts_event_stream;
+use crate::v1::watch::{WatchQuery, WatchSource, watch as answer};
 
 /// The services that match the filter, at one log index.
 #[derive(Debug, Serialize, ToSchema)]
@@ -43,21 +43,21 @@ pub struct ServiceChanges {
     pub removed: Vec<ServiceName>,
 }
 
-struct Services {
+struct ServiceWatchSource {
     filter: Filter,
     caller: Caller,
     /// Whether a stream gets only changes after the first list.
     changes: bool,
     /// The state at the stream's last event.
-    told: Option<control::State>,
+    last_sent: Option<control::State>,
 }
 
-impl Services {
-    fn fitting<'a>(&'a self, state: &'a control::State) -> impl Iterator<Item = &'a Arc<Service>> {
-        state.services.values().filter(move |service| self.filter.fits(service, state))
+impl ServiceWatchSource {
+    fn matching<'a>(&'a self, state: &'a control::State) -> impl Iterator<Item = &'a Arc<Service>> {
+        state.services.values().filter(move |service| self.filter.matches(service, state))
     }
 
-    fn since(&self, old: &control::State, state: &control::State) -> ServiceChanges {
+    fn changes_since(&self, old: &control::State, state: &control::State) -> ServiceChanges {
         let mut changed = Vec::new();
         let mut removed = Vec::new();
         // A service's status also depends on its breaker.
@@ -67,8 +67,8 @@ impl Services {
             (before == after).then_some((Some(before), Some(after)))
         });
         for (before, after) in state.changed_services(old).chain(tripped) {
-            let after = after.filter(|service| self.filter.fits(service, state));
-            let before = before.filter(|service| self.filter.fits(service, old));
+            let after = after.filter(|service| self.filter.matches(service, state));
+            let before = before.filter(|service| self.filter.matches(service, old));
             match (before, after) {
                 (_, Some(service)) => changed.push(ServiceView::new(service, state, &self.caller.0)),
                 (Some(service), None) => removed.push(service.name.clone()),
@@ -81,13 +81,13 @@ impl Services {
     }
 }
 
-impl Watched for Services {
-    const PART: Part = Part::Services;
+impl WatchSource for ServiceWatchSource {
+    const TOPIC: WatchTopic = WatchTopic::Services;
     const EVENT: &'static str = "services";
     type View = ServicesWatch;
 
-    fn mark(&self, state: &control::State) -> u64 {
-        let hash = self.fitting(state).fold(StableHash::default(), |hash, service| {
+    fn fingerprint(&self, state: &control::State) -> u64 {
+        let hash = self.matching(state).fold(StableHash::default(), |hash, service| {
             let status = ServiceStatus::of(service, state);
             hash.text(service.name.as_str()).number(service.revision).number(status as u64)
         });
@@ -96,13 +96,13 @@ impl Watched for Services {
 
     fn view(&self, state: &control::State) -> ServicesWatch {
         let show = |service: &Arc<Service>| ServiceView::new(service, state, &self.caller.0);
-        ServicesWatch { index: state.revision, items: self.fitting(state).map(show).collect() }
+        ServicesWatch { index: state.revision, items: self.matching(state).map(show).collect() }
     }
 
     fn event(&mut self, state: &control::State) -> Result<Event, axum::Error> {
-        let old = if self.changes { self.told.replace(state.clone()) } else { None };
+        let old = if self.changes { self.last_sent.replace(state.clone()) } else { None };
         match old {
-            Some(old) => Event::default().event("changes").json_data(self.since(&old, state)),
+            Some(old) => Event::default().event("changes").json_data(self.changes_since(&old, state)),
             None => Event::default().event(Self::EVENT).json_data(self.view(state)),
         }
     }
@@ -142,12 +142,13 @@ pub(super) async fn watch(
     mut params: Params,
 ) -> Result<Response, Problem> {
     caller.require_any(&READERS)?;
-    let query = Query::take(&mut params);
-    let filter = Filter::take(&mut params);
+    let query = WatchQuery::from_params(&mut params);
+    let filter = Filter::from_params(&mut params);
     let changes = params.flag("changes");
-    if changes && !wants_stream(&headers) {
-        params.wrong("`changes` needs the header `Accept: text/event-stream`");
+    if changes && !accepts_event_stream(&headers) {
+        params.invalid("`changes` needs the header `Accept: text/event-stream`");
     }
     params.finish()?;
-    answer(&hub, &headers, half_close, query, Services { filter, caller, changes, told: None }).await
+    answer(&hub, &headers, half_close, query, ServiceWatchSource { filter, caller, changes, last_sent: None })
+        .await
 }

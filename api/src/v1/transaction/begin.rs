@@ -13,20 +13,22 @@ use hub_core::control::{Command, TransactionCommand};
 use hub_core::hash::StableHash;
 use hub_core::message::NewMessage;
 use hub_core::port::Consistency;
-use hub_core::transaction::{Asked, Begin, KEPT, Outcome, Refused, Status, Transaction, TransactionId};
+use hub_core::transaction::{
+    Begin, Outcome, RETENTION, Refused, RequestedPhase, Status, Transaction, TransactionId,
+};
 
-use super::decide::{committed, propose};
-use super::find::{Found, SCOPES};
+use super::decide::{await_commit, propose};
+use super::find::{FoundTransaction, SCOPES};
 use super::input::TransactionInput;
-use super::parse::{self, Said, refuse_unfit};
+use super::parse::{self, TransactionRequest, check_participants};
 use super::view::BegunView;
 use super::view::DecidedView;
-use crate::extract::{Params, Trace, idempotency_key, no_condition, read_any_body};
+use crate::extract::{Params, Trace, idempotency_key, read_optional_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::PREFIX;
-use crate::v1::control::{Change, submit, tag};
-use crate::v1::message::{REPLAYED, Sending, join, read_fault};
+use crate::v1::control::{ChangeRequest, set_etag, submit};
+use crate::v1::message::{REPLAYED, TransactionSender, join, read_problem};
 
 /// Begin a transaction
 ///
@@ -62,7 +64,7 @@ use crate::v1::message::{REPLAYED, Sending, join, read_fault};
 )]
 pub(super) async fn begin(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Extension(trace): Extension<Trace>,
     mut params: Params,
     body: Body,
@@ -71,43 +73,51 @@ pub(super) async fn begin(
     let one_shot = is_one_shot(&mut params);
     let allow_unregistered = params.flag("allow_unregistered");
     params.finish()?;
-    no_condition(&change.headers)?;
+    reject_preconditions(&change.headers)?;
     let key = idempotency_key(&change.headers)?;
-    let body = read_any_body(&hub, &change.headers, body, hub.options.get().max_atomic_bytes).await?;
+    let body = read_optional_body(&hub, &change.headers, body, hub.options.get().max_atomic_bytes).await?;
     let deadline = hub.deadline();
     let mut errors = Vec::new();
-    let said = parse::transaction(&body.bytes, &mut errors)?;
-    refuse_unfit(&hub, &said.participants, deadline, &mut errors).await?;
-    let sending =
-        Sending { hub: &hub, caller: &change.caller, trace: &trace, allow_unregistered, transaction: None };
+    let request = parse::transaction(&body.bytes, &mut errors)?;
+    check_participants(&hub, &request.participants, deadline, &mut errors).await?;
+    let sender = TransactionSender {
+        hub: &hub,
+        caller: &change.caller,
+        trace: &trace,
+        allow_unregistered,
+        transaction: None,
+    };
     // The messages' keys apply within the transaction, which the request's key already identifies.
-    let messages = sending.read(&said.messages, key.as_deref().map(|_| ""), &mut errors).await?;
-    let asked = one_shot.then_some(Asked::Commit);
+    let messages = sender.read(&request.messages, key.as_deref().map(|_| ""), &mut errors).await?;
+    let next_step = one_shot.then_some(RequestedPhase::Commit);
     let print = StableHash::default().number(one_shot.into()).bytes(&body.bytes).finish();
     let key: Option<(Arc<str>, u64)> = key.map(|key| (key.into(), print));
     if !errors.is_empty() {
-        let refused = Problem::fields(errors);
+        let rejection = Problem::fields(errors);
         // A message may have expired, or a service may have left the registry, since the first request.
         let owner = change.caller.0.subject.as_str().into();
-        let earlier = begun_before(&hub, &owner, key.as_ref(), deadline).await?;
+        let earlier = find_by_idempotency_key(&hub, &owner, key.as_ref(), deadline).await?;
         let found = match earlier.filter(|found| found.transaction.key == key) {
-            Some(found) if said.messages.is_empty() || !found.transaction.messages.is_empty() => found,
+            Some(found) if request.messages.is_empty() || !found.transaction.messages.is_empty() => found,
             // The first request has not added its messages, but it may be about to.
-            Some(found) => give_up(&hub, &found.transaction, refused).await?,
-            None => return Err(refused),
+            Some(found) => roll_back_after_rejection(&hub, &found.transaction, rejection).await?,
+            None => return Err(rejection),
         };
-        return answer(&hub, found, asked, true).await;
+        return respond(&hub, found, next_step, true).await;
     }
-    let passage = sending.pass(&messages).await?;
-    let begin =
-        Begin { asked: asked.filter(|_| messages.is_empty()), key, ..first_entry(&hub, &change, said) };
-    passage.mark(run(&hub, &trace, begin, messages, asked, deadline).await)
+    let rate_limits = sender.check_rate_limits(&messages).await?;
+    let begin = Begin {
+        asked: next_step.filter(|_| messages.is_empty()),
+        key,
+        ..begin_command(&hub, &change, request)
+    };
+    rate_limits.add_headers(run(&hub, &trace, begin, messages, next_step, deadline).await)
 }
 
 fn is_one_shot(params: &mut Params) -> bool {
     let mode = params.text("mode");
     if mode.as_deref().is_some_and(|mode| mode != "one_shot") {
-        params.wrong("`mode` must be one_shot");
+        params.invalid("`mode` must be one_shot");
     }
     mode.is_some()
 }
@@ -116,66 +126,66 @@ fn is_one_shot(params: &mut Params) -> bool {
 ///
 /// The control state knows the keys of open transactions and of those that ended within the last minute. It forgets none before
 /// the archive has it, so the archive has to be read after the state that lacks the key.
-async fn begun_before(
+async fn find_by_idempotency_key(
     hub: &Hub,
     owner: &Arc<str>,
     key: Option<&(Arc<str>, u64)>,
     deadline: Instant,
-) -> Result<Option<Found>, Problem> {
+) -> Result<Option<FoundTransaction>, Problem> {
     let Some((key, _)) = key else { return Ok(None) };
-    let read = || hub.store_call(deadline, hub.transactions.archived_under(owner, key, deadline));
-    let before = hub.view.now();
-    let (archived, state) = if before.transactions.of_key(owner, key).is_some() {
+    let read = || hub.store_call(deadline, hub.transactions.archived_by_key(owner, key, deadline));
+    let before = hub.view.current();
+    let (archived, state) = if before.transactions.get_by_key(owner, key).is_some() {
         (None, hub.read_control(true, deadline).await?)
     } else {
         // Both reads may ask other nodes. Together they take no longer than that of the archive, which a first call cannot avoid.
         let (archived, state) = tokio::join!(read(), hub.read_control(true, deadline));
         (Some(archived), state?)
     };
-    let found = |transaction, archived| Found {
+    let found = |transaction, archived| FoundTransaction {
         transaction,
         archived,
         revision: state.revision,
         consistency: Consistency::Linearizable,
     };
-    if let Some(known) = state.transactions.of_key(owner, key) {
+    if let Some(known) = state.transactions.get_by_key(owner, key) {
         return Ok(Some(found(Arc::clone(known), false)));
     }
     // A transaction that `before` had already forgotten was in the archive when it was read. One that began later is in `state`,
     // unless a minute has passed between the two: then it may have been archived after the read.
-    let archived = match archived.filter(|_| state.clock < before.clock.plus(KEPT)) {
+    let archived = match archived.filter(|_| state.clock < before.clock.plus(RETENTION)) {
         Some(archived) => archived,
         None => read().await,
     };
-    Ok(archived.map_err(read_fault)?.map(|transaction| found(Arc::new(transaction), true)))
+    Ok(archived.map_err(read_problem)?.map(|transaction| found(Arc::new(transaction), true)))
 }
 
 /// Begins the transaction, unless an earlier request with the same key has. Returns whether it has.
-async fn begin_once(hub: &Hub, begin: Begin, deadline: Instant) -> Result<(Found, bool), Problem> {
+async fn begin_once(hub: &Hub, begin: Begin, deadline: Instant) -> Result<(FoundTransaction, bool), Problem> {
     let has_key = begin.key.is_some();
     // The state machine recognises a key that another request uses from now on, but perhaps only for a minute. The command must
     // not come later than that.
-    let latest = if has_key { deadline.min(hub.clock.instant() + KEPT / 2) } else { deadline };
-    match begun_before(hub, &begin.owner, begin.key.as_ref(), deadline).await? {
+    let latest = if has_key { deadline.min(hub.clock.instant() + RETENTION / 2) } else { deadline };
+    match find_by_idempotency_key(hub, &begin.owner, begin.key.as_ref(), deadline).await? {
         Some(found) if found.transaction.key == begin.key => return Ok((found, true)),
         Some(_) => return Err(Refused::KeyReused.into()),
         None => {}
     }
     let command = Command::Transaction(TransactionCommand::Begin(Box::new(begin)));
-    let found = Found::after(submit(hub, hub.ids.request_id(), command, latest).await??)?;
+    let found = FoundTransaction::from_change(submit(hub, hub.ids.request_id(), command, latest).await??)?;
     // It began with another entry than that of this request.
     let is_repeat = has_key && found.transaction.id.index() != found.revision;
     Ok((found, is_repeat))
 }
 
-fn first_entry(hub: &Hub, change: &Change, said: Said<'_>) -> Begin {
+fn begin_command(hub: &Hub, change: &ChangeRequest, request: TransactionRequest<'_>) -> Begin {
     let timeout = u32::try_from(hub.options.get().transaction_timeout.as_secs()).unwrap_or(u32::MAX);
     Begin {
         owner: change.caller.0.subject.as_str().into(),
         key: None,
-        participants: said.participants.into_iter().map(|(_, who)| who).collect(),
-        timeout_s: said.timeout_s.unwrap_or(timeout),
-        metadata: said.metadata,
+        participants: request.participants.into_iter().map(|(_, who)| who).collect(),
+        timeout_s: request.timeout_s.unwrap_or(timeout),
+        metadata: request.metadata,
         asked: None,
         limit: hub.options.get().max_transactions,
     }
@@ -186,7 +196,7 @@ async fn run(
     trace: &Trace,
     begin: Begin,
     messages: Vec<NewMessage>,
-    asked: Option<Asked>,
+    next_step: Option<RequestedPhase>,
     deadline: Instant,
 ) -> Result<Response, Problem> {
     let has_key = begin.key.is_some();
@@ -197,79 +207,83 @@ async fn run(
     }
     // If the transaction already has its messages, an earlier request with the same key began it.
     if !messages.is_empty() && found.transaction.messages.is_empty() {
-        found = match join(hub, id, messages, asked, deadline).await {
+        found = match join(hub, id, messages, next_step, deadline).await {
             Ok((joined, _)) => joined,
             // A repeated request continues where this one stopped.
-            Err(problem) if has_key && problem.may_pass() => {
+            Err(problem) if has_key && problem.is_transient() => {
                 return Err(problem.transaction(&found.transaction));
             }
-            Err(problem) => give_up(hub, &found.transaction, problem).await?,
+            Err(problem) => roll_back_after_rejection(hub, &found.transaction, problem).await?,
         };
     }
-    answer(hub, found, asked, is_repeat).await
+    respond(hub, found, next_step, is_repeat).await
 }
 
 /// The answer to the request that began the transaction, or to its repeat.
-async fn answer(
+async fn respond(
     hub: &Hub,
-    mut found: Found,
-    asked: Option<Asked>,
+    mut found: FoundTransaction,
+    next_step: Option<RequestedPhase>,
     is_repeat: bool,
 ) -> Result<Response, Problem> {
     let id = found.transaction.id;
-    if let (Some(asked), Status::Active) = (asked, found.transaction.status()) {
+    if let (Some(next_step), Status::Active) = (next_step, found.transaction.status()) {
         // An earlier request asked for this after a recovery, when the cluster kept no request to commit.
-        let command = TransactionCommand::Ask { id, asked, if_version: None };
+        let command = TransactionCommand::Ask { id, asked: next_step, if_version: None };
         found = propose(hub, id, command, hub.deadline()).await?;
     }
-    let mut response = match asked {
-        Some(_) => committed(hub, found).await?,
-        None => begun(hub, &found),
+    let mut response = match next_step {
+        Some(_) => await_commit(hub, found).await?,
+        None => begun_response(hub, &found),
     };
     if is_repeat {
-        mark_repeat(&mut response);
+        mark_replayed(&mut response);
     }
-    Ok(placed(response, id))
+    Ok(with_location(response, id))
 }
 
 /// Says that an earlier request has done all of this.
-pub(super) fn mark_repeat(response: &mut Response) {
+pub(super) fn mark_replayed(response: &mut Response) {
     response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
 }
 
 /// Rolls the transaction back, since its messages were not accepted, and returns the problem that they had. If it was committed
 /// before, by another request with the same key or by one whose answer was lost, that is the result.
-async fn give_up(hub: &Hub, begun: &Transaction, refused: Problem) -> Result<Found, Problem> {
+async fn roll_back_after_rejection(
+    hub: &Hub,
+    begun: &Transaction,
+    rejection: Problem,
+) -> Result<FoundTransaction, Problem> {
     let id = begun.id;
     let by = Arc::clone(&begun.owner);
-    let told = propose(hub, id, TransactionCommand::RollBack { id, by }, hub.deadline()).await;
-    Err(match told {
+    let rollback = propose(hub, id, TransactionCommand::RollBack { id, by }, hub.deadline()).await;
+    Err(match rollback {
         Ok(found) => {
             let decision = found.transaction.decision();
             if decision.is_some_and(|decision| decision.outcome == Outcome::Committed) {
                 return Ok(found);
             }
-            refused.transaction(&found.transaction)
+            rejection.transaction(&found.transaction)
         }
         // Another request with the same key may still commit it.
-        Err(problem) if begun.key.is_some() => problem.transaction(begun).unknown(),
+        Err(problem) if begun.key.is_some() => problem.transaction(begun).outcome_unknown(),
         Err(problem) => {
             tracing::debug!(%id, reason = problem.reason(), "not rolled back: it will run out of time");
-            refused.transaction(begun)
+            rejection.transaction(begun)
         }
     })
 }
 
-fn begun(hub: &Hub, found: &Found) -> Response {
+fn begun_response(hub: &Hub, found: &FoundTransaction) -> Response {
     let view = Json(BegunView::from(&*found.transaction));
-    let mut response = found.answer(hub, (StatusCode::CREATED, view));
-    tag(response.headers_mut(), found.transaction.version);
+    let mut response = found.respond(hub, (StatusCode::CREATED, view));
+    set_etag(response.headers_mut(), found.transaction.version);
     response
 }
 
-fn placed(mut response: Response, id: TransactionId) -> Response {
-    if let Ok(place) = HeaderValue::from_str(&format!("{PREFIX}/transactions/{id}")) {
-        response.headers_mut().insert(LOCATION, place);
+fn with_location(mut response: Response, id: TransactionId) -> Response {
+    if let Ok(location) = HeaderValue::from_str(&format!("{PREFIX}/transactions/{id}")) {
+        response.headers_mut().insert(LOCATION, location);
     }
     response
 }

@@ -10,26 +10,26 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hub_core::control::{Command, Refusal, TransactionCommand};
 use hub_core::error::code;
-use hub_core::port::{Consistency, Until};
-use hub_core::transaction::{Asked, Outcome, Refused, Status, Transaction, TransactionId};
+use hub_core::port::{Consistency, WaitUntil};
+use hub_core::transaction::{Outcome, Refused, RequestedPhase, Status, Transaction, TransactionId};
 
-use super::find::{Found, SCOPES, find, not_renewable, owns, require_owner};
-use super::view::{DecidedView, PreparedView, SplitView, why};
+use super::find::{FoundTransaction, SCOPES, find, not_renewable, owns, require_owner};
+use super::view::{DecidedView, PreparedView, SplitView, describe_reason};
 use crate::branch_vote::BranchVote;
-use crate::extract::{Params, if_match, refuse_body, transaction_id};
+use crate::extract::{Params, if_match, reject_body, transaction_id};
 use crate::hub::Hub;
 use crate::problem::Problem;
-use crate::v1::control::{Change, submit};
+use crate::v1::control::{ChangeRequest, submit};
 
 /// Proposes a command for a transaction that the caller may control. A transaction that is only in the archive is returned as
 /// it ended.
-pub(super) async fn steer(
+pub(super) async fn propose_as_owner(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     id: TransactionId,
     action: &'static str,
     command: TransactionCommand,
-) -> Result<Found, Problem> {
+) -> Result<FoundTransaction, Problem> {
     let deadline = hub.deadline();
     let found = find(hub, id, Consistency::Stale, deadline).await?;
     require_owner(&change.caller, &found.transaction)?;
@@ -49,10 +49,10 @@ pub(super) async fn propose(
     id: TransactionId,
     command: TransactionCommand,
     deadline: Instant,
-) -> Result<Found, Problem> {
+) -> Result<FoundTransaction, Problem> {
     let renews = matches!(command, TransactionCommand::Renew { .. });
     match submit(hub, hub.ids.request_id(), Command::Transaction(command), deadline).await? {
-        Ok(changed) => Found::after(changed),
+        Ok(changed) => FoundTransaction::from_change(changed),
         Err(Refusal::Transaction(Refused::NotActive { status })) if renews => Err(not_renewable(status)),
         // The leader removed it before this node saw its end: it is in the archive.
         Err(Refusal::Transaction(Refused::Missing)) => {
@@ -66,29 +66,32 @@ pub(super) async fn propose(
 pub(super) async fn wait(
     hub: &Hub,
     known: &Arc<Transaction>,
-    until: Until,
+    until: WaitUntil,
     deadline: Instant,
 ) -> Arc<Transaction> {
-    if until.is_reached(known) || hub.view.now().rests_transactions() {
+    if until.is_reached(known) || hub.view.current().transactions_paused() {
         return Arc::clone(known);
     }
-    let news = hub.news.wait(Arc::clone(known), until, deadline);
-    hub.bounded(deadline, news).await.unwrap_or_else(|| Arc::clone(known))
+    let news = hub.transaction_notifier.wait(Arc::clone(known), until, deadline);
+    hub.with_deadline(deadline, news).await.unwrap_or_else(|| Arc::clone(known))
 }
 
 /// The problem when participants have not voted in time, so the outcome is unknown.
 fn undecided(hub: &Hub, transaction: &Transaction) -> Problem {
-    let detail = if hub.view.now().rests_transactions() {
+    let detail = if hub.view.current().transactions_paused() {
         "transactions are paused: participants are not asked to vote until an operator resumes them"
     } else {
         "there is no decision yet: ask again, or ask for its outcome"
     };
-    Problem::new(code::UNKNOWN_OUTCOME, detail).transaction(transaction).unknown()
+    Problem::new(code::UNKNOWN_OUTCOME, detail).transaction(transaction).outcome_unknown()
 }
 
 /// The problem when a transaction should be prepared or committed, but is rolled back.
 fn rolled_back(transaction: &Transaction) -> Problem {
-    let why = transaction.decision().map(|decision| why(transaction, &decision.reason)).unwrap_or_default();
+    let why = transaction
+        .decision()
+        .map(|decision| describe_reason(transaction, &decision.reason))
+        .unwrap_or_default();
     let votes = transaction.branches.iter().map(BranchVote::from).collect();
     let mut detail = format!("the transaction is rolled back: {why}");
     for split in SplitView::all(transaction) {
@@ -98,32 +101,32 @@ fn rolled_back(transaction: &Transaction) -> Problem {
 }
 
 /// Waits for the decision, which should be a commit, and briefly for all participants to follow it.
-pub(super) async fn committed(hub: &Hub, mut found: Found) -> Result<Response, Problem> {
+pub(super) async fn await_commit(hub: &Hub, mut found: FoundTransaction) -> Result<Response, Problem> {
     // After a recovery, the cluster keeps no request to commit while it looks for a lost decision. The caller has to repeat it.
     if matches!(found.transaction.status(), Status::Active | Status::Prepared) {
         return Err(undecided(hub, &found.transaction));
     }
-    found.transaction = wait(hub, &found.transaction, Until::Decided, hub.long_deadline()).await;
+    found.transaction = wait(hub, &found.transaction, WaitUntil::Decided, hub.long_deadline()).await;
     match found.transaction.decision().map(|decision| decision.outcome) {
-        Some(Outcome::Committed) => Ok(followed(hub, found, Outcome::Committed).await),
+        Some(Outcome::Committed) => Ok(await_phase2(hub, found, Outcome::Committed).await),
         Some(Outcome::Aborted) => Err(rolled_back(&found.transaction)),
         None => Err(undecided(hub, &found.transaction)),
     }
 }
 
 /// 200 if all were told the decision within a moment; else 202: it stands, and they will.
-async fn followed(hub: &Hub, mut found: Found, outcome: Outcome) -> Response {
+async fn await_phase2(hub: &Hub, mut found: FoundTransaction, outcome: Outcome) -> Response {
     let deadline = hub.clock.instant() + hub.options.get().transaction_wait;
-    found.transaction = wait(hub, &found.transaction, Until::Ended, deadline).await;
+    found.transaction = wait(hub, &found.transaction, WaitUntil::Ended, deadline).await;
     let done = found.transaction.status().is_final();
     let status = if done { StatusCode::OK } else { StatusCode::ACCEPTED };
-    found.answer(hub, (status, Json(DecidedView::new(&found.transaction, outcome))).into_response())
+    found.respond(hub, (status, Json(DecidedView::new(&found.transaction, outcome))).into_response())
 }
 
 /// The transaction in the path, and its expected version.
-async fn asked(
+async fn parse_request(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     id: &str,
     params: Params,
     body: Body,
@@ -131,9 +134,9 @@ async fn asked(
     change.caller.require_any(&SCOPES)?;
     params.finish()?;
     let expected = if_match(&change.headers)?;
-    refuse_body(hub, body).await?;
+    reject_body(hub, body).await?;
     let id = transaction_id(id)?;
-    let current = hub.view.now().transactions.get(id).map(|transaction| transaction.version);
+    let current = hub.view.current().transactions.get(id).map(|transaction| transaction.version);
     Ok((id, expected.and_then(|expected| expected.pick(current))))
 }
 
@@ -154,22 +157,22 @@ async fn asked(
 )]
 pub(super) async fn prepare(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let (id, if_version) = asked(&hub, &change, &id, params, body).await?;
-    let command = TransactionCommand::Ask { id, asked: Asked::Prepare, if_version };
-    let mut found = steer(&hub, &change, id, "transaction.prepare", command).await?;
-    found.transaction = wait(&hub, &found.transaction, Until::Voted, hub.long_deadline()).await;
-    if !Until::Voted.is_reached(&found.transaction) {
+    let (id, if_version) = parse_request(&hub, &change, &id, params, body).await?;
+    let command = TransactionCommand::Ask { id, asked: RequestedPhase::Prepare, if_version };
+    let mut found = propose_as_owner(&hub, &change, id, "transaction.prepare", command).await?;
+    found.transaction = wait(&hub, &found.transaction, WaitUntil::Voted, hub.long_deadline()).await;
+    if !WaitUntil::Voted.is_reached(&found.transaction) {
         return Err(undecided(&hub, &found.transaction));
     }
     if found.transaction.decision().is_some_and(|decision| decision.outcome == Outcome::Aborted) {
         return Err(rolled_back(&found.transaction));
     }
-    Ok(found.answer(&hub, Json(PreparedView::from(&*found.transaction))))
+    Ok(found.respond(&hub, Json(PreparedView::from(&*found.transaction))))
 }
 
 /// Commit a transaction
@@ -193,15 +196,15 @@ pub(super) async fn prepare(
 )]
 pub(super) async fn commit(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let (id, if_version) = asked(&hub, &change, &id, params, body).await?;
-    let command = TransactionCommand::Ask { id, asked: Asked::Commit, if_version };
-    let found = steer(&hub, &change, id, "transaction.commit", command).await?;
-    committed(&hub, found).await
+    let (id, if_version) = parse_request(&hub, &change, &id, params, body).await?;
+    let command = TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version };
+    let found = propose_as_owner(&hub, &change, id, "transaction.commit", command).await?;
+    await_commit(&hub, found).await
 }
 
 /// Roll a transaction back
@@ -221,20 +224,20 @@ pub(super) async fn commit(
 )]
 pub(super) async fn roll_back(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     change.caller.require_any(&SCOPES)?;
-    change.bare(&hub, params, body).await?;
+    change.require_path_only(&hub, params, body).await?;
     let id = transaction_id(&id)?;
     // Verbatim, because the cluster compares it with the owner.
     let by = change.caller.0.subject.as_str().into();
     let command = TransactionCommand::RollBack { id, by };
-    let found = steer(&hub, &change, id, "transaction.rollback", command).await?;
+    let found = propose_as_owner(&hub, &change, id, "transaction.rollback", command).await?;
     match found.transaction.decision().map(|decision| decision.outcome) {
-        Some(Outcome::Aborted) => Ok(followed(&hub, found, Outcome::Aborted).await),
+        Some(Outcome::Aborted) => Ok(await_phase2(&hub, found, Outcome::Aborted).await),
         Some(Outcome::Committed) => {
             let detail = "the transaction is committed, for good";
             Err(Problem::new(code::COMMITTED, detail).transaction(&found.transaction))

@@ -13,14 +13,14 @@ use hub_core::transaction::{Refused, Status, Transaction, TransactionId};
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::problem::Problem;
-use crate::v1::control::{Changed, mark, unexpected};
-use crate::v1::message::read_fault;
+use crate::v1::control::{ChangeResult, set_revision_headers, unexpected_reply};
+use crate::v1::message::read_problem;
 
 /// Scopes for transactions: every call needs one of them.
 pub(super) const SCOPES: [Scope; 2] = [Scope::Transactions, Scope::ClusterAdmin];
 
 /// A transaction, and where it was read from.
-pub(crate) struct Found {
+pub(crate) struct FoundTransaction {
     /// As it is, or as it ended.
     pub(crate) transaction: Arc<Transaction>,
     /// Whether it has ended and is only in the archive, where no command can reach it.
@@ -31,9 +31,9 @@ pub(crate) struct Found {
     pub(super) consistency: Consistency,
 }
 
-impl Found {
+impl FoundTransaction {
     /// The transaction that a change was answered with.
-    pub(crate) fn after(changed: Changed) -> Result<Self, Problem> {
+    pub(crate) fn from_change(changed: ChangeResult) -> Result<Self, Problem> {
         match changed.reply {
             Reply::Transaction(transaction) => Ok(Self {
                 transaction,
@@ -41,14 +41,14 @@ impl Found {
                 revision: changed.index,
                 consistency: Consistency::Linearizable,
             }),
-            other => Err(unexpected(&other, "a transaction")),
+            other => Err(unexpected_reply(&other, "a transaction")),
         }
     }
 
     /// An answer with headers for the state that it was read from.
-    pub(super) fn answer(&self, hub: &Hub, response: impl IntoResponse) -> Response {
+    pub(super) fn respond(&self, hub: &Hub, response: impl IntoResponse) -> Response {
         let mut response = response.into_response();
-        mark(hub, response.headers_mut(), self.revision, self.consistency);
+        set_revision_headers(hub, response.headers_mut(), self.revision, self.consistency);
         response
     }
 }
@@ -60,7 +60,7 @@ pub(crate) async fn find(
     id: TransactionId,
     consistency: Consistency,
     deadline: Instant,
-) -> Result<Found, Problem> {
+) -> Result<FoundTransaction, Problem> {
     let mut known = consistency;
     let mut state = hub.read_control(consistency == Consistency::Linearizable, deadline).await?;
     if state.transactions.get(id).is_none() {
@@ -73,8 +73,12 @@ pub(crate) async fn find(
             known = Consistency::Linearizable;
         }
     }
-    let found =
-        |transaction, archived| Found { transaction, archived, revision: state.revision, consistency: known };
+    let found = |transaction, archived| FoundTransaction {
+        transaction,
+        archived,
+        revision: state.revision,
+        consistency: known,
+    };
     if let Some(transaction) = state.transactions.get(id) {
         return Ok(found(Arc::clone(transaction), false));
     }
@@ -82,7 +86,7 @@ pub(crate) async fn find(
         return Err(never_issued());
     }
     let archived = hub.store_call(deadline, hub.transactions.archived(id, deadline)).await;
-    let transaction = archived.map_err(read_fault)?.ok_or(Refused::Missing)?;
+    let transaction = archived.map_err(read_problem)?.ok_or(Refused::Missing)?;
     Ok(found(Arc::new(transaction), true))
 }
 
@@ -97,13 +101,13 @@ pub(super) fn owns(caller: &Caller, transaction: &Transaction) -> bool {
 
 /// Whether the caller began the transaction, or operates the cluster.
 pub(super) fn require_owner(caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
-    if owns(caller, transaction) || caller.0.has(Scope::ClusterAdmin) {
+    if owns(caller, transaction) || caller.0.has_scope(Scope::ClusterAdmin) {
         return Ok(());
     }
-    Err(foreign(caller))
+    Err(foreign_transaction(caller))
 }
 
-fn foreign(caller: &Caller) -> Problem {
+fn foreign_transaction(caller: &Caller) -> Problem {
     let detail = format!("the transaction was begun by another caller than {:?}", caller.0.subject);
     Problem::new(code::FOREIGN_TRANSACTION, detail)
 }
@@ -127,7 +131,7 @@ pub(super) fn require_visible(
     caller: &Caller,
     transaction: &Arc<Transaction>,
 ) -> Result<Arc<Transaction>, Problem> {
-    visible(caller, transaction).map_or_else(|| Err(foreign(caller)), Ok)
+    visible(caller, transaction).map_or_else(|| Err(foreign_transaction(caller)), Ok)
 }
 
 /// Fails unless the caller may send messages in it. Whether it accepts more is decided when they join: a repeated request is

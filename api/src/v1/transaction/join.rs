@@ -12,20 +12,23 @@ use hub_core::error::FieldError;
 use hub_core::port::Consistency;
 use hub_core::transaction::{MAX_BRANCHES, MAX_OWN_METADATA_BYTES, Participant, Transaction, TransactionId};
 
-use super::begin::mark_repeat;
-use super::decide::{propose, steer};
-use super::find::{Found, SCOPES, find, not_active, not_renewable, require_owner, require_visible};
+use super::begin::mark_replayed;
+use super::decide::{propose, propose_as_owner};
+use super::find::{
+    FoundTransaction, SCOPES, find, not_active, not_renewable, require_owner, require_visible,
+};
 use super::input::{AttachInput, EnlistInput, RenewInput};
-use super::parse::{self, refuse_unfit};
+use super::parse::{self, check_participants};
 use super::view::{AttachedView, BegunView};
 use crate::extract::{
-    Caller, Params, Trace, idempotency_key, is_bare, no_condition, read_body, refuse_untyped, transaction_id,
+    Caller, Params, Trace, has_no_body, idempotency_key, read_body, reject_preconditions,
+    reject_untyped_body, transaction_id,
 };
 use crate::hub::Hub;
 use crate::json::{self, Reader};
 use crate::problem::Problem;
-use crate::v1::control::{Change, tag};
-use crate::v1::message::{AcceptedView, Sending, join};
+use crate::v1::control::{ChangeRequest, set_etag};
+use crate::v1::message::{AcceptedView, TransactionSender, join};
 
 /// Most bytes of a body that says little.
 const MAX_BODY: usize = 256 << 10;
@@ -33,27 +36,27 @@ const MAX_BODY: usize = 256 << 10;
 const MAX_PARTICIPANTS_BODY: usize = MAX_BODY + MAX_BRANCHES * MAX_OWN_METADATA_BYTES;
 
 /// The transaction of a path, if the call has the right scope and no query.
-fn target(change: &Change, id: &str, params: Params) -> Result<TransactionId, Problem> {
+fn path_transaction(change: &ChangeRequest, id: &str, params: Params) -> Result<TransactionId, Problem> {
     change.caller.require_any(&SCOPES)?;
     params.finish()?;
-    no_condition(&change.headers)?;
+    reject_preconditions(&change.headers)?;
     transaction_id(id)
 }
 
 /// Reads a body that must be there.
 pub(super) async fn read<T>(
     hub: &Arc<Hub>,
-    change: &Change,
+    change: &ChangeRequest,
     body: Body,
     read: impl FnOnce(&mut Reader<'_, '_, '_>) -> Option<T>,
 ) -> Result<(Option<T>, Vec<FieldError>), Problem> {
-    read_within(MAX_BODY, hub, change, body, read).await
+    read_limited(MAX_BODY, hub, change, body, read).await
 }
 
-async fn read_within<T>(
+async fn read_limited<T>(
     limit: usize,
     hub: &Arc<Hub>,
-    change: &Change,
+    change: &ChangeRequest,
     body: Body,
     read: impl FnOnce(&mut Reader<'_, '_, '_>) -> Option<T>,
 ) -> Result<(Option<T>, Vec<FieldError>), Problem> {
@@ -61,15 +64,19 @@ async fn read_within<T>(
     json::read_fields(&body.bytes, read)
 }
 
-fn shown(hub: &Hub, found: &Found) -> Response {
-    let mut response = found.answer(hub, Json(BegunView::from(&*found.transaction)));
-    tag(response.headers_mut(), found.transaction.version);
+fn transaction_response(hub: &Hub, found: &FoundTransaction) -> Response {
+    let mut response = found.respond(hub, Json(BegunView::from(&*found.transaction)));
+    set_etag(response.headers_mut(), found.transaction.version);
     response
 }
 
-fn shown_to(caller: &Caller, hub: &Hub, mut found: Found) -> Result<Response, Problem> {
+fn visible_transaction_response(
+    caller: &Caller,
+    hub: &Hub,
+    mut found: FoundTransaction,
+) -> Result<Response, Problem> {
     found.transaction = require_visible(caller, &found.transaction)?;
-    Ok(shown(hub, &found))
+    Ok(transaction_response(hub, &found))
 }
 
 /// Add participants to a transaction
@@ -89,39 +96,43 @@ fn shown_to(caller: &Caller, hub: &Hub, mut found: Found) -> Result<Response, Pr
 )]
 pub(super) async fn enlist(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let id = target(&change, &id, params)?;
-    let (said, mut errors) = read_within(MAX_PARTICIPANTS_BODY, &hub, &change, body, |reader| {
+    let id = path_transaction(&change, &id, params)?;
+    let (request, mut errors) = read_limited(MAX_PARTICIPANTS_BODY, &hub, &change, body, |reader| {
         let given = parse::participants(reader).unwrap_or_default();
-        if given.is_empty() && reader.is_good() {
+        if given.is_empty() && reader.has_no_errors() {
             reader.invalid("participants", "must name at least one");
         }
         Some(given)
     })
     .await?;
-    let said = said.unwrap_or_default();
+    let request = request.unwrap_or_default();
     let deadline = hub.deadline();
     let found = find(&hub, id, Consistency::Stale, deadline).await?;
-    may_enlist(&change.caller, &found.transaction, said.iter().map(|(_, who)| who))?;
-    let participants: Vec<_> = said.iter().map(|(_, who)| who.clone()).collect();
+    may_enlist(&change.caller, &found.transaction, request.iter().map(|(_, who)| who))?;
+    let participants: Vec<_> = request.iter().map(|(_, who)| who.clone()).collect();
     // A repeated request succeeds even if a service has been removed since.
     let repeats = found.transaction.has_all(&participants);
     if !repeats {
-        refuse_unfit(&hub, &said, deadline, &mut errors).await?;
+        check_participants(&hub, &request, deadline, &mut errors).await?;
     }
     if !errors.is_empty() {
         return Err(Problem::fields(errors));
     }
     if found.archived {
         let status = found.transaction.status();
-        return if repeats { shown_to(&change.caller, &hub, found) } else { Err(not_active(status)) };
+        return if repeats {
+            visible_transaction_response(&change.caller, &hub, found)
+        } else {
+            Err(not_active(status))
+        };
     }
     let found = propose(&hub, id, TransactionCommand::Enlist { id, participants }, deadline).await?;
-    shown_to(&change.caller, &hub, found)
+    visible_transaction_response(&change.caller, &hub, found)
 }
 
 /// The caller that began the transaction may add any service; a service may add itself.
@@ -130,7 +141,7 @@ fn may_enlist<'a>(
     transaction: &Transaction,
     mut who: impl Iterator<Item = &'a Participant>,
 ) -> Result<(), Problem> {
-    if who.all(|participant| caller.0.is(&participant.service)) {
+    if who.all(|participant| caller.0.is_service(&participant.service)) {
         return Ok(());
     }
     require_owner(caller, transaction)
@@ -158,46 +169,46 @@ fn may_enlist<'a>(
 )]
 pub(super) async fn attach(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     Extension(trace): Extension<Trace>,
     mut params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     let allow_unregistered = params.flag("allow_unregistered");
-    let id = target(&change, &id, params)?;
+    let id = path_transaction(&change, &id, params)?;
     let key = idempotency_key(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, hub.options.get().max_atomic_bytes, false).await?;
     let mut errors = Vec::new();
     let mut reader = json::read_object(&body.bytes, &mut errors)?;
     let texts = parse::messages(&mut reader).unwrap_or_default();
-    if texts.is_empty() && reader.is_good() {
+    if texts.is_empty() && reader.has_no_errors() {
         reader.invalid("messages", "must hold at least one");
     }
     reader.finish();
     let deadline = hub.deadline();
     let found = find(&hub, id, Consistency::Stale, deadline).await?;
     require_owner(&change.caller, &found.transaction)?;
-    let sending = Sending {
+    let sender = TransactionSender {
         hub: &hub,
         caller: &change.caller,
         trace: &trace,
         allow_unregistered,
         transaction: Some(id),
     };
-    let messages = sending.read(&texts, key.as_deref(), &mut errors).await?;
+    let messages = sender.read(&texts, key.as_deref(), &mut errors).await?;
     if !errors.is_empty() {
         return Err(Problem::fields(errors));
     }
-    let passage = sending.pass(&messages).await?;
+    let rate_limits = sender.check_rate_limits(&messages).await?;
     let joined = join(&hub, id, messages, None, deadline).await;
-    passage.mark(joined.map(|(found, accepted)| {
+    rate_limits.add_headers(joined.map(|(found, accepted)| {
         let is_repeat = accepted.iter().all(|message| message.replayed);
         let messages = accepted.into_iter().map(AcceptedView::from).collect();
         let view = AttachedView { id, version: found.transaction.version, messages };
-        let mut response = found.answer(&hub, (StatusCode::ACCEPTED, Json(view)));
+        let mut response = found.respond(&hub, (StatusCode::ACCEPTED, Json(view)));
         if is_repeat {
-            mark_repeat(&mut response);
+            mark_replayed(&mut response);
         }
         response
     }))
@@ -219,20 +230,24 @@ pub(super) async fn attach(
 )]
 pub(super) async fn renew(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    let id = target(&change, &id, params)?;
-    let timeout_s = if is_bare(&change.headers) {
-        refuse_untyped(&hub, &change.headers, body).await?;
+    let id = path_transaction(&change, &id, params)?;
+    let timeout_s = if has_no_body(&change.headers) {
+        reject_untyped_body(&hub, &change.headers, body).await?;
         None
     } else {
         let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
-        json::read_whole(body.optional(), parse::timeout)?
+        json::read_valid(body.or_empty_object(), parse::timeout)?
     };
     let command = TransactionCommand::Renew { id, timeout_s };
-    let found = steer(&hub, &change, id, "transaction.renew", command).await?;
-    if found.archived { Err(not_renewable(found.transaction.status())) } else { Ok(shown(&hub, &found)) }
+    let found = propose_as_owner(&hub, &change, id, "transaction.renew", command).await?;
+    if found.archived {
+        Err(not_renewable(found.transaction.status()))
+    } else {
+        Ok(transaction_response(&hub, &found))
+    }
 }

@@ -16,7 +16,7 @@ use super::find::{SCOPES, visible};
 use super::item::{PauseView, TransactionItem, TransactionPage};
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
-use crate::parameters::Freshness;
+use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
 use crate::v1::control::read;
 
@@ -24,7 +24,7 @@ const DEFAULT_LIMIT: u32 = 50;
 const MAX_LIMIT: u32 = 500;
 
 /// A filter; all conditions must match.
-struct Selection {
+struct ListQuery {
     status: Option<Status>,
     older_than: Option<Duration>,
     participant: Option<ServiceName>,
@@ -33,8 +33,8 @@ struct Selection {
     limit: usize,
 }
 
-impl Selection {
-    fn read(params: &mut Params) -> Self {
+impl ListQuery {
+    fn from_params(params: &mut Params) -> Self {
         Self {
             status: params.parsed("status", &one_of(Status::ALL.map(Status::as_str))),
             older_than: params.number("older_than", 0, u32::MAX).map(|age| Duration::from_secs(age.into())),
@@ -45,21 +45,21 @@ impl Selection {
         }
     }
 
-    fn takes(&self, transaction: &Transaction, now: Timestamp) -> bool {
+    fn matches(&self, transaction: &Transaction, now: Timestamp) -> bool {
         self.status.is_none_or(|status| transaction.status() == status)
             && self.older_than.is_none_or(|age| transaction.created_at.plus(age) <= now)
             && self.participant.as_ref().is_none_or(|service| transaction.involves(service))
     }
 
     /// `term` is the current one.
-    fn of(&self, state: &control::State, term: u64, caller: &Caller, now: Timestamp) -> TransactionPage {
+    fn page(&self, state: &control::State, term: u64, caller: &Caller, now: Timestamp) -> TransactionPage {
         let start = self.after.map_or(Bound::Unbounded, Bound::Excluded);
         let all =
             state.transactions.all().range((start, Bound::Unbounded)).map(|(_, transaction)| transaction);
         let mut fitting = all
             .filter_map(|transaction| visible(caller, transaction))
-            .filter(|transaction| self.takes(transaction, now))
-            .filter(|transaction| !self.stuck || needs_person(transaction, state, term));
+            .filter(|transaction| self.matches(transaction, now))
+            .filter(|transaction| !self.stuck || needs_operator(transaction, state, term));
         let items: Vec<_> = fitting
             .by_ref()
             .take(self.limit)
@@ -72,8 +72,8 @@ impl Selection {
 }
 
 /// Whether a branch did not follow the decision, or a participant has yet to say whether it committed before a recovery.
-fn needs_person(transaction: &Transaction, state: &control::State, term: u64) -> bool {
-    let is_searched = !state.rests_transactions() && state.may_be_decided(transaction, term);
+fn needs_operator(transaction: &Transaction, state: &control::State, term: u64) -> bool {
+    let is_searched = !state.transactions_paused() && state.may_be_decided(transaction, term);
     transaction.needs_operator() || is_searched
 }
 
@@ -93,7 +93,7 @@ fn needs_person(transaction: &Transaction, state: &control::State, term: u64) ->
         ("stuck" = Option<bool>, Query, description = "Only those that need a person: a branch did not follow the decision."),
         ("limit" = Option<u32>, Query, description = "1 to 500; default 50.", minimum = 1, maximum = 500),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "A page.", body = TransactionPage)),
 )]
@@ -104,9 +104,9 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     caller.require_any(&SCOPES)?;
     let consistency = params.consistency();
-    let selection = Selection::read(&mut params);
+    let selection = ListQuery::from_params(&mut params);
     params.finish()?;
-    let seen = read(&hub, consistency).await?;
-    let page = selection.of(&seen.state, hub.control.leadership().term, &caller, hub.clock.now());
-    Ok(seen.answer(&hub, Json(page)))
+    let control_read = read(&hub, consistency).await?;
+    let page = selection.page(&control_read.state, hub.control.leadership().term, &caller, hub.clock.now());
+    Ok(control_read.respond(&hub, Json(page)))
 }

@@ -27,7 +27,7 @@ pub use view::{
 
 pub use crate::branch_vote::BranchVote;
 
-pub(super) use find::{Found, find, may_send_in};
+pub(super) use find::{FoundTransaction, find, may_send_in};
 
 use crate::hub::Hub;
 

@@ -12,7 +12,7 @@ use hub_core::control::{Command, Formats, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::BranchId;
 use hub_core::port::Consistency;
-use hub_core::transaction::{End, MAX_TEXT_BYTES, Refused, Transaction};
+use hub_core::transaction::{BranchEnd, MAX_TEXT_BYTES, Refused, Transaction};
 
 use super::decide::propose;
 use super::find::find;
@@ -20,12 +20,12 @@ use super::input::ResolveInput;
 use super::item::PausedView;
 use super::join::read;
 use super::view::BranchView;
-use crate::extract::{Params, no_condition, transaction_id};
+use crate::extract::{Params, reject_preconditions, transaction_id};
 use crate::hub::Hub;
 use crate::json::Reader;
-use crate::parameters::HubReason;
+use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
-use crate::v1::control::{Change, mark};
+use crate::v1::control::{ChangeRequest, set_revision_headers};
 
 /// Resolve a branch by hand
 ///
@@ -45,16 +45,16 @@ use crate::v1::control::{Change, mark};
 )]
 pub(super) async fn resolve(
     State(hub): State<Arc<Hub>>,
-    mut change: Change,
+    mut change: ChangeRequest,
     Path((id, branch)): Path<(String, String)>,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
     params.finish()?;
-    no_condition(&change.headers)?;
+    reject_preconditions(&change.headers)?;
     let id = transaction_id(&id)?;
-    let (note, errors) = read(&hub, &change, body, note).await?;
+    let (note, errors) = read(&hub, &change, body, read_note).await?;
     let Some(note) = note.filter(|_| errors.is_empty()) else { return Err(Problem::fields(errors)) };
     change.reason = Some(Arc::clone(&note));
     let branch: BranchId =
@@ -64,7 +64,7 @@ pub(super) async fn resolve(
         let deadline = hub.deadline();
         let mut found = find(&hub, id, Consistency::Stale, deadline).await?;
         if !found.archived {
-            refuse_too_early(&hub, &found.transaction, &branch, deadline).await?;
+            require_resolve_support(&hub, &found.transaction, &branch, deadline).await?;
             let command = TransactionCommand::Resolve {
                 id,
                 branch: branch.clone(),
@@ -77,21 +77,25 @@ pub(super) async fn resolve(
             return Err(Refused::NotOpen.into());
         }
         let shown = found.transaction.branch(&branch).map(BranchView::from).ok_or(Refused::NoBranch)?;
-        Ok(found.answer(&hub, Json(shown)))
+        Ok(found.respond(&hub, Json(shown)))
     };
     change.audited(&hub, "transaction.resolve", format!("{id}/{branch}"), work).await
 }
 
 /// Nodes of the first version cannot settle a participant that decided by itself.
-async fn refuse_too_early(
+async fn require_resolve_support(
     hub: &Hub,
     transaction: &Transaction,
     id: &BranchId,
     deadline: Instant,
 ) -> Result<(), Problem> {
-    let is_late = transaction.branch(id).is_some_and(|branch| matches!(branch.end, End::Heuristic { .. }));
-    if is_late && !hub.writes(Formats::V0_2, deadline).await? {
-        let detail = format!("settling a branch that had decided by itself {}", Formats::V0_2.needed());
+    let is_late =
+        transaction.branch(id).is_some_and(|branch| matches!(branch.end, BranchEnd::Heuristic { .. }));
+    if is_late && !hub.writes_formats(Formats::V0_2, deadline).await? {
+        let detail = format!(
+            "settling a branch that had decided by itself {}",
+            Formats::V0_2.upgrade_required_message()
+        );
         return Err(Problem::new(code::BRANCH_NOT_OPEN, detail));
     }
     Ok(())
@@ -105,10 +109,10 @@ fn is_resolved(
     note: &Arc<str>,
 ) -> Result<bool, Refused> {
     let branch = transaction.branch(id).ok_or(Refused::NoBranch)?;
-    Ok(branch.end == End::Resolved { by: Arc::clone(by), note: Arc::clone(note) })
+    Ok(branch.end == BranchEnd::Resolved { by: Arc::clone(by), note: Arc::clone(note) })
 }
 
-fn note(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
+fn read_note(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
     let note = reader.required_text("note")?;
     if note.trim().is_empty() || note.len() > MAX_TEXT_BYTES || note.chars().any(char::is_control) {
         reader.invalid("note", format!("must be 1 to {MAX_TEXT_BYTES} bytes without control characters"));
@@ -124,12 +128,12 @@ fn note(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
     path = "/api/v1/transactions/pause",
     operation_id = "pauseTransactions",
     tag = "transactions",
-    params(HubReason),
+    params(ReasonHeader),
     responses((status = 200, description = "Transactions are paused.", body = PausedView)),
 )]
 pub(super) async fn pause(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
@@ -145,12 +149,12 @@ pub(super) async fn pause(
     path = "/api/v1/transactions/resume",
     operation_id = "resumeTransactions",
     tag = "transactions",
-    params(HubReason),
+    params(ReasonHeader),
     responses((status = 200, description = "Transactions continue.", body = PausedView)),
 )]
 pub(super) async fn resume(
     State(hub): State<Arc<Hub>>,
-    change: Change,
+    change: ChangeRequest,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
@@ -159,31 +163,31 @@ pub(super) async fn resume(
 
 async fn set_paused(
     hub: &Hub,
-    change: &Change,
+    change: &ChangeRequest,
     params: Params,
     body: Body,
     command: TransactionCommand,
     paused: bool,
 ) -> Result<Response, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
-    change.bare(hub, params, body).await?;
+    change.require_path_only(hub, params, body).await?;
     let action = if paused { "transactions.pause" } else { "transactions.resume" };
     let work = async {
         let deadline = hub.deadline();
         if !paused {
-            refuse_restored(hub, deadline).await?;
+            reject_during_restore_hold(hub, deadline).await?;
         }
         change.propose(hub, Command::Transaction(command), deadline).await
     };
     let changed = change.audited(hub, action, "transactions", work).await?;
     let mut response = Json(PausedView { paused }).into_response();
-    mark(hub, response.headers_mut(), changed.index, Consistency::Linearizable);
+    set_revision_headers(hub, response.headers_mut(), changed.index, Consistency::Linearizable);
     Ok(response)
 }
 
 /// Refuses to resume transactions before the restored cluster itself is resumed: `cluster resume` would then call their
 /// participants at once, before anyone has asked them how the transactions ended.
-async fn refuse_restored(hub: &Hub, deadline: Instant) -> Result<(), Problem> {
+async fn reject_during_restore_hold(hub: &Hub, deadline: Instant) -> Result<(), Problem> {
     if hub.read_control(true, deadline).await?.standstill.is_none() {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use hub_core::control::{Formats, State};
 use hub_core::error::{FieldError, code};
 use hub_core::id::{BranchId, NameError, ServiceName};
-use hub_core::json::{Top, scan};
+use hub_core::json::{RootKind, scan};
 use hub_core::registry::is_path;
 use hub_core::transaction::{
     MAX_BRANCHES, MAX_CALL_TIMEOUT_MS, MAX_MESSAGES, MAX_METADATA_BYTES, MAX_OWN_METADATA_BYTES,
@@ -23,7 +23,7 @@ const MAX_DEPTH: usize = 32;
 
 /// The content of a body about a transaction.
 #[derive(Debug, Default)]
-pub(super) struct Said<'a> {
+pub(super) struct TransactionRequest<'a> {
     /// The participants, each with its index in the body.
     pub(super) participants: Vec<(usize, Participant)>,
     /// The texts of its messages.
@@ -36,10 +36,10 @@ pub(super) struct Said<'a> {
 
 /// Reads `participants`.
 pub(super) fn participants(reader: &mut Reader<'_, '_, '_>) -> Option<Vec<(usize, Participant)>> {
-    let mut place = 0;
+    let mut index = 0;
     reader.array("participants", MAX_BRANCHES, |value, path, errors| {
-        place += 1;
-        Some((place - 1, participant(value, path, errors)?))
+        index += 1;
+        Some((index - 1, participant(value, path, errors)?))
     })
 }
 
@@ -54,32 +54,35 @@ pub(super) fn timeout(reader: &mut Reader<'_, '_, '_>) -> Option<u32> {
 }
 
 /// Reads a body, and adds its errors to `errors`.
-pub(super) fn transaction<'a>(body: &'a [u8], errors: &mut Vec<FieldError>) -> Result<Said<'a>, Problem> {
+pub(super) fn transaction<'a>(
+    body: &'a [u8],
+    errors: &mut Vec<FieldError>,
+) -> Result<TransactionRequest<'a>, Problem> {
     let mut reader = json::read_object(body, errors)?;
-    let said = Said {
+    let request = TransactionRequest {
         participants: participants(&mut reader).unwrap_or_default(),
         messages: messages(&mut reader).unwrap_or_default(),
         timeout_s: timeout(&mut reader),
         metadata: metadata(&mut reader, MAX_METADATA_BYTES),
     };
     reader.finish();
-    Ok(said)
+    Ok(request)
 }
 
-fn metadata(reader: &mut Reader<'_, '_, '_>, most: usize) -> Option<Arc<str>> {
+fn metadata(reader: &mut Reader<'_, '_, '_>, max_bytes: usize) -> Option<Arc<str>> {
     let text = reader.value("metadata")?.get();
-    let is_object = scan(text, MAX_DEPTH).is_ok_and(|shape| shape.top == Top::Object);
-    if !is_object || text.len() > most {
-        reader.invalid("metadata", format!("must be an object of at most {most} bytes"));
+    let is_object = scan(text, MAX_DEPTH).is_ok_and(|shape| shape.root == RootKind::Object);
+    if !is_object || text.len() > max_bytes {
+        reader.invalid("metadata", format!("must be an object of at most {max_bytes} bytes"));
     }
     Some(text.into())
 }
 
 fn participant(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) -> Option<Participant> {
     let mut reader = Reader::new(json::shape_of(value), path, errors);
-    let said = |error: NameError| error.to_string();
-    let service = reader.required_text("service").map(|text| text.parse::<ServiceName>().map_err(said));
-    let id = reader.text("id").map(|text| text.parse::<BranchId>().map_err(said));
+    let request = |error: NameError| error.to_string();
+    let service = reader.required_text("service").map(|text| text.parse::<ServiceName>().map_err(request));
+    let id = reader.text("id").map(|text| text.parse::<BranchId>().map_err(request));
     let at = reader.text("path").map(Arc::<str>::from);
     if at.as_deref().is_some_and(|path| !is_path(path)) {
         reader.invalid("path", "must start with '/' and be a plain path, without a query");
@@ -103,7 +106,7 @@ fn participant(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) 
 
 /// Reports every participant that is not registered, or that needs a format that the cluster does not write yet. If this node
 /// does not know a participant, it reads the registry afresh, once.
-pub(super) async fn refuse_unfit(
+pub(super) async fn check_participants(
     hub: &Hub,
     participants: &[(usize, Participant)],
     deadline: Instant,
@@ -111,26 +114,29 @@ pub(super) async fn refuse_unfit(
 ) -> Result<(), Problem> {
     let unknown = |state: &State| {
         let unknown = participants.iter().filter(|(_, who)| !state.services.contains_key(&who.service));
-        unknown.map(|(place, who)| stranger(*place, who)).collect::<Vec<_>>()
+        unknown.map(|(index, who)| unregistered_participant(*index, who)).collect::<Vec<_>>()
     };
-    if !unknown(&hub.view.now()).is_empty() {
+    if !unknown(&hub.view.current()).is_empty() {
         errors.extend(unknown(&hub.read_control(true, deadline).await?));
     }
     let with_metadata = participants.iter().filter(|(_, who)| who.metadata.is_some());
     let too_early: Vec<FieldError> = with_metadata
-        .map(|(place, _)| {
-            FieldError::invalid(format!("/participants/{place}/metadata"), Formats::V0_2.needed())
+        .map(|(index, _)| {
+            FieldError::invalid(
+                format!("/participants/{index}/metadata"),
+                Formats::V0_2.upgrade_required_message(),
+            )
         })
         .collect();
-    if !too_early.is_empty() && !hub.writes(Formats::V0_2, deadline).await? {
+    if !too_early.is_empty() && !hub.writes_formats(Formats::V0_2, deadline).await? {
         errors.extend(too_early);
     }
     Ok(())
 }
 
-fn stranger(place: usize, who: &Participant) -> FieldError {
+fn unregistered_participant(index: usize, who: &Participant) -> FieldError {
     FieldError {
-        pointer: format!("/participants/{place}/service"),
+        pointer: format!("/participants/{index}/service"),
         code: code::UNKNOWN_PARTICIPANT,
         detail: format!("names {}, which is not registered", who.service),
     }

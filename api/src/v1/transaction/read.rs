@@ -6,19 +6,19 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use hub_core::port::{Consistency, Until};
+use hub_core::port::{Consistency, WaitUntil};
 use hub_core::transaction::Status;
 
 use super::decide::wait;
 use super::find::{SCOPES, find, require_visible};
 use super::view::{OutcomeView, TransactionView};
 use super::waiting::waiting_for;
-use crate::edge::InMotion;
 use crate::extract::{Caller, HalfClose, Params, transaction_id};
 use crate::hub::Hub;
-use crate::parameters::Freshness;
+use crate::middleware::SkipNotModified;
+use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
-use crate::v1::control::tag;
+use crate::v1::control::set_etag;
 
 /// Longest wait for an outcome, in seconds.
 const MAX_WAIT: u32 = 60;
@@ -34,7 +34,7 @@ const MAX_WAIT: u32 = 60;
     tag = "transactions",
     params(
         ("id" = String, Path, description = "The transaction's id.", format = "uuid"),
-        Freshness,
+        ConsistencyParam,
     ),
     responses((status = 200, description = "The transaction.", body = TransactionView, headers(
         ("ETag" = String, description = "Its version."),
@@ -53,20 +53,20 @@ pub(super) async fn get(
     found.transaction = require_visible(&caller, &found.transaction)?;
     let mut view = TransactionView::from(&*found.transaction);
     if found.transaction.decision().is_some() && !found.archived {
-        let state = hub.view.now();
+        let state = hub.view.current();
         for (branch, shown) in found.transaction.branches.iter().zip(&mut view.participants) {
             let retry_at = hub.breakers.retry_at(&branch.participant.service);
             shown.waiting_for =
                 branch.is_open().then(|| waiting_for(found.transaction.id, branch, &state, retry_at));
         }
     }
-    let mut response = found.answer(&hub, Json(view));
-    tag(response.headers_mut(), found.transaction.version);
+    let mut response = found.respond(&hub, Json(view));
+    set_etag(response.headers_mut(), found.transaction.version);
     // Its version counts what joins, neither renewals nor what follows.
     let transaction = &found.transaction;
     let end = transaction.created_at.plus(Duration::from_secs(transaction.timeout_s.into()));
     if transaction.status() != Status::Active || transaction.expires_at() != Some(end) {
-        response.extensions_mut().insert(InMotion);
+        response.extensions_mut().insert(SkipNotModified);
     }
     Ok(response)
 }
@@ -104,14 +104,14 @@ pub(super) async fn outcome(
         found = find(&hub, id, Consistency::Linearizable, hub.deadline()).await?;
     }
     if found.transaction.decision().is_none() && patience > 0 {
-        let _place = hub.watch_place()?;
+        let _place = hub.acquire_watch_slot()?;
         let until = hub.clock.instant() + Duration::from_secs(patience.into());
-        let leaving = hub.leaving().announced();
+        let leaving = hub.shutdown().announced();
         tokio::select! {
-            newest = wait(&hub, &found.transaction, Until::Decided, until) => found.transaction = newest,
+            newest = wait(&hub, &found.transaction, WaitUntil::Decided, until) => found.transaction = newest,
             () = leaving.cancelled() => {}
             () = half_close.wait() => {}
         }
     }
-    Ok(found.answer(&hub, Json(OutcomeView::from(&*found.transaction))))
+    Ok(found.respond(&hub, Json(OutcomeView::from(&*found.transaction))))
 }

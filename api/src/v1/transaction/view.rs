@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hub_core::id::{BranchId, MessageId, ServiceName};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
-    Branch, End, Outcome, Participant, Reason, Status, Transaction, TransactionId, Vote,
+    Branch, BranchEnd, Outcome, Participant, Reason, Status, Transaction, TransactionId, Vote,
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -119,7 +119,9 @@ impl SplitView {
     /// Those of a transaction that have not been settled by hand.
     pub(super) fn all(transaction: &Transaction) -> Vec<Self> {
         let split = |branch: &Branch| {
-            let (End::Heuristic { note } | End::Stuck { reason: note }) = &branch.end else { return None };
+            let (BranchEnd::Heuristic { note } | BranchEnd::Stuck { reason: note }) = &branch.end else {
+                return None;
+            };
             let participant = &branch.participant;
             let state = branch.end.as_str();
             let note = Arc::clone(note);
@@ -243,8 +245,8 @@ impl From<&Branch> for BranchView {
     fn from(branch: &Branch) -> Self {
         let participant = &branch.participant;
         let (note, resolved_by) = match (&branch.end, &branch.vote) {
-            (End::Stuck { reason: note } | End::Heuristic { note }, _) => (Some(note), None),
-            (End::Resolved { by, note }, _) => (Some(note), Some(by)),
+            (BranchEnd::Stuck { reason: note } | BranchEnd::Heuristic { note }, _) => (Some(note), None),
+            (BranchEnd::Resolved { by, note }, _) => (Some(note), Some(by)),
             (_, Some(Vote::No { reason })) => (Some(reason), None),
             _ => (None, None),
         };
@@ -285,7 +287,7 @@ fn timeline(transaction: &Transaction) -> Vec<StepView> {
             Outcome::Committed => Status::Committing,
             Outcome::Aborted => Status::Aborting,
         };
-        StepView { at: decision.at, status, reason: Some(why(transaction, &decision.reason)) }
+        StepView { at: decision.at, status, reason: Some(describe_reason(transaction, &decision.reason)) }
     });
     let steps = [
         step(Some(transaction.created_at), Status::Active),
@@ -298,7 +300,7 @@ fn timeline(transaction: &Transaction) -> Vec<StepView> {
 }
 
 /// The readable reason for a decision.
-pub(super) fn why(transaction: &Transaction, reason: &Reason) -> String {
+pub(super) fn describe_reason(transaction: &Transaction, reason: &Reason) -> String {
     match reason {
         Reason::AllAgreed => "all participants agreed".to_owned(),
         Reason::VotedNo { branch } => {

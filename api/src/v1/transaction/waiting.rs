@@ -3,9 +3,9 @@
 use hub_core::control::State;
 use hub_core::registry::Instance;
 use hub_core::time::Timestamp;
-use hub_core::transaction::{Branch, End, TransactionId};
+use hub_core::transaction::{Branch, BranchEnd, TransactionId};
 
-use crate::v1::message::{WaitingFor, held_open};
+use crate::v1::message::{WaitingFor, forced_open};
 
 /// Why a branch of the transaction `id` has not followed the decision yet. `retry_at` is the time until which the breaker of its
 /// service is open.
@@ -20,7 +20,7 @@ pub(super) fn waiting_for(
         let explanation = "the cluster was restored from a backup and calls no participant yet";
         return WaitingFor::new("cluster_resume", explanation).action("cluster resume".to_owned());
     }
-    if state.rests_transactions() {
+    if state.transactions_paused() {
         return WaitingFor::new("transactions_resume", "transactions are paused")
             .action("transactions resume".to_owned());
     }
@@ -33,7 +33,7 @@ pub(super) fn waiting_for(
         return WaitingFor::new("instance", format!("no instance of {name} can be called")).action(health);
     }
     if let Some(breaker) = state.breakers.get(name)
-        && let Some(explanation) = held_open(name, breaker)
+        && let Some(explanation) = forced_open(name, breaker)
     {
         return WaitingFor::new("circuit_breaker", explanation)
             .until(breaker.mode_until)
@@ -45,7 +45,7 @@ pub(super) fn waiting_for(
             .until(retry_at)
             .action(format!("breakers show {name}"));
     }
-    if matches!(branch.end, End::Stuck { .. }) {
+    if matches!(branch.end, BranchEnd::Stuck { .. }) {
         let explanation =
             format!("{name} does not follow the decision: repair it, or settle its part by hand");
         return WaitingFor::new("answer", explanation)

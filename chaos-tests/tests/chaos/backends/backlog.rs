@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
-use hub_chaos_tests::ledger::Promise;
-use hub_chaos_tests::servers::Mix;
+use hub_chaos_tests::ledger::Expectation;
+use hub_chaos_tests::servers::ServerSet;
 use hub_chaos_tests::{scenario, sizes};
 use serde_json::Value;
 
-use super::stage::{ENDED, Stage};
+use super::harness::{DRAIN_TIMEOUT, Harness};
 use crate::support::delivered;
 
 /// This service registers only after its messages have piled up.
@@ -19,52 +19,52 @@ const ABSENT: &str = "absent";
 const BATCH: usize = 1_000;
 
 /// Requests in parallel.
-const AT_A_TIME: usize = 4;
+const CONCURRENCY: usize = 4;
 
 #[test]
 fn a_backlog_holds_up_nobody_else_and_is_delivered() -> anyhow::Result<()> {
-    scenario::run_beside("backlog", async |folder| {
-        let mut stage = Stage::start_with(
+    scenario::run_concurrently("backlog", async |folder| {
+        let mut harness = Harness::start_with(
             folder,
-            Mix::Postgres,
+            ServerSet::Postgres,
             &["messages.backlog_limit=2000000", "messages.backlog_bytes=0"],
         )
         .await?;
-        let ids = piled_up(&stage).await?;
+        let ids = send_backlog(&harness).await?;
         // Messages for other services are accepted and delivered meanwhile.
-        stage.send()?;
-        stage.accepts(sizes::of_this_run().between).await?;
-        stage.rest().await;
-        delivered(&stage.ledger, &stage.receiver).await?;
-        let open = is_told(&stage).await?;
+        harness.start_load()?;
+        harness.wait_for_accepted(sizes::current().between).await?;
+        harness.stop_load().await;
+        delivered(&harness.ledger, &harness.receiver).await?;
+        let open = reported_depth(&harness).await?;
         anyhow::ensure!(open == ids.len(), "{open} of {} wait", ids.len());
 
-        ids.iter().for_each(|id| stage.ledger.promise(id, Promise::Arrives));
-        stage.receiver.set_delay(Duration::ZERO);
-        stage.cluster.register(ABSENT, &stage.receiver.url()).await?;
-        stage.happened(format!("{open} messages had piled up"));
-        stage.close_books(ENDED.max(sizes::of_this_run().limit / 2)).await
+        ids.iter().for_each(|id| harness.ledger.set_expectation(id, Expectation::Arrives));
+        harness.receiver.set_delay(Duration::ZERO);
+        harness.cluster.register(ABSENT, &harness.receiver.url()).await?;
+        harness.record_fault(format!("{open} messages had piled up"));
+        harness.verify(DRAIN_TIMEOUT.max(sizes::current().limit / 2)).await
     })
 }
 
 /// Sends the backlog, in batches. Returns the ids of its messages.
-async fn piled_up(stage: &Stage) -> anyhow::Result<Vec<String>> {
-    let batches = sizes::of_this_run().backlog.div_ceil(BATCH);
-    let batch = |_| stage.batch(ABSENT, BATCH, "?allow_unregistered=true");
-    stream::iter(0..batches).map(batch).buffer_unordered(AT_A_TIME).try_concat().await
+async fn send_backlog(harness: &Harness) -> anyhow::Result<Vec<String>> {
+    let batches = sizes::current().backlog.div_ceil(BATCH);
+    let batch = |_| harness.batch(ABSENT, BATCH, "?allow_unregistered=true");
+    stream::iter(0..batches).map(batch).buffer_unordered(CONCURRENCY).try_concat().await
 }
 
 /// The number of waiting messages, on which all hubs must agree. Each hub must also list them in pages.
-async fn is_told(stage: &Stage) -> anyhow::Result<usize> {
+async fn reported_depth(harness: &Harness) -> anyhow::Result<usize> {
     let mut depths = Vec::new();
-    for hub in 0..stage.cluster.nodes.len() {
-        let url = stage.url(hub)?;
+    for hub in 0..harness.cluster.nodes.len() {
+        let url = harness.url(hub)?;
         let page = format!("{url}/api/v1/messages?target_service={ABSENT}&status=pending&limit=50");
-        let page = stage.cluster.client.get(&page).await?.success()?;
+        let page = harness.cluster.client.get(&page).await?.success()?;
         let items = page.body.get("items").and_then(Value::as_array).map_or(0, Vec::len);
         anyhow::ensure!(items == 50, "a page of {items}");
         let backlog = format!("{url}/api/v1/services/{ABSENT}/backlog");
-        let backlog = stage.cluster.client.get(&backlog).await?.success()?;
+        let backlog = harness.cluster.client.get(&backlog).await?.success()?;
         depths.push(backlog.body.get("depth").and_then(Value::as_u64).context("a depth")?);
     }
     depths.dedup();

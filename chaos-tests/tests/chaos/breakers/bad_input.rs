@@ -4,14 +4,14 @@ use hub_chaos_tests::scenario;
 use hyper::Method;
 use serde_json::json;
 
-use super::arena::{Arena, SICK, Store};
+use super::harness::{FAILING, Harness, Store};
 
 #[test]
 fn what_makes_no_sense_is_refused_with_a_code_at_every_node() -> anyhow::Result<()> {
-    scenario::run_beside("breakers-bad-input", async |folder| {
-        let arena = Box::pin(Arena::calm(folder, Store::Embedded)).await?;
-        let before = arena.breaker(0, SICK).await?;
-        let breaker = format!("circuit-breakers/{SICK}");
+    scenario::run_concurrently("breakers-bad-input", async |folder| {
+        let harness = Box::pin(Harness::start_stable(folder, Store::Embedded)).await?;
+        let before = harness.breaker(0, FAILING).await?;
+        let breaker = format!("circuit-breakers/{FAILING}");
         let reason = json!({ "reason": "a test" });
         let post = Method::POST;
         let put = Method::PUT;
@@ -26,25 +26,25 @@ fn what_makes_no_sense_is_refused_with_a_code_at_every_node() -> anyhow::Result<
             (&post, format!("{breaker}/force-open"), None, 422, "HUB-1502"),
             (&post, format!("{breaker}/force-close"), Some(&json!({})), 422, "HUB-1502"),
             (&post, format!("{breaker}/observe"), Some(&json!({})), 422, "HUB-1502"),
-            (&put, format!("services/{SICK}/instances/nobody/heartbeat"), None, 404, "HUB-1307"),
+            (&put, format!("services/{FAILING}/instances/nobody/heartbeat"), None, 404, "HUB-1307"),
             (&put, "services/nobody/instances/nobody/heartbeat".to_owned(), None, 404, "HUB-1307"),
         ];
-        for node in arena.nodes() {
+        for node in harness.nodes() {
             for (method, path, body, status, code) in &calls {
-                let answer = arena.call(node, (*method).clone(), path, *body).await?;
-                let fits = answer.status == *status && answer.code() == *code;
-                anyhow::ensure!(fits, "node {node}, {method} {path}: {answer:?}");
+                let response = harness.call(node, (*method).clone(), path, *body).await?;
+                let fits = response.status == *status && response.code() == *code;
+                anyhow::ensure!(fits, "node {node}, {method} {path}: {response:?}");
             }
-            let stale = arena.cluster.client.with_header("if-match", "\"999999\"");
+            let stale = harness.cluster.client.with_header("if-match", "\"999999\"");
             for (method, rest, body) in [(&post, "reset", None), (&put, "config", Some(&reason))] {
-                let url = format!("{}/api/v1/{breaker}/{rest}", arena.url(node)?);
-                let answer = stale.call(method.clone(), &url, None, body).await?;
+                let url = format!("{}/api/v1/{breaker}/{rest}", harness.url(node)?);
+                let response = stale.call(method.clone(), &url, None, body).await?;
                 anyhow::ensure!(
-                    answer.status == 412 && answer.code() == "HUB-1501",
-                    "node {node}: {answer:?}"
+                    response.status == 412 && response.code() == "HUB-1501",
+                    "node {node}: {response:?}"
                 );
             }
-            let now = arena.breaker(node, SICK).await?;
+            let now = harness.breaker(node, FAILING).await?;
             anyhow::ensure!(now.epoch == before.epoch && now.is_closed(), "{before:?} became {now:?}");
         }
         Ok(())

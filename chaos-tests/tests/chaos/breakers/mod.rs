@@ -1,13 +1,13 @@
 //! Circuit breakers on three real nodes: targets fail, nodes cannot reach them or lose each other, and little of this reaches the
 //! log.
 
-mod arena;
 mod bad_input;
 mod bad_messages;
-mod cut_way;
-mod entries;
-mod knowing;
+mod harness;
 mod leaders;
+mod log_growth;
 mod outage;
+mod partition;
+mod propagation;
 mod quorum;
 mod view;

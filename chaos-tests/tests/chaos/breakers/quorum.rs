@@ -4,100 +4,109 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use hub_chaos_tests::receiver::Mood;
+use hub_chaos_tests::receiver::Behavior;
 use hub_chaos_tests::{scenario, wait};
 
-use super::arena::{Arena, MOVED, SICK, Store, WELL, say};
+use super::harness::{FAILING, HEALTHY, Harness, Store, TRANSITION_TIMEOUT, print_line};
 use super::view::Breaker;
 
 /// The node that survives.
-const LEFT: usize = 2;
+const SURVIVOR: usize = 2;
 /// The fewest attempts that are examined.
-const TRIES: usize = 3;
+const MIN_ATTEMPTS: usize = 3;
 
 #[test]
 fn without_a_quorum_a_node_tries_little_and_forgets_nothing() -> anyhow::Result<()> {
-    scenario::run_beside("breakers-quorum", async |folder| {
-        let mut arena = Box::pin(Arena::start(folder, Store::Postgres)).await?;
-        arena.sick.set_mood(Mood::Refuses(503, None));
-        let parked = arena.posts(arena.nodes(), SICK, 8).await?;
-        arena.until(arena.nodes(), "open everywhere", |view| !view.is_closed()).await?;
+    scenario::run_concurrently("breakers-quorum", async |folder| {
+        let mut harness = Box::pin(Harness::start(folder, Store::Postgres)).await?;
+        harness.failing.set_behavior(Behavior::Rejects(503, None));
+        let parked = harness.post_many(harness.nodes(), FAILING, 8).await?;
+        harness.wait_for_breaker(harness.nodes(), "open everywhere", |view| !view.is_closed()).await?;
         for node in [0, 1] {
-            arena.cluster.kill(node).await?;
+            harness.cluster.kill(node).await?;
         }
-        leaderless(&arena).await?;
-        let agreed = arena.breaker(LEFT, SICK).await?;
+        leaderless(&harness).await?;
+        let agreed = harness.breaker(SURVIVOR, FAILING).await?;
         anyhow::ensure!(!agreed.is_closed(), "the cluster had agreed that it is open: {agreed:?}");
-        let id = arena.cluster.view(LEFT).await?.node_id;
-        let since = arena.sql("SELECT clock_timestamp()").await?;
-        arena.sick.set_mood(Mood::Refuses(503, None));
-        let before = tries(&arena, id, SICK, &since).await?.len();
-        wait::until("it tries by itself", MOVED, async || {
-            Ok((tries(&arena, id, SICK, &since).await?.len() > before + TRIES).then_some(()))
+        let id = harness.cluster.view(SURVIVOR).await?.node_id;
+        let since = harness.sql("SELECT clock_timestamp()").await?;
+        harness.failing.set_behavior(Behavior::Rejects(503, None));
+        let before = attempt_times(&harness, id, FAILING, &since).await?.len();
+        wait::until("it tries by itself", TRANSITION_TIMEOUT, async || {
+            Ok((attempt_times(&harness, id, FAILING, &since).await?.len() > before + MIN_ATTEMPTS)
+                .then_some(()))
         })
         .await?;
 
         // Another target fails meanwhile: the node decides by itself to stop sending.
-        arena.well.set_mood(Mood::Refuses(503, None));
-        arena.posts(LEFT..LEFT + 1, WELL, 8).await?;
-        wait::until("it has its own verdict", MOVED, async || {
-            Ok(arena.breaker(LEFT, WELL).await?.is_shunned_by(id).then_some(()))
+        harness.healthy.set_behavior(Behavior::Rejects(503, None));
+        harness.post_many(SURVIVOR..SURVIVOR + 1, HEALTHY, 8).await?;
+        wait::until("it has its own verdict", TRANSITION_TIMEOUT, async || {
+            Ok(harness.breaker(SURVIVOR, HEALTHY).await?.is_locally_open(id).then_some(()))
         })
         .await?;
-        let turned = arena.sql("SELECT clock_timestamp() + interval '1 second'").await?;
-        wait::until("it tries that one by itself, too", MOVED, async || {
-            Ok((tries(&arena, id, WELL, &turned).await?.len() >= TRIES).then_some(()))
+        let turned = harness.sql("SELECT clock_timestamp() + interval '1 second'").await?;
+        wait::until("it tries that one by itself, too", TRANSITION_TIMEOUT, async || {
+            Ok((attempt_times(&harness, id, HEALTHY, &turned).await?.len() >= MIN_ATTEMPTS).then_some(()))
         })
         .await?;
-        for (target, since) in [(SICK, &since), (WELL, &turned)] {
-            let tries = tries(&arena, id, target, since).await?;
+        for (target, since) in [(FAILING, &since), (HEALTHY, &turned)] {
+            let tries = attempt_times(&harness, id, target, since).await?;
             let apart = tries.windows(2).all(|pair| matches!(pair, [one, next] if next - one >= 1_000));
             anyhow::ensure!(apart, "{target}: tries within one reset timeout: {tries:?}");
-            say(format!("{target}: without a quorum {} tries, each a second or more apart", tries.len()))?;
+            print_line(format!(
+                "{target}: without a quorum {} tries, each a second or more apart",
+                tries.len()
+            ))?;
         }
-        let now = arena.breaker(LEFT, SICK).await?;
+        let now = harness.breaker(SURVIVOR, FAILING).await?;
         anyhow::ensure!(now.epoch == agreed.epoch && now.state == agreed.state, "{agreed:?} became {now:?}");
-        leaderless(&arena).await?;
+        leaderless(&harness).await?;
 
-        taken_up_without_closing(&arena, &parked, &agreed).await?;
-        others_come_back(&mut arena).await?;
+        resumes_without_closing(&harness, &parked, &agreed).await?;
+        others_come_back(&mut harness).await?;
         // Until the restarted nodes hear from a leader, they use the state from before they died, and may have emptied the queue.
         // An open breaker without messages stays open, so send some.
-        arena.posts(arena.nodes(), SICK, 2).await?;
-        let views = arena.until(arena.nodes(), "closed everywhere", Breaker::is_closed).await?;
+        harness.post_many(harness.nodes(), FAILING, 2).await?;
+        let views =
+            harness.wait_for_breaker(harness.nodes(), "closed everywhere", Breaker::is_closed).await?;
         let epochs: Vec<_> = views.iter().map(|view| view.epoch).collect();
-        say(format!("closed again at epochs {epochs:?}"))?;
-        arena.taken(&arena.sick, &parked).await?;
-        arena.close_books().await.map(drop)
+        print_line(format!("closed again at epochs {epochs:?}"))?;
+        harness.wait_for_accepted(&harness.failing, &parked).await?;
+        harness.verify().await.map(drop)
     })
 }
 
 /// Makes both targets healthy again. The node notices when an attempt succeeds, but without the others it closes no breaker.
-async fn taken_up_without_closing(arena: &Arena, parked: &[String], agreed: &Breaker) -> anyhow::Result<()> {
-    arena.sick.set_mood(Mood::Well);
-    arena.well.set_mood(Mood::Well);
-    wait::until("a try succeeds", MOVED, async || {
-        Ok(parked.iter().any(|id| arena.sick.taken(id) > 0).then_some(()))
+async fn resumes_without_closing(
+    harness: &Harness,
+    parked: &[String],
+    agreed: &Breaker,
+) -> anyhow::Result<()> {
+    harness.failing.set_behavior(Behavior::Healthy);
+    harness.healthy.set_behavior(Behavior::Healthy);
+    wait::until("a try succeeds", TRANSITION_TIMEOUT, async || {
+        Ok(parked.iter().any(|id| harness.failing.accepted(id) > 0).then_some(()))
     })
     .await?;
-    let alone = arena.breaker(LEFT, SICK).await?;
+    let alone = harness.breaker(SURVIVOR, FAILING).await?;
     anyhow::ensure!(!alone.is_closed() && alone.epoch == agreed.epoch, "closed by itself: {alone:?}");
     Ok(())
 }
 
-async fn others_come_back(arena: &mut Arena) -> anyhow::Result<()> {
+async fn others_come_back(harness: &mut Harness) -> anyhow::Result<()> {
     for node in [0, 1] {
-        arena.cluster.nodes.get_mut(node).context("a node")?.launch(&[])?;
+        harness.cluster.nodes.get_mut(node).context("a node")?.launch(&[])?;
     }
     for node in [0, 1] {
-        arena.cluster.nodes.get_mut(node).context("a node")?.listening().await?;
+        harness.cluster.nodes.get_mut(node).context("a node")?.wait_until_listening().await?;
     }
-    arena.cluster.ready().await
+    harness.cluster.ready().await
 }
 
-async fn leaderless(arena: &Arena) -> anyhow::Result<()> {
+async fn leaderless(harness: &Harness) -> anyhow::Result<()> {
     wait::until("no leader is known", Duration::from_secs(60), async || {
-        let leader = arena.cluster.view(LEFT).await?.groups.control.leader;
+        let leader = harness.cluster.view(SURVIVOR).await?.groups.control.leader;
         anyhow::ensure!(leader.is_none(), "{leader:?} leads");
         Ok(Some(()))
     })
@@ -105,10 +114,10 @@ async fn leaderless(arena: &Arena) -> anyhow::Result<()> {
 }
 
 /// The times at which the node has called this target since then, in milliseconds.
-async fn tries(arena: &Arena, node: u64, target: &str, since: &str) -> anyhow::Result<Vec<i64>> {
+async fn attempt_times(harness: &Harness, node: u64, target: &str, since: &str) -> anyhow::Result<Vec<i64>> {
     let rows = format!(
         "SELECT (extract(epoch FROM a.started_at) * 1000)::bigint FROM attempts a JOIN messages m USING (id) \
          WHERE a.node = {node} AND m.target_service = '{target}' AND a.started_at >= '{since}' ORDER BY a.started_at"
     );
-    arena.sql(&rows).await?.lines().map(|row| Ok(row.trim().parse()?)).collect()
+    harness.sql(&rows).await?.lines().map(|row| Ok(row.trim().parse()?)).collect()
 }

@@ -24,7 +24,7 @@ impl Breaker {
     }
 
     /// Whether this node calls the target unhealthy, and has therefore stopped sending to it.
-    pub(super) fn is_shunned_by(&self, node: u64) -> bool {
+    pub(super) fn is_locally_open(&self, node: u64) -> bool {
         self.windows.iter().any(|window| window.node_id == node && window.unhealthy.is_some())
     }
 }

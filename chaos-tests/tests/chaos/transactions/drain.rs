@@ -13,26 +13,26 @@ use hyper::Method;
 use serde_json::json;
 
 /// Calls in parallel.
-const AT_ONCE: usize = 250;
-const LIMIT: Duration = Duration::from_secs(120);
+const CONCURRENCY: usize = 250;
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 fn what_is_in_doubt_drains_after_a_kill() -> anyhow::Result<()> {
-    scenario::run_beside("transactions-drain", async |folder| {
+    scenario::run_concurrently("transactions-drain", async |folder| {
         let mut cluster = Cluster::start(folder, 3, &[]).await?;
         let urls = cluster.urls()?;
         let mut bank = Bank::open(0, folder.path(), None, &urls, &cluster.client, 0).await?;
         cluster.register(&bank.name, &bank.url()).await?;
         let body = json!({ "participants": [{ "service": bank.name }], "timeout_seconds": 600 });
-        let count = sizes::of_this_run().in_doubt;
+        let count = sizes::current().in_doubt;
         let ids: Vec<String> = stream::iter(0..count)
             .map(|number| begin(&cluster, &urls, number, &body))
-            .buffer_unordered(AT_ONCE)
+            .buffer_unordered(CONCURRENCY)
             .try_collect()
             .await?;
         bank.kill().await?;
         let asked = ids.iter().enumerate().map(|(number, id)| roll_back(&cluster, &urls, number, id));
-        let pending: Vec<bool> = stream::iter(asked).buffer_unordered(AT_ONCE).try_collect().await?;
+        let pending: Vec<bool> = stream::iter(asked).buffer_unordered(CONCURRENCY).try_collect().await?;
         anyhow::ensure!(pending.iter().all(|pending| *pending), "some ended without their participant");
 
         let leader = cluster.control_leader().await?;
@@ -41,15 +41,15 @@ fn what_is_in_doubt_drains_after_a_kill() -> anyhow::Result<()> {
         #[expect(clippy::disallowed_methods, reason = "a test measures real time")]
         let began = Instant::now();
         let url = urls.get((leader + 1) % urls.len()).context("another node")?;
-        wait::until("all have ended", LIMIT, async || {
-            let answer =
+        wait::until("all have ended", TIMEOUT, async || {
+            let response =
                 cluster.client.get(&format!("{url}/api/v1/transactions?status=aborting&limit=1")).await?;
-            Ok(answer.success()?.body["items"].as_array().context("a list")?.is_empty().then_some(()))
+            Ok(response.success()?.body["items"].as_array().context("a list")?.is_empty().then_some(()))
         })
         .await?;
         let took = began.elapsed();
         writeln!(io::stdout().lock(), "{count} transactions in doubt had ended {took:?} after the kill")?;
-        let books = bank.books(&cluster.client).await?;
+        let books = bank.state(&cluster.client).await?;
         anyhow::ensure!(books.branches.len() == count, "{} were told", books.branches.len());
         Ok(())
     })
@@ -62,14 +62,14 @@ async fn begin(
     body: &serde_json::Value,
 ) -> anyhow::Result<String> {
     let url = urls.get(number % urls.len()).context("a node")?;
-    let answer = cluster.client.post(&format!("{url}/api/v1/transactions"), body).await?.success()?;
-    Ok(answer.text("id")?.to_owned())
+    let response = cluster.client.post(&format!("{url}/api/v1/transactions"), body).await?.success()?;
+    Ok(response.text("id")?.to_owned())
 }
 
 /// Rolls a transaction back. Returns whether its participant has yet to be told.
 async fn roll_back(cluster: &Cluster, urls: &[String], number: usize, id: &str) -> anyhow::Result<bool> {
     let url = urls.get(number % urls.len()).context("a node")?;
     let url = format!("{url}/api/v1/transactions/{id}/rollback");
-    let answer = cluster.client.call(Method::POST, &url, None, None).await?.success()?;
-    Ok(answer.status == 202)
+    let response = cluster.client.call(Method::POST, &url, None, None).await?.success()?;
+    Ok(response.status == 202)
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hub_chaos_tests::bank::ACCOUNT;
-use hub_chaos_tests::client::{Answer, Client};
+use hub_chaos_tests::client::{ApiResponse, Client};
 use hub_chaos_tests::sizes;
 use hyper::Method;
 use parking_lot::Mutex;
@@ -19,17 +19,17 @@ const RATE: usize = 20;
 /// Each client makes one transfer in this time.
 const PACE: Duration = Duration::from_secs(1);
 /// A node that has not answered by then is frozen or busy, so the client asks another one.
-const ANSWER: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What clients were told: transaction to outcome.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct ObservedOutcomes {
     outcomes: Mutex<BTreeMap<String, &'static str>>,
-    repeats: AtomicUsize,
-    unexpected: Mutex<Option<Answer>>,
+    retries: AtomicUsize,
+    unexpected: Mutex<Option<ApiResponse>>,
 }
 
-impl Told {
+impl ObservedOutcomes {
     pub(super) fn outcomes(&self) -> BTreeMap<String, &'static str> {
         self.outcomes.lock().clone()
     }
@@ -46,36 +46,36 @@ impl Told {
     }
 
     /// Calls that had to be repeated, because their outcome was unknown.
-    pub(super) fn repeats(&self) -> usize {
-        self.repeats.load(Ordering::SeqCst)
+    pub(super) fn retries(&self) -> usize {
+        self.retries.load(Ordering::SeqCst)
     }
 
     /// # Errors
     /// A node gave an answer that the interface does not allow.
-    pub(super) fn as_expected(&self) -> anyhow::Result<()> {
+    pub(super) fn check_no_unexpected(&self) -> anyhow::Result<()> {
         let unexpected = self.unexpected.lock();
-        unexpected.as_ref().map_or(Ok(()), |answer| Err(anyhow::anyhow!("unexpected: {answer:?}")))
+        unexpected.as_ref().map_or(Ok(()), |response| Err(anyhow::anyhow!("unexpected: {response:?}")))
     }
 
-    fn note(&self, id: &str, outcome: &'static str) {
+    fn record(&self, id: &str, outcome: &'static str) {
         self.outcomes.lock().insert(id.to_owned(), outcome);
     }
 
     /// Records an answer. Returns `false` if the call has to be repeated to learn the outcome.
-    fn takes(&self, answer: &Answer) -> bool {
-        let id = || answer.text("id").or_else(|_| answer.text("transaction_id"));
-        let outcome = match (answer.status, answer.code()) {
+    fn record_response(&self, response: &ApiResponse) -> bool {
+        let id = || response.text("id").or_else(|_| response.text("transaction_id"));
+        let outcome = match (response.status, response.code()) {
             (200 | 202, _) => "committed",
             (409, "HUB-1612") => "aborted",
             (409 | 429 | 500.., _) => return false,
             _ => {
-                *self.unexpected.lock() = Some(answer.clone());
+                *self.unexpected.lock() = Some(response.clone());
                 return true;
             }
         };
         match id() {
-            Ok(id) => self.note(id, outcome),
-            Err(_) => *self.unexpected.lock() = Some(answer.clone()),
+            Ok(id) => self.record(id, outcome),
+            Err(_) => *self.unexpected.lock() = Some(response.clone()),
         }
         true
     }
@@ -83,54 +83,54 @@ impl Told {
 
 /// Clients at work.
 pub(super) struct Transfers {
-    pub(super) told: Arc<Told>,
+    pub(super) observed: Arc<ObservedOutcomes>,
     stop: Arc<AtomicBool>,
-    hurry: Arc<AtomicBool>,
+    full_load: Arc<AtomicBool>,
     clients: JoinSet<()>,
 }
 
 impl Transfers {
     /// Moves money between `banks` from now on, through any node.
     pub(super) fn start(client: &Client, urls: &[String], banks: usize) -> Self {
-        let told = Arc::<Told>::default();
+        let observed = Arc::<ObservedOutcomes>::default();
         let stop = Arc::<AtomicBool>::default();
         let mut clients = JoinSet::new();
-        let hurry = Arc::<AtomicBool>::default();
-        for number in 0..sizes::of_this_run().clients {
-            let mover = Mover {
+        let full_load = Arc::<AtomicBool>::default();
+        for number in 0..sizes::current().clients {
+            let mover = TransferClient {
                 number,
-                client: client.with_limit(ANSWER),
+                client: client.with_timeout(REQUEST_TIMEOUT),
                 urls: urls.to_vec(),
                 banks,
-                told: Arc::clone(&told),
+                observed: Arc::clone(&observed),
             };
-            clients.spawn(mover.run(Arc::clone(&stop), Arc::clone(&hurry)));
+            clients.spawn(mover.run(Arc::clone(&stop), Arc::clone(&full_load)));
         }
-        Self { told, stop, hurry, clients }
+        Self { observed, stop, full_load, clients }
     }
 
     /// All clients work from now on.
-    pub(super) fn hurry(&self) {
-        self.hurry.store(true, Ordering::SeqCst);
+    pub(super) fn full_load(&self) {
+        self.full_load.store(true, Ordering::SeqCst);
     }
 
     /// Waits until every client has an answer to its last transfer.
-    pub(super) async fn finish(mut self) -> Arc<Told> {
+    pub(super) async fn finish(mut self) -> Arc<ObservedOutcomes> {
         self.stop.store(true, Ordering::SeqCst);
         while self.clients.join_next().await.is_some() {}
-        self.told
+        self.observed
     }
 }
 
-struct Mover {
+struct TransferClient {
     number: usize,
     client: Client,
     urls: Vec<String>,
     banks: usize,
-    told: Arc<Told>,
+    observed: Arc<ObservedOutcomes>,
 }
 
-impl Mover {
+impl TransferClient {
     async fn run(self, stop: Arc<AtomicBool>, hurry: Arc<AtomicBool>) {
         // Not all at the same moment.
         tokio::time::sleep(PACE * u32::try_from(self.number % 20).unwrap_or_default() / 20).await;
@@ -179,11 +179,11 @@ impl Mover {
             let url =
                 self.urls.get((self.number + round + attempt) % self.urls.len()).cloned().unwrap_or_default();
             let url = format!("{url}/api/v1/transactions?mode=one_shot");
-            let answer = self.client.call(Method::POST, &url, Some(&key), Some(&body)).await;
-            if answer.is_ok_and(|answer| self.told.takes(&answer)) {
+            let response = self.client.call(Method::POST, &url, Some(&key), Some(&body)).await;
+            if response.is_ok_and(|response| self.observed.record_response(&response)) {
                 return;
             }
-            self.told.repeats.fetch_add(1, Ordering::SeqCst);
+            self.observed.retries.fetch_add(1, Ordering::SeqCst);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }

@@ -10,18 +10,18 @@ use message_hub_client::source;
 use serde::Serialize;
 
 use super::histogram::{Latencies, Quantiles};
-use super::report::quantiles;
-use super::subject::{reason, shots};
-use super::{Error, FileSystem, Load, Stage, Subject, SubjectOptions};
+use super::report::format_quantiles;
+use super::steady::{clients, failure_reason};
+use super::{Error, FileSystem, Harness, Load, Operation, SteadyOptions};
 
 /// The backlog grows in rounds of this length.
-const ROUND: Duration = Duration::from_millis(100);
+const ROUND_DURATION: Duration = Duration::from_millis(100);
 /// Rounds in a row without an accepted message that end the measurement.
-const MOST_EMPTY: u32 = 100;
+const MAX_EMPTY_ROUNDS: u32 = 100;
 /// Number of pages requested from each node at each depth.
 const PAGES: u32 = 50;
 /// How long to wait for a page.
-const ANSWER: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How a backlog is measured.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +37,7 @@ pub struct BacklogOptions {
     /// Approximate size of each message's content, in bytes.
     pub content_bytes: usize,
     /// How long to wait for further deliveries after the last one.
-    pub quiet: Duration,
+    pub idle_timeout: Duration,
 }
 
 /// What was measured at one depth.
@@ -83,9 +83,13 @@ impl BacklogReport {
         let mut lines =
             vec![("subject".to_owned(), "backlog".to_owned()), ("nodes".to_owned(), self.nodes.to_string())];
         for step in &self.steps {
-            let value = format!("{:.0}/s, p50/p95/p99/max {}", step.accepted_per_s, quantiles(&step.accept));
+            let value =
+                format!("{:.0}/s, p50/p95/p99/max {}", step.accepted_per_s, format_quantiles(&step.accept));
             lines.push((format!("accepted with {} waiting", step.depth), value));
-            lines.push(("  a page listed".to_owned(), format!("p50/p95/p99/max {}", quantiles(&step.page))));
+            lines.push((
+                "  a page listed".to_owned(),
+                format!("p50/p95/p99/max {}", format_quantiles(&step.page)),
+            ));
         }
         lines.push(("delivered/s afterwards".to_owned(), format!("{:.0}", self.delivered_per_s)));
         lines.push(("accepted".to_owned(), self.accepted.to_string()));
@@ -103,24 +107,24 @@ impl BacklogReport {
 /// # Errors
 /// When nothing is accepted any more.
 pub fn run<'a>(
-    stage: &'a Stage,
+    harness: &'a Harness,
     options: &'a BacklogOptions,
-    say: &'a dyn Fn(&str),
+    progress: &'a dyn Fn(&str),
 ) -> LocalBoxFuture<'a, Result<BacklogReport, Error>> {
     Box::pin(async move {
-        let subject = |subject| SubjectOptions {
-            subject,
+        let operation = |operation| SteadyOptions {
+            operation,
             clients: options.clients,
             duration: options.probe,
             warm_up: Duration::ZERO,
             rate: None,
             content_bytes: options.content_bytes,
             deliver: false,
-            quiet: options.quiet,
+            idle_timeout: options.idle_timeout,
             lose_one: false,
         };
-        let mut singles = shots(stage, &subject(Subject::Messages))?;
-        let mut batches = shots(stage, &subject(Subject::Batch(100)))?;
+        let mut singles = clients(harness, &operation(Operation::Messages))?;
+        let mut batches = clients(harness, &operation(Operation::Batch(100)))?;
         let mut steps = Vec::new();
         let mut failures = BTreeMap::new();
         let mut depth = 0;
@@ -129,9 +133,9 @@ pub fn run<'a>(
             let measured = Load { duration: options.probe, rate: None }.run(&mut singles).await?;
             let seconds = measured.elapsed.as_secs_f64().max(f64::EPSILON);
             let accepted_per_s = measured.units as f64 / seconds;
-            say(&format!("{depth} messages wait: {accepted_per_s:.0} accepted a second"));
-            note(&mut failures, measured.failures);
-            let page = pages(stage, &mut failures).await?;
+            progress(&format!("{depth} messages wait: {accepted_per_s:.0} accepted a second"));
+            merge_failures(&mut failures, measured.failures);
+            let page = measure_listing(harness, &mut failures).await?;
             steps.push(Step { depth, accepted_per_s, accept: measured.latency, page });
             depth += measured.units;
             if depth >= options.up_to {
@@ -139,52 +143,55 @@ pub fn run<'a>(
             }
             let next = options.up_to.min(depth + options.step.max(1));
             while depth < next {
-                let filled = Load { duration: ROUND, rate: None }.run(&mut batches).await?;
-                note(&mut failures, filled.failures);
+                let filled = Load { duration: ROUND_DURATION, rate: None }.run(&mut batches).await?;
+                merge_failures(&mut failures, filled.failures);
                 depth += filled.units;
                 empty = if filled.units == 0 { empty + 1 } else { 0 };
-                if empty > MOST_EMPTY {
-                    return Err(Error::Late(format!(
+                if empty > MAX_EMPTY_ROUNDS {
+                    return Err(Error::Timeout(format!(
                         "nothing is accepted any more with {depth} messages waiting"
                     )));
                 }
             }
         }
-        say("delivering them");
+        progress("delivering them");
         let began = source::instant();
-        stage.deliver(true).await?;
-        stage.ledger.settled(options.quiet).await;
+        harness.set_delivery(true).await?;
+        harness.ledger.wait_settled(options.idle_timeout).await;
         let seconds = began.elapsed().as_secs_f64().max(f64::EPSILON);
-        let totals = stage.ledger.lock().totals();
+        let totals = harness.ledger.lock().totals();
         // If messages are missing, the last `quiet` period was spent waiting for them.
-        let waited = if totals.missing() > 0 { options.quiet.as_secs_f64() } else { 0.0 };
+        let waited = if totals.missing() > 0 { options.idle_timeout.as_secs_f64() } else { 0.0 };
         Ok(BacklogReport {
             subject: "backlog",
-            nodes: stage.nodes(),
+            nodes: harness.nodes(),
             steps,
             accepted: totals.accepted,
             delivered_per_s: totals.delivered as f64 / (seconds - waited).max(f64::EPSILON),
             lost: totals.missing(),
             duplicated: totals.duplicates,
             failures,
-            file_system: stage.file_system.clone(),
+            file_system: harness.file_system.clone(),
         })
     })
 }
 
 /// Measures how long each node takes to list the first page of a service's waiting messages.
-async fn pages(stage: &Stage, failures: &mut BTreeMap<String, u64>) -> Result<Quantiles, Error> {
-    let target = stage.targets.first().map(String::as_str).unwrap_or_default();
+async fn measure_listing(
+    harness: &Harness,
+    failures: &mut BTreeMap<String, u64>,
+) -> Result<Quantiles, Error> {
+    let target = harness.targets.first().map(String::as_str).unwrap_or_default();
     let path = format!("/api/v1/messages?target_service={target}&status=pending&limit=50");
     let path: Uri = path.parse().map_err(|error| Error::Usage(format!("{path}: {error}")))?;
-    let mut connections = stage.connections(stage.nodes())?;
+    let mut connections = harness.connections(harness.nodes())?;
     let mut latencies = Latencies::new()?;
     for _ in 0..PAGES {
         for connection in &mut connections {
             let asked = source::instant();
-            match connection.request(Method::GET, &path, None, Bytes::new(), ANSWER).await {
+            match connection.request(Method::GET, &path, None, Bytes::new(), REQUEST_TIMEOUT).await {
                 Ok(reply) if reply.status.is_success() => latencies.record(asked.elapsed()),
-                Ok(reply) => *failures.entry(reason(&reply)).or_default() += 1,
+                Ok(reply) => *failures.entry(failure_reason(&reply)).or_default() += 1,
                 Err(words) => *failures.entry(words).or_default() += 1,
             }
         }
@@ -192,7 +199,7 @@ async fn pages(stage: &Stage, failures: &mut BTreeMap<String, u64>) -> Result<Qu
     Ok(latencies.quantiles())
 }
 
-fn note(all: &mut BTreeMap<String, u64>, new: BTreeMap<String, u64>) {
+fn merge_failures(all: &mut BTreeMap<String, u64>, new: BTreeMap<String, u64>) {
     for (reason, count) in new {
         *all.entry(reason).or_default() += count;
     }

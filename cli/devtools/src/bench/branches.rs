@@ -13,7 +13,7 @@ struct Entry {
     committed: u64,
     aborted: u64,
     slowest: Duration,
-    told: Option<Outcome>,
+    reported: Option<Outcome>,
 }
 
 /// Counts that follow from all entries.
@@ -37,22 +37,22 @@ impl Agreement {
 
 /// Every transaction of a measurement.
 #[derive(Debug, Default)]
-pub(super) struct Branches {
-    entries: Mutex<Book>,
+pub(super) struct BranchLedger {
+    state: Mutex<LedgerState>,
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct LedgerState {
     entries: BTreeMap<u128, Entry>,
     lose_one: bool,
 }
 
-impl Branches {
+impl BranchLedger {
     /// Records a call to a branch, and how long the branch took to answer.
-    pub(super) fn note(&self, id: u128, branch: u32, call: Call, took: Duration) {
+    pub(super) fn record_call(&self, id: u128, branch: u32, call: Call, took: Duration) {
         let bit = 1_u64.checked_shl(branch).unwrap_or(0);
-        let mut book = self.entries.lock();
+        let mut book = self.state.lock();
         if call == Call::Commit && std::mem::take(&mut book.lose_one) {
             return;
         }
@@ -69,40 +69,40 @@ impl Branches {
     }
 
     /// Records the outcome that the caller received. Returns how long the slowest participant took to vote.
-    pub(super) fn told(&self, id: u128, outcome: Outcome) -> Duration {
-        let mut book = self.entries.lock();
+    pub(super) fn record_outcome(&self, id: u128, outcome: Outcome) -> Duration {
+        let mut book = self.state.lock();
         let entry = book.entries.entry(id).or_default();
-        entry.told = Some(outcome);
+        entry.reported = Some(outcome);
         entry.slowest
     }
 
     /// Self-check: the next commit is not recorded.
     pub(super) fn lose_one(&self) {
-        self.entries.lock().lose_one = true;
+        self.state.lock().lose_one = true;
     }
 
     /// Compares the outcomes of transactions with this number of branches.
     pub(super) fn agreement(&self, branches: u32) -> Agreement {
         let all = u64::MAX.checked_shr(64_u32.saturating_sub(branches)).unwrap_or(0);
         let mut sum = Agreement::default();
-        for entry in self.entries.lock().entries.values() {
-            let commits = entry.told == Some(Outcome::Committed);
+        for entry in self.state.lock().entries.values() {
+            let commits = entry.reported == Some(Outcome::Committed);
             sum.committed += u64::from(commits);
             sum.lost += u64::from(commits && entry.committed != all);
-            let otherwise = entry.aborted != 0 || entry.told == Some(Outcome::Aborted);
-            let in_part = entry.told.is_none() && entry.committed != all;
+            let otherwise = entry.aborted != 0 || entry.reported == Some(Outcome::Aborted);
+            let in_part = entry.reported.is_none() && entry.committed != all;
             sum.half_done += u64::from(entry.committed != 0 && (otherwise || in_part));
-            sum.unanswered += u64::from(entry.told.is_none() && entry.committed == all);
+            sum.unanswered += u64::from(entry.reported.is_none() && entry.committed == all);
         }
         sum
     }
 
     /// Waits until all agree, or no participant was called for `quiet`.
-    pub(super) async fn settled(&self, branches: u32, quiet: Duration) -> Agreement {
+    pub(super) async fn wait_settled(&self, branches: u32, idle_timeout: Duration) -> Agreement {
         loop {
             let changed = self.changed.notified();
             let agreement = self.agreement(branches);
-            if agreement.is_settled() || tokio::time::timeout(quiet, changed).await.is_err() {
+            if agreement.is_settled() || tokio::time::timeout(idle_timeout, changed).await.is_err() {
                 return agreement;
             }
         }
@@ -115,12 +115,12 @@ mod tests {
 
     /// The agreement of two branches after these calls, in this order.
     fn found(calls: &[(u32, Call)], told: Option<Outcome>) -> Agreement {
-        let branches = Branches::default();
+        let branches = BranchLedger::default();
         for (branch, call) in calls {
-            branches.note(1, *branch, *call, Duration::ZERO);
+            branches.record_call(1, *branch, *call, Duration::ZERO);
         }
         if let Some(told) = told {
-            branches.told(1, told);
+            branches.record_outcome(1, told);
         }
         branches.agreement(2)
     }
@@ -143,14 +143,14 @@ mod tests {
 
     #[test]
     fn the_slowest_vote_counts_and_a_lost_commit_is_seen() {
-        let branches = Branches::default();
-        branches.note(1, 0, Call::Prepare, Duration::from_millis(2));
-        branches.note(1, 63, Call::Prepare, Duration::from_millis(1));
+        let branches = BranchLedger::default();
+        branches.record_call(1, 0, Call::Prepare, Duration::from_millis(2));
+        branches.record_call(1, 63, Call::Prepare, Duration::from_millis(1));
         branches.lose_one();
-        branches.note(1, 0, Call::Commit, Duration::ZERO);
-        assert_eq!(branches.told(1, Outcome::Committed), Duration::from_millis(2));
+        branches.record_call(1, 0, Call::Commit, Duration::ZERO);
+        assert_eq!(branches.record_outcome(1, Outcome::Committed), Duration::from_millis(2));
         assert_eq!(branches.agreement(1).lost, 1);
-        branches.note(1, 0, Call::Commit, Duration::ZERO);
+        branches.record_call(1, 0, Call::Commit, Duration::ZERO);
         assert!(branches.agreement(1).is_settled());
     }
 }

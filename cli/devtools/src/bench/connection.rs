@@ -52,7 +52,7 @@ pub struct Connection {
 
 /// The answer to a request.
 #[derive(Debug)]
-pub struct Reply {
+pub struct HttpResponse {
     /// The status.
     pub status: StatusCode,
     /// The whole body.
@@ -88,7 +88,7 @@ impl Connection {
         key: Option<&HeaderValue>,
         body: Bytes,
         deadline: Duration,
-    ) -> Result<Reply, String> {
+    ) -> Result<HttpResponse, String> {
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
         *request.uri_mut() = path.clone();
@@ -105,7 +105,7 @@ impl Connection {
             let response = self.sender().await?.send_request(request).await.map_err(|error| chain(&error))?;
             let status = response.status();
             let body = response.into_body().collect().await.map_err(|error| chain(&error))?;
-            Ok(Reply { status, body: body.to_bytes() })
+            Ok(HttpResponse { status, body: body.to_bytes() })
         };
         let reply = tokio::time::timeout(deadline, exchange)
             .await

@@ -53,5 +53,5 @@ pub enum Error {
     Histogram(#[from] hdrhistogram::CreationError),
     /// The cluster did not reach a state in time.
     #[error("{0}")]
-    Late(String),
+    Timeout(String),
 }

@@ -11,17 +11,17 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use super::{Error, Load, Shot, TempPlace};
+use super::{Error, Load, RequestFn, TempDataDir};
 
 const MEMBERS: usize = 3;
 /// The size of a value in bytes: as for messages.
-const VALUE: usize = 256;
+const VALUE_BYTES: usize = 256;
 /// How long the members may take to elect a leader.
-const READY: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `etcdserverpb.PutRequest`, as far as it is used here.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Put {
+struct PutRequest {
     #[prost(bytes = "vec", tag = "1")]
     key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
@@ -30,7 +30,7 @@ struct Put {
 
 /// The answer; its content does not matter.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Done {}
+struct PutResponse {}
 
 /// One client with its own connection.
 struct Client {
@@ -38,25 +38,28 @@ struct Client {
     number: usize,
 }
 
-impl Shot for Client {
-    async fn fire(&mut self) -> Result<u64, String> {
+impl RequestFn for Client {
+    async fn send(&mut self) -> Result<u64, String> {
         self.grpc.ready().await.map_err(|error| error.to_string())?;
-        let put = Put { key: format!("bench-{}", self.number).into_bytes(), value: vec![b'x'; VALUE] };
+        let put =
+            PutRequest { key: format!("bench-{}", self.number).into_bytes(), value: vec![b'x'; VALUE_BYTES] };
         let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
-        let answer =
-            self.grpc.unary(tonic::Request::new(put), path, ProstCodec::<Put, Done>::default()).await;
+        let answer = self
+            .grpc
+            .unary(tonic::Request::new(put), path, ProstCodec::<PutRequest, PutResponse>::default())
+            .await;
         answer.map(|_| 1).map_err(|status| status.code().to_string())
     }
 }
 
 /// Puts a second that three members of `program` store on disk for `count` concurrent clients.
-pub(super) async fn puts(
+pub(super) async fn put_rate(
     program: &Path,
     data: Option<&Path>,
     count: usize,
     duration: Duration,
 ) -> Result<f64, Error> {
-    let place = TempPlace::new(data)?;
+    let place = TempDataDir::new(data)?;
     // Free ports: one for clients and one for members each.
     let listeners: Result<Vec<TcpListener>, _> =
         (0..2 * MEMBERS).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
@@ -68,7 +71,7 @@ pub(super) async fn puts(
     let cluster: Vec<String> = peers.iter().enumerate().map(|(at, url)| format!("m{at}={url}")).collect();
     let mut members = Vec::new();
     for (at, (client, peer)) in clients.iter().zip(peers).enumerate() {
-        members.push(member(program, place.path(), at, (client, peer), &cluster.join(","))?);
+        members.push(spawn_member(program, place.path(), at, (client, peer), &cluster.join(","))?);
     }
     let mut shots = Vec::with_capacity(count);
     for (number, url) in clients.iter().cycle().take(count).enumerate() {
@@ -81,12 +84,12 @@ pub(super) async fn puts(
 }
 
 async fn measure(clients: &mut [Client], duration: Duration) -> Result<f64, Error> {
-    ready(clients).await?;
+    wait_ready(clients).await?;
     let outcome = Load { duration, rate: None }.run(clients).await?;
     Ok(outcome.units as f64 / outcome.elapsed.as_secs_f64().max(f64::EPSILON))
 }
 
-fn member(
+fn spawn_member(
     program: &Path,
     folder: &Path,
     at: usize,
@@ -109,14 +112,14 @@ fn member(
 }
 
 /// Waits until the members store values.
-async fn ready(clients: &mut [Client]) -> Result<(), Error> {
+async fn wait_ready(clients: &mut [Client]) -> Result<(), Error> {
     let all = async {
         for client in clients {
-            while client.fire().await.is_err() {
+            while client.send().await.is_err() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
     };
-    let late = || Error::Late("etcd does not store anything".to_owned());
-    tokio::time::timeout(READY, all).await.map_err(|_| late())
+    let late = || Error::Timeout("etcd does not store anything".to_owned());
+    tokio::time::timeout(READY_TIMEOUT, all).await.map_err(|_| late())
 }

@@ -12,20 +12,20 @@ use hyper::{Method, Uri};
 use message_hub_client::source;
 use serde::Serialize;
 
+use super::harness::SENDER;
 use super::histogram::{Latencies, Quantiles};
-use super::report::quantiles;
-use super::stage::SENDER;
-use super::subject::{message_id, reason};
-use super::{Connection, Error, FileSystem, Stage};
+use super::report::format_quantiles;
+use super::steady::{failure_reason, message_id};
+use super::{Connection, Error, FileSystem, Harness};
 
 /// Time between two probes.
-const STEP: Duration = Duration::from_millis(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// A gap longer than this ends the measurement.
-const LONGEST: Duration = Duration::from_secs(60);
+const MAX_GAP: Duration = Duration::from_secs(60);
 /// How long to watch messages in a database after a kill. By then, another node leads `control`.
-const WATCHED: Duration = Duration::from_secs(3);
+const OBSERVATION_WINDOW: Duration = Duration::from_secs(3);
 /// How long to wait for the answer to a probe. It is short, so that a probe lost by a dying leader is soon repeated.
-const ANSWER: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How failover is measured.
 #[derive(Clone, Copy, Debug)]
@@ -40,9 +40,9 @@ pub struct FailoverOptions {
     /// another node leads.
     pub freeze: bool,
     /// Time between the return of a killed node and the next kill.
-    pub pause: Duration,
+    pub kill_interval: Duration,
     /// How long to wait for further deliveries after the last one.
-    pub quiet: Duration,
+    pub idle_timeout: Duration,
 }
 
 /// The result of the failover measurement.
@@ -85,10 +85,10 @@ impl FailoverReport {
             ("subject".to_owned(), format!("failover of {}, writing {}", self.group, self.writes)),
             ("nodes".to_owned(), self.nodes.to_string()),
             ("leaders killed".to_owned(), self.kills.to_string()),
-            ("gap p50/p95/p99/max".to_owned(), quantiles(&self.gap)),
+            ("gap p50/p95/p99/max".to_owned(), format_quantiles(&self.gap)),
         ];
         if let Some(usual) = &self.usual_gap {
-            lines.push(("the same without a kill".to_owned(), quantiles(usual)));
+            lines.push(("the same without a kill".to_owned(), format_quantiles(usual)));
         }
         lines.push(("writes accepted".to_owned(), self.accepted.to_string()));
         if self.writes == "messages" {
@@ -110,59 +110,59 @@ impl FailoverReport {
 /// # Errors
 /// When there is no leader for too long, or a node does not come back.
 pub fn run<'a>(
-    stage: &'a mut Stage,
+    harness: &'a mut Harness,
     options: &'a FailoverOptions,
-    say: &'a dyn Fn(&str),
+    progress: &'a dyn Fn(&str),
 ) -> LocalBoxFuture<'a, Result<FailoverReport, Error>> {
     Box::pin(async move {
-        let in_database = !stage.view().await?.groups.contains_key("messages");
+        let in_database = !harness.view().await?.groups.contains_key("messages");
         let (group, watched) = match (options.control, in_database) {
             (true, _) => ("control", Duration::ZERO),
-            (false, true) => ("control", WATCHED),
+            (false, true) => ("control", OBSERVATION_WINDOW),
             (false, false) => ("messages", Duration::ZERO),
         };
-        let nodes = stage.nodes();
-        let mut probe = Probe::new(stage, options.control)?;
+        let nodes = harness.nodes();
+        let mut probe = Prober::new(harness, options.control)?;
         let mut latencies = Latencies::new()?;
         let mut usual = Latencies::new()?;
         let mut gaps_ms = Vec::with_capacity(options.kills);
         for kill in 1..=options.kills {
-            let leader = leader(stage, group).await?;
-            probe.only_others(nodes, leader);
-            probe.warm(stage).await?;
+            let leader = leader(harness, group).await?;
+            probe.exclude(nodes, leader);
+            probe.warm_up(harness).await?;
             if !watched.is_zero() {
-                usual.record(probe.gap_after(stage, source::instant(), watched).await?);
+                usual.record(probe.gap_after(harness, source::instant(), watched).await?);
             }
             let killed = source::instant();
             if options.freeze {
-                stage.own()?.freeze(leader)?;
+                harness.own_cluster()?.freeze(leader)?;
             } else {
-                stage.own()?.kill(leader).await?;
+                harness.own_cluster()?.kill(leader).await?;
             }
-            let gap = probe.gap_after(stage, killed, watched).await?;
-            stage.own()?.kill(leader).await?;
+            let gap = probe.gap_after(harness, killed, watched).await?;
+            harness.own_cluster()?.kill(leader).await?;
             latencies.record(gap);
             gaps_ms.push((gap.as_secs_f64() * 1e6).round() / 1e3);
-            say(&format!(
+            progress(&format!(
                 "kill {kill} of {}: node {} led {group}, gap {} ms",
                 options.kills,
                 leader + 1,
                 gap.as_millis()
             ));
-            stage.own()?.restart(leader)?;
-            stage.own()?.wait_ready(LONGEST).await?;
-            tokio::time::sleep(options.pause).await;
+            harness.own_cluster()?.restart(leader)?;
+            harness.own_cluster()?.wait_ready(MAX_GAP).await?;
+            tokio::time::sleep(options.kill_interval).await;
         }
         if !options.control {
-            say("waiting for the last deliveries");
-            stage.ledger.settled(options.quiet).await;
+            progress("waiting for the last deliveries");
+            harness.ledger.wait_settled(options.idle_timeout).await;
         }
-        let totals = stage.ledger.lock().totals();
+        let totals = harness.ledger.lock().totals();
         Ok(FailoverReport {
             subject: "failover",
             writes: if options.control { "registrations" } else { "messages" },
             group,
-            nodes: stage.nodes(),
+            nodes: harness.nodes(),
             kills: options.kills,
             gaps_ms,
             gap: latencies.quantiles(),
@@ -171,25 +171,25 @@ pub fn run<'a>(
             lost: totals.missing(),
             duplicated: totals.duplicates,
             failures: probe.failures,
-            file_system: stage.file_system.clone(),
+            file_system: harness.file_system.clone(),
         })
     })
 }
 
 /// The position of the node that leads a group.
-async fn leader(stage: &mut Stage, group: &str) -> Result<usize, Error> {
-    let leader = stage.view().await?.leader(group);
-    let leader = leader.and_then(|id| stage.own().ok()?.position(id));
-    leader.ok_or_else(|| Error::Late(format!("{group} has no leader")))
+async fn leader(harness: &mut Harness, group: &str) -> Result<usize, Error> {
+    let leader = harness.view().await?.leader(group);
+    let leader = leader.and_then(|id| harness.own_cluster().ok()?.position(id));
+    leader.ok_or_else(|| Error::Timeout(format!("{group} has no leader")))
 }
 
 /// Sends small writes every few milliseconds to the nodes that are up.
-struct Probe {
+struct Prober {
     path: Uri,
     control: bool,
     receiver: String,
     target: String,
-    fired: u64,
+    sent: u64,
     next: usize,
     /// Positions of the nodes that get the writes.
     nodes: Vec<usize>,
@@ -199,40 +199,40 @@ struct Probe {
 }
 
 /// The result of one probe.
-struct Landed {
+struct ProbeResult {
     position: usize,
     connection: Connection,
     result: Result<Option<u128>, String>,
     at: Instant,
 }
 
-impl Probe {
-    fn new(stage: &Stage, control: bool) -> Result<Self, Error> {
+impl Prober {
+    fn new(harness: &Harness, control: bool) -> Result<Self, Error> {
         let path = if control { "/api/v1/services/register" } else { "/api/v1/messages" };
         Ok(Self {
             path: Uri::from_static(path),
             control,
-            receiver: stage.receiver_url()?.as_str().trim_end_matches('/').to_owned(),
-            target: stage.targets.first().cloned().unwrap_or_default(),
-            fired: 0,
+            receiver: harness.receiver_url()?.as_str().trim_end_matches('/').to_owned(),
+            target: harness.targets.first().cloned().unwrap_or_default(),
+            sent: 0,
             next: 0,
-            nodes: (0..stage.nodes()).collect(),
+            nodes: (0..harness.nodes()).collect(),
             idle: BTreeMap::new(),
             accepted: 0,
             failures: BTreeMap::new(),
         })
     }
 
-    fn only_others(&mut self, all: usize, dying: usize) {
+    fn exclude(&mut self, all: usize, dying: usize) {
         self.nodes = (0..all).filter(|position| *position != dying).collect();
         self.idle.clear();
     }
 
     /// Connects to every remaining node, so that a gap does not include the time to connect.
-    async fn warm(&mut self, stage: &Stage) -> Result<(), Error> {
+    async fn warm_up(&mut self, harness: &Harness) -> Result<(), Error> {
         for _ in 0..self.nodes.len() * 4 {
-            let landed = self.fire(stage)?.await;
-            self.note(stage, landed);
+            let probe_result = self.send(harness)?.await;
+            self.record(harness, probe_result);
         }
         Ok(())
     }
@@ -241,7 +241,7 @@ impl Probe {
     /// after `killed`.
     async fn gap_after(
         &mut self,
-        stage: &Stage,
+        harness: &Harness,
         killed: Instant,
         watched: Duration,
     ) -> Result<Duration, Error> {
@@ -249,39 +249,39 @@ impl Probe {
         let mut last = killed;
         let mut gap = Duration::ZERO;
         let mut is_over = false;
-        let mut tick = tokio::time::interval(STEP);
+        let mut tick = tokio::time::interval(PROBE_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                Some(landed) = flying.next() => {
-                    let landed: Landed = landed;
-                    if landed.result.is_ok() && !is_over {
-                        gap = gap.max(landed.at.saturating_duration_since(last));
-                        last = landed.at;
+                Some(probe_result) = flying.next() => {
+                    let probe_result: ProbeResult = probe_result;
+                    if probe_result.result.is_ok() && !is_over {
+                        gap = gap.max(probe_result.at.saturating_duration_since(last));
+                        last = probe_result.at;
                         is_over = last.saturating_duration_since(killed) >= watched;
                     }
-                    self.note(stage, landed);
+                    self.record(harness, probe_result);
                 }
-                _ = tick.tick(), if !is_over => flying.push(self.fire(stage)?),
+                _ = tick.tick(), if !is_over => flying.push(self.send(harness)?),
             }
             // Wait for the last answers, too, so that the ledger has their ids.
             if is_over && flying.is_empty() {
                 return Ok(gap);
             }
-            if !is_over && last.elapsed() > LONGEST {
-                return Err(Error::Late(format!("nothing could be written for {LONGEST:?} after a kill")));
+            if !is_over && last.elapsed() > MAX_GAP {
+                return Err(Error::Timeout(format!("nothing could be written for {MAX_GAP:?} after a kill")));
             }
         }
     }
 
-    fn fire(&mut self, stage: &Stage) -> Result<impl Future<Output = Landed> + use<>, Error> {
-        self.fired += 1;
+    fn send(&mut self, harness: &Harness) -> Result<impl Future<Output = ProbeResult> + use<>, Error> {
+        self.sent += 1;
         self.next = (self.next + 1) % self.nodes.len().max(1);
         let position = self.nodes.get(self.next).copied().unwrap_or(0);
         let idle = self.idle.entry(position).or_default().pop_front();
         let mut connection = match idle {
             Some(connection) => connection,
-            None => stage.connection(position)?,
+            None => harness.connection(position)?,
         };
         let body = self.body();
         let key =
@@ -289,26 +289,26 @@ impl Probe {
         let path = self.path.clone();
         let control = self.control;
         Ok(async move {
-            let reply = connection.request(Method::POST, &path, key.as_ref(), body, ANSWER).await;
+            let reply = connection.request(Method::POST, &path, key.as_ref(), body, PROBE_TIMEOUT).await;
             let result = match reply {
                 Ok(reply) if reply.status.is_success() && control => Ok(None),
                 Ok(reply) if reply.status.is_success() => {
                     message_id(&reply.body).map(Some).ok_or_else(|| "a 2xx answer without an id".to_owned())
                 }
-                Ok(reply) => Err(reason(&reply)),
+                Ok(reply) => Err(failure_reason(&reply)),
                 Err(words) => Err(words),
             };
-            Landed { position, connection, result, at: source::instant() }
+            ProbeResult { position, connection, result, at: source::instant() }
         })
     }
 
-    fn note(&mut self, stage: &Stage, landed: Landed) {
-        self.idle.entry(landed.position).or_default().push_back(landed.connection);
-        match landed.result {
+    fn record(&mut self, harness: &Harness, probe_result: ProbeResult) {
+        self.idle.entry(probe_result.position).or_default().push_back(probe_result.connection);
+        match probe_result.result {
             Ok(id) => {
                 self.accepted += 1;
                 if let Some(id) = id {
-                    stage.ledger.lock().accept(id, landed.at);
+                    harness.ledger.lock().accept(id, probe_result.at);
                 }
             }
             Err(reason) => *self.failures.entry(reason).or_default() += 1,
@@ -319,12 +319,12 @@ impl Probe {
         let text = if self.control {
             format!(
                 r#"{{"name":"bench-c0","instances":[{{"id":"i","url":"{}"}}],"health_check":{{"kind":"none"}},"metadata":{{"n":"{}"}}}}"#,
-                self.receiver, self.fired
+                self.receiver, self.sent
             )
         } else {
             format!(
                 r#"{{"sender_service":"{SENDER}","target_service":"{}","message_type":"bench","content":{{"n":{}}}}}"#,
-                self.target, self.fired
+                self.target, self.sent
             )
         };
         Bytes::from(text)

@@ -12,12 +12,12 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::histogram::{self, Quantiles};
-use super::report::quantiles;
-use super::subject::{Client, shots};
-use super::{Error, FileSystem, Load, Receiver, SharedLedger, Stage, Subject, SubjectOptions};
+use super::report::format_quantiles;
+use super::steady::{Client, clients};
+use super::{Error, FileSystem, Harness, Load, Operation, Receiver, SharedLedger, SteadyOptions};
 
 /// The target that hangs in the second half.
-const HANGS: &str = "bench-hangs";
+const HANGING_TARGET: &str = "bench-hangs";
 
 /// How isolation is measured.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ pub struct IsolationOptions {
     /// Address of this machine under which the nodes reach the target that hangs.
     pub receiver: IpAddr,
     /// How long to wait for further deliveries after the last one.
-    pub quiet: Duration,
+    pub idle_timeout: Duration,
 }
 
 /// The effect of a hanging target on the others.
@@ -82,12 +82,12 @@ impl IsolationReport {
         line("subject", self.subject.to_owned());
         line("nodes", self.nodes.to_string());
         line("load", format!("{} messages/s to {} targets", self.rate, self.targets));
-        line("to delivered, all well, p50/p95/p99/max", quantiles(&self.all_well));
-        line("to delivered, one hangs, p50/p95/p99/max", quantiles(&self.one_hangs));
+        line("to delivered, all well, p50/p95/p99/max", format_quantiles(&self.all_well));
+        line("to delivered, one hangs, p50/p95/p99/max", format_quantiles(&self.one_hangs));
         line("p99 of the others moved by", format!("{:+.1} %", self.p99_moved_percent));
         let [well, hangs] = &self.accept;
-        line("accept, all well, p50/p95/p99/max", quantiles(well));
-        line("accept, one hangs, p50/p95/p99/max", quantiles(hangs));
+        line("accept, all well, p50/p95/p99/max", format_quantiles(well));
+        line("accept, one hangs, p50/p95/p99/max", format_quantiles(hangs));
         line("tried at the one that hung", self.tried.to_string());
         if let Some(seconds) = self.caught_up_s {
             line("it caught up after", format!("{seconds:.1} s"));
@@ -108,37 +108,37 @@ impl IsolationReport {
 /// # Errors
 /// When the target cannot be registered, or latencies cannot be counted.
 pub fn run<'a>(
-    stage: &'a Stage,
+    harness: &'a Harness,
     options: &'a IsolationOptions,
-    say: &'a dyn Fn(&str),
+    progress: &'a dyn Fn(&str),
 ) -> LocalBoxFuture<'a, Result<IsolationReport, Error>> {
     Box::pin(async move {
         let (hold, held) = watch::channel(false);
         let ledger = Arc::new(SharedLedger::new()?);
         let hangs = Receiver::start_holding(options.receiver, Arc::clone(&ledger), held).await?;
-        let hangs = stage.keep(hangs);
-        stage.register(HANGS, &hangs.url()?).await?;
-        let mut clients = clients(stage, options, &ledger)?;
-        say("warming up");
+        let hangs = harness.keep_receiver(hangs);
+        harness.register(HANGING_TARGET, &hangs.url()?).await?;
+        let mut clients = target_clients(harness, options, &ledger)?;
+        progress("warming up");
         let mut failures = BTreeMap::new();
         let load = Load { duration: options.round, rate: Some(options.rate) };
         load.run(&mut clients).await?;
-        say("all targets are healthy");
-        let well = rounds(stage, options, &mut clients, &mut failures).await?;
-        say("one target hangs");
+        progress("all targets are healthy");
+        let well = rounds(harness, options, &mut clients, &mut failures).await?;
+        progress("one target hangs");
         hold.send_replace(true);
-        let before = hangs.tried();
-        let hanging = rounds(stage, options, &mut clients, &mut failures).await?;
-        let tried = hangs.tried() - before;
-        say("the target has recovered; waiting for its messages");
+        let before = hangs.attempts();
+        let hanging = rounds(harness, options, &mut clients, &mut failures).await?;
+        let tried = hangs.attempts() - before;
+        progress("the target has recovered; waiting for its messages");
         hold.send_replace(false);
         let healed = source::instant();
-        ledger.settled(options.quiet).await;
-        let [others, one] = [stage.ledger.lock().totals(), ledger.lock().totals()];
+        ledger.wait_settled(options.idle_timeout).await;
+        let [others, one] = [harness.ledger.lock().totals(), ledger.lock().totals()];
         Ok(IsolationReport {
             subject: "isolation",
-            nodes: stage.nodes(),
-            targets: stage.targets.len() + 1,
+            nodes: harness.nodes(),
+            targets: harness.targets.len() + 1,
             rate: options.rate,
             all_well: well.0,
             one_hangs: hanging.0,
@@ -150,36 +150,36 @@ pub fn run<'a>(
             lost: others.missing() + one.missing(),
             duplicated: others.duplicates + one.duplicates,
             failures,
-            file_system: stage.file_system.clone(),
+            file_system: harness.file_system.clone(),
         })
     })
 }
 
 /// Creates the clients. Each has one target, and every target has an equal share of the clients.
-fn clients(
-    stage: &Stage,
+fn target_clients(
+    harness: &Harness,
     options: &IsolationOptions,
     ledger: &Arc<SharedLedger>,
 ) -> Result<Vec<Client>, Error> {
-    let subject = SubjectOptions {
-        subject: Subject::Messages,
+    let subject = SteadyOptions {
+        operation: Operation::Messages,
         clients: options.clients,
         duration: options.round,
         warm_up: Duration::ZERO,
         rate: Some(options.rate),
         content_bytes: options.content_bytes,
         deliver: true,
-        quiet: options.quiet,
+        idle_timeout: options.idle_timeout,
         lose_one: false,
     };
-    let targets = stage.targets.len() + 1;
-    let numbered = shots(stage, &subject)?.into_iter().enumerate();
+    let targets = harness.targets.len() + 1;
+    let numbered = clients(harness, &subject)?.into_iter().enumerate();
     Ok(numbered
         .map(|(number, client)| match number % targets {
-            0 => client.sending_to(HANGS, ledger),
+            0 => client.sending_to(HANGING_TARGET, ledger),
             other => {
-                let target = stage.targets.get(other - 1).map_or(HANGS, String::as_str);
-                client.sending_to(target, &stage.ledger)
+                let target = harness.targets.get(other - 1).map_or(HANGING_TARGET, String::as_str);
+                client.sending_to(target, &harness.ledger)
             }
         })
         .collect())
@@ -187,7 +187,7 @@ fn clients(
 
 /// Runs the rounds. Returns the median latency from answer to arrival at the others, and from request to answer.
 async fn rounds(
-    stage: &Stage,
+    harness: &Harness,
     options: &IsolationOptions,
     clients: &mut [Client],
     failures: &mut BTreeMap<String, u64>,
@@ -196,10 +196,10 @@ async fn rounds(
     let mut deliveries = Vec::new();
     let mut accepts = Vec::new();
     for _ in 0..options.rounds {
-        stage.ledger.lock().measure_anew();
+        harness.ledger.lock().reset_latencies();
         let outcome = load.run(clients).await?;
-        stage.ledger.settled(options.quiet).await;
-        deliveries.push(stage.ledger.lock().latency());
+        harness.ledger.wait_settled(options.idle_timeout).await;
+        deliveries.push(harness.ledger.lock().latency());
         accepts.push(outcome.latency);
         for (reason, count) in outcome.failures {
             *failures.entry(reason).or_default() += count;

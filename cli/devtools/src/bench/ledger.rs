@@ -107,20 +107,20 @@ impl Ledger {
         self.entries.iter().filter(|(_, entry)| entry.accepted.is_some()).map(|(id, _)| *id)
     }
 
-    /// From the answer to the arrival, since the last [`Self::measure_anew`].
+    /// From the answer to the arrival, since the last [`Self::reset_latencies`].
     #[must_use]
     pub fn latency(&self) -> Quantiles {
         self.latencies.quantiles()
     }
 
     /// Clears the latencies so far, those of the warm-up.
-    pub fn measure_anew(&mut self) {
+    pub fn reset_latencies(&mut self) {
         self.latencies.clear();
     }
 
     /// Removes settled ids, oldest first, until at most `keep` ids remain; the counts stay. If a removed id arrives again, it
     /// counts as unanswered.
-    pub fn forget(&mut self, keep: usize) {
+    pub fn prune(&mut self, keep: usize) {
         while self.entries.len() > keep {
             let settled = self
                 .entries
@@ -178,14 +178,14 @@ impl SharedLedger {
     }
 
     /// Waits until everything accepted has arrived, or nothing has arrived for `quiet`.
-    pub async fn settled(&self, quiet: Duration) {
+    pub async fn wait_settled(&self, idle_timeout: Duration) {
         let mut before = self.lock().totals();
         while before.missing() > 0 {
             let changed = self.changed.notified();
             if self.lock().totals().missing() == 0 {
                 return;
             }
-            let idle = tokio::time::timeout(quiet, changed).await.is_err();
+            let idle = tokio::time::timeout(idle_timeout, changed).await.is_err();
             let now = self.lock().totals();
             if idle && now == before {
                 return;
@@ -227,7 +227,7 @@ mod tests {
             ledger.accept(id, now);
             ledger.arrive(id, now);
         }
-        ledger.forget(10);
+        ledger.prune(10);
         assert_eq!(ledger.totals(), Totals { accepted: 100, delivered: 99, duplicates: 0, unanswered: 0 });
         assert_eq!(ledger.missing().collect::<Vec<_>>(), [0]);
         ledger.arrive(0, now);
@@ -242,7 +242,7 @@ mod tests {
             ledger.lock().accept(id, instant());
             ledger.arrive(id, instant());
         }
-        ledger.settled(Duration::from_millis(1)).await;
+        ledger.wait_settled(Duration::from_millis(1)).await;
         assert_eq!(ledger.lock().totals().missing(), 1);
     }
 
@@ -250,7 +250,7 @@ mod tests {
     async fn waiting_ends_with_the_last_arrival() {
         let ledger = SharedLedger::new().unwrap();
         ledger.lock().accept(7, instant());
-        let wait = ledger.settled(Duration::from_secs(600));
+        let wait = ledger.wait_settled(Duration::from_secs(600));
         let arrive = async { ledger.arrive(7, instant()) };
         tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(wait, arrive) }).await.unwrap();
         assert_eq!(ledger.lock().totals().missing(), 0);

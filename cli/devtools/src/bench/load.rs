@@ -11,9 +11,9 @@ use super::Error;
 use super::histogram::{Latencies, Quantiles};
 
 /// How one client sends a request.
-pub trait Shot {
+pub trait RequestFn {
     /// Sends one request. `Ok` holds the number of units of work done, `Err` the reason why there were none.
-    fn fire(&mut self) -> impl Future<Output = Result<u64, String>>;
+    fn send(&mut self) -> impl Future<Output = Result<u64, String>>;
 }
 
 /// How to generate load.
@@ -29,7 +29,7 @@ pub struct Load {
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// Answers with 2xx.
-    pub answers: u64,
+    pub responses: u64,
     /// Units of work in them.
     pub units: u64,
     /// Other answers and failures, by reason.
@@ -48,10 +48,10 @@ struct State {
 }
 
 impl State {
-    fn note(&mut self, result: Result<u64, String>, took: Duration) {
+    fn record(&mut self, result: Result<u64, String>, took: Duration) {
         match result {
             Ok(units) => {
-                self.outcome.answers += 1;
+                self.outcome.responses += 1;
                 self.outcome.units += units;
                 self.latencies.record(took);
             }
@@ -65,13 +65,13 @@ impl Load {
     ///
     /// # Errors
     /// When latencies cannot be counted.
-    pub async fn run<S: Shot>(&self, shots: &mut [S]) -> Result<Outcome, Error> {
+    pub async fn run<S: RequestFn>(&self, requests: &mut [S]) -> Result<Outcome, Error> {
         let start = source::instant();
         let end = start + self.duration;
         let state = State { next: 0, latencies: Latencies::new()?, outcome: Outcome::default() };
         let state = std::cell::RefCell::new(state);
         let clients: FuturesUnordered<_> =
-            shots.iter_mut().map(|shot| self.client(shot, &state, start, end)).collect();
+            requests.iter_mut().map(|request| self.run_client(request, &state, start, end)).collect();
         clients.collect::<()>().await;
         let State { latencies, mut outcome, .. } = state.into_inner();
         outcome.latency = latencies.quantiles();
@@ -79,24 +79,24 @@ impl Load {
         Ok(outcome)
     }
 
-    async fn client<S: Shot>(
+    async fn run_client<S: RequestFn>(
         &self,
-        shot: &mut S,
+        request: &mut S,
         state: &std::cell::RefCell<State>,
         start: Instant,
         end: Instant,
     ) {
         loop {
-            let turn = {
+            let slot = {
                 let mut state = state.borrow_mut();
                 state.next += 1;
                 state.next - 1
             };
-            let Some(began) = self.wait(turn, start, end).await else { return };
-            let result = shot.fire().await;
+            let Some(began) = self.wait_for_slot(slot, start, end).await else { return };
+            let result = request.send().await;
             let took = source::instant().saturating_duration_since(began);
             let failed = result.is_err();
-            state.borrow_mut().note(result, took);
+            state.borrow_mut().record(result, took);
             if failed {
                 // Do not flood a node that refuses everything.
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -105,10 +105,10 @@ impl Load {
     }
 
     /// Waits for a turn. Returns the time from which its latency counts, or `None` after `end`.
-    async fn wait(&self, turn: u64, start: Instant, end: Instant) -> Option<Instant> {
+    async fn wait_for_slot(&self, slot: u64, start: Instant, end: Instant) -> Option<Instant> {
         let now = source::instant();
         let Some(rate) = self.rate else { return (now < end).then_some(now) };
-        let due = start + Duration::from_secs_f64(turn as f64 / rate);
+        let due = start + Duration::from_secs_f64(slot as f64 / rate);
         if due >= end {
             return None;
         }
@@ -125,10 +125,10 @@ impl Load {
 mod tests {
     use super::*;
 
-    struct Answer(Result<u64, String>);
+    struct FakeRequest(Result<u64, String>);
 
-    impl Shot for Answer {
-        async fn fire(&mut self) -> Result<u64, String> {
+    impl RequestFn for FakeRequest {
+        async fn send(&mut self) -> Result<u64, String> {
             tokio::task::yield_now().await;
             self.0.clone()
         }
@@ -137,18 +137,18 @@ mod tests {
     #[tokio::test]
     async fn a_fixed_rate_is_kept() {
         let load = Load { duration: Duration::from_millis(500), rate: Some(100.0) };
-        let mut shots = [Answer(Ok(2)), Answer(Ok(2))];
-        let outcome = load.run(&mut shots).await.unwrap();
-        assert_eq!((outcome.answers, outcome.units), (50, 100));
+        let mut requests = [FakeRequest(Ok(2)), FakeRequest(Ok(2))];
+        let outcome = load.run(&mut requests).await.unwrap();
+        assert_eq!((outcome.responses, outcome.units), (50, 100));
         assert_eq!(outcome.latency.count, 50);
     }
 
     #[tokio::test]
     async fn failures_are_counted_by_reason() {
         let load = Load { duration: Duration::from_millis(50), rate: None };
-        let mut shots = [Answer(Ok(1)), Answer(Err("503".to_owned()))];
-        let outcome = load.run(&mut shots).await.unwrap();
-        assert!(outcome.answers > 0 && outcome.failures["503"] > 0);
-        assert_eq!(outcome.latency.count, outcome.answers);
+        let mut requests = [FakeRequest(Ok(1)), FakeRequest(Err("503".to_owned()))];
+        let outcome = load.run(&mut requests).await.unwrap();
+        assert!(outcome.responses > 0 && outcome.failures["503"] > 0);
+        assert_eq!(outcome.latency.count, outcome.responses);
     }
 }

@@ -20,27 +20,27 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use url::Url;
 
-use super::branches::Branches;
+use super::branches::BranchLedger;
 use super::{Error, SharedLedger};
 
 /// The header with the id of a call's transaction.
-const TRANSACTION: &str = "hub-tx-id";
+const TRANSACTION_HEADER: &str = "hub-tx-id";
 
 /// A service that accepts every delivery; stops when dropped.
 #[derive(Debug)]
 pub struct Receiver {
     address: SocketAddr,
-    desk: Arc<Desk>,
+    state: Arc<ReceiverState>,
     _tasks: JoinSet<()>,
 }
 
 /// What the connections share.
 #[derive(Debug)]
-struct Desk {
+struct ReceiverState {
     ledger: Arc<SharedLedger>,
     held: watch::Receiver<bool>,
-    tried: AtomicU64,
-    branches: Arc<Branches>,
+    attempts: AtomicU64,
+    branches: Arc<BranchLedger>,
 }
 
 impl Receiver {
@@ -64,21 +64,21 @@ impl Receiver {
         let listener = TcpListener::bind((host, 0)).await.map_err(Error::Receiver)?;
         let address = listener.local_addr().map_err(Error::Receiver)?;
         let mut tasks = JoinSet::new();
-        let desk = Desk { ledger, held, tried: AtomicU64::new(0), branches: Arc::default() };
-        let desk = Arc::new(desk);
-        tasks.spawn(accept(listener, Arc::clone(&desk)));
-        Ok(Self { address, desk, _tasks: tasks })
+        let state = ReceiverState { ledger, held, attempts: AtomicU64::new(0), branches: Arc::default() };
+        let state = Arc::new(state);
+        tasks.spawn(accept(listener, Arc::clone(&state)));
+        Ok(Self { address, state, _tasks: tasks })
     }
 
     /// How many deliveries have started to arrive, answered or not.
     #[must_use]
-    pub fn tried(&self) -> u64 {
-        self.desk.tried.load(Ordering::Relaxed)
+    pub fn attempts(&self) -> u64 {
+        self.state.attempts.load(Ordering::Relaxed)
     }
 
     /// The calls that it received as a transaction participant.
-    pub(super) fn branches(&self) -> &Arc<Branches> {
-        &self.desk.branches
+    pub(super) fn branches(&self) -> &Arc<BranchLedger> {
+        &self.state.branches
     }
 
     /// Its base URL.
@@ -91,7 +91,7 @@ impl Receiver {
     }
 }
 
-async fn accept(listener: TcpListener, desk: Arc<Desk>) {
+async fn accept(listener: TcpListener, state: Arc<ReceiverState>) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -103,9 +103,9 @@ async fn accept(listener: TcpListener, desk: Arc<Desk>) {
                 };
                 // Without this option, answers may be delayed. If it cannot be set, they are only later.
                 drop(stream.set_nodelay(true));
-                let desk = Arc::clone(&desk);
+                let state = Arc::clone(&state);
                 connections.spawn(async move {
-                    let service = service_fn(move |request| take(request, Arc::clone(&desk)));
+                    let service = service_fn(move |request| handle_request(request, Arc::clone(&state)));
                     let served = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
                     // A broken connection means that a node has ended.
                     drop(served.await);
@@ -117,39 +117,42 @@ async fn accept(listener: TcpListener, desk: Arc<Desk>) {
 }
 
 /// Handles a request. A delivery counts when it has arrived completely.
-async fn take(request: Request<Incoming>, desk: Arc<Desk>) -> Result<Response<Full<Bytes>>, Infallible> {
-    if request.headers().contains_key(TRANSACTION) {
-        return Ok(answer(take_part(request, &desk.branches).await));
+async fn handle_request(
+    request: Request<Incoming>,
+    state: Arc<ReceiverState>,
+) -> Result<Response<Full<Bytes>>, Infallible> {
+    if request.headers().contains_key(TRANSACTION_HEADER) {
+        return Ok(empty_response(handle_transaction_call(request, &state.branches).await));
     }
     let delivery = request.method() == Method::POST;
     let key = request.headers().get("idempotency-key").and_then(|value| value.to_str().ok());
     let id = key.and_then(|key| uuid::Uuid::parse_str(key).ok());
     if delivery {
-        desk.tried.fetch_add(1, Ordering::Relaxed);
+        state.attempts.fetch_add(1, Ordering::Relaxed);
     }
     let mut body = request.into_body();
     while let Some(frame) = body.frame().await {
         if frame.is_err() {
-            return Ok(answer(StatusCode::BAD_REQUEST));
+            return Ok(empty_response(StatusCode::BAD_REQUEST));
         }
     }
     if delivery {
-        let mut held = desk.held.clone();
+        let mut held = state.held.clone();
         // Without a sender, the delivery is not held. If the caller gives up meanwhile, this future is dropped here.
         drop(held.wait_for(|held| !held).await);
     }
     match (delivery, id) {
         (true, Some(id)) => {
-            desk.ledger.arrive(id.as_u128(), source::instant());
-            Ok(answer(StatusCode::OK))
+            state.ledger.arrive(id.as_u128(), source::instant());
+            Ok(empty_response(StatusCode::OK))
         }
-        (true, None) => Ok(answer(StatusCode::BAD_REQUEST)),
-        (false, _) => Ok(answer(StatusCode::OK)),
+        (true, None) => Ok(empty_response(StatusCode::BAD_REQUEST)),
+        (false, _) => Ok(empty_response(StatusCode::OK)),
     }
 }
 
 /// Answers yes to every call in a transaction.
-async fn take_part(request: Request<Incoming>, branches: &Branches) -> StatusCode {
+async fn handle_transaction_call(request: Request<Incoming>, branches: &BranchLedger) -> StatusCode {
     let began = source::instant();
     let header = |name: &str| request.headers().get(name)?.to_str().ok();
     let call = match header("hub-tx-phase") {
@@ -159,7 +162,7 @@ async fn take_part(request: Request<Incoming>, branches: &Branches) -> StatusCod
         // A participant that answers at once is not asked for its status.
         _ => return StatusCode::NOT_FOUND,
     };
-    let id = header(TRANSACTION).and_then(|id| uuid::Uuid::parse_str(id).ok());
+    let id = header(TRANSACTION_HEADER).and_then(|id| uuid::Uuid::parse_str(id).ok());
     // The benchmark numbers its branches.
     let number = |branch: &str| branch.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0);
     let branch = header("hub-tx-branch").map(number);
@@ -167,11 +170,11 @@ async fn take_part(request: Request<Incoming>, branches: &Branches) -> StatusCod
     if request.into_body().collect().await.is_err() {
         return StatusCode::BAD_REQUEST;
     }
-    branches.note(id.as_u128(), branch, call, began.elapsed());
+    branches.record_call(id.as_u128(), branch, call, began.elapsed());
     StatusCode::OK
 }
 
-fn answer(status: StatusCode) -> Response<Full<Bytes>> {
+fn empty_response(status: StatusCode) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::new()));
     *response.status_mut() = status;
     response

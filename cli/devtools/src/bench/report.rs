@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::{FileSystem, Quantiles};
-use crate::counted;
+use crate::pluralize;
 
 /// What one node used during the measurement.
 #[derive(Clone, Debug, Serialize)]
@@ -80,7 +80,7 @@ impl Report {
         let mut lines = Vec::new();
         let mut line = |name: &str, value: String| lines.push((name.to_owned(), value));
         line("subject", self.subject.clone());
-        line("load", load(self.nodes, self.clients, self.rate, self.seconds));
+        line("load", format_load(self.nodes, self.clients, self.rate, self.seconds));
         if let Some(deliver) = self.deliver {
             line("deliveries", if deliver { "on" } else { "off" }.to_owned());
         }
@@ -91,9 +91,9 @@ impl Report {
         if let Some(rate) = self.delivered_per_s {
             line("delivered/s", format!("{rate:.0}"));
         }
-        line("accept p50/p95/p99/max", quantiles(&self.accept));
+        line("accept p50/p95/p99/max", format_quantiles(&self.accept));
         if let Some(delivery) = &self.delivery {
-            line("accept to delivered p50/p95/p99/max", quantiles(delivery));
+            line("accept to delivered p50/p95/p99/max", format_quantiles(delivery));
         }
         if let Some(drain) = self.drain_s {
             line("last arrival after the end", format!("{drain:.2} s"));
@@ -142,12 +142,12 @@ impl std::fmt::Display for NodeUsage {
 }
 
 /// Formats the load for a table.
-pub(super) fn load(nodes: usize, clients: usize, rate: Option<f64>, seconds: f64) -> String {
+pub(super) fn format_load(nodes: usize, clients: usize, rate: Option<f64>, seconds: f64) -> String {
     let rate = rate.map_or_else(|| "closed loop".to_owned(), |rate| format!("{rate:.0}/s asked"));
-    format!("{}, {}, {rate}, {seconds:.1} s", counted(nodes, "node"), counted(clients, "client"))
+    format!("{}, {}, {rate}, {seconds:.1} s", pluralize(nodes, "node"), pluralize(clients, "client"))
 }
 
 /// Formats quantiles for a table, in milliseconds.
-pub(super) fn quantiles(found: &Quantiles) -> String {
+pub(super) fn format_quantiles(found: &Quantiles) -> String {
     format!("{:.2} / {:.2} / {:.2} / {:.2} ms", found.p50_ms, found.p95_ms, found.p99_ms, found.max_ms)
 }

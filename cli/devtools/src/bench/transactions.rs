@@ -14,12 +14,12 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::branches::Branches;
-use super::connection::Reply;
+use super::branches::BranchLedger;
+use super::connection::HttpResponse;
 use super::histogram::{Latencies, Quantiles};
-use super::report::{load, quantiles};
-use super::subject::{ANSWER, reason};
-use super::{Connection, Error, FileSystem, Load, NodeUsage, Shot, Stage};
+use super::report::{format_load, format_quantiles};
+use super::steady::{REQUEST_TIMEOUT, failure_reason};
+use super::{Connection, Error, FileSystem, Harness, Load, NodeUsage, RequestFn};
 
 /// The group whose log holds the transactions.
 const GROUP: &str = "control";
@@ -36,7 +36,7 @@ pub struct TransactionsOptions {
     /// Transactions a second, all clients together; as fast as possible if `None`.
     pub rate: Option<f64>,
     /// How long to wait for further calls to participants after the last one.
-    pub quiet: Duration,
+    pub idle_timeout: Duration,
     /// Self-check: one commit is lost on purpose.
     pub lose_one: bool,
 }
@@ -91,10 +91,10 @@ impl TransactionsReport {
         let mut lines = Vec::new();
         let mut line = |name: &str, value: String| lines.push((name.to_owned(), value));
         line("subject", format!("{} of {} branches", self.subject, self.branches));
-        line("load", load(self.nodes, self.clients, self.rate, self.seconds));
+        line("load", format_load(self.nodes, self.clients, self.rate, self.seconds));
         line("committed/s", format!("{:.0}", self.committed_per_s));
-        line("call p50/p95/p99/max", quantiles(&self.call));
-        line("without the slowest vote p50/p95/p99/max", quantiles(&self.overhead));
+        line("call p50/p95/p99/max", format_quantiles(&self.call));
+        line("without the slowest vote p50/p95/p99/max", format_quantiles(&self.overhead));
         if let Some(entries) = self.entries_per_transaction {
             line("log entries a transaction", format!("{entries:.2}"));
         }
@@ -126,39 +126,40 @@ impl TransactionsReport {
 /// # Errors
 /// When the measurement cannot be made; lost commits are not an error but part of the report.
 pub fn run<'a>(
-    stage: &'a Stage,
+    harness: &'a Harness,
     options: &'a TransactionsOptions,
-    say: &'a dyn Fn(&str),
+    progress: &'a dyn Fn(&str),
 ) -> LocalBoxFuture<'a, Result<TransactionsReport, Error>> {
     Box::pin(async move {
         let overhead = Arc::new(Mutex::new(Latencies::new()?));
-        let mut clients = clients(stage, options, &overhead)?;
+        let mut clients = clients(harness, options, &overhead)?;
         if !options.warm_up.is_zero() {
-            say("warming up");
+            progress("warming up");
             Load { duration: options.warm_up, rate: options.rate }.run(&mut clients).await?;
         }
         overhead.lock().clear();
         if options.lose_one {
-            stage.branches().lose_one();
+            harness.branches().lose_one();
         }
-        let before = stage.usage();
-        let entries_before = entries(stage).await?;
-        say(&format!("measuring for {:.0} s", options.duration.as_secs_f64()));
+        let before = harness.usage();
+        let entries_before = last_log_index(harness).await?;
+        progress(&format!("measuring for {:.0} s", options.duration.as_secs_f64()));
         let outcome = Load { duration: options.duration, rate: options.rate }.run(&mut clients).await?;
         let seconds = outcome.elapsed.as_secs_f64().max(f64::EPSILON);
-        say("waiting for the last participants");
-        let agreement = stage.branches().settled(branches(stage), options.quiet).await;
-        let entries =
-            entries_before.zip(entries(stage).await?).map(|(before, now)| now.saturating_sub(before));
-        let node_usage = stage.used_since(&before).await;
+        progress("waiting for the last participants");
+        let agreement = harness.branches().wait_settled(branches(harness), options.idle_timeout).await;
+        let entries = entries_before
+            .zip(last_log_index(harness).await?)
+            .map(|(before, now)| now.saturating_sub(before));
+        let node_usage = harness.used_since(&before).await;
         let written: u64 = node_usage.iter().map(|usage| usage.written_bytes).sum();
         let each = |sum: u64| (outcome.units > 0).then(|| sum as f64 / outcome.units as f64);
         let overhead = overhead.lock().quantiles();
         Ok(TransactionsReport {
             subject: "transactions",
-            nodes: stage.nodes(),
+            nodes: harness.nodes(),
             clients: options.clients,
-            branches: stage.targets.len(),
+            branches: harness.targets.len(),
             rate: options.rate,
             seconds,
             committed_per_s: outcome.units as f64 / seconds,
@@ -170,73 +171,73 @@ pub fn run<'a>(
             half_done: agreement.half_done,
             unanswered: agreement.unanswered,
             failures: outcome.failures,
-            written_bytes_per_transaction: each(written).filter(|_| stage.cluster.is_some()),
+            written_bytes_per_transaction: each(written).filter(|_| harness.cluster.is_some()),
             node_usage,
-            file_system: stage.file_system.clone(),
+            file_system: harness.file_system.clone(),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
         })
     })
 }
 
-fn branches(stage: &Stage) -> u32 {
-    u32::try_from(stage.targets.len()).unwrap_or(u32::MAX)
+fn branches(harness: &Harness) -> u32 {
+    u32::try_from(harness.targets.len()).unwrap_or(u32::MAX)
 }
 
 /// The last entry in the log of the control group.
-async fn entries(stage: &Stage) -> Result<Option<u64>, Error> {
-    Ok(stage.view().await?.groups.get(GROUP).and_then(|group| group.last_log_index))
+async fn last_log_index(harness: &Harness) -> Result<Option<u64>, Error> {
+    Ok(harness.view().await?.groups.get(GROUP).and_then(|group| group.last_log_index))
 }
 
 fn clients(
-    stage: &Stage,
+    harness: &Harness,
     options: &TransactionsOptions,
     overhead: &Arc<Mutex<Latencies>>,
 ) -> Result<Vec<Client>, Error> {
     let path = "/api/v1/transactions?mode=one_shot";
     let path: Uri = path.parse().map_err(|error| Error::Usage(format!("{path}: {error}")))?;
-    let participants: Vec<_> = stage.targets.iter().map(|target| json!({ "service": target })).collect();
+    let participants: Vec<_> = harness.targets.iter().map(|target| json!({ "service": target })).collect();
     let body = Bytes::from(json!({ "participants": participants }).to_string());
     let client = |connection| Client {
         connection,
         path: path.clone(),
         body: body.clone(),
-        branches: Arc::clone(stage.branches()),
+        branches: Arc::clone(harness.branches()),
         overhead: Arc::clone(overhead),
     };
-    Ok(stage.connections(options.clients)?.into_iter().map(client).collect())
+    Ok(harness.connections(options.clients)?.into_iter().map(client).collect())
 }
 
 struct Client {
     connection: Connection,
     path: Uri,
     body: Bytes,
-    branches: Arc<Branches>,
+    branches: Arc<BranchLedger>,
     overhead: Arc<Mutex<Latencies>>,
 }
 
 #[derive(Deserialize)]
-struct Decided {
+struct Decision {
     id: uuid::Uuid,
     outcome: Outcome,
 }
 
-impl Shot for Client {
-    async fn fire(&mut self) -> Result<u64, String> {
+impl RequestFn for Client {
+    async fn send(&mut self) -> Result<u64, String> {
         let began = source::instant();
         let body = self.body.clone();
-        let reply = self.connection.request(Method::POST, &self.path, None, body, ANSWER).await?;
+        let reply = self.connection.request(Method::POST, &self.path, None, body, REQUEST_TIMEOUT).await?;
         let took = began.elapsed();
-        let decided = decided(&reply)?;
-        let slowest = self.branches.told(decided.id.as_u128(), decided.outcome);
+        let decided = parse_decision(&reply)?;
+        let slowest = self.branches.record_outcome(decided.id.as_u128(), decided.outcome);
         let overhead = took.saturating_sub(slowest);
         self.overhead.lock().record(overhead);
         Ok(1)
     }
 }
 
-fn decided(reply: &Reply) -> Result<Decided, String> {
+fn parse_decision(reply: &HttpResponse) -> Result<Decision, String> {
     if !reply.status.is_success() {
-        return Err(reason(reply));
+        return Err(failure_reason(reply));
     }
     serde_json::from_slice(&reply.body).map_err(|_| "a 2xx answer that could not be parsed".to_owned())
 }

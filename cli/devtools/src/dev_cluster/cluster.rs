@@ -14,14 +14,14 @@ use secrecy::{ExposeSecret as _, SecretString};
 use url::Url;
 
 use super::folder::Folder;
-use super::node::Plan;
+use super::node::NodeSpec;
 use super::{Error, Node, Options};
 use crate::token::Claims;
 
 /// How long a node may take to stop cleanly.
-const STOP: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to check whether the cluster has formed.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Lifetime of tokens: longer than any trial.
 const TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -51,20 +51,20 @@ impl DevCluster {
         let auth = options.auth;
         let authorities = options.authorities.clone();
         let mut cluster = Self { nodes: Vec::new(), ids: Vec::new(), key, auth, authorities, folder };
-        let deadline = source::instant() + options.ready_within;
+        let deadline = source::instant() + options.ready_timeout;
         for (number, (rest_port, raft_port)) in (1..).zip(ports) {
-            let plan = cluster.plan(options, number, rest_port, raft_port);
+            let plan = cluster.node_spec(options, number, rest_port, raft_port);
             cluster.nodes.push(Node::start(plan)?);
             // The other nodes need the address of the first.
             if number == 1 {
-                cluster.listening(1, deadline).await?;
+                cluster.wait_listening(1, deadline).await?;
             }
         }
         for number in 2..=options.nodes {
-            cluster.listening(number, deadline).await?;
+            cluster.wait_listening(number, deadline).await?;
         }
         let taken: Vec<_> = cluster.nodes.iter().map(Node::ports).collect();
-        cluster.folder.keep_ports(&taken)?;
+        cluster.folder.save_ports(&taken)?;
         let addresses: Vec<String> =
             cluster.nodes.iter().filter_map(|node| Some(node.endpoints()?.raft_addr.clone())).collect();
         for node in &mut cluster.nodes {
@@ -73,11 +73,11 @@ impl DevCluster {
                 addresses.iter().filter(|address| Some(*address) != own.as_ref()).cloned().collect(),
             );
         }
-        cluster.ready(deadline, options.ready_within).await?;
+        cluster.wait_ready_until(deadline, options.ready_timeout).await?;
         Ok(cluster)
     }
 
-    fn plan(&self, options: &Options, number: usize, rest_port: u16, raft_port: u16) -> Plan {
+    fn node_spec(&self, options: &Options, number: usize, rest_port: u16, raft_port: u16) -> NodeSpec {
         let first = self.nodes.first().and_then(Node::endpoints).map(|endpoints| endpoints.raft_addr.clone());
         let mut arguments = ["--log-format", "text"].map(str::to_owned).to_vec();
         let settings = options.settings.iter().map(String::as_str);
@@ -106,7 +106,7 @@ impl DevCluster {
         let id = self.folder.id(number);
         let given =
             options.environment.iter().map(|(name, value)| (name.clone(), value.expose_secret().to_owned()));
-        Plan {
+        NodeSpec {
             number: id.unwrap_or(number as u64),
             program: options.program.clone(),
             folder: self.folder.node(number),
@@ -120,19 +120,19 @@ impl DevCluster {
         }
     }
 
-    async fn listening(&mut self, number: usize, deadline: Instant) -> Result<(), Error> {
+    async fn wait_listening(&mut self, number: usize, deadline: Instant) -> Result<(), Error> {
         let left = deadline.saturating_duration_since(source::instant());
         match self.nodes.get_mut(number.saturating_sub(1)) {
-            Some(node) => node.listening(left).await,
+            Some(node) => node.wait_listening(left).await,
             None => Ok(()),
         }
     }
 
-    async fn ready(&mut self, deadline: Instant, within: Duration) -> Result<(), Error> {
+    async fn wait_ready_until(&mut self, deadline: Instant, within: Duration) -> Result<(), Error> {
         let client = self.client()?;
         let urls = self.urls();
         loop {
-            let missing = match complete(&client, &urls).await {
+            let missing = match check_complete(&client, &urls).await {
                 Ok(Ok(ids)) => {
                     self.ids = ids;
                     return self.name_logs();
@@ -141,11 +141,11 @@ impl DevCluster {
                 Err(error) => error.to_string(),
             };
             if source::instant() >= deadline {
-                return Err(Error::Late { within, last: missing, data: self.path().to_owned() });
+                return Err(Error::Timeout { within, last: missing, data: self.path().to_owned() });
             }
             tokio::select! {
-                (index, status) = died(&mut self.nodes) => return Err(self.ended(index, status)),
-                () = tokio::time::sleep(LOOK) => {}
+                (index, status) = wait_for_exit(&mut self.nodes) => return Err(self.exit_error(index, status)),
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
@@ -153,16 +153,16 @@ impl DevCluster {
     /// Names the log of each node after the node's id, by which the console and the other commands call it.
     fn name_logs(&mut self) -> Result<(), Error> {
         for (node, id) in self.nodes.iter_mut().zip(&self.ids) {
-            node.admitted(*id, self.folder.log(*id))?;
+            node.set_id(*id, self.folder.log(*id))?;
         }
         Ok(())
     }
 
-    fn ended(&self, index: usize, status: ExitStatus) -> Error {
+    fn exit_error(&self, index: usize, status: ExitStatus) -> Error {
         let node = self.nodes.get(index);
         let log = node.map_or_else(|| self.path(), Node::log).to_owned();
         let number = node.map_or(0, Node::number);
-        Error::Ended { number, status, tail: super::folder::tail(&log, 15), log }
+        Error::Exited { number, status, tail: super::folder::tail(&log, 15), log }
     }
 
     /// The nodes, in the order of their numbers.
@@ -235,12 +235,12 @@ impl DevCluster {
     /// # Errors
     /// When that takes longer than `within`, or a node ends.
     pub async fn wait_ready(&mut self, within: Duration) -> Result<(), Error> {
-        self.ready(source::instant() + within, within).await
+        self.wait_ready_until(source::instant() + within, within).await
     }
 
     /// Returns when a node's process has ended by itself: its position, and how it ended.
-    pub async fn died(&mut self) -> (usize, ExitStatus) {
-        died(&mut self.nodes).await
+    pub async fn wait_for_exit(&mut self) -> (usize, ExitStatus) {
+        wait_for_exit(&mut self.nodes).await
     }
 
     /// Restarts a node that is down.
@@ -283,7 +283,7 @@ impl DevCluster {
             node.terminate();
         }
         for node in &mut self.nodes {
-            node.gone(STOP).await.map_err(|source| Error::Spawn { source })?;
+            node.wait_or_kill(STOP_TIMEOUT).await.map_err(|source| Error::Spawn { source })?;
         }
         self.folder.close()
     }
@@ -291,7 +291,7 @@ impl DevCluster {
 
 /// The ports of each node: one for REST, one for other nodes.
 fn ports(options: &Options, folder: &Folder) -> Result<Vec<(u16, u16)>, Error> {
-    let pairs = chosen(options, folder)?;
+    let pairs = choose_ports(options, folder)?;
     for port in pairs.iter().flat_map(|(rest, raft)| [*rest, *raft]) {
         if port > 0 && std::net::TcpListener::bind(("127.0.0.1", port)).is_err() {
             return Err(Error::Port { port });
@@ -301,15 +301,15 @@ fn ports(options: &Options, folder: &Folder) -> Result<Vec<(u16, u16)>, Error> {
 }
 
 /// Chooses the ports. Nodes that ran before keep theirs, since the others know them by these ports.
-fn chosen(options: &Options, folder: &Folder) -> Result<Vec<(u16, u16)>, Error> {
-    let mut pairs = wanted(options)?;
+fn choose_ports(options: &Options, folder: &Folder) -> Result<Vec<(u16, u16)>, Error> {
+    let mut pairs = requested_ports(options)?;
     let before = folder.ports();
     if options.nodes > 1 {
         for (pair, old) in pairs.iter_mut().zip(before) {
             if options.base_port == 0 {
                 *pair = old;
             } else if *pair != old {
-                return Err(Error::Moved { path: folder.path().to_owned() });
+                return Err(Error::PortsChanged { path: folder.path().to_owned() });
             }
         }
     }
@@ -317,7 +317,7 @@ fn chosen(options: &Options, folder: &Folder) -> Result<Vec<(u16, u16)>, Error> 
 }
 
 /// The ports that the options ask for.
-fn wanted(options: &Options) -> Result<Vec<(u16, u16)>, Error> {
+fn requested_ports(options: &Options) -> Result<Vec<(u16, u16)>, Error> {
     let base = options.base_port;
     if base == 0 {
         return Ok(vec![(0, 0); options.nodes]);
@@ -328,12 +328,12 @@ fn wanted(options: &Options) -> Result<Vec<(u16, u16)>, Error> {
     pairs.ok_or(Error::PortRange { base })
 }
 
-async fn died(nodes: &mut [Node]) -> (usize, ExitStatus) {
+async fn wait_for_exit(nodes: &mut [Node]) -> (usize, ExitStatus) {
     if nodes.is_empty() {
         return std::future::pending().await;
     }
     loop {
-        let (ended, index, _) = select_all(nodes.iter_mut().map(|node| Box::pin(node.ended()))).await;
+        let (ended, index, _) = select_all(nodes.iter_mut().map(|node| Box::pin(node.wait()))).await;
         if let Ok(status) = ended {
             return (index, status);
         }
@@ -341,7 +341,7 @@ async fn died(nodes: &mut [Node]) -> (usize, ExitStatus) {
 }
 
 /// The ids of the nodes if the cluster is complete; otherwise what is still missing.
-async fn complete(client: &Client, urls: &[Url]) -> Result<Result<Vec<u64>, String>, client::Error> {
+async fn check_complete(client: &Client, urls: &[Url]) -> Result<Result<Vec<u64>, String>, client::Error> {
     let mut ids = Vec::with_capacity(urls.len());
     for url in urls {
         let node = client.only(url.clone()).within(Duration::from_secs(2));
@@ -386,10 +386,10 @@ mod tests {
     fn nodes_come_back_to_the_ports_that_the_others_know() {
         let mut options = Options::new("x".into(), 3);
         let folder = Folder::open(None, 3).unwrap();
-        folder.keep_ports(&[(5, 6), (7, 8)]).unwrap();
-        assert_eq!(chosen(&options, &folder).unwrap(), [(5, 6), (7, 8), (0, 0)]);
+        folder.save_ports(&[(5, 6), (7, 8)]).unwrap();
+        assert_eq!(choose_ports(&options, &folder).unwrap(), [(5, 6), (7, 8), (0, 0)]);
         options.base_port = 20_000;
-        let error = chosen(&options, &folder).unwrap_err();
+        let error = choose_ports(&options, &folder).unwrap_err();
         assert!(error.to_string().contains("--port 0"), "{error}");
     }
 

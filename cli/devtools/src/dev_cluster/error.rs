@@ -41,7 +41,7 @@ pub enum Error {
     },
     /// A node ended before it was ready.
     #[error("node {number} ended at once ({status}); the end of {}:\n{tail}", log.display())]
-    Ended {
+    Exited {
         /// The node's id; if it has none yet, its place in the cluster, counted from 1.
         number: u64,
         /// How it ended.
@@ -53,7 +53,7 @@ pub enum Error {
     },
     /// The cluster did not form in time.
     #[error("the nodes were not ready within {:.0} s: {last}; their logs are in {}", within.as_secs_f64(), data.display())]
-    Late {
+    Timeout {
         /// The time limit.
         within: Duration,
         /// What was still missing.
@@ -66,7 +66,7 @@ pub enum Error {
         "{}: its nodes know each other by their earlier ports: use --port 0 to keep those, or use another folder",
         path.display()
     )]
-    Moved {
+    PortsChanged {
         /// The folder.
         path: PathBuf,
     },

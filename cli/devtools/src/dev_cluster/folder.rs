@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::Error;
 
 /// The file that keeps the nodes' ports.
-const PORTS: &str = "ports.json";
+const PORTS_FILE: &str = "ports.json";
 
 /// The folder for the nodes' data.
 #[derive(Debug)]
@@ -83,13 +83,13 @@ impl Folder {
 
     /// The last ports of each node: one for REST, one for other nodes. Empty if the nodes never listened.
     pub(super) fn ports(&self) -> Vec<(u16, u16)> {
-        let kept = fs::read(self.path.join(PORTS)).ok();
+        let kept = fs::read(self.path.join(PORTS_FILE)).ok();
         kept.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
     }
 
     /// Saves the nodes' ports for the next start.
-    pub(super) fn keep_ports(&self, ports: &[(u16, u16)]) -> Result<(), Error> {
-        let path = self.path.join(PORTS);
+    pub(super) fn save_ports(&self, ports: &[(u16, u16)]) -> Result<(), Error> {
+        let path = self.path.join(PORTS_FILE);
         let text = serde_json::to_vec(ports).map_err(std::io::Error::from).map_err(Error::folder(&path))?;
         // Written atomically: without this file, the nodes count as never having listened.
         let fresh = path.with_extension("new");

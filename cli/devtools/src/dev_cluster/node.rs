@@ -8,17 +8,17 @@ use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 use url::Url;
 
-use super::watch::Watch;
+use super::watch::FolderWatcher;
 use super::{Endpoints, Error, PARENT_PID, folder};
 
 /// Environment variables that every node inherits. Others could change the settings of a measurement by accident, so `dev` passes
 /// its settings on explicitly.
-const KEPT: [&str; 8] =
+const INHERITED_ENV: [&str; 8] =
     ["PATH", "HOME", "TMPDIR", "LANG", "RUST_BACKTRACE", "RUST_LOG", "LOG_LEVEL", "LD_PRELOAD"];
 
 /// How to start one node.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct NodeSpec {
     /// Its id; if it has none yet, its place in the cluster, counted from 1.
     pub(super) number: u64,
     pub(super) program: PathBuf,
@@ -34,46 +34,46 @@ pub(super) struct Plan {
 /// One node of the cluster.
 #[derive(Debug)]
 pub struct Node {
-    plan: Plan,
+    spec: NodeSpec,
     child: Option<Child>,
     endpoints: Option<Endpoints>,
 }
 
 impl Node {
     /// Starts the process; it does not listen yet.
-    pub(super) fn start(plan: Plan) -> Result<Self, Error> {
-        let program = from_root(&plan.program).map_err(|source| Error::Spawn { source })?;
-        let mut node = Self { plan: Plan { program, ..plan }, child: None, endpoints: None };
+    pub(super) fn start(spec: NodeSpec) -> Result<Self, Error> {
+        let program = absolute_program(&spec.program).map_err(|source| Error::Spawn { source })?;
+        let mut node = Self { spec: NodeSpec { program, ..spec }, child: None, endpoints: None };
         node.spawn()?;
         Ok(node)
     }
 
     /// Starts the process, with the same folder and ports as before.
     pub(super) fn spawn(&mut self) -> Result<(), Error> {
-        let plan = &self.plan;
-        std::fs::create_dir_all(&plan.folder).map_err(Error::folder(&plan.folder))?;
+        let spec = &self.spec;
+        std::fs::create_dir_all(&spec.folder).map_err(Error::folder(&spec.folder))?;
         let log = std::fs::OpenOptions::new()
             .create(true)
             .append(true)
-            .open(&plan.log)
-            .map_err(Error::folder(&plan.log))?;
-        let errors = log.try_clone().map_err(Error::folder(&plan.log))?;
-        let mut command = Command::new(&plan.program);
+            .open(&spec.log)
+            .map_err(Error::folder(&spec.log))?;
+        let errors = log.try_clone().map_err(Error::folder(&spec.log))?;
+        let mut command = Command::new(&spec.program);
         command
             .arg("serve")
             .arg("--data")
-            .arg(&plan.folder)
+            .arg(&spec.folder)
             .arg("--rest")
-            .arg(format!("127.0.0.1:{}", plan.rest_port))
+            .arg(format!("127.0.0.1:{}", spec.rest_port))
             .arg("--raft")
-            .arg(format!("127.0.0.1:{}", plan.raft_port))
-            .args(plan.join.iter().flat_map(|peer| ["--join", peer]))
-            .args(&plan.arguments)
+            .arg(format!("127.0.0.1:{}", spec.raft_port))
+            .args(spec.join.iter().flat_map(|peer| ["--join", peer]))
+            .args(&spec.arguments)
             // Otherwise the node would read a `message-hub.toml` in our current folder.
-            .current_dir(&plan.folder)
+            .current_dir(&spec.folder)
             .env_clear()
-            .envs(KEPT.iter().filter_map(|name| Some((*name, std::env::var_os(name)?))))
-            .envs(plan.environment.clone())
+            .envs(INHERITED_ENV.iter().filter_map(|name| Some((*name, std::env::var_os(name)?))))
+            .envs(spec.environment.clone())
             .env(PARENT_PID, std::process::id().to_string())
             .stdin(Stdio::null())
             .stdout(log)
@@ -86,56 +86,56 @@ impl Node {
     }
 
     /// Waits until the node reports where it listens. It then keeps these ports.
-    pub(super) async fn listening(&mut self, within: Duration) -> Result<(), Error> {
-        let watch = Watch::on(&self.plan.folder).map_err(Error::folder(&self.plan.folder))?;
+    pub(super) async fn wait_listening(&mut self, within: Duration) -> Result<(), Error> {
+        let watch = FolderWatcher::new(&self.spec.folder).map_err(Error::folder(&self.spec.folder))?;
         let Some(child) = self.child.as_mut() else { return Ok(()) };
         let pid = child.id().unwrap_or(0);
         let heard = async {
             loop {
-                if let Some(endpoints) = Endpoints::read(&self.plan.folder, pid) {
+                if let Some(endpoints) = Endpoints::read(&self.spec.folder, pid) {
                     return Ok(endpoints);
                 }
                 tokio::select! {
-                    changed = watch.changed() => changed.map_err(Error::folder(&self.plan.folder))?,
+                    changed = watch.changed() => changed.map_err(Error::folder(&self.spec.folder))?,
                     status = child.wait() => {
                         let status = status.map_err(|source| Error::Spawn { source })?;
-                        let number = self.plan.number;
-                        let log = self.plan.log.clone();
-                        return Err(Error::Ended { number, status, tail: folder::tail(&log, 15), log });
+                        let number = self.spec.number;
+                        let log = self.spec.log.clone();
+                        return Err(Error::Exited { number, status, tail: folder::tail(&log, 15), log });
                     }
                 }
             }
         };
         let endpoints = tokio::time::timeout(within, heard).await.unwrap_or_else(|_| {
-            let last = format!("node {} does not listen", self.plan.number);
-            Err(Error::Late { within, last, data: self.plan.folder.clone() })
+            let last = format!("node {} does not listen", self.spec.number);
+            Err(Error::Timeout { within, last, data: self.spec.folder.clone() })
         })?;
-        self.plan.rest_port = endpoints.rest_url.port().unwrap_or(self.plan.rest_port);
+        self.spec.rest_port = endpoints.rest_url.port().unwrap_or(self.spec.rest_port);
         let raft_port = endpoints.raft_addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-        self.plan.raft_port = raft_port.unwrap_or(self.plan.raft_port);
+        self.spec.raft_port = raft_port.unwrap_or(self.spec.raft_port);
         self.endpoints = Some(endpoints);
         Ok(())
     }
 
     /// Takes over the id that the cluster gave it, and moves its log to this path. The running process keeps the file open, and
     /// goes on writing to it.
-    pub(super) fn admitted(&mut self, id: u64, log: PathBuf) -> Result<(), Error> {
-        self.plan.number = id;
-        if self.plan.log != log {
-            std::fs::rename(&self.plan.log, &log).map_err(Error::folder(&log))?;
-            self.plan.log = log;
+    pub(super) fn set_id(&mut self, id: u64, log: PathBuf) -> Result<(), Error> {
+        self.spec.number = id;
+        if self.spec.log != log {
+            std::fs::rename(&self.spec.log, &log).map_err(Error::folder(&log))?;
+            self.spec.log = log;
         }
         Ok(())
     }
 
     /// Its id; if it has none yet, its place in the cluster, counted from 1.
     pub(super) const fn number(&self) -> u64 {
-        self.plan.number
+        self.spec.number
     }
 
     /// Sets the addresses of the nodes to join at the next start.
     pub(super) fn set_join(&mut self, peers: Vec<String>) {
-        self.plan.join = peers;
+        self.spec.join = peers;
     }
 
     /// Its process id; `None` while it is down.
@@ -152,7 +152,7 @@ impl Node {
 
     /// Its ports: one for REST, one for other nodes. A port that was not chosen is 0 until the node listens.
     pub(super) const fn ports(&self) -> (u16, u16) {
-        (self.plan.rest_port, self.plan.raft_port)
+        (self.spec.rest_port, self.spec.raft_port)
     }
 
     /// Base URL of its REST API.
@@ -164,23 +164,23 @@ impl Node {
     /// The program that it runs.
     #[must_use]
     pub fn program(&self) -> &Path {
-        &self.plan.program
+        &self.spec.program
     }
 
     /// Its log file.
     #[must_use]
     pub fn log(&self) -> &Path {
-        &self.plan.log
+        &self.spec.log
     }
 
     /// Its data folder.
     #[must_use]
     pub fn folder(&self) -> &Path {
-        &self.plan.folder
+        &self.spec.folder
     }
 
     /// Returns when its process has ended; never while it is down.
-    pub(super) async fn ended(&mut self) -> std::io::Result<ExitStatus> {
+    pub(super) async fn wait(&mut self) -> std::io::Result<ExitStatus> {
         match self.child.as_mut() {
             Some(child) => {
                 let status = child.wait().await;
@@ -213,7 +213,7 @@ impl Node {
     }
 
     /// Waits until its process has ended, and kills it after `within`.
-    pub(super) async fn gone(&mut self, within: Duration) -> std::io::Result<()> {
+    pub(super) async fn wait_or_kill(&mut self, within: Duration) -> std::io::Result<()> {
         if let Some(child) = self.child.as_mut()
             && tokio::time::timeout(within, child.wait()).await.is_err()
         {
@@ -226,7 +226,7 @@ impl Node {
 }
 
 /// The program's path from the root, since the process starts in the node's folder. A name without a folder is looked up in PATH.
-fn from_root(program: &Path) -> std::io::Result<PathBuf> {
+fn absolute_program(program: &Path) -> std::io::Result<PathBuf> {
     if program.components().count() == 1 { Ok(program.to_owned()) } else { std::path::absolute(program) }
 }
 
@@ -240,7 +240,7 @@ mod tests {
         for (given, wanted) in
             [("old", "old".into()), ("./old", here.join("old")), ("/bin/old", "/bin/old".into())]
         {
-            assert_eq!(from_root(Path::new(given)).unwrap(), wanted);
+            assert_eq!(absolute_program(Path::new(given)).unwrap(), wanted);
         }
     }
 }

@@ -25,7 +25,7 @@ pub struct Options {
     /// Further environment variables of the nodes, such as `DATABASE_URL`.
     pub environment: Vec<(String, SecretString)>,
     /// How long the cluster may take to form.
-    pub ready_within: Duration,
+    pub ready_timeout: Duration,
     /// Authorities (PEM) to trust for the nodes' certificates, if the settings turn on HTTPS.
     pub authorities: Option<Vec<u8>>,
 }
@@ -43,7 +43,7 @@ impl Options {
             profile: None,
             settings: Vec::new(),
             environment: Vec::new(),
-            ready_within: Duration::from_secs(60),
+            ready_timeout: Duration::from_secs(60),
             authorities: None,
         }
     }

@@ -9,14 +9,14 @@ use rustix::io::Errno;
 use tokio::io::unix::AsyncFd;
 
 /// Waits for changes in a folder.
-pub(super) struct Watch {
+pub(super) struct FolderWatcher {
     events: AsyncFd<OwnedFd>,
 }
 
-impl Watch {
+impl FolderWatcher {
     /// Starts to watch the folder.
     #[expect(deprecated, reason = "its successor is unsafe, and an owned descriptor stays valid anyway")]
-    pub(super) fn on(folder: &Path) -> std::io::Result<Self> {
+    pub(super) fn new(folder: &Path) -> std::io::Result<Self> {
         let events = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC)?;
         let wanted =
             inotify::WatchFlags::CLOSE_WRITE | inotify::WatchFlags::MOVED_TO | inotify::WatchFlags::CREATE;
@@ -56,7 +56,7 @@ mod tests {
     async fn sees_a_file_that_is_moved_in() {
         let folder = tempfile::tempdir().unwrap();
         let other = tempfile::NamedTempFile::new_in(folder.path()).unwrap();
-        let watch = Watch::on(folder.path()).unwrap();
+        let watch = FolderWatcher::new(folder.path()).unwrap();
         std::fs::rename(other.path(), folder.path().join("there")).unwrap();
         tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap().unwrap();
     }

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use hub_core::transaction::{Call, Standing};
+use hub_core::transaction::{BranchState, Call};
 use serde::Serialize;
 
-use super::branch::Due;
-use super::{Hub, Restart};
+use super::branch::Expected;
+use super::{Coordinator, Restart};
 
 /// How often to test a race between two calls: a single run may pass by chance.
-const RACES: usize = 5;
+const RACE_RUNS: usize = 5;
 /// How long a restarted participant may take to answer.
-const START: Duration = Duration::from_secs(60);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A duty of a participant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -103,43 +103,52 @@ impl Duty {
     }
 
     /// Tests the duty; an error says what went wrong. `None` if the test needs a restart, and there is no way to do one.
-    pub(super) async fn tried(self, hub: &Hub, restart: Option<&Restart>) -> Option<Result<(), String>> {
+    pub(super) async fn check(
+        self,
+        hub: &Coordinator,
+        restart: Option<&Restart>,
+    ) -> Option<Result<(), String>> {
         Some(match self {
-            Self::Vote => follows(hub).await,
-            Self::Status => tells(hub).await,
-            Self::Repeat => repeats(hub).await,
-            Self::LatePrepare => remembers(hub).await,
-            Self::Overtaken => overtaken(hub).await,
-            Self::StaleEpoch => fences(hub).await,
-            Self::UnknownCommit => knows_nothing(hub).await,
-            Self::CommitAfterAbort => stays(hub, Call::Abort, Call::Commit, Standing::Aborted).await,
-            Self::AbortAfterCommit => stays(hub, Call::Commit, Call::Abort, Standing::Committed).await,
-            Self::Restart => outlasts(hub, restart?).await,
+            Self::Vote => check_vote(hub).await,
+            Self::Status => check_status(hub).await,
+            Self::Repeat => check_idempotence(hub).await,
+            Self::LatePrepare => check_late_prepare(hub).await,
+            Self::Overtaken => check_overtaken_prepare(hub).await,
+            Self::StaleEpoch => check_fencing(hub).await,
+            Self::UnknownCommit => check_unknown_branch(hub).await,
+            Self::CommitAfterAbort => {
+                check_finality(hub, Call::Abort, Call::Commit, BranchState::Aborted).await
+            }
+            Self::AbortAfterCommit => {
+                check_finality(hub, Call::Commit, Call::Abort, BranchState::Committed).await
+            }
+            Self::Restart => check_durability(hub, restart?).await,
         })
     }
 }
 
-const ENDS: [(Call, Standing); 2] = [(Call::Commit, Standing::Committed), (Call::Abort, Standing::Aborted)];
+const OUTCOMES: [(Call, BranchState); 2] =
+    [(Call::Commit, BranchState::Committed), (Call::Abort, BranchState::Aborted)];
 
-async fn follows(hub: &Hub) -> Result<(), String> {
-    for (end, _) in ENDS {
-        hub.try_new(async |branch| {
-            branch.promise().await?;
-            branch.expect(end, 1, Due::Yes).await
+async fn check_vote(hub: &Coordinator) -> Result<(), String> {
+    for (end, _) in OUTCOMES {
+        hub.with_new_branch(async |branch| {
+            branch.expect_prepared().await?;
+            branch.expect(end, 1, Expected::Yes).await
         })
         .await?;
     }
     Ok(())
 }
 
-async fn tells(hub: &Hub) -> Result<(), String> {
-    for (end, standing) in ENDS {
-        hub.try_new(async |branch| {
-            branch.stands(None).await?;
-            branch.expect(Call::Prepare, 1, Due::Yes).await?;
-            branch.stands(Some(Standing::Prepared)).await?;
-            branch.expect(end, 1, Due::Yes).await?;
-            branch.stands(Some(standing)).await
+async fn check_status(hub: &Coordinator) -> Result<(), String> {
+    for (end, standing) in OUTCOMES {
+        hub.with_new_branch(async |branch| {
+            branch.expect_status(None).await?;
+            branch.expect(Call::Prepare, 1, Expected::Yes).await?;
+            branch.expect_status(Some(BranchState::Prepared)).await?;
+            branch.expect(end, 1, Expected::Yes).await?;
+            branch.expect_status(Some(standing)).await
         })
         .await?;
     }
@@ -147,13 +156,16 @@ async fn tells(hub: &Hub) -> Result<(), String> {
 }
 
 /// Makes two calls at once, and one more. The hub repeats a call whose answer is late, while the first may still be running.
-async fn repeats(hub: &Hub) -> Result<(), String> {
-    for (end, _) in ENDS {
-        hub.try_new(async |branch| {
+async fn check_idempotence(hub: &Coordinator) -> Result<(), String> {
+    for (end, _) in OUTCOMES {
+        hub.with_new_branch(async |branch| {
             for call in [Call::Prepare, end] {
-                let twice = tokio::join!(branch.expect(call, 1, Due::Yes), branch.expect(call, 1, Due::Yes));
+                let twice = tokio::join!(
+                    branch.expect(call, 1, Expected::Yes),
+                    branch.expect(call, 1, Expected::Yes)
+                );
                 twice.0.and(twice.1).map_err(|wrong| format!("of two calls at once, {wrong}"))?;
-                let again = branch.expect(call, 1, Due::Yes).await;
+                let again = branch.expect(call, 1, Expected::Yes).await;
                 again.map_err(|wrong| format!("when repeated, {wrong}"))?;
             }
             Ok(())
@@ -163,23 +175,23 @@ async fn repeats(hub: &Hub) -> Result<(), String> {
     Ok(())
 }
 
-async fn remembers(hub: &Hub) -> Result<(), String> {
-    hub.try_new(async |branch| {
-        branch.expect(Call::Abort, 1, Due::Yes).await?;
-        branch.stands(Some(Standing::Aborted)).await?;
-        branch.expect(Call::Prepare, 1, Due::No).await?;
-        branch.stands(Some(Standing::Aborted)).await
+async fn check_late_prepare(hub: &Coordinator) -> Result<(), String> {
+    hub.with_new_branch(async |branch| {
+        branch.expect(Call::Abort, 1, Expected::Yes).await?;
+        branch.expect_status(Some(BranchState::Aborted)).await?;
+        branch.expect(Call::Prepare, 1, Expected::No).await?;
+        branch.expect_status(Some(BranchState::Aborted)).await
     })
     .await
 }
 
-async fn overtaken(hub: &Hub) -> Result<(), String> {
-    for _ in 0..RACES {
-        hub.try_new(async |branch| {
+async fn check_overtaken_prepare(hub: &Coordinator) -> Result<(), String> {
+    for _ in 0..RACE_RUNS {
+        hub.with_new_branch(async |branch| {
             // The vote depends on which call came first. Either way the branch must have ended afterwards.
-            let (_vote, aborted) = tokio::join!(branch.vote(1), branch.expect(Call::Abort, 1, Due::Yes));
+            let (_vote, aborted) = tokio::join!(branch.vote(1), branch.expect(Call::Abort, 1, Expected::Yes));
             aborted?;
-            let stands = branch.stands(Some(Standing::Aborted)).await;
+            let stands = branch.expect_status(Some(BranchState::Aborted)).await;
             stands.map_err(|wrong| format!("prepare and abort came at the same time, and {wrong}"))
         })
         .await?;
@@ -187,45 +199,50 @@ async fn overtaken(hub: &Hub) -> Result<(), String> {
     Ok(())
 }
 
-async fn fences(hub: &Hub) -> Result<(), String> {
-    hub.try_new(async |branch| {
-        branch.expect(Call::Prepare, 5, Due::Yes).await?;
+async fn check_fencing(hub: &Coordinator) -> Result<(), String> {
+    hub.with_new_branch(async |branch| {
+        branch.expect(Call::Prepare, 5, Expected::Yes).await?;
         for call in [Call::Prepare, Call::Abort, Call::Commit] {
-            let stale = branch.expect(call, 4, Due::Stale).await;
+            let stale = branch.expect(call, 4, Expected::Stale).await;
             stale.map_err(|wrong| format!("from epoch 4 after 5, {wrong}"))?;
         }
-        branch.stands(Some(Standing::Prepared)).await?;
+        branch.expect_status(Some(BranchState::Prepared)).await?;
         // A new leader repeats the old one's call. From then on, calls from the old one are refused.
-        branch.expect(Call::Prepare, 6, Due::Yes).await?;
-        let stale = branch.expect(Call::Abort, 5, Due::Stale).await;
+        branch.expect(Call::Prepare, 6, Expected::Yes).await?;
+        let stale = branch.expect(Call::Abort, 5, Expected::Stale).await;
         stale.map_err(|wrong| format!("from epoch 5 after a repeat from 6, {wrong}"))?;
-        branch.expect(Call::Abort, 6, Due::Yes).await
+        branch.expect(Call::Abort, 6, Expected::Yes).await
     })
     .await
 }
 
-async fn knows_nothing(hub: &Hub) -> Result<(), String> {
-    hub.try_new(async |branch| branch.expect(Call::Commit, 1, Due::Unknown).await).await
+async fn check_unknown_branch(hub: &Coordinator) -> Result<(), String> {
+    hub.with_new_branch(async |branch| branch.expect(Call::Commit, 1, Expected::Unknown).await).await
 }
 
-async fn stays(hub: &Hub, first: Call, then: Call, standing: Standing) -> Result<(), String> {
-    hub.try_new(async |branch| {
-        branch.expect(Call::Prepare, 1, Due::Yes).await?;
-        branch.expect(first, 1, Due::Yes).await?;
-        branch.expect(then, 1, Due::No).await?;
-        branch.stands(Some(standing)).await
+async fn check_finality(
+    hub: &Coordinator,
+    first: Call,
+    then: Call,
+    standing: BranchState,
+) -> Result<(), String> {
+    hub.with_new_branch(async |branch| {
+        branch.expect(Call::Prepare, 1, Expected::Yes).await?;
+        branch.expect(first, 1, Expected::Yes).await?;
+        branch.expect(then, 1, Expected::No).await?;
+        branch.expect_status(Some(standing)).await
     })
     .await
 }
 
-async fn outlasts(hub: &Hub, restart: &Restart) -> Result<(), String> {
-    hub.try_new(async |branch| {
-        branch.expect(Call::Prepare, 1, Due::Yes).await?;
+async fn check_durability(hub: &Coordinator, restart: &Restart) -> Result<(), String> {
+    hub.with_new_branch(async |branch| {
+        branch.expect(Call::Prepare, 1, Expected::Yes).await?;
         restart.run().await?;
-        let stands = branch.stands_within(Some(Standing::Prepared), START).await;
+        let stands = branch.expect_status_within(Some(BranchState::Prepared), RESTART_TIMEOUT).await;
         stands.map_err(|wrong| format!("after a restart, {wrong}"))?;
-        branch.expect(Call::Commit, 1, Due::Yes).await?;
-        branch.stands(Some(Standing::Committed)).await
+        branch.expect(Call::Commit, 1, Expected::Yes).await?;
+        branch.expect_status(Some(BranchState::Committed)).await
     })
     .await
 }

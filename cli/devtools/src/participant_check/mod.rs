@@ -1,16 +1,16 @@
 //! `participant check`: acts as the hub towards a transaction participant, and finds the duties that it fails.
 
 mod branch;
+mod coordinator;
 mod duty;
-mod hub;
 mod restart;
 
 use hub_core::delivery::TransportError;
-use hub_core::transaction::Answer;
+use hub_core::transaction::CallResult;
 use serde::Serialize;
 
+pub use coordinator::{Coordinator, Error, Options};
 pub use duty::Duty;
-pub use hub::{Error, Hub, Options};
 pub use restart::Restart;
 
 /// The result for one duty.
@@ -31,14 +31,14 @@ pub struct Finding {
 ///
 /// # Errors
 /// Nothing answers at all.
-pub async fn examine(hub: &Hub, restart: Option<&Restart>) -> Result<Vec<Finding>, Error> {
-    if let Answer::Silence(class) = hub.begin()?.status().await {
-        let hint = if class == TransportError::Broken.as_str() { hub.about_signature() } else { "" };
-        return Err(Error::Silent(class, hint));
+pub async fn run_checks(hub: &Coordinator, restart: Option<&Restart>) -> Result<Vec<Finding>, Error> {
+    if let CallResult::NoResponse(class) = hub.begin()?.status().await {
+        let hint = if class == TransportError::Broken.as_str() { hub.signature_hint() } else { "" };
+        return Err(Error::Unreachable(class, hint));
     }
     let mut findings = Vec::new();
     for duty in Duty::ALL {
-        if let Some(tried) = duty.tried(hub, restart).await {
+        if let Some(tried) = duty.check(hub, restart).await {
             findings.push(Finding { duty, passed: tried.is_ok(), found: tried.err(), rule: duty.rule() });
         }
     }

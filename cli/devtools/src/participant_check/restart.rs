@@ -12,7 +12,7 @@ pub enum Restart {
     /// With this shell command, which returns once the old process has ended.
     Command(String),
     /// By the person who runs the check.
-    ByHand,
+    Manual,
 }
 
 impl Restart {
@@ -25,16 +25,16 @@ impl Restart {
                 let status = status.map_err(|error| format!("the restart command did not run: {error}"))?;
                 if status.success() { Ok(()) } else { Err(format!("the restart command failed: {status}")) }
             }
-            Self::ByHand => {
+            Self::Manual => {
                 note("Restart the participant now, then press Enter.");
-                confirmed(&mut std::io::stdin().lock())
+                wait_for_confirmation(&mut std::io::stdin().lock())
             }
         }
     }
 }
 
 /// Waits for a line. The end of the input confirms nothing: there may be nobody to ask.
-fn confirmed(input: &mut impl BufRead) -> Result<(), String> {
+fn wait_for_confirmation(input: &mut impl BufRead) -> Result<(), String> {
     match input.read_line(&mut String::new()) {
         Ok(0) => Err("the restart was not confirmed: standard input has ended".to_owned()),
         Ok(_) => Ok(()),
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn only_a_line_confirms_a_restart() {
-        assert!(confirmed(&mut "\n".as_bytes()).is_ok());
-        assert!(confirmed(&mut "".as_bytes()).unwrap_err().contains("not confirmed"));
+        assert!(wait_for_confirmation(&mut "\n".as_bytes()).is_ok());
+        assert!(wait_for_confirmation(&mut "".as_bytes()).unwrap_err().contains("not confirmed"));
     }
 }

@@ -3,7 +3,7 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::breaker::{Config, Order};
+use crate::breaker::{BreakerOverride, Config};
 use crate::codec::{Command as _, Decoded};
 use crate::control::{BreakerChange, BreakerCommand, Command, Machine, Registration, Reply};
 use crate::id::RequestId;
@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     fn operator(&mut self, change: ServiceChange) -> Reply {
-        self.apply(change.of(name()))
+        self.apply(change.into_command(name()))
     }
 
     fn own(&mut self, change: ServiceChange) -> Reply {
@@ -79,7 +79,7 @@ impl Cluster {
     }
 
     fn order(&mut self, change: BreakerChange) -> Arc<Record> {
-        let order = Order { actor: "ops".into(), reason: Some("incident".into()), if_epoch: None };
+        let order = BreakerOverride { actor: "ops".into(), reason: Some("incident".into()), if_epoch: None };
         match self.apply(Command::Breaker(BreakerCommand::Order { service: name(), order, change })) {
             Reply::Breaker(record) => record,
             other => panic!("{other:?}"),

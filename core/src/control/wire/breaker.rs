@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::frozen::frozen;
 use crate::breaker::{
-    Cause, Config, Counts, Mode, Order, Outcome, Probe, Refused, Report, Stand, State, Who, Why,
+    BreakerOverride, BreakerVote, Cause, Config, Counts, Initiator, Mode, Probe, ProbeOutcome, Refused,
+    Report, State, TransitionReason,
 };
 use crate::id::{NodeId, ServiceName};
 use crate::time::Timestamp;
@@ -31,7 +32,7 @@ frozen!(enum ModeV1 of Mode { Auto {}, ForcedOpen {}, ForcedClosed {}, Observe {
 
 frozen!(enum StateV1 of State { Closed {}, Open {}, HalfOpen {} });
 
-frozen!(enum OutcomeV1 of Outcome {
+frozen!(enum OutcomeV1 of ProbeOutcome {
     Succeeded {},
     Failed { retry_after_ms: Option<u64> },
     Throttled { retry_after_ms: Option<u64> },
@@ -45,7 +46,7 @@ frozen!(struct ProbeV1 of Probe {
     lease_until: Timestamp,
 });
 
-frozen!(enum WhyV1 of Why {
+frozen!(enum WhyV1 of TransitionReason {
     Votes { unhealthy: u32, objections: u32 },
     WouldOpen { unhealthy: u32, objections: u32 },
     ProbeGranted {},
@@ -59,7 +60,7 @@ frozen!(enum WhyV1 of Why {
     Configured {},
 });
 
-frozen!(enum WhoV1 of Who {
+frozen!(enum WhoV1 of Initiator {
     Cluster {},
     Node { node: NodeId },
     Operator { actor: Arc<str>, reason: Option<Arc<str>> },
@@ -76,12 +77,12 @@ frozen!(enum RefusedV1 of Refused {
     NoEvidence {},
 });
 
-frozen!(struct OrderV1 of Order { actor: Arc<str>, reason: Option<Arc<str>>, if_epoch: Option<u64> });
+frozen!(struct OrderV1 of BreakerOverride { actor: Arc<str>, reason: Option<Arc<str>>, if_epoch: Option<u64> });
 
 frozen!(struct ReportV1 of Report {
     service: ServiceName,
     epoch: u64,
-    stand: StandV1<u64>,
+    stand: BreakerVoteV1<u64>,
     counts: CountsV1,
     success_age_ms: Option<u64>,
     failure_age_ms: Option<u64>,
@@ -89,25 +90,25 @@ frozen!(struct ReportV1 of Report {
 });
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum StandV1<T> {
+pub(super) enum BreakerVoteV1<T> {
     Unhealthy { cause: CauseV1, since: T },
     Healthy { success: Option<T> },
 }
 
-impl<T> From<Stand<T>> for StandV1<T> {
-    fn from(stand: Stand<T>) -> Self {
+impl<T> From<BreakerVote<T>> for BreakerVoteV1<T> {
+    fn from(stand: BreakerVote<T>) -> Self {
         match stand {
-            Stand::Unhealthy { cause, since } => Self::Unhealthy { cause: cause.into(), since },
-            Stand::Healthy { success } => Self::Healthy { success },
+            BreakerVote::Unhealthy { cause, since } => Self::Unhealthy { cause: cause.into(), since },
+            BreakerVote::Healthy { success } => Self::Healthy { success },
         }
     }
 }
 
-impl<T> From<StandV1<T>> for Stand<T> {
-    fn from(stand: StandV1<T>) -> Self {
+impl<T> From<BreakerVoteV1<T>> for BreakerVote<T> {
+    fn from(stand: BreakerVoteV1<T>) -> Self {
         match stand {
-            StandV1::Unhealthy { cause, since } => Self::Unhealthy { cause: cause.into(), since },
-            StandV1::Healthy { success } => Self::Healthy { success },
+            BreakerVoteV1::Unhealthy { cause, since } => Self::Unhealthy { cause: cause.into(), since },
+            BreakerVoteV1::Healthy { success } => Self::Healthy { success },
         }
     }
 }

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::breaker::{ConfigV1, ModeV1, OrderV1, OutcomeV1, ReportV1};
 use super::{
-    KIND_BREAKER_ADVANCE, KIND_BREAKER_ASK_PROBE, KIND_BREAKER_DEFAULTS, KIND_BREAKER_ORDER,
-    KIND_BREAKER_PROBE_DONE, KIND_BREAKER_REPORTS,
+    KIND_BREAKER_ADVANCE, KIND_BREAKER_DEFAULTS, KIND_BREAKER_OVERRIDE, KIND_BREAKER_PROBE_DONE,
+    KIND_BREAKER_REPORTS, KIND_BREAKER_REQUEST_PROBE,
 };
 use crate::breaker::Report;
 use crate::codec::{CodecError, Envelope, Kind, decode_body};
@@ -25,7 +25,7 @@ struct AdvanceV1 {
 }
 
 #[derive(Serialize, Deserialize)]
-struct AskProbeV1 {
+struct RequestProbeV1 {
     service: ServiceName,
     node: NodeId,
     epoch: u64,
@@ -47,7 +47,7 @@ enum ChangeV1 {
 }
 
 #[derive(Serialize, Deserialize)]
-struct OrderedV1 {
+struct OverrideCommandV1 {
     service: ServiceName,
     order: OrderV1,
     change: ChangeV1,
@@ -83,8 +83,8 @@ pub(super) fn encode(command: &BreakerCommand) -> Envelope {
             Envelope::required(KIND_BREAKER_ADVANCE, 1, &AdvanceV1 { due: due.clone() })
         }
         BreakerCommand::AskProbe { service, node, epoch } => {
-            let body = AskProbeV1 { service: service.clone(), node: *node, epoch: *epoch };
-            Envelope::required(KIND_BREAKER_ASK_PROBE, 1, &body)
+            let body = RequestProbeV1 { service: service.clone(), node: *node, epoch: *epoch };
+            Envelope::required(KIND_BREAKER_REQUEST_PROBE, 1, &body)
         }
         BreakerCommand::ProbeDone { service, node, epoch, outcome } => {
             let service = service.clone();
@@ -95,8 +95,8 @@ pub(super) fn encode(command: &BreakerCommand) -> Envelope {
         BreakerCommand::Order { service, order, change } => {
             let order = order.clone().into();
             let change = change.into();
-            let body = OrderedV1 { service: service.clone(), order, change };
-            Envelope::required(KIND_BREAKER_ORDER, 1, &body)
+            let body = OverrideCommandV1 { service: service.clone(), order, change };
+            Envelope::required(KIND_BREAKER_OVERRIDE, 1, &body)
         }
         BreakerCommand::Defaults(config) => {
             Envelope::required(KIND_BREAKER_DEFAULTS, 1, &ConfigV1::from(*config))
@@ -115,16 +115,16 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<BreakerCommand>, 
             let AdvanceV1 { due } = decode_body(body)?;
             BreakerCommand::Advance(due)
         }
-        KIND_BREAKER_ASK_PROBE => {
-            let AskProbeV1 { service, node, epoch } = decode_body(body)?;
+        KIND_BREAKER_REQUEST_PROBE => {
+            let RequestProbeV1 { service, node, epoch } = decode_body(body)?;
             BreakerCommand::AskProbe { service, node, epoch }
         }
         KIND_BREAKER_PROBE_DONE => {
             let ProbeDoneV1 { service, node, epoch, outcome } = decode_body(body)?;
             BreakerCommand::ProbeDone { service, node, epoch, outcome: outcome.into() }
         }
-        KIND_BREAKER_ORDER => {
-            let OrderedV1 { service, order, change } = decode_body(body)?;
+        KIND_BREAKER_OVERRIDE => {
+            let OverrideCommandV1 { service, order, change } = decode_body(body)?;
             BreakerCommand::Order { service, order: order.into(), change: change.into() }
         }
         KIND_BREAKER_DEFAULTS => BreakerCommand::Defaults(decode_body::<ConfigV1>(body)?.into()),

@@ -7,18 +7,19 @@ use serde::{Deserialize, Serialize};
 use super::frozen::frozen;
 use super::shared::HealthV1;
 use super::{
-    KIND_ADMIT, KIND_CHANGE_AT, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE, KIND_FINISH_UPGRADE, KIND_FOUND,
-    KIND_JOB_TURN, KIND_OWN_CHANGE, KIND_OWN_DEREGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME,
-    KIND_ROTATE_SECRET, KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
+    KIND_ADMIT, KIND_CHANGE_AT, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE, KIND_FINISH_UPGRADE,
+    KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE, KIND_OWN_DEREGISTER, KIND_REMOVE,
+    KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SET_DRAINING, KIND_SET_HEALTH,
+    KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
 };
 use super::{breaker_command, job, registration, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
-use crate::control::{Command, Expired, Formats, Gone, HealthChange, ServiceChange};
+use crate::control::{Command, ExpiredInstance, Formats, Gone, HealthChange, ServiceChange};
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
 use crate::time::Timestamp;
 
 #[derive(Serialize, Deserialize)]
-struct FoundV1 {
+struct InitClusterV1 {
     cluster: u128,
 }
 
@@ -165,7 +166,7 @@ struct OwnDeregisterV1 {
 }
 
 /// Reads a command of a later version than 1; `None` if it is not one of these.
-fn later(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
+fn decode_newer(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
     let body = &envelope.body;
     Ok(match (envelope.kind, envelope.version) {
         (KIND_DEREGISTER, 2) => {
@@ -185,22 +186,22 @@ fn later(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
             let SetPausedV4 { gone, message } = decode_body(body)?;
             Some(Command::GoneForMessage(gone.into(), message))
         }
-        (KIND_JOB_TURN, 2) => Some(Command::Job(job::decode_turn_v2(body)?)),
+        (KIND_JOB_PROGRESS, 2) => Some(Command::Job(job::decode_progress_v2(body)?)),
         _ => match registration::decode(envelope)? {
             Some(registration) => Some(Command::Register(Box::new(registration))),
-            None => transaction_command::later(envelope)?.map(Command::Transaction),
+            None => transaction_command::decode_newer(envelope)?.map(Command::Transaction),
         },
     })
 }
 
-impl From<&Expired> for ExpiredV1 {
-    fn from(expired: &Expired) -> Self {
-        let Expired { service, instance, since } = expired.clone();
+impl From<&ExpiredInstance> for ExpiredV1 {
+    fn from(expired: &ExpiredInstance) -> Self {
+        let ExpiredInstance { service, instance, since } = expired.clone();
         Self { service, instance, since }
     }
 }
 
-impl From<ExpiredV1> for Expired {
+impl From<ExpiredV1> for ExpiredInstance {
     fn from(expired: ExpiredV1) -> Self {
         Self { service: expired.service, instance: expired.instance, since: expired.since }
     }
@@ -229,7 +230,7 @@ impl From<HealthChangeV1> for HealthChange {
 }
 
 /// Reads a command that changes an existing service; `None` if it is of another kind.
-fn about_services(kind: Kind, body: &[u8]) -> Result<Option<Command>, CodecError> {
+fn decode_service_command(kind: Kind, body: &[u8]) -> Result<Option<Command>, CodecError> {
     Ok(Some(match kind {
         KIND_DEREGISTER_INSTANCE => {
             let DeregisterInstanceV1 { service, instance } = decode_body(body)?;
@@ -249,7 +250,7 @@ fn about_services(kind: Kind, body: &[u8]) -> Result<Option<Command>, CodecError
         }
         KIND_REMOVE_EXPIRED => {
             let RemoveExpiredV1 { expired } = decode_body(body)?;
-            Command::RemoveExpired(expired.into_iter().map(Expired::from).collect())
+            Command::RemoveExpired(expired.into_iter().map(ExpiredInstance::from).collect())
         }
         KIND_ROTATE_SECRET => {
             let RotateSecretV1 { service, secret } = decode_body(body)?;
@@ -305,7 +306,9 @@ fn gone_for_message(gone: &Gone, message: MessageId) -> Envelope {
 impl codec::Command for Command {
     fn encode(&self) -> Envelope {
         match self {
-            Self::Found { cluster } => Envelope::required(KIND_FOUND, 1, &FoundV1 { cluster: *cluster }),
+            Self::Found { cluster } => {
+                Envelope::required(KIND_INIT_CLUSTER, 1, &InitClusterV1 { cluster: *cluster })
+            }
             Self::Admit { node, incarnation, raft_addr, rest_url, version } => {
                 let body = AdmitV1 {
                     node: *node,
@@ -371,15 +374,15 @@ impl codec::Command for Command {
 
     fn decode(envelope: Envelope) -> Result<Decoded<Self>, CodecError> {
         let body = &envelope.body;
-        if let Some(command) = later(&envelope)? {
+        if let Some(command) = decode_newer(&envelope)? {
             return Ok(Decoded::Value(command));
         }
         if envelope.version != 1 {
             return envelope.unknown();
         }
         Ok(Decoded::Value(match envelope.kind {
-            KIND_FOUND => {
-                let FoundV1 { cluster } = decode_body(body)?;
+            KIND_INIT_CLUSTER => {
+                let InitClusterV1 { cluster } = decode_body(body)?;
                 Self::Found { cluster }
             }
             KIND_ADMIT => {
@@ -410,7 +413,7 @@ impl codec::Command for Command {
                 Self::Deregister { service, force: false }
             }
             kind => {
-                if let Some(command) = about_services(kind, body)? {
+                if let Some(command) = decode_service_command(kind, body)? {
                     command
                 } else if let Some(command) = breaker_command::decode(kind, body)? {
                     Self::Breaker(command)

@@ -48,6 +48,6 @@ macro_rules! frozen {
 pub(super) use frozen;
 
 /// Converts each item.
-pub(super) fn each<T, U: From<T>>(items: impl IntoIterator<Item = T>) -> Vec<U> {
+pub(super) fn convert_all<T, U: From<T>>(items: impl IntoIterator<Item = T>) -> Vec<U> {
     items.into_iter().map(U::from).collect()
 }

@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::frozen::{each, frozen};
-use super::{KIND_JOB_BEGIN, KIND_JOB_STOP, KIND_JOB_TURN, KIND_SNAPSHOT_JOB};
+use super::frozen::{convert_all, frozen};
+use super::{KIND_JOB_BEGIN, KIND_JOB_PROGRESS, KIND_JOB_STOP, KIND_SNAPSHOT_JOB};
 use crate::codec::{CodecError, Envelope, Kind, decode_body};
 use crate::control::JobCommand;
 use crate::id::{MessageId, ServiceName};
-use crate::job::{Action, Choice, Deferred, Item, Job, JobId, Order, Place, Tally, Turn};
+use crate::job::{
+    Action, DeferredTargets, Job, JobCounts, JobCursor, JobId, JobItem, JobProgress, JobSpec, Selector,
+};
 use crate::time::Timestamp;
 
 frozen!(enum ActionV1 of Action { Replay {}, Discard {}, Cancel {}, Resend {} });
 
 #[derive(Serialize, Deserialize)]
-struct ChoiceV1 {
+struct SelectorV1 {
     target: Option<ServiceName>,
     sender: Option<ServiceName>,
     message_type: Option<Arc<str>>,
@@ -28,18 +30,18 @@ struct ChoiceV1 {
     ids: Arc<[MessageId]>,
 }
 
-frozen!(struct OrderV1 of Order {
+frozen!(struct OrderV1 of JobSpec {
     action: ActionV1,
-    choice: ChoiceV1,
+    choice: SelectorV1,
     per_second: u32,
     by: Arc<str>,
     reason: Option<Arc<str>>,
     given_at: Timestamp,
 });
 
-frozen!(struct TallyV1 of Tally { done: u64, skipped: u64, failed: u64 });
-frozen!(struct ItemV1 of Item { id: MessageId, at: Timestamp });
-frozen!(struct PlaceV1 of Place { list: u8, after: Option<MessageId> });
+frozen!(struct TallyV1 of JobCounts { done: u64, skipped: u64, failed: u64 });
+frozen!(struct ItemV1 of JobItem { id: MessageId, at: Timestamp });
+frozen!(struct PlaceV1 of JobCursor { list: u8, after: Option<MessageId> });
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct JobV1 {
@@ -56,7 +58,7 @@ pub(super) struct JobV1 {
 }
 
 #[derive(Serialize, Deserialize)]
-struct TurnV1 {
+struct JobProgressV1 {
     job: u64,
     turn: u64,
     at: Timestamp,
@@ -76,7 +78,7 @@ struct WithDeferredV2<V1> {
 }
 
 impl<V1: Serialize> WithDeferredV2<V1> {
-    fn envelope(kind: Kind, first: V1, deferred: &Deferred) -> Envelope {
+    fn envelope(kind: Kind, first: V1, deferred: &DeferredTargets) -> Envelope {
         if deferred.is_empty() {
             return Envelope::required(kind, 1, &first);
         }
@@ -85,10 +87,10 @@ impl<V1: Serialize> WithDeferredV2<V1> {
         Envelope::required(kind, 2, &Self { first, deferred })
     }
 
-    fn split(self) -> (V1, Deferred) {
+    fn split(self) -> (V1, DeferredTargets) {
         (
             self.first,
-            self.deferred.into_iter().map(|(target, place)| (target, place.map(Place::from))).collect(),
+            self.deferred.into_iter().map(|(target, place)| (target, place.map(JobCursor::from))).collect(),
         )
     }
 }
@@ -100,9 +102,9 @@ struct StopV1 {
     at: Timestamp,
 }
 
-impl From<Choice> for ChoiceV1 {
-    fn from(choice: Choice) -> Self {
-        let Choice {
+impl From<Selector> for SelectorV1 {
+    fn from(choice: Selector) -> Self {
+        let Selector {
             target,
             sender,
             message_type,
@@ -119,9 +121,9 @@ impl From<Choice> for ChoiceV1 {
     }
 }
 
-impl From<ChoiceV1> for Choice {
-    fn from(choice: ChoiceV1) -> Self {
-        let ChoiceV1 {
+impl From<SelectorV1> for Selector {
+    fn from(choice: SelectorV1) -> Self {
+        let SelectorV1 {
             target,
             sender,
             message_type,
@@ -158,7 +160,7 @@ impl From<Job> for JobV1 {
         let order = order.into();
         let tally = tally.into();
         let place = place.map(PlaceV1::from);
-        let page = each(page.iter().copied());
+        let page = convert_all(page.iter().copied());
         Self { id: id.0, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at }
     }
 }
@@ -168,9 +170,9 @@ impl From<JobV1> for Job {
         let JobV1 { id, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at } = job;
         let order = order.into();
         let tally = tally.into();
-        let place = place.map(Place::from);
-        let page = each::<_, Item>(page).into();
-        let deferred = Deferred::new();
+        let place = place.map(JobCursor::from);
+        let page = convert_all::<_, JobItem>(page).into();
+        let deferred = DeferredTargets::new();
         Self {
             id: JobId(id),
             order,
@@ -187,23 +189,23 @@ impl From<JobV1> for Job {
     }
 }
 
-impl From<Turn> for TurnV1 {
-    fn from(turn: Turn) -> Self {
-        let Turn { job, turn, at, matched, tally, left, next, place, deferred: _, waits_for } = turn;
-        let left = each(left);
-        let next = each(next);
+impl From<JobProgress> for JobProgressV1 {
+    fn from(turn: JobProgress) -> Self {
+        let JobProgress { job, turn, at, matched, tally, left, next, place, deferred: _, waits_for } = turn;
+        let left = convert_all(left);
+        let next = convert_all(next);
         let place = place.map(PlaceV1::from);
         Self { job: job.0, turn, at, matched, tally: tally.into(), left, next, place, waits_for }
     }
 }
 
-impl From<TurnV1> for Turn {
-    fn from(turn: TurnV1) -> Self {
-        let TurnV1 { job, turn, at, matched, tally, left, next, place, waits_for } = turn;
-        let left = each(left);
-        let next = each(next);
-        let place = place.map(Place::from);
-        let deferred = Deferred::new();
+impl From<JobProgressV1> for JobProgress {
+    fn from(turn: JobProgressV1) -> Self {
+        let JobProgressV1 { job, turn, at, matched, tally, left, next, place, waits_for } = turn;
+        let left = convert_all(left);
+        let next = convert_all(next);
+        let place = place.map(JobCursor::from);
+        let deferred = DeferredTargets::new();
         Self {
             job: JobId(job),
             turn,
@@ -224,7 +226,7 @@ pub(super) fn encode(command: &JobCommand) -> Envelope {
         JobCommand::Begin(order) => Envelope::required(KIND_JOB_BEGIN, 1, &OrderV1::from(*order)),
         JobCommand::Turn(mut turn) => {
             let deferred = std::mem::take(&mut turn.deferred);
-            WithDeferredV2::envelope(KIND_JOB_TURN, TurnV1::from(*turn), &deferred)
+            WithDeferredV2::envelope(KIND_JOB_PROGRESS, JobProgressV1::from(*turn), &deferred)
         }
         JobCommand::Stop { job, by, at } => {
             Envelope::required(KIND_JOB_STOP, 1, &StopV1 { job: job.0, by, at })
@@ -236,7 +238,7 @@ pub(super) fn encode(command: &JobCommand) -> Envelope {
 pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<JobCommand>, CodecError> {
     Ok(Some(match kind {
         KIND_JOB_BEGIN => JobCommand::Begin(Box::new(decode_body::<OrderV1>(body)?.into())),
-        KIND_JOB_TURN => JobCommand::Turn(Box::new(decode_body::<TurnV1>(body)?.into())),
+        KIND_JOB_PROGRESS => JobCommand::Turn(Box::new(decode_body::<JobProgressV1>(body)?.into())),
         KIND_JOB_STOP => {
             let StopV1 { job, by, at } = decode_body(body)?;
             JobCommand::Stop { job: JobId(job), by, at }
@@ -246,9 +248,9 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<JobCommand>, Code
 }
 
 /// Reads the second version of a turn.
-pub(super) fn decode_turn_v2(body: &[u8]) -> Result<JobCommand, CodecError> {
-    let (first, deferred) = decode_body::<WithDeferredV2<TurnV1>>(body)?.split();
-    Ok(JobCommand::Turn(Box::new(Turn { deferred, ..first.into() })))
+pub(super) fn decode_progress_v2(body: &[u8]) -> Result<JobCommand, CodecError> {
+    let (first, deferred) = decode_body::<WithDeferredV2<JobProgressV1>>(body)?.split();
+    Ok(JobCommand::Turn(Box::new(JobProgress { deferred, ..first.into() })))
 }
 
 /// Reads the second version of a job in a snapshot.
@@ -258,17 +260,17 @@ pub(super) fn decode_part_v2(body: &[u8]) -> Result<Job, CodecError> {
 }
 
 /// A job as a snapshot stores it.
-pub(super) fn part(job: &Job) -> Envelope {
+pub(super) fn snapshot_part(job: &Job) -> Envelope {
     WithDeferredV2::envelope(KIND_SNAPSHOT_JOB, JobV1::from(job.clone()), &job.deferred)
 }
 
 pub(super) fn size_hint(command: &JobCommand) -> usize {
-    const ITEM: usize = 32;
+    const ITEM_BYTES: usize = 32;
     match command {
-        JobCommand::Begin(order) => 2_048 + order.choice.ids.len() * ITEM,
+        JobCommand::Begin(order) => 2_048 + order.choice.ids.len() * ITEM_BYTES,
         JobCommand::Turn(turn) => {
-            let deferred: usize = turn.deferred.keys().map(|target| target.as_str().len() + ITEM).sum();
-            512 + (turn.left.len() + turn.next.len()) * ITEM + deferred
+            let deferred: usize = turn.deferred.keys().map(|target| target.as_str().len() + ITEM_BYTES).sum();
+            512 + (turn.left.len() + turn.next.len()) * ITEM_BYTES + deferred
         }
         JobCommand::Stop { .. } => 512,
     }

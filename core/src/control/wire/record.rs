@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::breaker::{ConfigV1, CountsV1, ModeV1, ProbeV1, StandV1, StateV1, WhoV1, WhyV1};
+use super::breaker::{BreakerVoteV1, ConfigV1, CountsV1, ModeV1, ProbeV1, StateV1, WhoV1, WhyV1};
 use crate::breaker::{Closed, Phase, Record, Transition, Vote};
 use crate::id::NodeId;
 use crate::time::Timestamp;
@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 struct VoteV1 {
     node: NodeId,
     at: Timestamp,
-    stand: StandV1<Timestamp>,
+    stand: BreakerVoteV1<Timestamp>,
     counts: CountsV1,
     asked_until: Option<Timestamp>,
 }

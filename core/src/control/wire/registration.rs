@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::KIND_REGISTER;
-use super::shared::{DeliveryV1, HealthCheckV1, HealthCheckV2, LimitsV1, RetryV1, WishesV1};
+use super::shared::{DeliveryV1, HealthCheckV1, HealthCheckV2, LimitsV1, RetryV1, ServiceOptionsV1};
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::control::Registration;
 use crate::id::{InstanceId, ServiceName};
@@ -53,7 +53,7 @@ struct RegisterV5 {
     second: RegisterV2,
     limits: Option<LimitsV1>,
     transactions_path: Option<Arc<str>>,
-    wishes: WishesV1,
+    wishes: ServiceOptionsV1,
 }
 
 impl From<&Registration> for RegisterV1 {
@@ -134,12 +134,13 @@ impl From<RegisterV5> for Registration {
 pub(super) fn encode(registration: &Registration) -> Envelope {
     let first = RegisterV1::from(registration);
     let check = HealthCheckV2::from(&registration.health_check);
-    let limits = LimitsV1::of(&registration.delivery, registration.breaker);
-    let wishes = WishesV1::of(&registration.delivery, &registration.retry, &registration.health_check);
+    let limits = LimitsV1::if_needed(&registration.delivery, registration.breaker);
+    let options =
+        ServiceOptionsV1::new(&registration.delivery, &registration.retry, &registration.health_check);
     let transactions_path = registration.transactions_path.clone();
-    if !wishes.is_empty() {
+    if !options.is_empty() {
         let second = RegisterV2 { first, check };
-        let body = RegisterV5 { second, limits, transactions_path, wishes };
+        let body = RegisterV5 { second, limits, transactions_path, wishes: options };
         return Envelope::required(KIND_REGISTER, 5, &body);
     }
     if let Some(transactions_path) = transactions_path {

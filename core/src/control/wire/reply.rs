@@ -99,13 +99,13 @@ enum ReplyV1 {
 }
 
 fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> ReplyV1 {
-    if let Some(wishing) = ServiceV5::of(service) {
+    if let Some(wishing) = ServiceV5::if_needed(service) {
         return ReplyV1::WishingService { service: Box::new(wishing), created, secret };
     }
-    if let Some(transacting) = ServiceV4::of(service) {
+    if let Some(transacting) = ServiceV4::if_needed(service) {
         return ReplyV1::TransactingService { service: Box::new(transacting), created, secret };
     }
-    if let Some(limited) = ServiceV3::of(service) {
+    if let Some(limited) = ServiceV3::if_needed(service) {
         return ReplyV1::LimitedService { service: Box::new(limited), created, secret };
     }
     if HealthCheckV2::is_needed(&service.health_check) {
@@ -166,7 +166,7 @@ impl From<ReplyV1> for Reply {
 
 impl codec::Reply for Reply {
     fn encode(&self) -> Vec<u8> {
-        let second = if let Self::Transaction(shown) = self { TransactionV2::of(shown) } else { None };
+        let second = if let Self::Transaction(shown) = self { TransactionV2::if_needed(shown) } else { None };
         let envelope = match second {
             Some(second) => Envelope::required(KIND_REPLY_TRANSACTION, 1, &second),
             None => Envelope::required(KIND_REPLY, 1, &ReplyV1::from(self)),

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::KIND_SNAPSHOT_SERVICE;
-use super::shared::{DeliveryV1, HealthCheckV1, HealthCheckV2, HealthV1, LimitsV1, RetryV1, WishesV1};
+use super::shared::{
+    DeliveryV1, HealthCheckV1, HealthCheckV2, HealthV1, LimitsV1, RetryV1, ServiceOptionsV1,
+};
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{Instance, Pause, PauseCause, Secret, Service};
@@ -159,8 +161,8 @@ pub(super) struct ServiceV3 {
 
 impl ServiceV3 {
     /// `None` if an earlier version can express it.
-    pub(super) fn of(service: &Service) -> Option<Self> {
-        let limits = LimitsV1::of(&service.delivery, service.breaker)?;
+    pub(super) fn if_needed(service: &Service) -> Option<Self> {
+        let limits = LimitsV1::if_needed(&service.delivery, service.breaker)?;
         Some(Self { second: service.into(), limits })
     }
 }
@@ -183,9 +185,9 @@ pub(super) struct ServiceV4 {
 
 impl ServiceV4 {
     /// `None` if an earlier version can express it.
-    pub(super) fn of(service: &Service) -> Option<Self> {
+    pub(super) fn if_needed(service: &Service) -> Option<Self> {
         let transactions_path = service.transactions_path.clone()?;
-        let limits = LimitsV1::of(&service.delivery, service.breaker);
+        let limits = LimitsV1::if_needed(&service.delivery, service.breaker);
         Some(Self { second: service.into(), limits, transactions_path })
     }
 }
@@ -241,22 +243,22 @@ pub(super) struct ServiceV5 {
     second: ServiceV2,
     limits: Option<LimitsV1>,
     transactions_path: Option<Arc<str>>,
-    wishes: WishesV1,
+    wishes: ServiceOptionsV1,
     pause: Option<PauseV1>,
 }
 
 impl ServiceV5 {
     /// `None` if an earlier version can express it.
-    pub(super) fn of(service: &Service) -> Option<Self> {
-        let wishes = WishesV1::of(&service.delivery, &service.retry, &service.health_check);
-        if wishes.is_empty() && service.pause.is_none() {
+    pub(super) fn if_needed(service: &Service) -> Option<Self> {
+        let options = ServiceOptionsV1::new(&service.delivery, &service.retry, &service.health_check);
+        if options.is_empty() && service.pause.is_none() {
             return None;
         }
         Some(Self {
             second: service.into(),
-            limits: LimitsV1::of(&service.delivery, service.breaker),
+            limits: LimitsV1::if_needed(&service.delivery, service.breaker),
             transactions_path: service.transactions_path.clone(),
-            wishes,
+            wishes: options,
             pause: service.pause.clone().map(PauseV1::from),
         })
     }
@@ -277,11 +279,11 @@ impl From<ServiceV5> for Service {
 
 /// A service as snapshots store it.
 pub(super) fn encode(service: &Service) -> Envelope {
-    if let Some(wishing) = ServiceV5::of(service) {
+    if let Some(wishing) = ServiceV5::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 5, &wishing)
-    } else if let Some(transacting) = ServiceV4::of(service) {
+    } else if let Some(transacting) = ServiceV4::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 4, &transacting)
-    } else if let Some(limited) = ServiceV3::of(service) {
+    } else if let Some(limited) = ServiceV3::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 3, &limited)
     } else if HealthCheckV2::is_needed(&service.health_check) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 2, &ServiceV2::from(service))

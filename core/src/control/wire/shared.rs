@@ -9,7 +9,7 @@ use crate::breaker::Config;
 use crate::control::Member;
 use crate::delivery::RetryPolicy;
 use crate::id::NodeId;
-use crate::registry::{CheckKind, DeliverySettings, Health, HealthCheck, KeyForm};
+use crate::registry::{CheckKind, DeliverySettings, Health, HealthCheck, KeyFormat};
 use crate::time::Timestamp;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -189,7 +189,7 @@ impl From<DeliveryV1> for DeliverySettings {
             headers: delivery.headers,
             max_age_s: delivery.max_age_s,
             rate_per_second: None,
-            idempotency_key: KeyForm::Bare,
+            idempotency_key: KeyFormat::Bare,
         }
     }
 }
@@ -202,7 +202,7 @@ pub(super) struct LimitsV1 {
 }
 
 impl LimitsV1 {
-    pub(super) fn of(delivery: &DeliverySettings, breaker: Option<Config>) -> Option<Self> {
+    pub(super) fn if_needed(delivery: &DeliverySettings, breaker: Option<Config>) -> Option<Self> {
         let rate_per_second = delivery.rate_per_second;
         let needed = rate_per_second.is_some() || breaker.is_some();
         needed.then(|| Self { rate_per_second, breaker: breaker.map(ConfigV1::from) })
@@ -247,16 +247,16 @@ impl From<RetryV1> for RetryPolicy {
 
 /// Settings that version 0.2 added. Written only if a service uses one.
 #[derive(Serialize, Deserialize)]
-pub(super) struct WishesV1 {
+pub(super) struct ServiceOptionsV1 {
     quoted_key: bool,
     never_on: Vec<u16>,
     check_headers: Option<Vec<(Arc<str>, Arc<str>)>>,
 }
 
-impl WishesV1 {
-    pub(super) fn of(delivery: &DeliverySettings, retry: &RetryPolicy, check: &HealthCheck) -> Self {
+impl ServiceOptionsV1 {
+    pub(super) fn new(delivery: &DeliverySettings, retry: &RetryPolicy, check: &HealthCheck) -> Self {
         Self {
-            quoted_key: delivery.idempotency_key == KeyForm::Quoted,
+            quoted_key: delivery.idempotency_key == KeyFormat::Quoted,
             never_on: retry.never_on.clone(),
             check_headers: check.headers.clone(),
         }
@@ -273,7 +273,7 @@ impl WishesV1 {
         retry: &mut RetryPolicy,
         check: &mut HealthCheck,
     ) {
-        delivery.idempotency_key = if self.quoted_key { KeyForm::Quoted } else { KeyForm::Bare };
+        delivery.idempotency_key = if self.quoted_key { KeyFormat::Quoted } else { KeyFormat::Bare };
         retry.never_on = self.never_on;
         check.headers = self.check_headers;
     }

@@ -17,12 +17,12 @@ use super::transaction::{PauseV1, read_transaction, transaction_part};
 use super::{
     KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_JOB,
     KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS,
-    KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_STANDSTILL, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_TRANSACTION,
 };
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
-use crate::control::requests::{Remembered, RequestTable, Told};
-use crate::control::{Decisions, Formats, Member, Standstill, State};
+use crate::control::requests::{CachedReply, RequestEntry, RequestTable};
+use crate::control::{Formats, Member, OperatorDecisions, RestoreHold, State};
 use crate::id::{InstanceId, NodeId, RequestId, ServiceName};
 use crate::job::JobId;
 use crate::time::Timestamp;
@@ -72,7 +72,7 @@ struct DecisionsV1 {
 }
 
 impl DecisionsV1 {
-    fn new(service: &ServiceName, decisions: &Decisions) -> Self {
+    fn new(service: &ServiceName, decisions: &OperatorDecisions) -> Self {
         Self {
             service: service.clone(),
             maintenance: decisions.maintenance.iter().cloned().collect(),
@@ -81,8 +81,8 @@ impl DecisionsV1 {
         }
     }
 
-    fn into_entry(self) -> (ServiceName, Decisions) {
-        let decisions = Decisions {
+    fn into_entry(self) -> (ServiceName, OperatorDecisions) {
+        let decisions = OperatorDecisions {
             maintenance: self.maintenance.into_iter().collect(),
             pause: self.pause.map(Into::into),
             breaker: self.breaker.map(|record| Arc::new(record.into())),
@@ -93,7 +93,7 @@ impl DecisionsV1 {
 
 /// A version that cannot read this must not take part, because it would call targets.
 #[derive(Serialize, Deserialize)]
-struct StandstillV1 {
+struct RestoreHoldV1 {
     backup_at: Timestamp,
 }
 
@@ -111,7 +111,7 @@ struct OriginsV1 {
 }
 
 #[derive(Serialize, Deserialize)]
-enum ToldV1 {
+enum CachedReplyV1 {
     Done,
     Cluster(u128),
     Admitted(NodeId),
@@ -128,7 +128,7 @@ struct RequestV1 {
     request: u128,
     fingerprint: u64,
     expires_at: Timestamp,
-    told: ToldV1,
+    told: CachedReplyV1,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -136,36 +136,36 @@ struct RequestsV1 {
     requests: Vec<RequestV1>,
 }
 
-impl From<&Told> for ToldV1 {
-    fn from(told: &Told) -> Self {
+impl From<&CachedReply> for CachedReplyV1 {
+    fn from(told: &CachedReply) -> Self {
         match told {
-            Told::Done => Self::Done,
-            Told::Cluster(cluster) => Self::Cluster(*cluster),
-            Told::Admitted(node) => Self::Admitted(*node),
-            Told::Service { name, created, secret } => {
+            CachedReply::Done => Self::Done,
+            CachedReply::Cluster(cluster) => Self::Cluster(*cluster),
+            CachedReply::Admitted(node) => Self::Admitted(*node),
+            CachedReply::Service { name, created, secret } => {
                 Self::Service { name: name.clone(), created: *created, secret: secret.clone() }
             }
-            Told::Changed(count) => Self::Changed(*count),
-            Told::Refused(refusal) => Self::Refused(refusal.into()),
-            Told::Breaker(service) => Self::Breaker(service.clone()),
-            Told::Transaction(id) => Self::Transaction(*id),
-            Told::Job(id) => Self::Job(id.0),
+            CachedReply::Changed(count) => Self::Changed(*count),
+            CachedReply::Refused(refusal) => Self::Refused(refusal.into()),
+            CachedReply::Breaker(service) => Self::Breaker(service.clone()),
+            CachedReply::Transaction(id) => Self::Transaction(*id),
+            CachedReply::Job(id) => Self::Job(id.0),
         }
     }
 }
 
-impl From<ToldV1> for Told {
-    fn from(told: ToldV1) -> Self {
+impl From<CachedReplyV1> for CachedReply {
+    fn from(told: CachedReplyV1) -> Self {
         match told {
-            ToldV1::Done => Self::Done,
-            ToldV1::Cluster(cluster) => Self::Cluster(cluster),
-            ToldV1::Admitted(node) => Self::Admitted(node),
-            ToldV1::Service { name, created, secret } => Self::Service { name, created, secret },
-            ToldV1::Changed(count) => Self::Changed(count),
-            ToldV1::Refused(refusal) => Self::Refused(refusal.into()),
-            ToldV1::Breaker(service) => Self::Breaker(service),
-            ToldV1::Transaction(id) => Self::Transaction(id),
-            ToldV1::Job(id) => Self::Job(JobId(id)),
+            CachedReplyV1::Done => Self::Done,
+            CachedReplyV1::Cluster(cluster) => Self::Cluster(cluster),
+            CachedReplyV1::Admitted(node) => Self::Admitted(node),
+            CachedReplyV1::Service { name, created, secret } => Self::Service { name, created, secret },
+            CachedReplyV1::Changed(count) => Self::Changed(count),
+            CachedReplyV1::Refused(refusal) => Self::Refused(refusal.into()),
+            CachedReplyV1::Breaker(service) => Self::Breaker(service),
+            CachedReplyV1::Transaction(id) => Self::Transaction(id),
+            CachedReplyV1::Job(id) => Self::Job(JobId(id)),
         }
     }
 }
@@ -218,8 +218,8 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
     if let Some(pause) = &state.transactions.pause {
         Envelope::required(KIND_SNAPSHOT_PAUSE, 1, &PauseV1::from(pause.clone())).write(nil, &mut out);
     }
-    if let Some(Standstill { backup_at }) = state.standstill {
-        Envelope::required(KIND_SNAPSHOT_STANDSTILL, 1, &StandstillV1 { backup_at }).write(nil, &mut out);
+    if let Some(RestoreHold { backup_at }) = state.standstill {
+        Envelope::required(KIND_SNAPSHOT_RESTORE_HOLD, 1, &RestoreHoldV1 { backup_at }).write(nil, &mut out);
     }
     if state.formats > Formats::default() {
         let number = state.formats.number();
@@ -232,7 +232,7 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
         part.write(nil, &mut out);
     }
     for one in state.jobs.all().values() {
-        job::part(one).write(nil, &mut out);
+        job::snapshot_part(one).write(nil, &mut out);
     }
     if !state.origins.is_empty() {
         let body = OriginsV1 { clusters: state.origins.to_vec() };
@@ -243,7 +243,7 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
         request: request.0.as_u128(),
         fingerprint: remembered.fingerprint,
         expires_at: remembered.expires_at,
-        told: (&remembered.told).into(),
+        told: (&remembered.reply).into(),
     });
     loop {
         let requests: Vec<RequestV1> = remembered.by_ref().take(REQUESTS_PER_ENVELOPE).collect();
@@ -278,7 +278,7 @@ pub(in crate::control) fn decode_snapshot(mut bytes: Bytes) -> Result<(State, Re
     };
     while !bytes.is_empty() {
         let (_, envelope) = Envelope::read(&mut bytes)?;
-        take_part(&mut state, &mut requests, &envelope)?;
+        decode_part(&mut state, &mut requests, &envelope)?;
     }
     let counts = [
         (state.members.len(), header.members),
@@ -294,7 +294,11 @@ pub(in crate::control) fn decode_snapshot(mut bytes: Bytes) -> Result<(State, Re
     }
 }
 
-fn take_part(state: &mut State, requests: &mut RequestTable, envelope: &Envelope) -> Result<(), CodecError> {
+fn decode_part(
+    state: &mut State,
+    requests: &mut RequestTable,
+    envelope: &Envelope,
+) -> Result<(), CodecError> {
     match (envelope.kind, envelope.version) {
         (KIND_SNAPSHOT_MEMBER, 1) => {
             let member = Member::from(decode_body::<MemberV1>(&envelope.body)?);
@@ -308,9 +312,9 @@ fn take_part(state: &mut State, requests: &mut RequestTable, envelope: &Envelope
         (KIND_SNAPSHOT_PAUSE, 1) => {
             state.transactions.pause = Some(decode_body::<PauseV1>(&envelope.body)?.into());
         }
-        (KIND_SNAPSHOT_STANDSTILL, 1) => {
-            let StandstillV1 { backup_at } = decode_body(&envelope.body)?;
-            state.standstill = Some(Standstill { backup_at });
+        (KIND_SNAPSHOT_RESTORE_HOLD, 1) => {
+            let RestoreHoldV1 { backup_at } = decode_body(&envelope.body)?;
+            state.standstill = Some(RestoreHold { backup_at });
         }
         (KIND_SNAPSHOT_FORMATS, version @ 1..=2) => {
             let number = if version == 1 {
@@ -338,10 +342,10 @@ fn take_part(state: &mut State, requests: &mut RequestTable, envelope: &Envelope
         }
         (KIND_SNAPSHOT_REQUESTS, 1) => {
             for part in decode_body::<RequestsV1>(&envelope.body)?.requests {
-                let remembered = Remembered {
+                let remembered = RequestEntry {
                     fingerprint: part.fingerprint,
                     expires_at: part.expires_at,
-                    told: part.told.into(),
+                    reply: part.told.into(),
                 };
                 requests.push(RequestId(Uuid::from_u128(part.request)), remembered);
             }

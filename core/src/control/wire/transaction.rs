@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::KIND_SNAPSHOT_TRANSACTION;
-use super::frozen::{each, frozen};
+use super::frozen::{convert_all, frozen};
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::id::{BranchId, MessageId, RequestId, ServiceName};
 use crate::time::Timestamp;
 use crate::transaction::{
-    Asked, Branch, Decision, End, Outcome, Participant, Pause, Phase, Reason, Refused, Status, Transaction,
-    TransactionId, Vote,
+    Branch, BranchEnd, Decision, Outcome, Participant, Pause, Phase, Reason, Refused, RequestedPhase, Status,
+    Transaction, TransactionId, Vote,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub(super) struct OwnMetadataV1(Vec<Option<Arc<str>>>);
 
 impl OwnMetadataV1 {
     /// `None` if an earlier version can express it.
-    pub(super) fn of<'a>(participants: impl Iterator<Item = &'a Participant>) -> Option<Self> {
+    pub(super) fn if_needed<'a>(participants: impl Iterator<Item = &'a Participant>) -> Option<Self> {
         let own: Vec<_> = participants.map(|participant| participant.metadata.clone()).collect();
         own.iter().any(Option::is_some).then_some(Self(own))
     }
@@ -59,7 +59,7 @@ impl OwnMetadataV1 {
 
 frozen!(enum VoteV1 of Vote { Prepared {}, ReadOnly {}, No { reason: Arc<str> } });
 
-frozen!(enum EndV1 of End {
+frozen!(enum EndV1 of BranchEnd {
     Open {},
     Stuck { reason: Arc<str> },
     Done {},
@@ -77,7 +77,7 @@ frozen!(enum StatusV1 of Status {
     Aborted {},
 });
 
-frozen!(enum AskedV1 of Asked { Prepare {}, Commit {} });
+frozen!(enum AskedV1 of RequestedPhase { Prepare {}, Commit {} });
 
 frozen!(enum OutcomeV1 of Outcome { Committed {}, Aborted {} });
 
@@ -168,7 +168,7 @@ impl From<&Transaction> for TransactionV1 {
             frozen_at: transaction.frozen_at,
             prepared_at: transaction.prepared_at,
             phase: transaction.phase.clone().into(),
-            branches: each(&transaction.branches),
+            branches: convert_all(&transaction.branches),
             messages: transaction.messages.clone(),
         }
     }
@@ -188,7 +188,7 @@ impl From<TransactionV1> for Transaction {
             frozen_at: transaction.frozen_at,
             prepared_at: transaction.prepared_at,
             phase: transaction.phase.into(),
-            branches: each(transaction.branches),
+            branches: convert_all(transaction.branches),
             messages: transaction.messages,
         }
     }
@@ -203,8 +203,9 @@ pub(super) struct TransactionV2 {
 
 impl TransactionV2 {
     /// `None` if the first version can express it.
-    pub(super) fn of(transaction: &Transaction) -> Option<Self> {
-        let own_metadata = OwnMetadataV1::of(transaction.branches.iter().map(|branch| &branch.participant))?;
+    pub(super) fn if_needed(transaction: &Transaction) -> Option<Self> {
+        let own_metadata =
+            OwnMetadataV1::if_needed(transaction.branches.iter().map(|branch| &branch.participant))?;
         Some(Self { first: transaction.into(), own_metadata })
     }
 }
@@ -219,7 +220,7 @@ impl From<TransactionV2> for Transaction {
 
 /// A transaction as snapshots and archives store it.
 pub(super) fn transaction_part(transaction: &Transaction) -> Envelope {
-    match TransactionV2::of(transaction) {
+    match TransactionV2::if_needed(transaction) {
         Some(second) => Envelope::required(KIND_SNAPSHOT_TRANSACTION, 2, &second),
         None => Envelope::required(KIND_SNAPSHOT_TRANSACTION, 1, &TransactionV1::from(transaction)),
     }

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::frozen::each;
+use super::frozen::convert_all;
 use super::transaction::{AskedV1, EndV1, OwnMetadataV1, ParticipantV1, VoteV1};
 use super::{
-    KIND_TRANSACTION_ASK, KIND_TRANSACTION_ATTACH, KIND_TRANSACTION_BEGIN, KIND_TRANSACTION_DRIVE,
-    KIND_TRANSACTION_ENLIST, KIND_TRANSACTION_PAUSE, KIND_TRANSACTION_RENEW, KIND_TRANSACTION_RESOLVE,
+    KIND_TRANSACTION_ATTACH, KIND_TRANSACTION_BEGIN, KIND_TRANSACTION_DRIVE, KIND_TRANSACTION_ENLIST,
+    KIND_TRANSACTION_PAUSE, KIND_TRANSACTION_RENEW, KIND_TRANSACTION_REQUEST, KIND_TRANSACTION_RESOLVE,
     KIND_TRANSACTION_RESUME, KIND_TRANSACTION_ROLL_BACK,
 };
 use crate::codec::{CodecError, Envelope, Kind, decode_body};
-use crate::control::{Step, TransactionCommand};
+use crate::control::{DriverStep, TransactionCommand};
 use crate::id::{BranchId, MessageId};
-use crate::transaction::{Asked, Begin, End, Participant, TransactionId, Vote};
+use crate::transaction::{Begin, BranchEnd, Participant, RequestedPhase, TransactionId, Vote};
 
 #[derive(Serialize, Deserialize)]
 struct BeginV1 {
@@ -61,7 +61,7 @@ struct RenewV1 {
 }
 
 #[derive(Serialize, Deserialize)]
-struct AskV1 {
+struct RequestPhaseV1 {
     id: TransactionId,
     asked: AskedV1,
     if_version: Option<u64>,
@@ -105,28 +105,30 @@ struct PauseV1 {
 struct ResumeV1 {}
 
 /// Converts the second item of each pair.
-fn second<T, U: From<T>>(pairs: impl IntoIterator<Item = (BranchId, T)>) -> Vec<(BranchId, U)> {
+fn convert_values<T, U: From<T>>(pairs: impl IntoIterator<Item = (BranchId, T)>) -> Vec<(BranchId, U)> {
     pairs.into_iter().map(|(branch, item)| (branch, item.into())).collect()
 }
 
-impl From<&Step> for StepV1 {
-    fn from(step: &Step) -> Self {
+impl From<&DriverStep> for StepV1 {
+    fn from(step: &DriverStep) -> Self {
         match step.clone() {
-            Step::Voted { id, votes } => Self::Voted { id, votes: second(votes) },
-            Step::Expired(id) => Self::Expired(id),
-            Step::Acknowledged { id, ends } => Self::Acknowledged { id, ends: second(ends) },
-            Step::Settled(id) => Self::Settled(id),
-            Step::Forget(id) => Self::Forget(id),
+            DriverStep::Voted { id, votes } => Self::Voted { id, votes: convert_values(votes) },
+            DriverStep::Expired(id) => Self::Expired(id),
+            DriverStep::Acknowledged { id, ends } => Self::Acknowledged { id, ends: convert_values(ends) },
+            DriverStep::Settled(id) => Self::Settled(id),
+            DriverStep::Forget(id) => Self::Forget(id),
         }
     }
 }
 
-impl From<StepV1> for Step {
+impl From<StepV1> for DriverStep {
     fn from(step: StepV1) -> Self {
         match step {
-            StepV1::Voted { id, votes } => Self::Voted { id, votes: second::<_, Vote>(votes) },
+            StepV1::Voted { id, votes } => Self::Voted { id, votes: convert_values::<_, Vote>(votes) },
             StepV1::Expired(id) => Self::Expired(id),
-            StepV1::Acknowledged { id, ends } => Self::Acknowledged { id, ends: second::<_, End>(ends) },
+            StepV1::Acknowledged { id, ends } => {
+                Self::Acknowledged { id, ends: convert_values::<_, BranchEnd>(ends) }
+            }
             StepV1::Settled(id) => Self::Settled(id),
             StepV1::Forget(id) => Self::Forget(id),
         }
@@ -136,7 +138,7 @@ impl From<StepV1> for Step {
 impl From<&Begin> for BeginV1 {
     fn from(begin: &Begin) -> Self {
         let Begin { owner, key, participants, timeout_s, metadata, asked, limit } = begin.clone();
-        let participants = each(participants);
+        let participants = convert_all(participants);
         let asked = asked.map(AskedV1::from);
         Self { owner, key, participants, timeout_s, metadata, asked, limit }
     }
@@ -145,23 +147,23 @@ impl From<&Begin> for BeginV1 {
 impl From<BeginV1> for Begin {
     fn from(begin: BeginV1) -> Self {
         let BeginV1 { owner, key, participants, timeout_s, metadata, asked, limit } = begin;
-        let participants = each(participants);
-        let asked = asked.map(Asked::from);
+        let participants = convert_all(participants);
+        let asked = asked.map(RequestedPhase::from);
         Self { owner, key, participants, timeout_s, metadata, asked, limit }
     }
 }
 
 fn begin(begin: &Begin) -> Envelope {
     let first = BeginV1::from(begin);
-    match OwnMetadataV1::of(begin.participants.iter()) {
+    match OwnMetadataV1::if_needed(begin.participants.iter()) {
         Some(own_metadata) => Envelope::required(KIND_TRANSACTION_BEGIN, 2, &BeginV2 { first, own_metadata }),
         None => Envelope::required(KIND_TRANSACTION_BEGIN, 1, &first),
     }
 }
 
 fn enlist(id: TransactionId, participants: Vec<Participant>) -> Envelope {
-    let own_metadata = OwnMetadataV1::of(participants.iter());
-    let first = EnlistV1 { id, participants: each(participants) };
+    let own_metadata = OwnMetadataV1::if_needed(participants.iter());
+    let first = EnlistV1 { id, participants: convert_all(participants) };
     match own_metadata {
         Some(own_metadata) => {
             Envelope::required(KIND_TRANSACTION_ENLIST, 2, &EnlistV2 { first, own_metadata })
@@ -183,15 +185,15 @@ pub(super) fn encode(command: &TransactionCommand) -> Envelope {
             Envelope::required(KIND_TRANSACTION_RENEW, 1, &RenewV1 { id, timeout_s })
         }
         C::Ask { id, asked, if_version } => {
-            let body = AskV1 { id, asked: asked.into(), if_version };
-            Envelope::required(KIND_TRANSACTION_ASK, 1, &body)
+            let body = RequestPhaseV1 { id, asked: asked.into(), if_version };
+            Envelope::required(KIND_TRANSACTION_REQUEST, 1, &body)
         }
         C::RollBack { id, by } => Envelope::required(KIND_TRANSACTION_ROLL_BACK, 1, &RollBackV1 { id, by }),
         C::Resolve { id, branch, by, note } => {
             Envelope::required(KIND_TRANSACTION_RESOLVE, 1, &ResolveV1 { id, branch, by, note })
         }
         C::Drive { term, steps } => {
-            let body = DriveV1 { term, steps: each(&steps) };
+            let body = DriveV1 { term, steps: convert_all(&steps) };
             Envelope::required(KIND_TRANSACTION_DRIVE, 1, &body)
         }
         C::Pause { by } => Envelope::required(KIND_TRANSACTION_PAUSE, 1, &PauseV1 { by }),
@@ -200,7 +202,7 @@ pub(super) fn encode(command: &TransactionCommand) -> Envelope {
 }
 
 /// Reads a command of a later version than 1; `None` if it is not one of these.
-pub(super) fn later(envelope: &Envelope) -> Result<Option<TransactionCommand>, CodecError> {
+pub(super) fn decode_newer(envelope: &Envelope) -> Result<Option<TransactionCommand>, CodecError> {
     Ok(Some(match (envelope.kind, envelope.version) {
         (KIND_TRANSACTION_BEGIN, 2) => {
             let BeginV2 { first, own_metadata } = decode_body(&envelope.body)?;
@@ -211,7 +213,7 @@ pub(super) fn later(envelope: &Envelope) -> Result<Option<TransactionCommand>, C
         (KIND_TRANSACTION_ENLIST, 2) => {
             let EnlistV2 { first, own_metadata } = decode_body(&envelope.body)?;
             let id = first.id;
-            let mut participants = each(first.participants);
+            let mut participants = convert_all(first.participants);
             own_metadata.apply(participants.iter_mut());
             TransactionCommand::Enlist { id, participants }
         }
@@ -226,18 +228,18 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<TransactionComman
         KIND_TRANSACTION_BEGIN => C::Begin(Box::new(decode_body::<BeginV1>(body)?.into())),
         KIND_TRANSACTION_ENLIST => {
             let EnlistV1 { id, participants } = decode_body(body)?;
-            C::Enlist { id, participants: each(participants) }
+            C::Enlist { id, participants: convert_all(participants) }
         }
         KIND_TRANSACTION_ATTACH => {
             let AttachV1 { id, messages, asked } = decode_body(body)?;
-            C::Attach { id, messages, asked: asked.map(Asked::from) }
+            C::Attach { id, messages, asked: asked.map(RequestedPhase::from) }
         }
         KIND_TRANSACTION_RENEW => {
             let RenewV1 { id, timeout_s } = decode_body(body)?;
             C::Renew { id, timeout_s }
         }
-        KIND_TRANSACTION_ASK => {
-            let AskV1 { id, asked, if_version } = decode_body(body)?;
+        KIND_TRANSACTION_REQUEST => {
+            let RequestPhaseV1 { id, asked, if_version } = decode_body(body)?;
             C::Ask { id, asked: asked.into(), if_version }
         }
         KIND_TRANSACTION_ROLL_BACK => {
@@ -250,7 +252,7 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<TransactionComman
         }
         KIND_TRANSACTION_DRIVE => {
             let DriveV1 { term, steps } = decode_body(body)?;
-            C::Drive { term, steps: each(steps) }
+            C::Drive { term, steps: convert_all(steps) }
         }
         KIND_TRANSACTION_PAUSE => {
             let PauseV1 { by } = decode_body(body)?;
@@ -266,23 +268,23 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<TransactionComman
 
 pub(super) fn size_hint(command: &TransactionCommand) -> usize {
     use TransactionCommand as C;
-    const PARTICIPANT: usize = 256;
-    const BRANCH: usize = 128;
+    const PARTICIPANT_BYTES: usize = 256;
+    const BRANCH_BYTES: usize = 128;
     let text = |text: &Option<Arc<str>>| text.as_deref().map_or(0, str::len);
     let all = |participants: &[Participant]| -> usize {
-        participants.iter().map(|participant| PARTICIPANT + text(&participant.metadata)).sum()
+        participants.iter().map(|participant| PARTICIPANT_BYTES + text(&participant.metadata)).sum()
     };
     match command {
         C::Begin(begin) => 256 + all(&begin.participants) + text(&begin.metadata),
         C::Enlist { participants, .. } => 64 + all(participants),
         C::Attach { messages, .. } => 64 + messages.len() * 18,
         C::Drive { steps, .. } => {
-            let branches = |step: &Step| match step {
-                Step::Voted { votes, .. } => votes.len(),
-                Step::Acknowledged { ends, .. } => ends.len(),
-                Step::Expired(_) | Step::Settled(_) | Step::Forget(_) => 0,
+            let branches = |step: &DriverStep| match step {
+                DriverStep::Voted { votes, .. } => votes.len(),
+                DriverStep::Acknowledged { ends, .. } => ends.len(),
+                DriverStep::Expired(_) | DriverStep::Settled(_) | DriverStep::Forget(_) => 0,
             };
-            64 + steps.iter().map(|step| 24 + branches(step) * BRANCH).sum::<usize>()
+            64 + steps.iter().map(|step| 24 + branches(step) * BRANCH_BYTES).sum::<usize>()
         }
         _ => 512,
     }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use hub_core::breaker::{
-    Config, Context, Mode, Order, Outcome, Phase, Record, Report, Stand, State, Transition, Who, Why,
+    BreakerOverride, BreakerVote, Config, Context, Initiator, Mode, Phase, ProbeOutcome, Record, Report,
+    State, Transition, TransitionReason,
 };
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::time::Timestamp;
@@ -12,7 +13,7 @@ const T: i64 = 1_800_000_000_000;
 
 /// What is wrong with the replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mistake {
+pub(crate) enum Bug {
     None,
     SecondLease,
     ReturnsUsed,
@@ -32,7 +33,7 @@ pub(crate) enum Command {
     Report(NodeId, Report),
     Advance(u64),
     Ask(NodeId, u64),
-    Done(NodeId, u64, Outcome),
+    Done(NodeId, u64, ProbeOutcome),
     /// An operator's order: forced open until this time, or with `None` mode auto again.
     Hold(Option<i64>),
     /// An operator's order: closed, with all counters zero.
@@ -66,7 +67,7 @@ pub(crate) struct Entry {
 
 /// What is observed while entries are applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Seen {
+pub(crate) struct Observations {
     /// Whether a command at another epoch changed something.
     pub(crate) stale_moved: bool,
     /// Whether traffic changed a forced mode.
@@ -79,7 +80,7 @@ pub(crate) struct Replica {
     pub(crate) applied: usize,
     pub(crate) clock: i64,
     pub(crate) record: Record,
-    pub(crate) seen: Seen,
+    pub(crate) seen: Observations,
 }
 
 pub(crate) fn at(millis: i64) -> Timestamp {
@@ -92,12 +93,12 @@ pub(crate) fn config() -> Config {
 
 impl Replica {
     pub(crate) fn new(record: Record) -> Self {
-        Self { applied: 0, clock: 0, record, seen: Seen::default() }
+        Self { applied: 0, clock: 0, record, seen: Observations::default() }
     }
 
     /// Applies the next entry. A replica with the mistake `OwnClock` uses `own_time`.
-    pub(crate) fn apply(&mut self, entry: &Entry, nodes: usize, mistake: Mistake, own_time: Option<i64>) {
-        let stamped = own_time.filter(|_| mistake == Mistake::OwnClock).unwrap_or(entry.now);
+    pub(crate) fn apply(&mut self, entry: &Entry, nodes: usize, bug: Bug, own_time: Option<i64>) {
+        let stamped = own_time.filter(|_| bug == Bug::OwnClock).unwrap_or(entry.now);
         self.applied += 1;
         self.clock = self.clock.max(stamped);
         let service: ServiceName = "s0".parse().unwrap();
@@ -111,20 +112,20 @@ impl Replica {
         };
         let before = self.record.clone();
         let mut command = entry.command.clone();
-        self.plant(&mut command, mistake, &cx);
+        self.inject_bug(&mut command, bug, &cx);
         self.perform(&command, &cx);
-        if mistake == Mistake::CountsTwice
-            && let Command::Done(_, _, Outcome::Succeeded) = &command
+        if bug == Bug::CountsTwice
+            && let Command::Done(_, _, ProbeOutcome::Succeeded) = &command
             && self.record.state() == State::HalfOpen
         {
             command.set_epoch(self.record.epoch);
             self.perform(&command, &cx);
         }
         match &mut self.record.phase {
-            Phase::HalfOpen { probe, .. } if mistake == Mistake::NoLeaseEnd => {
+            Phase::HalfOpen { probe, .. } if bug == Bug::NoLeaseEnd => {
                 probe.lease_until = Timestamp::MAX;
             }
-            Phase::Open { retry_at, .. } if mistake == Mistake::NoRetryAt => *retry_at = Timestamp::MAX,
+            Phase::Open { retry_at, .. } if bug == Bug::NoRetryAt => *retry_at = Timestamp::MAX,
             _ => {}
         }
         let stale = entry.command.epoch().is_some_and(|epoch| epoch != before.epoch);
@@ -137,8 +138,8 @@ impl Replica {
         if !self.record.transitions.is_empty() {
             self.record.transitions.clear();
             let closed = State::Closed;
-            let why = Why::Reset;
-            let who = Who::Cluster;
+            let why = TransitionReason::Reset;
+            let who = Initiator::Cluster;
             let moved = Transition { at: at(0), epoch: 0, from: closed, to: closed, why, who };
             self.record.transitions.push_back(moved);
         }
@@ -149,41 +150,41 @@ impl Replica {
         match command {
             Command::Report(node, report) => drop(record.report(cx, *node, report)),
             Command::Advance(epoch) => drop(record.advance(cx, *epoch)),
-            Command::Ask(node, epoch) => drop(record.ask_probe(cx, *node, *epoch)),
-            Command::Done(node, epoch, outcome) => drop(record.probe_done(cx, *node, *epoch, *outcome)),
-            Command::Hold(until) => hold(record, cx, *until),
-            Command::Reset => record.reset(cx, &order()).unwrap(),
+            Command::Ask(node, epoch) => drop(record.request_probe(cx, *node, *epoch)),
+            Command::Done(node, epoch, outcome) => drop(record.complete_probe(cx, *node, *epoch, *outcome)),
+            Command::Hold(until) => force_open(record, cx, *until),
+            Command::Reset => record.reset(cx, &breaker_override()).unwrap(),
         }
     }
 
-    fn plant(&mut self, command: &mut Command, mistake: Mistake, cx: &Context<'_>) {
+    fn inject_bug(&mut self, command: &mut Command, bug: Bug, cx: &Context<'_>) {
         let record = &mut self.record;
-        match mistake {
-            Mistake::IgnoresEpoch => command.set_epoch(record.epoch),
-            Mistake::SecondLease => {
+        match bug {
+            Bug::IgnoresEpoch => command.set_epoch(record.epoch),
+            Bug::SecondLease => {
                 if let (Command::Ask(..), Phase::HalfOpen { opened_at, .. }) = (&*command, &record.phase) {
                     let opened_at = *opened_at;
                     record.phase = Phase::Open { opened_at, retry_at: cx.clock, asked_until: None };
                     command.set_epoch(record.epoch);
                 }
             }
-            Mistake::ForcedMoves if !matches!(command, Command::Hold(_)) => {
+            Bug::ForcedMoves if !matches!(command, Command::Hold(_)) => {
                 (record.mode, record.mode_until) = (Mode::Auto, None);
                 if let Phase::Open { retry_at, .. } = &mut record.phase {
                     *retry_at = cx.clock;
                 }
                 command.set_epoch(record.epoch);
             }
-            Mistake::FreshensObjections => {
-                if let Command::Report(_, Report { stand: Stand::Healthy { success: Some(age) }, .. }) =
+            Bug::FreshensObjections => {
+                if let Command::Report(_, Report { stand: BreakerVote::Healthy { success: Some(age) }, .. }) =
                     command
                 {
                     *age = 0;
                 }
             }
-            Mistake::DeafToObjections => {
+            Bug::DeafToObjections => {
                 if let (Command::Advance(_), Phase::Closed(closed)) = (&*command, &mut record.phase) {
-                    closed.votes.retain(|_, vote| vote.accuses());
+                    closed.votes.retain(|_, vote| vote.is_unhealthy());
                 }
             }
             _ => {}
@@ -192,12 +193,12 @@ impl Replica {
 }
 
 /// `force-open` and `auto`, as the record's owner, the control machine, would perform them.
-fn hold(record: &mut Record, cx: &Context<'_>, until: Option<i64>) {
+fn force_open(record: &mut Record, cx: &Context<'_>, until: Option<i64>) {
     let mode = if until.is_some() { Mode::ForcedOpen } else { Mode::Auto };
     // A replica that uses another time may refuse it: the properties have to notice that.
-    drop(record.set_mode(cx, &order(), mode, until.map(at)));
+    drop(record.set_mode(cx, &breaker_override(), mode, until.map(at)));
 }
 
-fn order() -> Order {
-    Order { actor: "ops".into(), reason: Some("model".into()), if_epoch: None }
+fn breaker_override() -> BreakerOverride {
+    BreakerOverride { actor: "ops".into(), reason: Some("model".into()), if_epoch: None }
 }

@@ -10,7 +10,7 @@ mod votes;
 
 use std::collections::BTreeSet;
 
-use machine::Mistake;
+use machine::Bug;
 
 use stateright::{Checker, HasDiscoveries, Model};
 
@@ -30,7 +30,7 @@ impl Bounded for votes::Votes {
 }
 
 /// Explores everything. Fails if a property does not hold, or if an outcome that must be possible is not reached.
-fn holds<M>(model: M, at_least: usize)
+fn assert_holds<M>(model: M, at_least: usize)
 where
     M: Bounded,
     M::State: Clone + std::fmt::Debug + std::hash::Hash + PartialEq + Send + Sync,
@@ -43,7 +43,7 @@ where
 }
 
 /// Explores until the property is violated.
-fn catches<M>(model: M, property: &'static str)
+fn assert_violates<M>(model: M, property: &'static str)
 where
     M: Bounded,
     M::State: Clone + std::fmt::Debug + std::hash::Hash + PartialEq + Send + Sync,
@@ -56,70 +56,70 @@ where
 
 #[test]
 fn probes_hold() {
-    holds(probes::Probes::of(Mistake::None), 1_000);
+    assert_holds(probes::Probes::new(Bug::None), 1_000);
 }
 
 #[test]
 fn votes_hold() {
-    holds(votes::Votes::of(Mistake::None), 1_000);
+    assert_holds(votes::Votes::new(Bug::None), 1_000);
 }
 
 #[test]
 fn a_second_lease_is_caught() {
-    catches(probes::Probes::of(Mistake::SecondLease), probes::ONE_PROBE);
+    assert_violates(probes::Probes::new(Bug::SecondLease), probes::ONE_PROBE);
 }
 
 #[test]
 fn a_lease_that_is_given_back_while_it_is_used_is_caught() {
-    catches(probes::Probes::of(Mistake::ReturnsUsed), probes::ONE_PROBE);
+    assert_violates(probes::Probes::new(Bug::ReturnsUsed), probes::ONE_PROBE);
 }
 
 #[test]
 fn a_lease_that_never_ends_is_caught() {
-    catches(probes::Probes::of(Mistake::NoLeaseEnd), probes::SOUND);
+    assert_violates(probes::Probes::new(Bug::NoLeaseEnd), probes::SOUND);
 }
 
 #[test]
 fn an_open_breaker_that_is_never_tried_again_is_caught() {
-    catches(probes::Probes::of(Mistake::NoRetryAt), probes::SOUND);
+    assert_violates(probes::Probes::new(Bug::NoRetryAt), probes::SOUND);
 }
 
 #[test]
 fn traffic_that_moves_a_forced_mode_is_caught() {
-    catches(probes::Probes::of(Mistake::ForcedMoves), probes::FORCED_STANDS);
+    assert_violates(probes::Probes::new(Bug::ForcedMoves), probes::FORCED_STANDS);
 }
 
 #[test]
 fn a_delivery_that_counts_twice_is_caught() {
-    catches(probes::Probes::of(Mistake::CountsTwice), probes::CLOSED_BY_DELIVERIES);
+    assert_violates(probes::Probes::new(Bug::CountsTwice), probes::CLOSED_BY_DELIVERIES);
 }
 
 #[test]
 fn a_replica_that_takes_its_own_time_is_caught() {
-    catches(probes::Probes::of(Mistake::OwnClock), probes::REPLICAS_AGREE);
+    assert_violates(probes::Probes::new(Bug::OwnClock), probes::REPLICAS_AGREE);
 }
 
 #[test]
 fn a_stale_probe_result_is_caught() {
-    catches(probes::Probes::of(Mistake::IgnoresEpoch), probes::STALE_IS_NOTHING);
+    assert_violates(probes::Probes::new(Bug::IgnoresEpoch), probes::STALE_IS_NOTHING);
 }
 
 #[test]
 fn a_stale_vote_is_caught() {
-    catches(votes::Votes::of(Mistake::IgnoresEpoch), votes::STALE_IS_NOTHING);
+    assert_violates(votes::Votes::new(Bug::IgnoresEpoch), votes::STALE_IS_NOTHING);
 }
 
 #[test]
 fn a_cluster_that_does_not_hear_objections_is_caught() {
-    catches(votes::Votes::of(Mistake::DeafToObjections), votes::ONE_BAD_NETWORK);
+    assert_violates(votes::Votes::new(Bug::DeafToObjections), votes::ONE_BAD_NETWORK);
 }
 
 #[test]
 fn votes_hold_in_an_outage() {
-    holds(votes::Votes::in_outage(Mistake::None), 500);
+    assert_holds(votes::Votes::in_outage(Bug::None), 500);
 }
 
 #[test]
 fn an_objection_that_is_taken_for_a_newer_one_is_caught() {
-    catches(votes::Votes::in_outage(Mistake::FreshensObjections), votes::OLD_IS_NO_OBJECTION);
+    assert_violates(votes::Votes::in_outage(Bug::FreshensObjections), votes::OLD_IS_NO_OBJECTION);
 }

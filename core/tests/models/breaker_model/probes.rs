@@ -3,14 +3,16 @@
 
 use std::time::Duration;
 
-use hub_core::breaker::{Call, Gate, Local, Outcome, Pass, Phase, Probe, Record, Started, State};
+use hub_core::breaker::{
+    CallPermit, CallSample, CallTicket, Gate, LocalBreaker, Phase, Probe, ProbeOutcome, Record, State,
+};
 use hub_core::delivery::Evidence;
 use hub_core::id::NodeId;
 use hub_core::invariant;
 use hub_core::time::Timestamp;
 use stateright::{Model, Property};
 
-use super::machine::{Command, Entry, Mistake, Replica, at, config};
+use super::machine::{Bug, Command, Entry, Replica, at, config};
 
 pub(crate) const ONE_PROBE: &str = "at most one probe at a time";
 pub(crate) const SOUND: &str = "an open breaker has a time to retry, and a lease has an end";
@@ -22,8 +24,8 @@ pub(crate) const STALE_IS_NOTHING: &str = "a stale epoch changes nothing";
 const NODES: usize = 2;
 /// The limits of the exploration.
 const LAST_SECOND: i64 = 11;
-const MOST_ENTRIES: usize = 6;
-const MOST_IN_FLIGHT: usize = 2;
+const MAX_ENTRIES: usize = 6;
+const MAX_IN_FLIGHT: usize = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct World {
@@ -34,11 +36,11 @@ pub(crate) struct World {
     log: Vec<Entry>,
     entries: usize,
     replicas: [Replica; NODES],
-    locals: [Local; NODES],
+    locals: [LocalBreaker; NODES],
     /// Proposals that are not in the log yet, and whether each was already repeated.
     flight: Vec<(Command, bool)>,
     /// Deliveries under way: the node, its lease, and when the delivery ends at the latest.
-    under_way: Vec<(usize, Started, i64)>,
+    under_way: Vec<(usize, CallTicket, i64)>,
     /// Probes that the target answered successfully.
     answered: u32,
     holds: u8,
@@ -60,12 +62,12 @@ pub(crate) enum Step {
 }
 
 pub(crate) struct Probes {
-    mistake: Mistake,
+    mistake: Bug,
 }
 
 impl Probes {
-    pub(crate) const fn of(mistake: Mistake) -> Self {
-        Self { mistake }
+    pub(crate) const fn new(bug: Bug) -> Self {
+        Self { mistake: bug }
     }
 
     fn gate(&self, world: &World, node: usize) -> Gate {
@@ -87,12 +89,12 @@ impl Probes {
     }
 
     /// The epoch of the lease that the node gives back now, and what it knows after that.
-    fn returns(&self, world: &World, node: usize) -> Option<(u64, Local)> {
+    fn returned_lease(&self, world: &World, node: usize) -> Option<(u64, LocalBreaker)> {
         let record = &world.replicas[node].record;
         let mut local = world.locals[node].clone();
         let now = clock(world, node);
         let is_due = match self.mistake {
-            Mistake::ReturnsUsed => holds(record, node),
+            Bug::ReturnsUsed => holds(record, node),
             _ => local.return_lease(record, id(node), now).is_some_and(|at| at <= now),
         };
         is_due.then_some((record.epoch, local))
@@ -105,7 +107,7 @@ impl Probes {
             world.replicas[node].apply(entry, NODES, self.mistake, Some(own_time));
         }
         let now = clock(world, node);
-        world.locals[node].follow(Some(&world.replicas[node].record), now);
+        world.locals[node].sync(Some(&world.replicas[node].record), now);
         let everywhere = world.replicas.iter().map(|replica| replica.applied).min().unwrap();
         world.log.drain(..everywhere);
         world.replicas.iter_mut().for_each(|replica| replica.applied -= everywhere);
@@ -183,7 +185,7 @@ impl Model for Probes {
             }
         }
         steps.push(Step::Elect(1 - world.leader));
-        let room = world.entries < MOST_ENTRIES;
+        let room = world.entries < MAX_ENTRIES;
         for at in 0..world.flight.len() {
             if room {
                 steps.push(Step::Commit(at));
@@ -196,16 +198,16 @@ impl Model for Probes {
             if world.replicas[node].applied < world.log.len() {
                 steps.push(Step::Apply(node));
             }
-            let free = world.flight.len() < MOST_IN_FLIGHT;
+            let free = world.flight.len() < MAX_IN_FLIGHT;
             let goes = match self.gate(world, node) {
-                Gate::Go(Pass::Probe { .. }) => true,
-                Gate::Ask { .. } => free,
+                Gate::Allow(CallPermit::Probe { .. }) => true,
+                Gate::RequestProbe { .. } => free,
                 _ => false,
             };
             if goes {
                 steps.push(Step::Try(node));
             }
-            if free && self.returns(world, node).is_some() {
+            if free && self.returned_lease(world, node).is_some() {
                 steps.push(Step::Return(node));
             }
         }
@@ -240,13 +242,13 @@ impl Model for Probes {
                 self.append(&mut world, command);
             }
             Step::Apply(node) => self.catch_up(&mut world, node),
-            Step::Try(node) => self.tries(&mut world, node),
+            Step::Try(node) => self.start_probe(&mut world, node),
             Step::Return(node) => {
-                let (epoch, local) = self.returns(&world, node)?;
+                let (epoch, local) = self.returned_lease(&world, node)?;
                 world.locals[node] = local;
-                world.flight.push((Command::Done(id(node), epoch, Outcome::Unused), false));
+                world.flight.push((Command::Done(id(node), epoch, ProbeOutcome::Unused), false));
             }
-            Step::End(at, well) => ends(&mut world, at, well),
+            Step::End(at, well) => finish_probe(&mut world, at, well),
             Step::Timer => {
                 let epoch = world.replicas[world.leader].record.epoch;
                 self.append(&mut world, Command::Advance(epoch));
@@ -312,18 +314,18 @@ fn has_second_lease(replica: &Replica) -> bool {
 }
 
 impl Probes {
-    fn tries(&self, world: &mut World, node: usize) {
+    fn start_probe(&self, world: &mut World, node: usize) {
         let now = clock(world, node);
         match self.gate(world, node) {
-            Gate::Go(pass @ Pass::Probe { .. }) => {
+            Gate::Allow(pass @ CallPermit::Probe { .. }) => {
                 let started = world.locals[node].begin(pass, &config(), now);
                 // The delivery is limited to two seconds, and by the end of its lease on the node's own clock.
-                let Pass::Probe { end_by, .. } = pass else { return };
-                let left = i64::try_from(end_by.since(now).as_secs()).unwrap().min(2);
+                let CallPermit::Probe { deadline, .. } = pass else { return };
+                let left = i64::try_from(deadline.since(now).as_secs()).unwrap().min(2);
                 world.under_way.push((node, started, world.second + left));
             }
-            Gate::Ask { epoch } => {
-                world.locals[node].asked(epoch, now);
+            Gate::RequestProbe { epoch } => {
+                world.locals[node].on_probe_requested(epoch, now);
                 world.flight.push((Command::Ask(id(node), epoch), false));
             }
             _ => {}
@@ -331,15 +333,15 @@ impl Probes {
     }
 }
 
-fn ends(world: &mut World, which: usize, well: bool) {
+fn finish_probe(world: &mut World, which: usize, well: bool) {
     let (node, started, _) = world.under_way.remove(which);
     let evidence = if well { Evidence::Success } else { Evidence::Failure };
-    let call = Call { evidence, took: Duration::ZERO, retry_after: None };
+    let call = CallSample { evidence, took: Duration::ZERO, retry_after: None };
     let now = clock(world, node);
     let finished = world.locals[node].finish(started, &call, &config(), now);
     world.answered += u32::from(well);
-    if let Some((epoch, outcome)) = finished.probed
-        && world.flight.len() < MOST_IN_FLIGHT
+    if let Some((epoch, outcome)) = finished.probe_outcome
+        && world.flight.len() < MAX_IN_FLIGHT
     {
         world.flight.push((Command::Done(id(node), epoch, outcome), false));
     }

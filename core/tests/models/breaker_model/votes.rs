@@ -3,12 +3,12 @@
 //! that reports from an older epoch arrive. Reports of the second node are not lost: the contract relies on proposals being
 //! made within the window.
 
-use hub_core::breaker::{Cause, Counts, Phase, Record, Report, Stand, State};
+use hub_core::breaker::{BreakerVote, Cause, Counts, Phase, Record, Report, State};
 use hub_core::id::NodeId;
 use hub_core::invariant;
 use stateright::{Model, Property};
 
-use super::machine::{Command, Entry, Mistake, Replica, at};
+use super::machine::{Bug, Command, Entry, Replica, at};
 
 pub(crate) const ONE_BAD_NETWORK: &str = "one node's bad network does not open the breaker for the others";
 pub(crate) const OLD_IS_NO_OBJECTION: &str = "a success that is older than the failures is no objection";
@@ -17,12 +17,12 @@ const SOUND: &str = "every record is sound, and all replicas agree";
 
 const NODES: usize = 3;
 const BAD: usize = 0;
-const WELL: usize = 1;
+const HEALTHY: usize = 1;
 /// The limits of the exploration; a tick is an eighth of a second.
 const LAST_TICK: i64 = 6;
 const TICK: i64 = 125;
-const MOST_ENTRIES: usize = 7;
-const MOST_IN_FLIGHT: usize = 3;
+const MAX_ENTRIES: usize = 7;
+const MAX_IN_FLIGHT: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct World {
@@ -49,18 +49,18 @@ pub(crate) enum Step {
 }
 
 pub(crate) struct Votes {
-    mistake: Mistake,
+    mistake: Bug,
     /// Whether the target fails for all nodes: the second node's successes are then older than the failures.
     outage: bool,
 }
 
 impl Votes {
-    pub(crate) const fn of(mistake: Mistake) -> Self {
-        Self { mistake, outage: false }
+    pub(crate) const fn new(bug: Bug) -> Self {
+        Self { mistake: bug, outage: false }
     }
 
-    pub(crate) const fn in_outage(mistake: Mistake) -> Self {
-        Self { mistake, outage: true }
+    pub(crate) const fn in_outage(bug: Bug) -> Self {
+        Self { mistake: bug, outage: true }
     }
 
     fn must_object(&self, world: &World, node: usize) -> bool {
@@ -78,7 +78,7 @@ impl Votes {
         }
     }
 
-    fn report(world: &World, node: usize, stand: Stand<u64>, counts: Counts) -> Command {
+    fn report(world: &World, node: usize, stand: BreakerVote<u64>, counts: Counts) -> Command {
         let epoch = world.replicas[node].record.epoch;
         let report = Report {
             service: "s0".parse().unwrap(),
@@ -98,20 +98,20 @@ fn id(node: usize) -> NodeId {
 }
 
 const fn is_objection(command: &Command) -> bool {
-    matches!(command, Command::Report(_, Report { stand: Stand::Healthy { success: Some(_) }, .. }))
+    matches!(command, Command::Report(_, Report { stand: BreakerVote::Healthy { success: Some(_) }, .. }))
 }
 
 /// Whether the votes are being gathered, and whether this node has answered the newest accusation.
 fn gathering(record: &Record, node: usize) -> (bool, bool) {
     let Phase::Closed(closed) = &record.phase else { return (false, false) };
     let newest = closed.votes.values().filter_map(|vote| match vote.stand {
-        Stand::Unhealthy { since, .. } => Some(since),
-        Stand::Healthy { .. } => None,
+        BreakerVote::Unhealthy { since, .. } => Some(since),
+        BreakerVote::Healthy { .. } => None,
     });
     let newest = newest.max();
     let said = closed.votes.get(&id(node)).is_some_and(|vote| match vote.stand {
-        Stand::Unhealthy { .. } => true,
-        Stand::Healthy { success } => success >= newest,
+        BreakerVote::Unhealthy { .. } => true,
+        BreakerVote::Healthy { success } => success >= newest,
     });
     (closed.decide_at.is_some(), said)
 }
@@ -129,7 +129,7 @@ fn must_object(world: &World, node: usize) -> bool {
     let on_its_way = world.flight.iter().any(
         |command| matches!(command, Command::Report(from, report) if *from == id(node) && report.epoch == record.epoch),
     );
-    node == WELL && gathers && !said && !on_its_way
+    node == HEALTHY && gathers && !said && !on_its_way
 }
 
 impl Model for Votes {
@@ -145,10 +145,10 @@ impl Model for Votes {
         // Time does not pass while something has to be answered within the window: it is answered before the window ends.
         let current = |node: &Replica| node.applied == world.log.len();
         let pending = !self.outage && world.flight.iter().any(is_objection)
-            || self.must_object(world, WELL)
+            || self.must_object(world, HEALTHY)
             || !self.outage
                 && gathering(&world.replicas[world.leader].record, BAD).0
-                && !current(&world.replicas[WELL]);
+                && !current(&world.replicas[HEALTHY]);
         if world.tick < LAST_TICK && !pending {
             steps.push(Step::Tick);
         }
@@ -160,7 +160,7 @@ impl Model for Votes {
                 steps.push(Step::Apply(node));
             }
         }
-        let room = world.log.len() < MOST_ENTRIES;
+        let room = world.log.len() < MAX_ENTRIES;
         for at in 0..world.flight.len() {
             if !is_objection(&world.flight[at]) {
                 steps.push(Step::Lose(at));
@@ -169,13 +169,13 @@ impl Model for Votes {
                 steps.push(Step::Commit(at));
             }
         }
-        if world.flight.len() < MOST_IN_FLIGHT {
+        if world.flight.len() < MAX_IN_FLIGHT {
             if world.replicas[BAD].record.state() == State::Closed {
                 steps.push(Step::Accuse);
                 steps.extend((!self.outage).then_some(Step::TakeBack));
             }
             let old = self.outage && !world.flight.iter().any(is_objection);
-            steps.extend((old || self.must_object(world, WELL)).then_some(Step::Object));
+            steps.extend((old || self.must_object(world, HEALTHY)).then_some(Step::Object));
         }
         let due = world.replicas[world.leader].record.due_at();
         if room && due.is_some_and(|due| due <= at(world.tick * TICK)) {
@@ -200,7 +200,7 @@ impl Model for Votes {
             Step::Apply(node) => self.catch_up(&mut world, node),
             Step::Accuse => {
                 let counts = Counts { calls: 3, failures: 3, slow: 0, consecutive: 3 };
-                let stand = Stand::Unhealthy { cause: Cause::Consecutive, since: 50 };
+                let stand = BreakerVote::Unhealthy { cause: Cause::Consecutive, since: 50 };
                 let command = Self::report(&world, BAD, stand, counts);
                 if !world.flight.contains(&command) {
                     world.flight.push(command);
@@ -208,7 +208,7 @@ impl Model for Votes {
             }
             Step::TakeBack => {
                 let said = gathering(&world.replicas[BAD].record, BAD).1;
-                let stand = Stand::Healthy { success: None };
+                let stand = BreakerVote::Healthy { success: None };
                 let command = Self::report(&world, BAD, stand, Counts::default());
                 if said && !world.flight.contains(&command) {
                     world.flight.push(command);
@@ -216,8 +216,8 @@ impl Model for Votes {
             }
             Step::Object => {
                 let counts = Counts { calls: 9, ..Counts::default() };
-                let stand = Stand::Healthy { success: Some(if self.outage { 10_000 } else { 0 }) };
-                world.flight.push(Self::report(&world, WELL, stand, counts));
+                let stand = BreakerVote::Healthy { success: Some(if self.outage { 10_000 } else { 0 }) };
+                world.flight.push(Self::report(&world, HEALTHY, stand, counts));
             }
             Step::Timer => {
                 let epoch = world.replicas[world.leader].record.epoch;

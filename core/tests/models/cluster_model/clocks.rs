@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use hub_core::id::NodeId;
-use hub_core::time::{LeaderClock, Sample, Timestamp};
+use hub_core::time::{ClockSample, LeaderClock, Timestamp};
 
 use super::model::{TICK, World};
 
 /// When the model begins.
-const BEGINNING: i64 = 1_800_000_000_000;
+const START_MS: i64 = 1_800_000_000_000;
 /// How far clocks may be off without being wrong, in milliseconds.
-const CLOSE: i64 = 5_000;
+const TOLERANCE_MS: i64 = 5_000;
 
 /// The newest write whose time was checked.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct LastWrite {
     cluster: u64,
     time: i64,
     /// The most that the cluster's time was ever ahead of the true time. If it is less ahead now, the time stood still for a
@@ -28,16 +28,16 @@ impl World {
     }
 
     fn true_time(&self) -> i64 {
-        BEGINNING + i64::try_from(self.since_boot().as_millis()).unwrap_or(i64::MAX)
+        START_MS + i64::try_from(self.since_boot().as_millis()).unwrap_or(i64::MAX)
     }
 
-    fn sample(&self, at: usize) -> Sample {
+    fn sample(&self, at: usize) -> ClockSample {
         let wall = Timestamp::from_millis(self.true_time() + self.machines[at].off);
-        Sample { node: NodeId(u64::try_from(at).unwrap_or(0)), wall }
+        ClockSample { node: NodeId(u64::try_from(at).unwrap_or(0)), wall }
     }
 
     /// The clocks that this machine can ask, including its own.
-    fn samples(&self, at: usize) -> Vec<Sample> {
+    fn samples(&self, at: usize) -> Vec<ClockSample> {
         let voters = self.folder(at).map(|folder| folder.group().1).unwrap_or_default();
         let others = voters.iter().filter_map(|voter| self.reach(at, *voter)).filter(|other| *other != at);
         others.chain([at]).map(|at| self.sample(at)).collect()
@@ -51,7 +51,7 @@ impl World {
 
     /// Sets the clock of a node that starts or begins to lead. It is not behind the newest entry, nor behind the time that
     /// the node has already shown to others.
-    pub(crate) fn begin_time(&mut self, at: usize) {
+    pub(crate) fn init_clock(&mut self, at: usize) {
         let newest = self.folder(at).and_then(|folder| folder.log.last());
         let newest = newest.map_or(Timestamp::EPOCH, |entry| entry.time);
         let settled = self.process(at).is_some_and(|process| process.settled);
@@ -65,9 +65,9 @@ impl World {
     }
 
     /// Every node follows the time in the log, and the leader's clock is slewed towards the others.
-    pub(crate) fn keep_time(&mut self, at: usize) {
+    pub(crate) fn sync_clock(&mut self, at: usize) {
         if self.process(at).is_some_and(|process| !process.settled) {
-            self.begin_time(at);
+            self.init_clock(at);
         }
         let newest = self.folder(at).and_then(|folder| folder.log.last()).map(|entry| entry.time);
         let samples = self.samples(at);
@@ -76,7 +76,7 @@ impl World {
             && let Some(clock) = process.clock.take()
         {
             let mut clock =
-                newest.into_iter().fold(clock, |clock, newest| clock.reaching(newest, since_boot));
+                newest.into_iter().fold(clock, |clock, newest| clock.advanced_to(newest, since_boot));
             if process.leads {
                 clock.adjust(&samples, since_boot);
             }
@@ -86,14 +86,15 @@ impl World {
 
     /// Durations must be correct: the cluster's time never goes back, and never gets further ahead of the true time than it
     /// was when the cluster was founded, whatever single clocks show.
-    pub(crate) fn time_is_right(&mut self, cluster: u64, time: Timestamp) -> Result<(), String> {
+    pub(crate) fn check_time(&mut self, cluster: u64, time: Timestamp) -> Result<(), String> {
         let (time, ahead) = (time.as_millis(), time.as_millis() - self.true_time());
-        let last = self.seen.filter(|last| last.cluster == cluster).unwrap_or(Seen { cluster, time, ahead });
-        self.seen = Some(Seen { cluster, time, ahead: last.ahead.max(ahead) });
+        let last =
+            self.seen.filter(|last| last.cluster == cluster).unwrap_or(LastWrite { cluster, time, ahead });
+        self.seen = Some(LastWrite { cluster, time, ahead: last.ahead.max(ahead) });
         if time < last.time {
             return Err(format!("the cluster's time went back by {} ms", last.time - time));
         }
-        if ahead > last.ahead + CLOSE {
+        if ahead > last.ahead + TOLERANCE_MS {
             return Err(format!("the cluster's time is {ahead} ms ahead, and was {}", last.ahead));
         }
         Ok(())

@@ -7,7 +7,7 @@ use super::raft::{Entry, Folder};
 
 /// A rule that is broken on purpose, to check that this is noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mistake {
+pub(crate) enum Bug {
     /// All rules hold.
     None,
     /// A node with an older copy of its folder votes at once.
@@ -42,16 +42,16 @@ pub(crate) enum Event {
 }
 
 /// The events that a sequence is made of. One that is named twice is twice as likely.
-pub(crate) type Mix = &'static [Event];
+pub(crate) type EventMix = &'static [Event];
 
 /// All events.
-pub(crate) const EVERYTHING: Mix = {
+pub(crate) const EVERYTHING: EventMix = {
     use Event::{Copy, Cut, Empty, Lag, Move, Restore, SetClock, Stall, Start, Stop, Swap};
     &[Start, Start, Stop, Cut, Stall, Lag, Empty, Copy, Restore, Restore, Move, Swap, SetClock]
 };
 
 /// Elections, lagging nodes and old copies. Among all events, they rarely come together.
-pub(crate) const ELECTIONS: Mix = {
+pub(crate) const ELECTIONS: EventMix = {
     use Event::{Copy, Lag, Restore, Stall, Start, Stop};
     &[Start, Start, Stop, Stall, Lag, Copy, Restore, Restore]
 };
@@ -59,15 +59,15 @@ pub(crate) const ELECTIONS: Mix = {
 /// Events in one sequence.
 const EVENTS: usize = 24;
 /// Ticks allowed until everything works again.
-const RECOVERY: usize = 160;
+const RECOVERY_TICKS: usize = 160;
 
 /// How far a wrong clock can be off, in milliseconds.
-const OFF: [i64; 4] = [3_600_000, 86_400_000, 30 * 86_400_000, -86_400_000];
+const CLOCK_OFFSETS: [i64; 4] = [3_600_000, 86_400_000, 30 * 86_400_000, -86_400_000];
 
 /// Repeatable randomness (xorshift).
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -77,45 +77,45 @@ impl Chance {
 }
 
 /// Plays one sequence. `Err` tells which promise was broken.
-pub(crate) fn play(nodes: usize, mix: Mix, seed: u64, mistake: Mistake) -> Result<(), String> {
-    let mut chance = Chance(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
+pub(crate) fn play(nodes: usize, mix: EventMix, seed: u64, bug: Bug) -> Result<(), String> {
+    let mut rng = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
     // The founder's clock may run ahead until all nodes are there.
-    let mut world = form(nodes, [0, OFF[1], OFF[2]][chance.below(3)], mistake)?;
+    let mut world = bootstrap(nodes, [0, CLOCK_OFFSETS[1], CLOCK_OFFSETS[2]][rng.below(3)], bug)?;
     let mut story = Vec::new();
     for _ in 0..EVENTS {
         // A clock does not stay wrong for long, so that it hides no other problems.
-        if chance.below(2) == 0 {
+        if rng.below(2) == 0 {
             world.machines.iter_mut().for_each(|machine| machine.off = 0);
         }
-        let event = mix[chance.below(mix.len())];
-        let at = chance.below(nodes);
-        let other = chance.below(nodes);
-        if happen(&mut world, event, at, other) {
+        let event = mix[rng.below(mix.len())];
+        let at = rng.below(nodes);
+        let other = rng.below(nodes);
+        if apply_event(&mut world, event, at, other) {
             story.push(format!("tick {}: {event:?} {at} ({other})", world.tick));
         }
         // Often, the next event comes before a node has caught up.
-        let ticks = if chance.below(3) == 0 { chance.below(2) } else { chance.below(12) };
+        let ticks = if rng.below(3) == 0 { rng.below(2) } else { rng.below(12) };
         wait(&mut world, ticks).map_err(|wrong| format!("{wrong}, after {story:?}"))?;
     }
     recover(&mut world).map_err(|wrong| format!("{wrong}, after {story:?}"))
 }
 
 /// A cluster that writes. `off` is how far the founder's clock is off while the cluster forms.
-pub(crate) fn form(nodes: usize, off: i64, mistake: Mistake) -> Result<World, String> {
-    let mut world = World::new(nodes, mistake);
+pub(crate) fn bootstrap(nodes: usize, off: i64, bug: Bug) -> Result<World, String> {
+    let mut world = World::new(nodes, bug);
     for at in 0..nodes {
-        world.empty(at);
+        world.wipe(at);
         world.start(at);
     }
     world.machines[0].off = off;
     world.restart(0);
-    all_well(&mut world, nodes, "forming")?;
+    check_healthy(&mut world, nodes, "forming")?;
     world.machines[0].off = 0;
     Ok(world)
 }
 
 pub(crate) fn wait(world: &mut World, ticks: usize) -> Result<(), String> {
-    (0..ticks).try_for_each(|_| world.pass())
+    (0..ticks).try_for_each(|_| world.tick())
 }
 
 /// Ends all faults, and checks that nothing is lost.
@@ -123,13 +123,13 @@ pub(crate) fn recover(world: &mut World) -> Result<(), String> {
     let nodes = world.machines.len();
     for at in 0..nodes {
         world.machines[at].off = 0;
-        happen(world, Event::Start, at, at);
+        apply_event(world, Event::Start, at, at);
     }
-    all_well(world, nodes, "recovery")
+    check_healthy(world, nodes, "recovery")
 }
 
 /// Whether a machine's node does its part: it votes in the cluster that has the leader, and has all committed entries.
-fn is_well(world: &World, at: usize) -> bool {
+fn is_healthy(world: &World, at: usize) -> bool {
     let Some(leader) = world.leader().and_then(|leader| world.machines[leader].folder.as_ref()) else {
         return false;
     };
@@ -142,11 +142,11 @@ fn is_well(world: &World, at: usize) -> bool {
             && !folder.holds_its_vote()
             && folder.log.len() >= leader.committed
     });
-    whole && !machine.lags && world.answers(at)
+    whole && !machine.lags && world.is_reachable(at)
 }
 
 /// Decides which events may happen to a machine now.
-struct Room {
+struct FaultBudget {
     /// Whether more than half of the nodes are well without it.
     few: bool,
     /// Whether all nodes have a folder with which they vote, and the right time: it is then safe to stop any of them.
@@ -165,10 +165,10 @@ struct Room {
     full: bool,
 }
 
-impl Room {
-    fn of(world: &World, at: usize, nodes: usize) -> Self {
+impl FaultBudget {
+    fn new(world: &World, at: usize, nodes: usize) -> Self {
         let mut unwell: BTreeSet<usize> =
-            (0..nodes).filter(|at| !is_well(world, *at) || world.machines[*at].off != 0).collect();
+            (0..nodes).filter(|at| !is_healthy(world, *at) || world.machines[*at].off != 0).collect();
         let well = unwell.is_empty();
         unwell.insert(at);
         let votes = |at: usize| {
@@ -178,7 +178,8 @@ impl Room {
         };
         let known = world.is_known(at) && !world.machines[at].cut;
         let full = world.machines[at].folder.is_some();
-        let others: Vec<usize> = (0..nodes).filter(|other| *other != at && world.answers(*other)).collect();
+        let others: Vec<usize> =
+            (0..nodes).filter(|other| *other != at && world.is_reachable(*other)).collect();
         let witnessed = !world.machines[at].cut
             && others.len() * 2 > nodes
             && others.iter().any(|other| world.is_complete(*other));
@@ -197,9 +198,9 @@ impl Room {
 }
 
 /// Lets an event happen to the machine `at`. Returns `false` if it is not allowed now.
-pub(crate) fn happen(world: &mut World, event: Event, at: usize, other: usize) -> bool {
-    let Room { few, whole, witnessed, awaited, well, known, full } =
-        Room::of(world, at, world.machines.len());
+pub(crate) fn apply_event(world: &mut World, event: Event, at: usize, other: usize) -> bool {
+    let FaultBudget { few, whole, witnessed, awaited, well, known, full } =
+        FaultBudget::new(world, at, world.machines.len());
     let machine = &mut world.machines[at];
     match event {
         Event::Start => {
@@ -215,7 +216,7 @@ pub(crate) fn happen(world: &mut World, event: Event, at: usize, other: usize) -
         }
         Event::Lag if full && (few || whole) => machine.lags = true,
         Event::Empty if few && known => {
-            world.empty(at);
+            world.wipe(at);
             world.restart(at);
         }
         Event::Copy => machine.copy = machine.folder.clone(),
@@ -224,7 +225,7 @@ pub(crate) fn happen(world: &mut World, event: Event, at: usize, other: usize) -
             world.restart(at);
         }
         Event::Move if full && (few || whole) => {
-            world.machines[at].address = format!("a{}:1", world.fresh());
+            world.machines[at].address = format!("a{}:1", world.next_id());
             world.restart(at);
         }
         Event::Swap if at != other && well => {
@@ -233,32 +234,34 @@ pub(crate) fn happen(world: &mut World, event: Event, at: usize, other: usize) -
             world.restart(other);
             world.restart(at);
         }
-        Event::SetClock if few => machine.off = if machine.off == 0 { OFF[other % OFF.len()] } else { 0 },
+        Event::SetClock if few => {
+            machine.off = if machine.off == 0 { CLOCK_OFFSETS[other % CLOCK_OFFSETS.len()] } else { 0 }
+        }
         _ => return false,
     }
     true
 }
 
 /// Checks that there is one cluster that keeps every promise and can write.
-fn all_well(world: &mut World, nodes: usize, during: &str) -> Result<(), String> {
+fn check_healthy(world: &mut World, nodes: usize, during: &str) -> Result<(), String> {
     let mut before = world.promised.len();
-    for tick in 0..RECOVERY {
-        world.pass()?;
-        let well = (0..nodes).all(|at| is_well(world, at));
+    for tick in 0..RECOVERY_TICKS {
+        world.tick()?;
+        let well = (0..nodes).all(|at| is_healthy(world, at));
         if !well || tick == 0 {
             before = world.promised.len();
         } else if world.promised.len() > before {
-            return nothing_is_lost(world);
+            return check_no_loss(world);
         }
     }
-    let unwell: Vec<usize> = (0..nodes).filter(|at| !is_well(world, *at)).collect();
+    let unwell: Vec<usize> = (0..nodes).filter(|at| !is_healthy(world, *at)).collect();
     Err(format!(
         "{during}: machines {unwell:?} are not part of one cluster that writes: {}",
         world.describe()
     ))
 }
 
-fn nothing_is_lost(world: &World) -> Result<(), String> {
+fn check_no_loss(world: &World) -> Result<(), String> {
     let leader = world
         .leader()
         .and_then(|leader| world.machines[leader].folder.as_ref())

@@ -4,20 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hub_core::id::NodeId;
-use hub_core::membership::forming::{Facts as Seeking, Invitation, Order, Step, next as seek};
-use hub_core::membership::voters::{Change, Facts, Places, Steady, next, superseded};
+use hub_core::membership::bootstrap::{
+    BootstrapMode, BootstrapState as Seeking, BootstrapStep, Invitation, next_step as seek,
+};
+use hub_core::membership::voters::{
+    AddressView, CatchUpTracker, MembershipChange, MembershipView, next_change, superseded,
+};
 use hub_core::time::LeaderClock;
 
-use super::clocks::Seen;
-use super::events::Mistake;
-use super::raft::{End, Entry, Folder, Vote, What};
+use super::clocks::LastWrite;
+use super::events::Bug;
+use super::raft::{Entry, Folder, LogEnd, Payload, Vote};
 
 /// One tick.
 pub(crate) const TICK: Duration = Duration::from_millis(500);
 /// Ticks after which a silent node may be replaced.
-const GONE: u64 = 20;
+const REPLACE_AFTER_TICKS: u64 = 20;
 /// Ticks without a leader after which another one is elected.
-const PATIENCE: u64 = 2;
+const ELECTION_TIMEOUT_TICKS: u64 = 2;
 
 /// A machine.
 #[derive(Default)]
@@ -47,15 +51,15 @@ pub(crate) struct Process {
     /// Whether it is frozen: it does nothing and answers nobody, but keeps its memory.
     pub(crate) stalled: bool,
     /// The end of the committed log, as leaders have reported it.
-    pub(crate) heard_commit: End,
+    pub(crate) heard_commit: LogEnd,
     pub(crate) leads: bool,
     heard: u64,
     /// Addresses that other nodes have announced.
     pub(crate) said: BTreeMap<u64, String>,
     /// On the leader: what followers have acknowledged, since when nodes have been silent, and which have caught up.
-    pub(crate) acknowledged: BTreeMap<u64, End>,
+    pub(crate) acknowledged: BTreeMap<u64, LogEnd>,
     silent: BTreeMap<u64, u64>,
-    steady: Steady,
+    steady: CatchUpTracker,
     /// Whether another cluster has claimed its place.
     closed: bool,
     pub(crate) clock: Option<LeaderClock>,
@@ -66,10 +70,10 @@ pub(crate) struct Process {
 /// All machines.
 pub(crate) struct World {
     pub(crate) machines: Vec<Machine>,
-    pub(crate) mistake: Mistake,
+    pub(crate) mistake: Bug,
     pub(crate) tick: u64,
     next: u64,
-    pub(crate) seen: Option<Seen>,
+    pub(crate) seen: Option<LastWrite>,
     /// Writes that were acknowledged to clients.
     pub(crate) promised: Vec<u64>,
     /// The entries that each cluster has committed.
@@ -77,17 +81,17 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(nodes: usize, mistake: Mistake) -> Self {
+    pub(crate) fn new(nodes: usize, bug: Bug) -> Self {
         let machine =
             |at: usize| Machine { address: format!("a{at}:1"), joins: at > 0, ..Machine::default() };
         let machines = (0..nodes).map(machine).collect();
         let promised = Vec::new();
         let committed = BTreeMap::new();
-        Self { machines, mistake, tick: 0, next: 100, seen: None, promised, committed }
+        Self { machines, mistake: bug, tick: 0, next: 100, seen: None, promised, committed }
     }
 
     /// A number that was never used.
-    pub(crate) fn fresh(&mut self) -> u64 {
+    pub(crate) fn next_id(&mut self) -> u64 {
         self.next += 1;
         self.next
     }
@@ -96,10 +100,10 @@ impl World {
         let machine = &mut self.machines[at];
         if machine.process.is_none() {
             machine.process = Some(Process { heard: self.tick, ..Process::default() });
-            self.begin_time(at);
+            self.init_clock(at);
             // A node asks before it takes part.
-            self.meet(at);
-            self.recall(at);
+            self.exchange_addresses(at);
+            self.query_required_position(at);
         }
     }
 
@@ -108,8 +112,8 @@ impl World {
         self.start(at);
     }
 
-    pub(crate) fn empty(&mut self, at: usize) {
-        let incarnation = self.fresh();
+    pub(crate) fn wipe(&mut self, at: usize) {
+        let incarnation = self.next_id();
         let machine = &mut self.machines[at];
         (machine.folder, machine.copy, machine.incarnation) = (None, None, incarnation);
     }
@@ -153,7 +157,7 @@ impl World {
     }
 
     /// Whether the machine's node runs, and others can reach it.
-    pub(crate) fn answers(&self, at: usize) -> bool {
+    pub(crate) fn is_reachable(&self, at: usize) -> bool {
         !self.machines[at].cut && self.process(at).is_some_and(|process| !process.stalled)
     }
 
@@ -179,7 +183,7 @@ impl World {
             .machines
             .iter()
             .position(|machine| machine.address == address && machine.process.is_some())?;
-        (there != from && self.answers(from) && self.answers(there)).then_some(there)
+        (there != from && self.is_reachable(from) && self.is_reachable(there)).then_some(there)
     }
 
     /// Where a node believes another node to be.
@@ -199,22 +203,22 @@ impl World {
     }
 
     /// One tick: every machine does what it has to do.
-    pub(crate) fn pass(&mut self) -> Result<(), String> {
+    pub(crate) fn tick(&mut self) -> Result<(), String> {
         self.tick += 1;
         for at in 0..self.machines.len() {
             if self.process(at).is_none_or(|process| process.stalled) {
                 continue;
             }
             if self.machines[at].folder.is_none() {
-                self.look_for_a_cluster(at)?;
+                self.bootstrap(at)?;
             } else {
-                self.take_part(at)?;
+                self.run_member(at)?;
             }
         }
         Ok(())
     }
 
-    fn look_for_a_cluster(&mut self, at: usize) -> Result<(), String> {
+    fn bootstrap(&mut self, at: usize) -> Result<(), String> {
         let others = |world: &Self| {
             let all = world.machines.iter().enumerate().filter(|(other, _)| *other != at);
             all.map(|(_, machine)| machine.address.clone()).collect::<Vec<_>>()
@@ -225,30 +229,30 @@ impl World {
         let Some(process) = self.machines[at].process.as_mut() else { return Ok(()) };
         process.listened += 1;
         let facts = Seeking {
-            order: Order::Found(TICK * 4),
+            mode: BootstrapMode::Init(TICK * 4),
             name: String::new(),
-            listened: TICK * process.listened,
-            invitation: if self.mistake == Mistake::NobodyInvites { None } else { self.invitation(at) },
+            elapsed: TICK * process.listened,
+            invitation: if self.mistake == Bug::NobodyInvites { None } else { self.invitation(at) },
             peers: Vec::new(),
             promised: 0,
         };
         match seek(&facts) {
-            Step::Join(peers) => self.join(at, &peers),
-            Step::Found => {
-                let cluster = self.fresh();
+            BootstrapStep::Join(peers) => self.join(at, &peers),
+            BootstrapStep::InitCluster => {
+                let cluster = self.next_id();
                 let incarnation = self.machines[at].incarnation;
                 let mut folder = Folder::new(cluster, 1);
                 let address = self.machines[at].address.clone();
                 let nodes = BTreeMap::from([(1, address.clone())]);
-                let group = What::Group { nodes, voters: [1].into(), before: BTreeSet::new() };
+                let group = Payload::Group { nodes, voters: [1].into(), before: BTreeSet::new() };
                 let time = self.now(at);
-                for what in [group, What::Admit { id: 1, incarnation, address }] {
+                for what in [group, Payload::Admit { id: 1, incarnation, address }] {
                     folder.log.push(Entry { vote: (0, 1), time, what });
                 }
                 self.machines[at].folder = Some(folder);
                 Ok(())
             }
-            Step::Ask(_) | Step::Wait(_) => Ok(()),
+            BootstrapStep::RequestPromises(_) | BootstrapStep::Wait(_) => Ok(()),
         }
     }
 
@@ -279,15 +283,15 @@ impl World {
         let Some(leader) = leader.into_iter().next() else { return Ok(()) };
         let Some(folder) = self.machines[leader].folder.as_ref() else { return Ok(()) };
         let known = folder.log.iter().find_map(|entry| match &entry.what {
-            What::Admit { id, incarnation: known, .. } if *known == incarnation => Some(*id),
+            Payload::Admit { id, incarnation: known, .. } if *known == incarnation => Some(*id),
             _ => None,
         });
         let id = known.unwrap_or(self.next + 1);
         if known.is_none() {
-            self.fresh();
-            self.write(leader, What::Admit { id, incarnation, address });
+            self.next_id();
+            self.write(leader, Payload::Admit { id, incarnation, address });
         }
-        self.lead(leader)?;
+        self.replicate(leader)?;
         let admitted = self
             .folder(leader)
             .filter(|folder| folder.members().contains_key(&id))
@@ -298,7 +302,7 @@ impl World {
         Ok(())
     }
 
-    fn write(&mut self, at: usize, what: What) {
+    fn write(&mut self, at: usize, what: Payload) {
         let time = self.now(at);
         if let Some(folder) = self.machines[at].folder.as_mut() {
             let vote = folder.vote;
@@ -306,25 +310,25 @@ impl World {
         }
     }
 
-    fn take_part(&mut self, at: usize) -> Result<(), String> {
-        self.meet(at);
-        self.keep_time(at);
-        self.recall(at);
+    fn run_member(&mut self, at: usize) -> Result<(), String> {
+        self.exchange_addresses(at);
+        self.sync_clock(at);
+        self.query_required_position(at);
         self.yield_to_others(at);
         let Some(process) = self.process(at) else { return Ok(()) };
         if process.leads {
-            self.lead(at)?;
+            self.replicate(at)?;
             self.serve(at)?;
-            self.keep_members(at);
-        } else if self.tick > process.heard + PATIENCE {
-            self.stand(at)?;
+            self.reconcile_members(at);
+        } else if self.tick > process.heard + ELECTION_TIMEOUT_TICKS {
+            self.campaign(at)?;
         }
         Ok(())
     }
 
     /// Nodes of one cluster that can reach each other announce their addresses, whether they found each other through their
     /// settings or already knew each other.
-    fn meet(&mut self, at: usize) {
+    fn exchange_addresses(&mut self, at: usize) {
         let Some((cluster, id)) = self.folder(at).map(|folder| (folder.cluster, folder.id)) else { return };
         let address = self.machines[at].address.clone();
         for other in 0..self.machines.len() {
@@ -365,7 +369,7 @@ impl World {
         }
     }
 
-    fn stand(&mut self, at: usize) -> Result<(), String> {
+    fn campaign(&mut self, at: usize) -> Result<(), String> {
         let Some(folder) = self.folder(at) else { return Ok(()) };
         let (_, voters, before, _) = folder.group();
         if folder.holds_its_vote() || !voters.contains(&folder.id) {
@@ -379,12 +383,12 @@ impl World {
             let Some(there) = self.reach(at, *voter) else { continue };
             let (Some(theirs), Some(process)) = (self.folder(there), self.process(there)) else { continue };
             newest = newest.max(theirs.vote);
-            let content = !process.leads && self.tick > process.heard + PATIENCE;
+            let content = !process.leads && self.tick > process.heard + ELECTION_TIMEOUT_TICKS;
             if content && theirs.end().max(theirs.hold.unwrap_or_default()) <= end {
                 granted.push((*voter, there));
             }
         }
-        if !folder.decides(&granted.iter().map(|(voter, _)| *voter).collect()) {
+        if !folder.is_quorum(&granted.iter().map(|(voter, _)| *voter).collect()) {
             return Ok(());
         }
         for (_, there) in granted {
@@ -402,16 +406,16 @@ impl World {
             *process =
                 Process { leads: true, heard, said, answered, closed, clock, settled, ..Process::default() };
         }
-        self.begin_time(at);
+        self.init_clock(at);
         if !self.is_complete(at) {
             return Err(format!("node {id} leads without an entry that was committed"));
         }
-        self.write(at, What::Blank);
-        self.lead(at)
+        self.write(at, Payload::Blank);
+        self.replicate(at)
     }
 
     /// Sends the log to all nodes, and counts which of them have it.
-    fn lead(&mut self, at: usize) -> Result<(), String> {
+    fn replicate(&mut self, at: usize) -> Result<(), String> {
         let Some(leader) = self.machines[at].folder.take() else { return Ok(()) };
         let (nodes, ..) = leader.group();
         self.machines[at].folder = Some(leader.clone());
@@ -443,14 +447,14 @@ impl World {
             self.machines[*there].folder = Some(follower);
         }
         let tick = self.tick;
-        let decided = leader.decides(&whole);
+        let decided = leader.is_quorum(&whole);
         let Some(process) = self.machines[at].process.as_mut() else { return Ok(()) };
         process.silent.retain(|id, _| nodes.contains_key(id) && !reached.contains_key(id));
         for id in nodes.keys().filter(|id| !reached.contains_key(id)) {
             process.silent.entry(*id).or_insert(tick);
         }
         process.heard = tick;
-        if !leader.decides(&reached.keys().copied().collect()) {
+        if !leader.is_quorum(&reached.keys().copied().collect()) {
             process.leads = false;
         }
         if decided
@@ -469,15 +473,15 @@ impl World {
         if self.process(at).is_none_or(|process| !process.leads || process.closed) {
             return Ok(());
         }
-        let number = self.fresh();
-        self.write(at, What::Write(number));
-        self.lead(at)?;
+        let number = self.next_id();
+        self.write(at, Payload::Write(number));
+        self.replicate(at)?;
         let done = self.folder(at).is_some_and(|folder| folder.committed == folder.log.len());
         if done && self.process(at).is_some_and(|process| process.leads) {
             self.promised.push(number);
             let written = self.folder(at).and_then(|folder| Some((folder.cluster, folder.log.last()?.time)));
             if let Some((cluster, time)) = written {
-                self.time_is_right(cluster, time)?;
+                self.check_time(cluster, time)?;
             }
         }
         Ok(())
@@ -486,12 +490,12 @@ impl World {
     /// The nodes that may be replaced, and how long each has been silent.
     fn long_silent(&self, leader: &Process) -> BTreeMap<u64, Duration> {
         let ticks = leader.silent.iter().map(|(id, since)| (*id, self.tick - since));
-        let long = ticks.filter(|(_, ticks)| *ticks >= GONE);
+        let long = ticks.filter(|(_, ticks)| *ticks >= REPLACE_AFTER_TICKS);
         long.map(|(id, ticks)| (id, TICK * u32::try_from(ticks).unwrap_or(u32::MAX))).collect()
     }
 
     /// Takes the leader's next step for the membership.
-    fn keep_members(&mut self, at: usize) {
+    fn reconcile_members(&mut self, at: usize) {
         let (Some(folder), Some(process)) = (self.folder(at), self.process(at)) else { return };
         if !process.leads || folder.committed < folder.log.len() {
             return;
@@ -510,9 +514,9 @@ impl World {
         let addresses: BTreeMap<u64, String> =
             members.iter().map(|(id, (_, address))| (*id, address.clone())).collect();
         let met = answering.iter().filter_map(|id| Some((*id, self.address_of(at, *id)?))).collect();
-        let places = Places {
+        let places = AddressView {
             members: &addresses,
-            met: &met,
+            reachable: &met,
             voters: &voters,
             displaced: &displaced,
             joined: &joined,
@@ -527,23 +531,24 @@ impl World {
             let address = if *id == me { Some(&self.machines[at].address) } else { process.said.get(id) };
             let address = address.filter(|address| *address != known)?.clone();
             self.reach(at, *id).or_else(|| (*id == me).then_some(at))?;
-            Some(What::Admit { id: *id, incarnation: *incarnation, address })
+            Some(Payload::Admit { id: *id, incarnation: *incarnation, address })
         });
-        let buried = superseded.iter().find(|id| !voters.contains(id)).map(|id| What::Remove(*id));
-        let facts = Facts {
+        let buried = superseded.iter().find(|id| !voters.contains(id)).map(|id| Payload::Remove(*id));
+        let facts = MembershipView {
             wanted: addresses.keys().filter(|id| !superseded.contains(id)).copied().collect(),
-            quiet: nodes.keys().filter(|id| !answering.contains(id)).copied().collect(),
+            unreachable: nodes.keys().filter(|id| !answering.contains(id)).copied().collect(),
             members: addresses,
             nodes: nodes.clone(),
             voters: voters.clone(),
-            silent: silent.into_keys().collect(),
-            ..Facts::default()
+            long_unreachable: silent.into_keys().collect(),
+            ..MembershipView::default()
         };
         let Some(process) = self.machines[at].process.as_mut() else { return };
-        let mut caught_up = process.steady.look(ends);
+        let mut caught_up = process.steady.observe(ends);
         caught_up.insert(me);
-        let facts = Facts { caught_up, ..facts };
-        let change = if self.mistake == Mistake::NewcomersAdd { careless(&facts) } else { next(&facts) };
+        let facts = MembershipView { caught_up, ..facts };
+        let change =
+            if self.mistake == Bug::NewcomersAdd { promote_everyone(&facts) } else { next_change(&facts) };
         let group = change.map(|change| changed(nodes, voters, change));
         if let Some(what) = moved.or(buried).or(group) {
             self.write(at, what);
@@ -552,18 +557,20 @@ impl World {
 }
 
 /// A planted mistake: every node that has caught up gets a vote.
-fn careless(facts: &Facts) -> Option<Change> {
+fn promote_everyone(facts: &MembershipView) -> Option<MembershipChange> {
     let come = facts.wanted.iter().filter(|id| facts.nodes.contains_key(id) && facts.caught_up.contains(id));
     let voters: BTreeSet<u64> = facts.voters.iter().chain(come).copied().collect();
-    if voters == facts.voters { next(facts) } else { Some(Change::Voters(voters)) }
+    if voters == facts.voters { next_change(facts) } else { Some(MembershipChange::Voters(voters)) }
 }
 
-fn changed(mut nodes: BTreeMap<u64, String>, voters: BTreeSet<u64>, change: Change) -> What {
+fn changed(mut nodes: BTreeMap<u64, String>, voters: BTreeSet<u64>, change: MembershipChange) -> Payload {
     let mut after = voters.clone();
     match change {
-        Change::Add(id, address) | Change::Readdress(id, address) => drop(nodes.insert(id, address)),
-        Change::Voters(voters) => after = voters,
-        Change::Remove(id) => drop(nodes.remove(&id)),
+        MembershipChange::Add(id, address) | MembershipChange::Readdress(id, address) => {
+            drop(nodes.insert(id, address))
+        }
+        MembershipChange::Voters(voters) => after = voters,
+        MembershipChange::Remove(id) => drop(nodes.remove(&id)),
     }
-    What::Group { nodes, voters: after, before: voters }
+    Payload::Group { nodes, voters: after, before: voters }
 }

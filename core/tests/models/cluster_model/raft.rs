@@ -6,14 +6,14 @@ use std::time::Duration;
 use hub_core::time::Timestamp;
 
 /// Most entries that a follower gets in one tick.
-const AT_ONCE: usize = 8;
+const MAX_ENTRIES_PER_TICK: usize = 8;
 
 /// A leadership: a term, and the node that was elected in it.
 pub(crate) type Vote = (u64, u64);
 
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum Payload {
     /// The first entry of a leader.
     Blank,
     /// A client's write.
@@ -32,11 +32,11 @@ pub(crate) struct Entry {
     pub(crate) vote: Vote,
     /// The cluster's time.
     pub(crate) time: Timestamp,
-    pub(crate) what: What,
+    pub(crate) what: Payload,
 }
 
 /// The end of a log, which elections compare.
-pub(crate) type End = (Vote, usize);
+pub(crate) type LogEnd = (Vote, usize);
 
 /// What a node stores.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ pub(crate) struct Folder {
     pub(crate) committed: usize,
     /// The end of the log that the node may have acknowledged before. Until its log is that long again, it does not stand for
     /// election, and votes as if it were.
-    pub(crate) hold: Option<End>,
+    pub(crate) hold: Option<LogEnd>,
 }
 
 impl Folder {
@@ -56,19 +56,19 @@ impl Folder {
         Self { cluster, id, vote: (0, 0), log: Vec::new(), committed: 0, hold: None }
     }
 
-    pub(crate) fn end(&self) -> End {
+    pub(crate) fn end(&self) -> LogEnd {
         (self.log.last().map_or((0, 0), |entry| entry.vote), self.log.len())
     }
 
     /// The end of the committed part of the log.
-    pub(crate) fn commit_end(&self) -> End {
+    pub(crate) fn commit_end(&self) -> LogEnd {
         (self.log[..self.committed].last().map_or((0, 0), |entry| entry.vote), self.committed)
     }
 
     /// The group according to the last entry about it, and whether that entry is committed.
     pub(crate) fn group(&self) -> (BTreeMap<u64, String>, BTreeSet<u64>, BTreeSet<u64>, bool) {
         for (at, entry) in self.log.iter().enumerate().rev() {
-            if let What::Group { nodes, voters, before } = &entry.what {
+            if let Payload::Group { nodes, voters, before } = &entry.what {
                 return (nodes.clone(), voters.clone(), before.clone(), at < self.committed);
             }
         }
@@ -77,7 +77,7 @@ impl Folder {
 
     /// Whether these nodes can decide: a majority of the voters, and also of the previous voters while the change is not
     /// committed.
-    pub(crate) fn decides(&self, agreeing: &BTreeSet<u64>) -> bool {
+    pub(crate) fn is_quorum(&self, agreeing: &BTreeSet<u64>) -> bool {
         let (_, voters, before, committed) = self.group();
         let majority = |of: &BTreeSet<u64>| of.intersection(agreeing).count() > of.len() / 2;
         majority(&voters) && (committed || before.is_empty() || majority(&before))
@@ -88,10 +88,10 @@ impl Folder {
         let mut members = BTreeMap::new();
         for entry in self.log.iter().take(self.committed) {
             match &entry.what {
-                What::Admit { id, incarnation, address } => {
+                Payload::Admit { id, incarnation, address } => {
                     members.insert(*id, (*incarnation, address.clone()));
                 }
-                What::Remove(id) => {
+                Payload::Remove(id) => {
                     members.remove(id);
                 }
                 _ => {}
@@ -103,7 +103,7 @@ impl Folder {
     /// How long ago each node was first admitted.
     pub(crate) fn joined(&self, now: Timestamp) -> BTreeMap<u64, Duration> {
         let admitted = self.log.iter().rev().filter_map(|entry| match &entry.what {
-            What::Admit { id, .. } => Some((*id, now.since(entry.time))),
+            Payload::Admit { id, .. } => Some((*id, now.since(entry.time))),
             _ => None,
         });
         admitted.collect()
@@ -125,7 +125,7 @@ impl Folder {
             return Err(format!("node {} was told to give up committed entry {same}", self.id));
         }
         self.log.truncate(same);
-        self.log.extend(leader.log.iter().skip(same).take(AT_ONCE).cloned());
+        self.log.extend(leader.log.iter().skip(same).take(MAX_ENTRIES_PER_TICK).cloned());
         self.vote = leader.vote;
         self.committed = self.committed.max(leader.committed.min(self.log.len()));
         if !self.holds_its_vote() {
@@ -138,6 +138,6 @@ impl Folder {
 impl Entry {
     /// The number of the client's write, if it is one.
     pub(crate) fn number(&self) -> Option<u64> {
-        if let What::Write(number) = self.what { Some(number) } else { None }
+        if let Payload::Write(number) = self.what { Some(number) } else { None }
     }
 }

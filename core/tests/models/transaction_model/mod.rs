@@ -10,10 +10,10 @@ mod world;
 
 use std::collections::BTreeSet;
 
-use hub_core::transaction::{End, Outcome, Standing, Status};
-use participant::Mind;
+use hub_core::transaction::{BranchEnd, BranchState, Outcome, Status};
+use participant::Intent;
 use stateright::{Checker, HasDiscoveries, Model, Property};
-use world::{Mistake, Step, World};
+use world::{Bug, Step, World};
 
 const ATOMIC: &str = "no branch is committed while another is aborted";
 const ALL_AGREED: &str = "it commits only after all participants voted yes";
@@ -25,14 +25,14 @@ const HAS_A_CAUSE: &str = "an election aborts nothing";
 const SOUND: &str = "the record is sound, and never goes back";
 
 /// A transaction whose participants have these intentions.
-struct Transacting {
-    casts: Vec<Vec<Mind>>,
+struct TransactionModel {
+    casts: Vec<Vec<Intent>>,
     last_term: u8,
     repeats: u8,
-    mistake: Mistake,
+    mistake: Bug,
 }
 
-impl Model for Transacting {
+impl Model for TransactionModel {
     type State = World;
     type Action = Step;
 
@@ -53,26 +53,32 @@ impl Model for Transacting {
     fn properties(&self) -> Vec<Property<Self>> {
         let mut all = vec![
             Property::always(ATOMIC, |_, world: &World| {
-                !(any(world, Standing::Committed) && any(world, Standing::Aborted))
+                !(any(world, BranchState::Committed) && any(world, BranchState::Aborted))
             }),
             Property::always(ALL_AGREED, |_, world: &World| {
                 let agreed = |one: &participant::Participant| {
-                    one.mind == Mind::Reads || one.is(Standing::Prepared) || one.is(Standing::Committed)
+                    one.mind == Intent::Reads
+                        || one.is(BranchState::Prepared)
+                        || one.is(BranchState::Committed)
                 };
                 outcome(world) != Some(Outcome::Committed) || world.participants.iter().all(agreed)
             }),
             Property::always(FROM_THE_LOG, |_, world: &World| {
-                !any(world, Standing::Committed) || outcome(world) == Some(Outcome::Committed)
+                !any(world, BranchState::Committed) || outcome(world) == Some(Outcome::Committed)
             }),
             Property::always(ONE_DECISION, |_, world: &World| {
                 world.first.as_ref() == world.record.decision()
             }),
             Property::always(NONE_HANGS, |_, world: &World| {
                 let over = world.record.status().is_final() && world.sent.is_empty();
-                !over || !any(world, Standing::Prepared)
+                !over || !any(world, BranchState::Prepared)
             }),
             Property::always(FOLLOWED, |_, world: &World| {
-                world.record.branches.iter().all(|branch| matches!(branch.end, End::Open | End::Done))
+                world
+                    .record
+                    .branches
+                    .iter()
+                    .all(|branch| matches!(branch.end, BranchEnd::Open | BranchEnd::Done))
             }),
             Property::always(HAS_A_CAUSE, |_, world: &World| world.has_cause()),
             Property::always(SOUND, |_, world: &World| world.broken.is_none()),
@@ -86,7 +92,7 @@ impl Model for Transacting {
 }
 
 /// Outcomes that must be reached: otherwise, the model proves nothing.
-fn ends() -> [Property<Transacting>; 2] {
+fn ends() -> [Property<TransactionModel>; 2] {
     [
         Property::sometimes("it commits", |_, world: &World| world.record.status() == Status::Committed),
         Property::sometimes("it rolls back", |_, world: &World| world.record.status() == Status::Aborted),
@@ -94,7 +100,7 @@ fn ends() -> [Property<Transacting>; 2] {
 }
 
 /// Further outcomes that must be reached if leaders change.
-fn elections() -> [Property<Transacting>; 2] {
+fn elections() -> [Property<TransactionModel>; 2] {
     [
         Property::sometimes("it commits although its leader died during the votes", |_, world: &World| {
             let both = |one: &participant::Participant| one.row.is_some_and(|row| row.epoch == 2);
@@ -106,7 +112,7 @@ fn elections() -> [Property<Transacting>; 2] {
     ]
 }
 
-fn any(world: &World, state: Standing) -> bool {
+fn any(world: &World, state: BranchState) -> bool {
     world.participants.iter().any(|one| one.is(state))
 }
 
@@ -114,13 +120,13 @@ fn outcome(world: &World) -> Option<Outcome> {
     world.record.decision().map(|decision| decision.outcome)
 }
 
-fn two(mistake: Mistake) -> Transacting {
-    use Mind::{Agrees, Reads, Refuses};
+fn two(bug: Bug) -> TransactionModel {
+    use Intent::{Agrees, Reads, Refuses};
     let casts = vec![vec![Agrees, Agrees], vec![Agrees, Refuses], vec![Agrees, Reads]];
-    Transacting { casts, last_term: 2, repeats: 0, mistake }
+    TransactionModel { casts, last_term: 2, repeats: 0, mistake: bug }
 }
 
-fn holds(model: Transacting, at_least: usize) {
+fn assert_holds(model: TransactionModel, at_least: usize) {
     let checker = model.checker().spawn_bfs().join();
     checker.assert_properties();
     let states = checker.unique_state_count();
@@ -128,68 +134,68 @@ fn holds(model: Transacting, at_least: usize) {
 }
 
 /// Explores until the property is violated.
-fn catches(mistake: Mistake, property: &'static str) {
+fn assert_violates(bug: Bug, property: &'static str) {
     let enough = HasDiscoveries::AnyOf(BTreeSet::from([property]));
-    let checker = two(mistake).checker().finish_when(enough).spawn_bfs().join();
+    let checker = two(bug).checker().finish_when(enough).spawn_bfs().join();
     assert!(checker.discovery(property).is_some(), "{property:?} did not catch the planted mistake");
 }
 
 #[test]
 fn two_participants_hold() {
-    holds(two(Mistake::None), 5_000);
+    assert_holds(two(Bug::None), 5_000);
 }
 
 #[test]
 fn calls_that_come_twice_change_nothing() {
-    let casts = vec![vec![Mind::Agrees, Mind::Agrees]];
-    holds(Transacting { casts, last_term: 2, repeats: 1, mistake: Mistake::None }, 5_000);
+    let casts = vec![vec![Intent::Agrees, Intent::Agrees]];
+    assert_holds(TransactionModel { casts, last_term: 2, repeats: 1, mistake: Bug::None }, 5_000);
 }
 
 #[test]
 fn three_participants_hold() {
-    let casts = vec![vec![Mind::Agrees; 3]];
-    holds(Transacting { casts, last_term: 1, repeats: 0, mistake: Mistake::None }, 5_000);
+    let casts = vec![vec![Intent::Agrees; 3]];
+    assert_holds(TransactionModel { casts, last_term: 1, repeats: 0, mistake: Bug::None }, 5_000);
 }
 
 #[test]
 fn a_participant_that_keeps_no_aborted_row_is_caught() {
-    catches(Mistake::NoAbortedRow, NONE_HANGS);
+    assert_violates(Bug::NoAbortedRow, NONE_HANGS);
 }
 
 #[test]
 fn a_late_prepare_that_is_taken_is_caught() {
-    catches(Mistake::PreparesAnew, NONE_HANGS);
+    assert_violates(Bug::PreparesAnew, NONE_HANGS);
 }
 
 #[test]
 fn an_abort_that_does_not_reach_the_silent_is_caught() {
-    catches(Mistake::ForgetsTheSilent, NONE_HANGS);
+    assert_violates(Bug::ForgetsTheSilent, NONE_HANGS);
 }
 
 #[test]
 fn a_commit_that_is_told_before_its_entry_is_caught() {
-    catches(Mistake::TellsTooSoon, FROM_THE_LOG);
-    catches(Mistake::TellsTooSoon, ATOMIC);
+    assert_violates(Bug::TellsTooSoon, FROM_THE_LOG);
+    assert_violates(Bug::TellsTooSoon, ATOMIC);
 }
 
 #[test]
 fn silence_that_is_taken_for_a_yes_is_caught() {
-    catches(Mistake::SilenceAgrees, ALL_AGREED);
+    assert_violates(Bug::SilenceAgrees, ALL_AGREED);
 }
 
 #[test]
 fn a_no_that_is_taken_for_a_yes_is_caught() {
-    catches(Mistake::DeafToNo, ATOMIC);
-    catches(Mistake::DeafToNo, FOLLOWED);
+    assert_violates(Bug::DeafToNo, ATOMIC);
+    assert_violates(Bug::DeafToNo, FOLLOWED);
 }
 
 #[test]
 fn a_decision_that_changes_is_caught() {
-    catches(Mistake::DecidesAgain, ONE_DECISION);
-    catches(Mistake::DecidesAgain, SOUND);
+    assert_violates(Bug::DecidesAgain, ONE_DECISION);
+    assert_violates(Bug::DecidesAgain, SOUND);
 }
 
 #[test]
 fn an_election_that_aborts_is_caught() {
-    catches(Mistake::ElectionAborts, HAS_A_CAUSE);
+    assert_violates(Bug::ElectionAborts, HAS_A_CAUSE);
 }

@@ -8,15 +8,15 @@ use hub_core::id::BranchId;
 use hub_core::invariant;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
-    Asked, Begin, Branch, Call, Context, Decision, End, Outcome, Phase, Prepared, Reason, Status, Told,
-    Transaction, TransactionId, Vote,
+    Begin, Branch, BranchEnd, Call, Context, Decision, Outcome, Phase, Phase2Result, Prepared, Reason,
+    RequestedPhase, Status, Transaction, TransactionId, Vote,
 };
 
-use super::participant::{Mind, Participant};
+use super::participant::{Intent, Participant};
 
 /// What is wrong with the world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mistake {
+pub(crate) enum Bug {
     None,
     /// A participant that is told to abort an unknown transaction keeps no row.
     NoAbortedRow,
@@ -38,14 +38,14 @@ pub(crate) enum Mistake {
 
 /// A call on its way. A set of them has no order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Sent {
+pub(crate) struct InFlightCall {
     pub(crate) epoch: u8,
     pub(crate) to: usize,
     /// 0: prepare, 1: commit, 2: abort. (`Call` has no order.)
     kind: u8,
 }
 
-impl Sent {
+impl InFlightCall {
     const fn new(epoch: u8, to: usize, call: Call) -> Self {
         let kind = match call {
             Call::Prepare => 0,
@@ -73,7 +73,7 @@ pub(crate) struct World {
     heard: Vec<Option<Vote>>,
     /// Votes that it has proposed, in an entry that is not committed.
     proposed: Option<Vec<(BranchId, Vote)>>,
-    pub(crate) sent: BTreeSet<Sent>,
+    pub(crate) sent: BTreeSet<InFlightCall>,
     /// Calls that may still arrive twice.
     repeats: u8,
     /// The first decision that was made.
@@ -86,7 +86,7 @@ pub(crate) struct World {
 
 /// What happens to a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum NetworkOutcome {
     Lost,
     Answered,
     /// It arrives; then its answer is lost, or the participant dies before it can give one.
@@ -97,11 +97,11 @@ pub(crate) enum Fate {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    Ask(Asked),
+    Ask(RequestedPhase),
     RollBack,
     Expire,
     Send(usize),
-    Arrive(Sent, Fate),
+    Arrive(InFlightCall, NetworkOutcome),
     Propose,
     Commit,
     /// Another node becomes the leader. `keeps` says whether it has the entry that was not committed.
@@ -119,7 +119,7 @@ fn branch(number: usize) -> BranchId {
 }
 
 impl World {
-    pub(crate) fn new(minds: &[Mind], repeats: u8) -> Self {
+    pub(crate) fn new(minds: &[Intent], repeats: u8) -> Self {
         let participant = |number| hub_core::transaction::Participant {
             id: branch(number),
             service: "s".parse().unwrap(),
@@ -154,10 +154,10 @@ impl World {
     }
 
     /// Applies an entry. Time stands still unless something expires, because nothing else depends on it.
-    fn apply<T>(&mut self, mistake: Mistake, change: impl FnOnce(&mut Transaction, Context) -> T) {
+    fn apply<T>(&mut self, bug: Bug, change: impl FnOnce(&mut Transaction, Context) -> T) {
         let before = self.record.clone();
         let clock = before.decision().map_or_else(|| at(0), |decision| decision.at);
-        let again = mistake == Mistake::DecidesAgain && before.status() == Status::Committing;
+        let again = bug == Bug::DecidesAgain && before.status() == Status::Committing;
         if again {
             self.record.phase = Phase::Prepared { until: at(0) };
         }
@@ -165,12 +165,12 @@ impl World {
         if again && self.record.decision().is_none() {
             self.record.phase = before.phase.clone();
         }
-        if mistake == Mistake::ForgetsTheSilent && self.record.status() == Status::Aborting {
+        if bug == Bug::ForgetsTheSilent && self.record.status() == Status::Aborting {
             self.record
                 .branches
                 .iter_mut()
                 .filter(|one| one.vote.is_none())
-                .for_each(|one| one.end = End::Done);
+                .for_each(|one| one.end = BranchEnd::Done);
             let end = at(99);
             if let Phase::Decided { ended_at, .. } = &mut self.record.phase {
                 *ended_at = (!self.record.branches.iter().any(Branch::is_open)).then_some(end);
@@ -204,7 +204,7 @@ impl World {
     }
 
     /// What the leader has to propose: all votes, or one no.
-    fn counted(&self, mistake: Mistake) -> Option<Vec<(BranchId, Vote)>> {
+    fn counted(&self, bug: Bug) -> Option<Vec<(BranchId, Vote)>> {
         if self.record.status() != Status::Preparing || self.proposed.is_some() {
             return None;
         }
@@ -212,38 +212,42 @@ impl World {
         let mut votes: Vec<_> =
             heard.filter_map(|(number, vote)| Some((branch(number), vote.clone()?))).collect();
         let no = votes.iter().any(|(_, vote)| matches!(vote, Vote::No { .. }));
-        if mistake == Mistake::SilenceAgrees && !votes.is_empty() && !no {
+        if bug == Bug::SilenceAgrees && !votes.is_empty() && !no {
             votes = (0..self.heard.len()).map(|number| (branch(number), Vote::Prepared)).collect();
         }
-        if mistake == Mistake::DeafToNo && votes.len() == self.heard.len() {
+        if bug == Bug::DeafToNo && votes.len() == self.heard.len() {
             votes.iter_mut().for_each(|(_, vote)| *vote = Vote::Prepared);
         }
         (no || votes.len() == self.heard.len()).then_some(votes)
     }
 
-    pub(crate) fn steps(&self, mistake: Mistake, last_term: u8, steps: &mut Vec<Step>) {
+    pub(crate) fn steps(&self, bug: Bug, last_term: u8, steps: &mut Vec<Step>) {
         let status = self.record.status();
         match status {
             Status::Active => {
-                steps.extend([Step::Ask(Asked::Prepare), Step::Ask(Asked::Commit), Step::RollBack]);
+                steps.extend([
+                    Step::Ask(RequestedPhase::Prepare),
+                    Step::Ask(RequestedPhase::Commit),
+                    Step::RollBack,
+                ]);
             }
             Status::Preparing => steps.push(Step::Expire),
-            Status::Prepared => steps.extend([Step::Ask(Asked::Commit), Step::RollBack]),
-            Status::Committing if mistake == Mistake::DecidesAgain => steps.push(Step::RollBack),
+            Status::Prepared => steps.extend([Step::Ask(RequestedPhase::Commit), Step::RollBack]),
+            Status::Committing if bug == Bug::DecidesAgain => steps.push(Step::RollBack),
             _ => {}
         }
         for to in 0..self.participants.len() {
-            let call = self.call(to).map(|call| Sent::new(self.term, to, call));
+            let call = self.call(to).map(|call| InFlightCall::new(self.term, to, call));
             steps.extend(call.filter(|call| !self.sent.contains(call)).map(|_| Step::Send(to)));
         }
         for call in &self.sent {
-            let fates = [Fate::Lost, Fate::Answered, Fate::Unanswered];
-            steps.extend(fates.map(|fate| Step::Arrive(*call, fate)));
+            let fates = [NetworkOutcome::Lost, NetworkOutcome::Answered, NetworkOutcome::Unanswered];
+            steps.extend(fates.map(|outcome| Step::Arrive(*call, outcome)));
             if self.repeats > 0 {
-                steps.push(Step::Arrive(*call, Fate::Repeated));
+                steps.push(Step::Arrive(*call, NetworkOutcome::Repeated));
             }
         }
-        if self.counted(mistake).is_some() {
+        if self.counted(bug).is_some() {
             steps.push(Step::Propose);
         }
         if self.proposed.is_some() {
@@ -255,53 +259,53 @@ impl World {
         }
     }
 
-    pub(crate) fn take(&mut self, step: Step, mistake: Mistake) {
+    pub(crate) fn take(&mut self, step: Step, bug: Bug) {
         match step {
             Step::Ask(asked) => {
-                self.apply(mistake, |record, cx| record.ask(asked, None, cx).unwrap());
+                self.apply(bug, |record, cx| record.request_phase(asked, None, cx).unwrap());
             }
             Step::RollBack => {
                 self.may_abort = true;
-                self.apply(mistake, |record, cx| record.roll_back(&"o".into(), cx));
+                self.apply(bug, |record, cx| record.roll_back(&"o".into(), cx));
             }
             Step::Expire => {
                 self.may_abort = true;
                 let until = self.record.expires_at().unwrap_or_else(|| at(0));
-                self.apply(mistake, |record, cx| record.expire(Context { clock: until, ..cx }));
+                self.apply(bug, |record, cx| record.expire(Context { clock: until, ..cx }));
             }
             Step::Send(to) => {
-                let call = self.call(to).map(|call| Sent::new(self.term, to, call));
+                let call = self.call(to).map(|call| InFlightCall::new(self.term, to, call));
                 self.sent.extend(call);
             }
-            Step::Arrive(call, fate) => self.arrive(call, fate, mistake),
+            Step::Arrive(call, outcome) => self.arrive(call, outcome, bug),
             Step::Propose => {
-                self.proposed = self.counted(mistake);
-                if mistake == Mistake::TellsTooSoon {
+                self.proposed = self.counted(bug);
+                if bug == Bug::TellsTooSoon {
                     let all = 0..self.participants.len();
-                    self.sent.extend(all.map(|to| Sent::new(self.term, to, Call::Commit)));
+                    self.sent.extend(all.map(|to| InFlightCall::new(self.term, to, Call::Commit)));
                 }
             }
             Step::Commit => {
                 let votes = self.proposed.take().unwrap_or_default();
-                self.apply(mistake, |record, cx| record.vote(&votes, cx));
+                self.apply(bug, |record, cx| record.vote(&votes, cx));
             }
-            Step::Elect { keeps } => self.elect(keeps, mistake),
+            Step::Elect { keeps } => self.elect(keeps, bug),
         }
     }
 
-    fn arrive(&mut self, call: Sent, fate: Fate, mistake: Mistake) {
-        if fate == Fate::Repeated {
+    fn arrive(&mut self, call: InFlightCall, outcome: NetworkOutcome, bug: Bug) {
+        if outcome == NetworkOutcome::Repeated {
             self.repeats -= 1;
         } else {
             self.sent.remove(&call);
         }
-        if fate == Fate::Lost {
+        if outcome == NetworkOutcome::Lost {
             return;
         }
         let participant = &mut self.participants[call.to];
-        let answer = participant.hear(call.call(), call.epoch, mistake);
+        let answer = participant.handle(call.call(), call.epoch, bug);
         // An answer to a former leader has no effect, because that leader can no longer propose.
-        if fate == Fate::Unanswered || call.epoch != self.term {
+        if outcome == NetworkOutcome::Unanswered || call.epoch != self.term {
             return;
         }
         if call.call() == Call::Prepare {
@@ -311,29 +315,29 @@ impl World {
             return;
         }
         let told = match answer.to_decision(call.call()) {
-            Told::Ambiguous => participant.status().to_status_of_decision(call.call()),
+            Phase2Result::Ambiguous => participant.status().to_status_of_decision(call.call()),
             told => told,
         };
-        if let Told::Ended(end) = told {
-            self.apply(mistake, |record, cx| record.acknowledge(&branch(call.to), &end, cx));
+        if let Phase2Result::Ended(end) = told {
+            self.apply(bug, |record, cx| record.acknowledge(&branch(call.to), &end, cx));
         }
     }
 
-    fn elect(&mut self, keeps: bool, mistake: Mistake) {
+    fn elect(&mut self, keeps: bool, bug: Bug) {
         // The old leader does not know yet, and still sends what it was about to send.
         for to in 0..self.participants.len() {
-            let call = self.call(to).map(|call| Sent::new(self.term, to, call));
+            let call = self.call(to).map(|call| InFlightCall::new(self.term, to, call));
             self.sent.extend(call);
         }
         let votes = self.proposed.take().filter(|_| keeps);
         // The entry keeps its term, so it still counts.
         if let Some(votes) = votes {
-            self.apply(mistake, |record, cx| record.vote(&votes, cx));
+            self.apply(bug, |record, cx| record.vote(&votes, cx));
         }
         self.term += 1;
         self.heard.fill(None);
-        if mistake == Mistake::ElectionAborts && self.record.decision().is_none() {
-            self.apply(mistake, |record, cx| record.roll_back(&"leader".into(), cx));
+        if bug == Bug::ElectionAborts && self.record.decision().is_none() {
+            self.apply(bug, |record, cx| record.roll_back(&"leader".into(), cx));
         }
     }
 
@@ -341,7 +345,7 @@ impl World {
     pub(crate) fn has_cause(&self) -> bool {
         match self.record.decision().map(|decision| &decision.reason) {
             Some(Reason::RolledBack { .. } | Reason::TimedOut { .. }) => self.may_abort,
-            Some(Reason::VotedNo { .. }) => self.participants.iter().any(|one| one.mind == Mind::Refuses),
+            Some(Reason::VotedNo { .. }) => self.participants.iter().any(|one| one.mind == Intent::Refuses),
             Some(Reason::AllAgreed) | None => true,
         }
     }

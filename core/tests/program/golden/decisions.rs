@@ -1,6 +1,6 @@
 //! What services ask for themselves, and the operators' decisions that outlast it: since version 0.3.
 
-use hub_core::breaker::{Mode, Order};
+use hub_core::breaker::{BreakerOverride, Mode};
 use hub_core::control::{
     BreakerChange, BreakerCommand, Command, Formats, Machine, Refusal, Reply, ServiceChange,
 };
@@ -23,7 +23,7 @@ pub(super) fn replies() -> Vec<(&'static str, Reply)> {
 
 fn snapshot() -> Vec<u8> {
     let mut machine = Machine::decode(golden("snapshot", snapshot_bytes)).unwrap();
-    let order = Order { actor: "ops".into(), reason: Some("incident".into()), if_epoch: None };
+    let order = BreakerOverride { actor: "ops".into(), reason: Some("incident".into()), if_epoch: None };
     let change = BreakerChange::Mode { mode: Mode::ForcedOpen, until: None };
     let commands = [
         // The only node runs the first version.

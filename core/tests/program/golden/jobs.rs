@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use hub_core::control::{Command, Formats, JobCommand, Machine, Refusal, Reply};
 use hub_core::id::MessageId;
-use hub_core::job::{Action, Choice, Deferred, Item, Job, JobId, Order, Place, Tally, Turn};
+use hub_core::job::{
+    Action, DeferredTargets, Job, JobCounts, JobCursor, JobId, JobItem, JobProgress, JobSpec, Selector,
+};
 use hub_core::message::Status;
 use hub_core::port::{Entry, MemoryMachine as _};
 use uuid::Uuid;
@@ -16,10 +18,10 @@ fn id(number: u128) -> MessageId {
     MessageId(Uuid::from_u128(CLUSTER + number))
 }
 
-fn order() -> Order {
-    Order {
+fn spec() -> JobSpec {
+    JobSpec {
         action: Action::Resend,
-        choice: Choice {
+        choice: Selector {
             target: Some(name()),
             sender: Some("shop".parse().unwrap()),
             message_type: Some("a".into()),
@@ -38,55 +40,55 @@ fn order() -> Order {
     }
 }
 
-fn item(number: u128) -> Item {
-    Item { id: id(number), at: at(4) }
+fn item(number: u128) -> JobItem {
+    JobItem { id: id(number), at: at(4) }
 }
 
-fn place() -> Place {
-    Place { list: 1, after: Some(id(3)) }
+fn cursor() -> JobCursor {
+    JobCursor { list: 1, after: Some(id(3)) }
 }
 
-fn turn() -> Turn {
-    Turn {
+fn progress() -> JobProgress {
+    JobProgress {
         job: JobId(1),
         turn: 0,
         at: at(5),
         matched: Some(70_000),
-        tally: Tally::default(),
+        tally: JobCounts::default(),
         left: Vec::new(),
         next: vec![item(1), item(2)],
-        place: Some(place()),
-        deferred: Deferred::new(),
+        place: Some(cursor()),
+        deferred: DeferredTargets::new(),
         waits_for: Some(name()),
     }
 }
 
-fn deferred() -> Deferred {
-    Deferred::from([(name(), Some(place())), ("shop".parse().unwrap(), None)])
+fn deferred() -> DeferredTargets {
+    DeferredTargets::from([(name(), Some(cursor())), ("shop".parse().unwrap(), None)])
 }
 
 fn deferring() -> JobCommand {
-    JobCommand::Turn(Box::new(Turn { deferred: deferred(), ..turn() }))
+    JobCommand::Turn(Box::new(JobProgress { deferred: deferred(), ..progress() }))
 }
 
 pub(super) fn commands() -> Vec<(&'static str, Command)> {
-    let later = Turn {
+    let later = JobProgress {
         turn: 300,
         matched: None,
-        tally: Tally { done: 300, skipped: 200, failed: 1 },
+        tally: JobCounts { done: 300, skipped: 200, failed: 1 },
         left: vec![item(3)],
         place: None,
         waits_for: None,
-        ..turn()
+        ..progress()
     };
-    let plain = |action| Order { action, choice: Choice::default(), reason: None, ..order() };
+    let plain = |action| JobSpec { action, choice: Selector::default(), reason: None, ..spec() };
     let begin = |order| JobCommand::Begin(Box::new(order));
     let commands = vec![
-        ("job_begin", begin(order())),
+        ("job_begin", begin(spec())),
         ("job_begin_replay", begin(plain(Action::Replay))),
         ("job_begin_discard", begin(plain(Action::Discard))),
         ("job_begin_cancel", begin(plain(Action::Cancel))),
-        ("job_turn", JobCommand::Turn(Box::new(turn()))),
+        ("job_turn", JobCommand::Turn(Box::new(progress()))),
         ("job_turn_later", JobCommand::Turn(Box::new(later))),
         ("job_turn_deferred", deferring()),
         ("job_stop", JobCommand::Stop { job: JobId(300), by: "ops".into(), at: at(6) }),
@@ -100,9 +102,9 @@ fn job() -> Job {
         turn: 1,
         matched: Some(70_000),
         page: vec![item(1), item(2)].into(),
-        place: Some(place()),
+        place: Some(cursor()),
         waits_for: Some(name()),
-        ..Job::new(JobId(1), order())
+        ..Job::new(JobId(1), spec())
     }
 }
 
@@ -122,7 +124,7 @@ fn reported(formats: Formats, report: JobCommand) -> (Machine, Vec<Reply>) {
     let commands = [
         Command::Remove { node: hub_core::id::NodeId(2) },
         Command::FinishUpgrade(formats),
-        Command::Job(JobCommand::Begin(Box::new(order()))),
+        Command::Job(JobCommand::Begin(Box::new(spec()))),
         Command::Job(report),
     ];
     let mut replies = Vec::new();
@@ -134,7 +136,7 @@ fn reported(formats: Formats, report: JobCommand) -> (Machine, Vec<Reply>) {
 }
 
 fn snapshot() -> Vec<u8> {
-    reported(Formats::V0_2, JobCommand::Turn(Box::new(turn()))).0.encode()
+    reported(Formats::V0_2, JobCommand::Turn(Box::new(progress()))).0.encode()
 }
 
 #[test]
@@ -158,7 +160,7 @@ fn snapshots_with_jobs_are_read() {
     assert_eq!(**machine.state().jobs.get(JobId(1)).unwrap(), job());
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);
     // The request that began the job is remembered, too.
-    let again = submitted(9, Command::Job(JobCommand::Begin(Box::new(order()))));
+    let again = submitted(9, Command::Job(JobCommand::Begin(Box::new(spec()))));
     let entry = Entry { index: 11, term: 1, now: at(11), commands: vec![again] };
     assert_eq!(machine.apply(&entry), [Reply::Job(Arc::new(job()))]);
 }

@@ -5,27 +5,27 @@
 
 mod decisions;
 mod jobs;
+mod service_options;
 mod transaction;
-mod wishes;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use hub_core::breaker::{
-    Cause, Closed, Config, Counts, Mode, Order, Outcome, Phase, Probe, Record, Refused, Report, Stand,
-    State as BreakerState, Transition, Vote, Who, Why,
+    BreakerOverride, BreakerVote, Cause, Closed, Config, Counts, Initiator, Mode, Phase, Probe, ProbeOutcome,
+    Record, Refused, Report, State as BreakerState, Transition, TransitionReason, Vote,
 };
 use hub_core::codec::{Command as _, Decoded, Envelope, Reply as _};
 use hub_core::control::{
-    BreakerChange, BreakerCommand, Command, Expired, Formats, HealthChange, Machine, Member, Refusal,
+    BreakerChange, BreakerCommand, Command, ExpiredInstance, Formats, HealthChange, Machine, Member, Refusal,
     Registration, Reply, State,
 };
 use hub_core::delivery::RetryPolicy;
 use hub_core::id::{InstanceId, NodeId, RequestId, ServiceName};
 use hub_core::port::{Entry, MemoryMachine as _, Submitted};
 use hub_core::registry::{
-    CheckKind, DeliverySettings, Health, HealthCheck, Instance, KeyForm, Secret, Service,
+    CheckKind, DeliverySettings, Health, HealthCheck, Instance, KeyFormat, Secret, Service,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;
@@ -63,7 +63,7 @@ fn registration() -> Registration {
             headers: vec![("x-api-key".into(), "k".into())],
             max_age_s: Some(86_400),
             rate_per_second: None,
-            idempotency_key: KeyForm::Bare,
+            idempotency_key: KeyFormat::Bare,
         },
         retry: RetryPolicy {
             base_ms: 5,
@@ -106,8 +106,8 @@ fn breaker_config() -> Config {
     }
 }
 
-fn order() -> Order {
-    Order { actor: "ops".into(), reason: Some("Wartung".into()), if_epoch: Some(70_000) }
+fn breaker_override() -> BreakerOverride {
+    BreakerOverride { actor: "ops".into(), reason: Some("Wartung".into()), if_epoch: Some(70_000) }
 }
 
 fn breaker_commands() -> Vec<(&'static str, Command)> {
@@ -122,27 +122,27 @@ fn breaker_commands() -> Vec<(&'static str, Command)> {
         failure_age_ms: age.map(|age| age + 1),
         retry_after_ms: age.map(|age| age + 2),
     };
-    let unhealthy = |cause| report(Stand::Unhealthy { cause, since: 70_000 }, Some(300));
+    let unhealthy = |cause| report(BreakerVote::Unhealthy { cause, since: 70_000 }, Some(300));
     let reports = vec![
         unhealthy(Cause::Consecutive),
         unhealthy(Cause::FailureRate),
         unhealthy(Cause::SlowRate),
-        report(Stand::Healthy { success: Some(5) }, Some(5)),
-        report(Stand::Healthy { success: None }, None),
+        report(BreakerVote::Healthy { success: Some(5) }, Some(5)),
+        report(BreakerVote::Healthy { success: None }, None),
     ];
     let probe_done =
         |outcome| BreakerCommand::ProbeDone { service: name(), node: NodeId(300), epoch: 70_000, outcome };
-    let ordered = |change| BreakerCommand::Order { service: name(), order: order(), change };
+    let ordered = |change| BreakerCommand::Order { service: name(), order: breaker_override(), change };
     let mode = |mode, until| ordered(BreakerChange::Mode { mode, until });
-    let bare = Order { actor: "ops".into(), reason: None, if_epoch: None };
+    let bare = BreakerOverride { actor: "ops".into(), reason: None, if_epoch: None };
     let commands = vec![
         ("breaker_reports", BreakerCommand::Reports { node: NodeId(300), reports }),
         ("breaker_advance", BreakerCommand::Advance(vec![(name(), 70_000)])),
         ("breaker_ask_probe", BreakerCommand::AskProbe { service: name(), node: NodeId(300), epoch: 70_000 }),
-        ("breaker_probe_succeeded", probe_done(Outcome::Succeeded)),
-        ("breaker_probe_failed", probe_done(Outcome::Failed { retry_after_ms: Some(70_000) })),
-        ("breaker_probe_throttled", probe_done(Outcome::Throttled { retry_after_ms: None })),
-        ("breaker_probe_unused", probe_done(Outcome::Unused)),
+        ("breaker_probe_succeeded", probe_done(ProbeOutcome::Succeeded)),
+        ("breaker_probe_failed", probe_done(ProbeOutcome::Failed { retry_after_ms: Some(70_000) })),
+        ("breaker_probe_throttled", probe_done(ProbeOutcome::Throttled { retry_after_ms: None })),
+        ("breaker_probe_unused", probe_done(ProbeOutcome::Unused)),
         ("breaker_mode_auto", mode(Mode::Auto, None)),
         ("breaker_mode_open", mode(Mode::ForcedOpen, Some(at(9)))),
         ("breaker_mode_closed", mode(Mode::ForcedClosed, Some(at(9)))),
@@ -158,24 +158,24 @@ fn breaker_commands() -> Vec<(&'static str, Command)> {
 /// A record in `phase`, with a transition of every kind.
 fn breaker_record(phase: Phase) -> Record {
     let whys = [
-        Why::Votes { unhealthy: 2, objections: 1 },
-        Why::WouldOpen { unhealthy: 2, objections: 1 },
-        Why::ProbeGranted,
-        Why::ProbesSucceeded,
-        Why::ProbeFailed,
-        Why::ProbeThrottled,
-        Why::LeaseEnded,
-        Why::ModeSet { mode: Mode::ForcedOpen },
-        Why::ModeEnded { mode: Mode::Observe },
-        Why::Reset,
-        Why::Configured,
+        TransitionReason::Votes { unhealthy: 2, objections: 1 },
+        TransitionReason::WouldOpen { unhealthy: 2, objections: 1 },
+        TransitionReason::ProbeGranted,
+        TransitionReason::ProbesSucceeded,
+        TransitionReason::ProbeFailed,
+        TransitionReason::ProbeThrottled,
+        TransitionReason::LeaseEnded,
+        TransitionReason::ModeSet { mode: Mode::ForcedOpen },
+        TransitionReason::ModeEnded { mode: Mode::Observe },
+        TransitionReason::Reset,
+        TransitionReason::Configured,
     ];
     let who = |number: u64| match number % 3 {
-        0 => Who::Cluster,
-        1 => Who::Node { node: NodeId(300) },
-        _ => Who::Operator { actor: "ops".into(), reason: Some("Wartung".into()) },
+        0 => Initiator::Cluster,
+        1 => Initiator::Node { node: NodeId(300) },
+        _ => Initiator::Operator { actor: "ops".into(), reason: Some("Wartung".into()) },
     };
-    let transition = |(number, why): (u64, Why)| Transition {
+    let transition = |(number, why): (u64, TransitionReason)| Transition {
         at: at(3),
         epoch: number,
         from: BreakerState::HalfOpen,
@@ -209,8 +209,8 @@ fn breaker_replies() -> Vec<(&'static str, Reply)> {
         asked_until: Some(at(70_000)),
     };
     let votes = [
-        (NodeId(1), vote(Stand::Unhealthy { cause: Cause::FailureRate, since: at(1) })),
-        (NodeId(300), vote(Stand::Healthy { success: Some(at(2)) })),
+        (NodeId(1), vote(BreakerVote::Unhealthy { cause: Cause::FailureRate, since: at(1) })),
+        (NodeId(300), vote(BreakerVote::Healthy { success: Some(at(2)) })),
     ];
     let closed = Closed { votes: votes.into(), decide_at: Some(at(250)), healthy_since: Some(at(2)) };
     let open = Phase::Open { opened_at: at(1), retry_at: at(60_000), asked_until: Some(at(50_000)) };
@@ -268,7 +268,11 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("set_health", Command::SetHealth(changes.to_vec())),
         (
             "remove_expired",
-            Command::RemoveExpired(vec![Expired { service: name(), instance: instance_id(1), since: at(3) }]),
+            Command::RemoveExpired(vec![ExpiredInstance {
+                service: name(),
+                instance: instance_id(1),
+                since: at(3),
+            }]),
         ),
         ("rotate_secret", Command::RotateSecret { service, secret: secret(2) }),
         ("resume", Command::Resume),
@@ -472,7 +476,9 @@ fn golden(name: &str, make: impl FnOnce() -> Vec<u8>) -> Bytes {
 fn commands_of_every_release_are_read() {
     let all = commands().into_iter().chain(breaker_commands()).chain(transaction::commands());
     let all = all.chain(decisions::commands());
-    for (name, expected) in all.chain(wishes::commands()).chain(wishes::guarded()).chain(jobs::commands()) {
+    for (name, expected) in
+        all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
+    {
         let make = || {
             let mut out = BytesMut::new();
             expected.encode().write(request(), &mut out);
@@ -489,7 +495,9 @@ fn commands_of_every_release_are_read() {
 #[test]
 fn replies_of_every_release_are_read() {
     let all = replies().into_iter().chain(breaker_replies()).chain(transaction::replies());
-    for (name, expected) in all.chain(wishes::replies()).chain(jobs::replies()).chain(decisions::replies()) {
+    for (name, expected) in
+        all.chain(service_options::replies()).chain(jobs::replies()).chain(decisions::replies())
+    {
         let bytes = golden(name, || expected.encode());
         assert_eq!(Reply::decode(&bytes).unwrap(), expected, "{name}");
     }
@@ -499,7 +507,7 @@ fn replies_of_every_release_are_read() {
 fn snapshots_of_every_release_are_read() {
     let mut machine = Machine::decode(golden("snapshot", snapshot_bytes)).unwrap();
     assert_eq!(*machine.state(), snapshot_state());
-    assert_eq!(machine.remembered().0, history().len());
+    assert_eq!(machine.request_table_usage().0, history().len());
     assert!(machine.requests_consistent());
     // Repeats get the same replies again, and another command under a remembered id does not count as a repeat.
     let service = machine.state().services.get(&name()).unwrap().clone();
@@ -521,7 +529,7 @@ fn snapshots_of_every_release_are_read() {
 /// [`history`], then new defaults for breakers, and a breaker that is forced open.
 fn snapshot_with_breakers() -> Vec<u8> {
     let mut machine = Machine::decode(golden("snapshot", snapshot_bytes)).unwrap();
-    let order = Order { if_epoch: None, ..order() };
+    let order = BreakerOverride { if_epoch: None, ..breaker_override() };
     let change = BreakerChange::Mode { mode: Mode::ForcedOpen, until: Some(at(60_000)) };
     let commands = [
         BreakerCommand::Defaults(breaker_config()),
@@ -549,8 +557,8 @@ fn snapshots_with_breakers_are_read() {
             epoch: 1,
             from: BreakerState::Closed,
             to: BreakerState::Open,
-            why: Why::ModeSet { mode: Mode::ForcedOpen },
-            who: Who::Operator { actor: "ops".into(), reason: Some("Wartung".into()) },
+            why: TransitionReason::ModeSet { mode: Mode::ForcedOpen },
+            who: Initiator::Operator { actor: "ops".into(), reason: Some("Wartung".into()) },
         })
         .collect(),
         ..Record::default()
@@ -563,7 +571,7 @@ fn snapshots_with_breakers_are_read() {
         ..snapshot_state()
     };
     assert_eq!(*machine.state(), expected);
-    assert_eq!(machine.remembered().0, history().len() + 2);
+    assert_eq!(machine.request_table_usage().0, history().len() + 2);
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);
 }
 
@@ -583,7 +591,7 @@ fn snapshots_with_limits_are_read() {
     let before = snapshot_state().services.get(&name()).unwrap().clone();
     let service = Service { revision: 7, updated_at: at(7), ..limited((*before).clone()) };
     assert_eq!(**machine.state().services.get(&name()).unwrap(), service);
-    assert_eq!(*machine.state().breaker_base(&name()), breaker_config());
+    assert_eq!(*machine.state().base_breaker_config(&name()), breaker_config());
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);
 }
 

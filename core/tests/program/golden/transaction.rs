@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use hub_core::control::{Command, Formats, Machine, Refusal, Registration, Reply, Step, TransactionCommand};
+use hub_core::control::{
+    Command, DriverStep, Formats, Machine, Refusal, Registration, Reply, TransactionCommand,
+};
 use hub_core::id::{BranchId, MessageId, NodeId};
 use hub_core::port::{Entry, MemoryMachine as _};
 use hub_core::registry::{DeliverySettings, Service};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
-    Asked, Begin, Branch, Decision, End, Outcome, Participant, Pause, Phase, Reason, Refused, Status,
-    Transaction, TransactionId, Vote,
+    Begin, Branch, BranchEnd, Decision, Outcome, Participant, Pause, Phase, Reason, Refused, RequestedPhase,
+    Status, Transaction, TransactionId, Vote,
 };
 use uuid::Uuid;
 
@@ -52,7 +54,7 @@ fn participants() -> Vec<Participant> {
 }
 
 /// Only the second has metadata of its own.
-fn told_alone() -> Vec<Participant> {
+fn participants_with_own_metadata() -> Vec<Participant> {
     let mut participants = participants();
     participants[1].metadata = Some("{\"amount\":-5}".into());
     participants
@@ -62,13 +64,13 @@ fn votes() -> Vec<Vote> {
     vec![Vote::Prepared, Vote::ReadOnly, Vote::No { reason: "ausverkauft".into() }]
 }
 
-fn ends() -> Vec<End> {
+fn ends() -> Vec<BranchEnd> {
     vec![
-        End::Open,
-        End::Stuck { reason: "answered 400".into() },
-        End::Done,
-        End::Heuristic { note: "half".into() },
-        End::Resolved { by: "ops".into(), note: "by hand".into() },
+        BranchEnd::Open,
+        BranchEnd::Stuck { reason: "answered 400".into() },
+        BranchEnd::Done,
+        BranchEnd::Heuristic { note: "half".into() },
+        BranchEnd::Resolved { by: "ops".into(), note: "by hand".into() },
     ]
 }
 
@@ -79,18 +81,18 @@ fn begin() -> Begin {
         participants: participants(),
         timeout_s: 3_600,
         metadata: Some("{\"order\":1}".into()),
-        asked: Some(Asked::Commit),
+        asked: Some(RequestedPhase::Commit),
         limit: 70_000,
     }
 }
 
-fn steps() -> Vec<Step> {
+fn steps() -> Vec<DriverStep> {
     vec![
-        Step::Voted { id: id(), votes: (1..).map(branch).zip(votes()).collect() },
-        Step::Expired(id()),
-        Step::Acknowledged { id: id(), ends: (1..).map(branch).zip(ends()).collect() },
-        Step::Settled(id()),
-        Step::Forget(id()),
+        DriverStep::Voted { id: id(), votes: (1..).map(branch).zip(votes()).collect() },
+        DriverStep::Expired(id()),
+        DriverStep::Acknowledged { id: id(), ends: (1..).map(branch).zip(ends()).collect() },
+        DriverStep::Settled(id()),
+        DriverStep::Forget(id()),
     ]
 }
 
@@ -98,17 +100,25 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
     use TransactionCommand as C;
     let id = id();
     let by = || "ops".into();
-    let bare =
-        Begin { key: None, participants: Vec::new(), metadata: None, asked: Some(Asked::Prepare), ..begin() };
+    let bare = Begin {
+        key: None,
+        participants: Vec::new(),
+        metadata: None,
+        asked: Some(RequestedPhase::Prepare),
+        ..begin()
+    };
     let commands = vec![
         ("transaction_begin", C::Begin(Box::new(begin()))),
         ("transaction_begin_bare", C::Begin(Box::new(bare))),
-        ("transaction_begin_alone", C::Begin(Box::new(Begin { participants: told_alone(), ..begin() }))),
+        (
+            "transaction_begin_alone",
+            C::Begin(Box::new(Begin { participants: participants_with_own_metadata(), ..begin() })),
+        ),
         ("transaction_enlist", C::Enlist { id, participants: participants() }),
-        ("transaction_enlist_alone", C::Enlist { id, participants: told_alone() }),
+        ("transaction_enlist_alone", C::Enlist { id, participants: participants_with_own_metadata() }),
         ("transaction_attach", C::Attach { id, messages: vec![message(1), message(2)], asked: None }),
         ("transaction_renew", C::Renew { id, timeout_s: Some(70_000) }),
-        ("transaction_ask", C::Ask { id, asked: Asked::Prepare, if_version: Some(300) }),
+        ("transaction_ask", C::Ask { id, asked: RequestedPhase::Prepare, if_version: Some(300) }),
         ("transaction_roll_back", C::RollBack { id, by: by() }),
         ("transaction_resolve", C::Resolve { id, branch: branch(1), by: by(), note: "by hand".into() }),
         ("transaction_drive", C::Drive { term: 300, steps: steps() }),
@@ -118,12 +128,15 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
     let mut all: Vec<_> =
         commands.into_iter().map(|(name, command)| (name, Command::Transaction(command))).collect();
     all.push(("deregister_forced", Command::Deregister { service: name(), force: true }));
-    all.push(("register_transactions", Command::Register(Box::new(taking_part(None, false)))));
-    all.push(("register_transactions_limited", Command::Register(Box::new(taking_part(Some(70_000), true)))));
+    all.push(("register_transactions", Command::Register(Box::new(participant_registration(None, false)))));
+    all.push((
+        "register_transactions_limited",
+        Command::Register(Box::new(participant_registration(Some(70_000), true))),
+    ));
     all
 }
 
-fn taking_part(rate_per_second: Option<u32>, breaker: bool) -> Registration {
+fn participant_registration(rate_per_second: Option<u32>, breaker: bool) -> Registration {
     let delivery = DeliverySettings { rate_per_second, ..registration().delivery };
     let breaker = breaker.then(breaker_config);
     Registration { delivery, breaker, transactions_path: Some("/tx".into()), ..registration() }
@@ -167,7 +180,7 @@ pub(super) fn replies() -> Vec<(&'static str, Reply)> {
         Reply::Service { service, created: false, secret: None }
     };
     let alone = Transaction {
-        branches: told_alone().into_iter().map(Branch::new).collect(),
+        branches: participants_with_own_metadata().into_iter().map(Branch::new).collect(),
         ..record(Phase::Active { until })
     };
     let mut all = vec![
@@ -175,8 +188,11 @@ pub(super) fn replies() -> Vec<(&'static str, Reply)> {
         ("reply_transacting_service", taking_part(service())),
         ("reply_transacting_limited_service", taking_part(limited(service()))),
         ("reply_transaction_active", shown(Phase::Active { until })),
-        ("reply_transaction_preparing", shown(Phase::Preparing { asked: Asked::Prepare, until })),
-        ("reply_transaction_committing_soon", shown(Phase::Preparing { asked: Asked::Commit, until })),
+        ("reply_transaction_preparing", shown(Phase::Preparing { asked: RequestedPhase::Prepare, until })),
+        (
+            "reply_transaction_committing_soon",
+            shown(Phase::Preparing { asked: RequestedPhase::Commit, until }),
+        ),
         ("reply_transaction_prepared", shown(Phase::Prepared { until })),
         ("reply_transaction_committing", decided(committed, Reason::AllAgreed, None)),
         ("reply_transaction_committed", decided(committed, Reason::AllAgreed, Some(at(5)))),
@@ -220,7 +236,7 @@ fn refusals() -> Vec<(&'static str, Reply)> {
 /// Like [`snapshot_with_transactions`], with one more transaction, in which one participant has metadata of its own.
 fn snapshot_with_own_metadata() -> Vec<u8> {
     let mut machine = Machine::decode(golden("snapshot_v3", snapshot_with_transactions)).unwrap();
-    let alone = Begin { key: None, participants: told_alone(), ..begin() };
+    let alone = Begin { key: None, participants: participants_with_own_metadata(), ..begin() };
     let begin = Command::Transaction(TransactionCommand::Begin(Box::new(alone)));
     let commands = vec![submitted(11, Command::FinishUpgrade(Formats::V0_2)), submitted(12, begin)];
     let member = submitted(13, Command::Remove { node: NodeId(2) });
@@ -235,14 +251,17 @@ fn snapshots_with_own_metadata_are_read() {
     let all = &machine.state().transactions;
     let last = all.all().values().next_back().unwrap();
     let participants: Vec<_> = last.branches.iter().map(|branch| branch.participant.clone()).collect();
-    assert_eq!((participants, all.all().len(), all.own_metadata()), (told_alone(), 3, 13));
+    assert_eq!(
+        (participants, all.all().len(), all.own_metadata()),
+        (participants_with_own_metadata(), 3, 13)
+    );
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);
 }
 
 /// The service takes part in two transactions, one that has ended and one that is open; then transactions are paused.
 fn snapshot_with_transactions() -> Vec<u8> {
     let mut machine = Machine::decode(golden("snapshot", snapshot_bytes)).unwrap();
-    let registration = Registration { if_revision: None, ..taking_part(None, false) };
+    let registration = Registration { if_revision: None, ..participant_registration(None, false) };
     let ended = Begin { key: None, participants: Vec::new(), metadata: None, ..begin() };
     let commands = [
         Command::Register(Box::new(registration)),
@@ -268,7 +287,7 @@ fn snapshots_with_transactions_are_read() {
     assert_eq!((all.all().len(), all.open()), (2, 1));
     let [ended, open] = all.all().values().cloned().collect::<Vec<_>>().try_into().unwrap();
     let (key, _) = begin().key.unwrap();
-    assert_eq!(all.of_key(&"shop".into(), &key), Some(&open));
+    assert_eq!(all.get_by_key(&"shop".into(), &key), Some(&open));
     let decision = Decision { outcome: Outcome::Committed, reason: Reason::AllAgreed, at: at(8), index: 8 };
     let expected = Transaction {
         id: ended.id,
@@ -293,7 +312,7 @@ fn snapshots_with_transactions_are_read() {
         prepared_at: None,
         branches: participants().into_iter().map(Branch::new).collect(),
         messages: Vec::new(),
-        ..record(Phase::Preparing { asked: Asked::Commit, until: at(10_009) })
+        ..record(Phase::Preparing { asked: RequestedPhase::Commit, until: at(10_009) })
     };
     assert_eq!(*open, expected);
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);

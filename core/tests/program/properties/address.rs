@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use hub_core::registry::{AddressPolicy, Refused};
+use hub_core::registry::{AddressPolicy, BlockedAddress};
 use proptest::prelude::*;
 
 /// Ranges that are never called, in the notation of the standards.
@@ -98,28 +98,28 @@ proptest! {
 fn names_the_reason() {
     let policy = policy(&["0.0.0.0/0", "::/0", "127.0.0.0/9"]);
     for (address, expected) in [
-        ("169.254.169.254:80", Err(Refused::Metadata)),
-        ("[::ffff:169.254.169.254]:80", Err(Refused::Metadata)),
-        ("[fd00:ec2::254]:80", Err(Refused::Metadata)),
-        ("169.254.0.9:80", Err(Refused::LinkLocal)),
-        ("[fe80::1]:80", Err(Refused::LinkLocal)),
-        ("0.0.0.0:80", Err(Refused::Unspecified)),
-        ("[::]:80", Err(Refused::Unspecified)),
-        ("255.255.255.255:80", Err(Refused::Multicast)),
-        ("[64:ff9b::7f00:1]:80", Err(Refused::Translated)),
-        ("[::7f00:1]:80", Err(Refused::Translated)),
+        ("169.254.169.254:80", Err(BlockedAddress::Metadata)),
+        ("[::ffff:169.254.169.254]:80", Err(BlockedAddress::Metadata)),
+        ("[fd00:ec2::254]:80", Err(BlockedAddress::Metadata)),
+        ("169.254.0.9:80", Err(BlockedAddress::LinkLocal)),
+        ("[fe80::1]:80", Err(BlockedAddress::LinkLocal)),
+        ("0.0.0.0:80", Err(BlockedAddress::Unspecified)),
+        ("[::]:80", Err(BlockedAddress::Unspecified)),
+        ("255.255.255.255:80", Err(BlockedAddress::Multicast)),
+        ("[64:ff9b::7f00:1]:80", Err(BlockedAddress::Translated)),
+        ("[::7f00:1]:80", Err(BlockedAddress::Translated)),
         ("127.0.0.1:80", Ok(())),
-        ("127.0.0.1:8200", Err(Refused::HubPort)),
-        ("[::ffff:127.0.0.1]:8300", Err(Refused::HubPort)),
-        ("127.200.0.1:80", Err(Refused::Loopback)),
-        ("[::1]:80", Err(Refused::Loopback)),
-        ("10.0.0.7:8200", Err(Refused::HubPort)),
+        ("127.0.0.1:8200", Err(BlockedAddress::HubPort)),
+        ("[::ffff:127.0.0.1]:8300", Err(BlockedAddress::HubPort)),
+        ("127.200.0.1:80", Err(BlockedAddress::Loopback)),
+        ("[::1]:80", Err(BlockedAddress::Loopback)),
+        ("10.0.0.7:8200", Err(BlockedAddress::HubPort)),
         ("10.0.0.7:8201", Ok(())),
         ("10.0.0.8:8200", Ok(())),
     ] {
         assert_eq!(policy.check(address.parse::<SocketAddr>().unwrap()), expected, "{address}");
     }
     let literal = "http://169.254.169.254/latest".parse().unwrap();
-    assert_eq!(policy.check_url(&literal), Err(Refused::Metadata));
+    assert_eq!(policy.check_url(&literal), Err(BlockedAddress::Metadata));
     assert_eq!(policy.check_url(&"http://name".parse().unwrap()), Ok(()));
 }

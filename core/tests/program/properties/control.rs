@@ -110,7 +110,7 @@ fn secret_of(secret: u8) -> String {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct PlainInstance {
+struct ModelInstance {
     url: String,
     weight: u16,
     health: Health,
@@ -120,8 +120,8 @@ struct PlainInstance {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct PlainService {
-    instances: BTreeMap<String, PlainInstance>,
+struct ModelService {
+    instances: BTreeMap<String, ModelInstance>,
     checked: bool,
     paused: bool,
     secrets: Vec<(String, i64, Option<i64>)>,
@@ -131,21 +131,21 @@ struct PlainService {
 }
 
 /// `(incarnation, address, draining, joined)`.
-type PlainMember = (u128, String, bool, i64);
+type ModelMember = (u128, String, bool, i64);
 
 #[derive(Clone, Debug, PartialEq)]
-struct Plain {
+struct ModelState {
     cluster: Option<u128>,
     clock: i64,
     revision: u64,
     last_node: u64,
-    members: BTreeMap<u64, PlainMember>,
-    services: BTreeMap<String, PlainService>,
+    members: BTreeMap<u64, ModelMember>,
+    services: BTreeMap<String, ModelService>,
 }
 
-fn plain_service(service: &Service) -> PlainService {
+fn model_service(service: &Service) -> ModelService {
     let instances = service.instances.values().map(|instance| {
-        let plain = PlainInstance {
+        let plain = ModelInstance {
             url: instance.url.to_string(),
             weight: instance.weight,
             health: instance.health,
@@ -158,7 +158,7 @@ fn plain_service(service: &Service) -> PlainService {
     let secrets = service.secrets.iter().map(|held| {
         (held.value.to_string(), held.created_at.as_millis(), held.valid_until.map(Timestamp::as_millis))
     });
-    PlainService {
+    ModelService {
         instances: instances.collect(),
         checked: service.health_check.kind == CheckKind::Http,
         paused: service.paused,
@@ -169,44 +169,44 @@ fn plain_service(service: &Service) -> PlainService {
     }
 }
 
-fn plain_state(state: &State) -> Plain {
+fn model_state(state: &State) -> ModelState {
     let members = state.members.values().map(|member| {
         let address = member.raft_addr.to_string();
         (member.id.0, (member.incarnation, address, member.draining, member.joined_at.as_millis()))
     });
-    Plain {
+    ModelState {
         cluster: state.cluster,
         clock: state.clock.as_millis(),
         revision: state.revision,
         last_node: state.last_node.0,
         members: members.collect(),
-        services: state.services.iter().map(|(name, held)| (name.to_string(), plain_service(held))).collect(),
+        services: state.services.iter().map(|(name, held)| (name.to_string(), model_service(held))).collect(),
     }
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Said {
+enum ModelReply {
     Done,
     Cluster(u128),
     Admitted(u64),
-    Service(PlainService, bool, Option<String>),
+    Service(ModelService, bool, Option<String>),
     Changed(u32),
     No(&'static str),
     Revision(u64),
     Skipped,
 }
 
-fn plain_reply(reply: &Reply) -> Said {
+fn model_reply(reply: &Reply) -> ModelReply {
     match reply {
-        Reply::Done => Said::Done,
-        Reply::Cluster(cluster) => Said::Cluster(*cluster),
-        Reply::Admitted(node) => Said::Admitted(node.0),
+        Reply::Done => ModelReply::Done,
+        Reply::Cluster(cluster) => ModelReply::Cluster(*cluster),
+        Reply::Admitted(node) => ModelReply::Admitted(node.0),
         Reply::Service { service, created, secret } => {
-            Said::Service(plain_service(service), *created, secret.as_ref().map(ToString::to_string))
+            ModelReply::Service(model_service(service), *created, secret.as_ref().map(ToString::to_string))
         }
-        Reply::Changed(count) => Said::Changed(*count),
-        Reply::Refused(Refusal::Revision { current }) => Said::Revision(*current),
-        Reply::Refused(refusal) => Said::No(match refusal {
+        Reply::Changed(count) => ModelReply::Changed(*count),
+        Reply::Refused(Refusal::Revision { current }) => ModelReply::Revision(*current),
+        Reply::Refused(refusal) => ModelReply::No(match refusal {
             Refusal::NoService => "service",
             Refusal::NoInstance => "instance",
             Refusal::Invalid { .. } => "invalid",
@@ -215,26 +215,26 @@ fn plain_reply(reply: &Reply) -> Said {
             Refusal::RequestReused => "reused",
             _ => "full",
         }),
-        Reply::Breaker(_) | Reply::Transaction(_) | Reply::Job(_) => Said::No("another matter"),
-        Reply::Skipped => Said::Skipped,
+        Reply::Breaker(_) | Reply::Transaction(_) | Reply::Job(_) => ModelReply::No("another matter"),
+        Reply::Skipped => ModelReply::Skipped,
     }
 }
 
 /// The stored part of an answer: services are kept by name.
 #[derive(Clone, Debug)]
-enum Kept {
-    Said(Said),
+enum CachedReply {
+    ModelReply(ModelReply),
     Service(String, bool, Option<String>),
 }
 
 struct Model {
-    plain: Plain,
-    requests: BTreeMap<u8, (Cmd, i64, Kept)>,
+    plain: ModelState,
+    requests: BTreeMap<u8, (Cmd, i64, CachedReply)>,
 }
 
 impl Model {
     fn new() -> Self {
-        let plain = Plain {
+        let plain = ModelState {
             cluster: None,
             clock: 0,
             revision: 0,
@@ -245,84 +245,89 @@ impl Model {
         Self { plain, requests: BTreeMap::new() }
     }
 
-    fn apply(&mut self, index: u64, now: i64, commands: &[(u8, Cmd)]) -> Vec<Said> {
+    fn apply(&mut self, index: u64, now: i64, commands: &[(u8, Cmd)]) -> Vec<ModelReply> {
         self.plain.clock = self.plain.clock.max(now);
         self.plain.revision = index;
         let clock = self.plain.clock;
         self.requests.retain(|_, (_, expires, _)| *expires > clock);
-        let kept: Vec<Kept> = commands.iter().map(|(id, command)| self.answer(index, *id, command)).collect();
-        kept.into_iter().map(|kept| self.say(kept)).collect()
+        let kept: Vec<CachedReply> =
+            commands.iter().map(|(id, command)| self.apply_once(index, *id, command)).collect();
+        kept.into_iter().map(|kept| self.to_reply(kept)).collect()
     }
 
-    fn say(&self, kept: Kept) -> Said {
+    fn to_reply(&self, kept: CachedReply) -> ModelReply {
         match kept {
-            Kept::Said(said) => said,
-            Kept::Service(name, created, secret) => match self.plain.services.get(&name) {
-                None => Said::No("service"),
+            CachedReply::ModelReply(said) => said,
+            CachedReply::Service(name, created, secret) => match self.plain.services.get(&name) {
+                None => ModelReply::No("service"),
                 Some(service) => {
                     let secret = secret.filter(|value| service.secrets.iter().any(|held| held.0 == *value));
-                    Said::Service(service.clone(), created, secret)
+                    ModelReply::Service(service.clone(), created, secret)
                 }
             },
         }
     }
 
-    fn answer(&mut self, index: u64, id: u8, command: &Cmd) -> Kept {
+    fn apply_once(&mut self, index: u64, id: u8, command: &Cmd) -> CachedReply {
         let same = command.without_secret();
         match self.requests.get(&id) {
             Some((first, _, kept)) if *first == same => return kept.clone(),
-            Some(_) => return Kept::Said(Said::No("reused")),
+            Some(_) => return CachedReply::ModelReply(ModelReply::No("reused")),
             None => {}
         }
-        let kept = self.perform(index, command).unwrap_or_else(Kept::Said);
+        let kept = self.execute(index, command).unwrap_or_else(CachedReply::ModelReply);
         if id != 0 {
             self.requests.insert(id, (same, self.plain.clock + MINUTE, kept.clone()));
         }
         kept
     }
 
-    fn perform(&mut self, index: u64, command: &Cmd) -> Result<Kept, Said> {
+    fn execute(&mut self, index: u64, command: &Cmd) -> Result<CachedReply, ModelReply> {
         let plain = &mut self.plain;
         match command {
-            Cmd::Found(cluster) => Ok(Kept::Said(Said::Cluster(*plain.cluster.get_or_insert(*cluster)))),
+            Cmd::Found(cluster) => {
+                Ok(CachedReply::ModelReply(ModelReply::Cluster(*plain.cluster.get_or_insert(*cluster))))
+            }
             Cmd::Admit { node, incarnation, port } => admit(plain, index, *node, *incarnation, *port),
             Cmd::Remove(node) => match plain.members.remove(node) {
-                Some(_) => Ok(Kept::Said(Said::Done)),
-                None => Err(Said::No("node")),
+                Some(_) => Ok(CachedReply::ModelReply(ModelReply::Done)),
+                None => Err(ModelReply::No("node")),
             },
             Cmd::Drain(node, draining) => {
-                plain.members.get_mut(node).ok_or(Said::No("node"))?.2 = *draining;
-                Ok(Kept::Said(Said::Done))
+                plain.members.get_mut(node).ok_or(ModelReply::No("node"))?.2 = *draining;
+                Ok(CachedReply::ModelReply(ModelReply::Done))
             }
             Cmd::Deregister(name) => match plain.services.remove(&format!("s{name}")) {
-                Some(_) => Ok(Kept::Said(Said::Done)),
-                None => Err(Said::No("service")),
+                Some(_) => Ok(CachedReply::ModelReply(ModelReply::Done)),
+                None => Err(ModelReply::No("service")),
             },
-            Cmd::Health(changes) => Ok(Kept::Said(Said::Changed(judge(plain, index, changes)))),
+            Cmd::Health(changes) => {
+                Ok(CachedReply::ModelReply(ModelReply::Changed(set_health(plain, index, changes))))
+            }
             Cmd::Register { name, instances, checked, secret, at } => {
                 register(plain, index, *name, instances, *checked, *secret, *at)
             }
             Cmd::DeregisterInstance(name, id) => {
                 change(plain, index, *name, |service, _| {
                     let gone = service.instances.remove(&format!("i{id}"));
-                    gone.map(|_| ()).ok_or(Said::No("instance"))
+                    gone.map(|_| ()).ok_or(ModelReply::No("instance"))
                 })?;
-                Ok(Kept::Said(Said::Done))
+                Ok(CachedReply::ModelReply(ModelReply::Done))
             }
             Cmd::Pause(name, paused) => {
                 change(plain, index, *name, |service, _| {
                     service.paused = *paused;
                     Ok(())
                 })?;
-                Ok(Kept::Service(format!("s{name}"), false, None))
+                Ok(CachedReply::Service(format!("s{name}"), false, None))
             }
             Cmd::Maintenance(name, id, maintenance) => {
                 change(plain, index, *name, |service, _| {
                     let instance = service.instances.get_mut(&format!("i{id}"));
-                    instance.ok_or(Said::No("instance"))?.maintenance = *maintenance;
+                    instance.ok_or(ModelReply::No("instance"))?.maintenance = *maintenance;
                     Ok(())
                 })?;
-                Ok(Kept::Service(format!("s{name}"), false, None))
+                Ok(CachedReply::Service(format!("s{name}"), false, None))
             }
             Cmd::Rotate(name, secret) => {
                 let value = secret_of(*secret);
@@ -332,42 +337,48 @@ impl Model {
                         held.2 = Some(held.2.unwrap_or(i64::MAX).min(clock + DAY));
                     }
                     if service.secrets.len() >= 5 {
-                        return Err(Said::No("invalid"));
+                        return Err(ModelReply::No("invalid"));
                     }
                     service.secrets.insert(0, (value.clone(), clock, None));
                     Ok(())
                 })?;
-                Ok(Kept::Service(format!("s{name}"), false, Some(value)))
+                Ok(CachedReply::Service(format!("s{name}"), false, Some(value)))
             }
         }
     }
 }
 
 fn change(
-    plain: &mut Plain,
+    plain: &mut ModelState,
     index: u64,
     name: u8,
-    make: impl FnOnce(&mut PlainService, i64) -> Result<(), Said>,
-) -> Result<(), Said> {
-    let old = plain.services.get_mut(&format!("s{name}")).ok_or(Said::No("service"))?;
+    make: impl FnOnce(&mut ModelService, i64) -> Result<(), ModelReply>,
+) -> Result<(), ModelReply> {
+    let old = plain.services.get_mut(&format!("s{name}")).ok_or(ModelReply::No("service"))?;
     let mut new = old.clone();
     make(&mut new, plain.clock)?;
     if new != *old {
-        *old = PlainService { revision: index, updated: plain.clock, ..new };
+        *old = ModelService { revision: index, updated: plain.clock, ..new };
     }
     Ok(())
 }
 
-fn admit(plain: &mut Plain, index: u64, node: Option<u64>, own: u128, port: u16) -> Result<Kept, Said> {
+fn admit(
+    plain: &mut ModelState,
+    index: u64,
+    node: Option<u64>,
+    own: u128,
+    port: u16,
+) -> Result<CachedReply, ModelReply> {
     if port == 0 {
-        return Err(Said::No("invalid"));
+        return Err(ModelReply::No("invalid"));
     }
     let id = match node {
         Some(id) => match plain.members.get(&id) {
-            Some(member) if member.0 != own => return Err(Said::No("taken")),
+            Some(member) if member.0 != own => return Err(ModelReply::No("taken")),
             Some(_) => id,
             None if plain.last_node == 0 && id != 0 && id != u64::MAX => id,
-            None => return Err(Said::No("node")),
+            None => return Err(ModelReply::No("node")),
         },
         None => match plain.members.iter().find(|(_, member)| member.0 == own) {
             Some((id, _)) => *id,
@@ -377,20 +388,20 @@ fn admit(plain: &mut Plain, index: u64, node: Option<u64>, own: u128, port: u16)
     let (draining, joined) = plain.members.get(&id).map_or((false, plain.clock), |old| (old.2, old.3));
     plain.members.insert(id, (own, format!("n:{port}"), draining, joined));
     plain.last_node = plain.last_node.max(id);
-    Ok(Kept::Said(Said::Admitted(id)))
+    Ok(CachedReply::ModelReply(ModelReply::Admitted(id)))
 }
 
 fn register(
-    plain: &mut Plain,
+    plain: &mut ModelState,
     index: u64,
     name: u8,
     instances: &BTreeMap<u8, (u8, u16)>,
     checked: bool,
     secret: u8,
     at: Option<u64>,
-) -> Result<Kept, Said> {
+) -> Result<CachedReply, ModelReply> {
     if instances.values().any(|(_, weight)| *weight == 0) {
-        return Err(Said::No("invalid"));
+        return Err(ModelReply::No("invalid"));
     }
     let key = format!("s{name}");
     let clock = plain.clock;
@@ -398,10 +409,10 @@ fn register(
     // 0 is for a new service only. All nodes of a new cluster support that.
     let fits = |at| if current.is_none() { at == 0 && plain.last_node > 0 } else { Some(at) == current };
     if !at.is_none_or(fits) {
-        return Err(Said::Revision(current.unwrap_or(0)));
+        return Err(ModelReply::Revision(current.unwrap_or(0)));
     }
     let created = current.is_none();
-    plain.services.entry(key.clone()).or_insert_with(|| PlainService {
+    plain.services.entry(key.clone()).or_insert_with(|| ModelService {
         instances: BTreeMap::new(),
         checked,
         paused: false,
@@ -413,7 +424,7 @@ fn register(
     change(plain, index, name, |service, clock| {
         service.checked = checked;
         for (id, (url, weight)) in instances {
-            let fresh = PlainInstance {
+            let fresh = ModelInstance {
                 url: url_of(*url),
                 weight: *weight,
                 health: Health::Passing,
@@ -434,10 +445,10 @@ fn register(
         }
         Ok(())
     })?;
-    Ok(Kept::Service(key, created, created.then(|| secret_of(secret))))
+    Ok(CachedReply::Service(key, created, created.then(|| secret_of(secret))))
 }
 
-fn judge(plain: &mut Plain, index: u64, changes: &[(u8, u8, u8, Health)]) -> u32 {
+fn set_health(plain: &mut ModelState, index: u64, changes: &[(u8, u8, u8, Health)]) -> u32 {
     let mut count = 0;
     for (name, id, url, health) in changes {
         let Some(service) = plain.services.get_mut(&format!("s{name}")) else { continue };
@@ -569,17 +580,17 @@ fn compare(
         submitted
     });
     let entry = Entry { index, term: 1, now: Timestamp::from_millis(now), commands: real.collect() };
-    let said: Vec<Said> = machine.apply(&entry).iter().map(plain_reply).collect();
+    let said: Vec<ModelReply> = machine.apply(&entry).iter().map(model_reply).collect();
     let expected = model.apply(index, now, commands);
     if said != expected {
         return Err(format!("{commands:?}: said {said:?}, expected {expected:?}"));
     }
-    let state = plain_state(machine.state());
+    let state = model_state(machine.state());
     if state != model.plain {
         return Err(format!("{commands:?}: state {state:?}, expected {:?}", model.plain));
     }
-    if machine.remembered().0 != model.requests.len() || !machine.requests_consistent() {
-        return Err(format!("{commands:?}: {} requests remembered", machine.remembered().0));
+    if machine.request_table_usage().0 != model.requests.len() || !machine.requests_consistent() {
+        return Err(format!("{commands:?}: {} requests remembered", machine.request_table_usage().0));
     }
     Ok(())
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use hub_core::delivery::{
-    AttemptOutcome, CertificateFault, DeadReason, Evidence, Outcome, Reaction, RetryPolicy, TargetAnswer,
-    TransportError,
+    AttemptOutcome, AttemptResult, CertificateFault, DeadReason, Evidence, Outcome, RetryPolicy,
+    TargetResponse, TransportError,
 };
 use hub_core::message::{Status, Transition};
 use hub_core::time::Timestamp;
@@ -18,14 +18,14 @@ proptest! {
         chance in 0.0..1.0_f64, asked in prop::option::of(0_u64..1 << 40)) {
         let policy = RetryPolicy { base_ms, cap_ms, ..RetryPolicy::default() };
         let widest = (f64::from(base_ms) * 2_f64.powi(n as i32)).min(f64::from(cap_ms));
-        prop_assert_eq!(policy.ceiling(n).as_millis() as f64, widest);
+        prop_assert_eq!(policy.max_backoff(n).as_millis() as f64, widest);
         let below = |bound: u64| ((bound as f64) * chance) as u64;
-        let wait = policy.delay(n, asked.map(Duration::from_millis), below).as_millis() as f64;
+        let wait = policy.backoff(n, asked.map(Duration::from_millis), below).as_millis() as f64;
         let patience = if cap_ms > 3_600_000 { cap_ms } else { cap_ms.min(300_000) };
         let least = asked.map_or(0.0, |asked| (asked as f64).min(f64::from(patience)));
         prop_assert!(wait >= least && wait <= widest.max(least), "{wait}");
         let all = |bound: u64| bound - 1;
-        prop_assert_eq!(policy.delay(n, None, all).as_millis() as f64, widest);
+        prop_assert_eq!(policy.backoff(n, None, all).as_millis() as f64, widest);
     }
 
     #[test]
@@ -33,8 +33,8 @@ proptest! {
         done in 0_u32..4, most in 0_u32..4, listed: bool) {
         let retry_on = if listed { vec![status] } else { vec![] };
         let policy = RetryPolicy { retry_on, ..RetryPolicy::default() };
-        let answer = TargetAnswer::Http { status, retry_after: after.map(Duration::from_secs) };
-        let reaction = Reaction::to(&answer, &policy, done, most, NOW, |_| 0);
+        let answer = TargetResponse::Http { status, retry_after: after.map(Duration::from_secs) };
+        let reaction = AttemptResult::from_response(&answer, &policy, done, most, NOW, |_| 0);
         let (evidence, retry) = match status {
             200..=299 => (Evidence::Success, false),
             429 => (Evidence::Throttle, true),
@@ -59,7 +59,7 @@ proptest! {
         // ordinary refusal.
         let evidence = if status == 401 { Evidence::Success } else { evidence };
         let never = RetryPolicy { never_on: vec![status], ..policy };
-        let last = Reaction::to(&answer, &never, done, most, NOW, |_| 0);
+        let last = AttemptResult::from_response(&answer, &never, done, most, NOW, |_| 0);
         let outcome = match status {
             200..=299 => Outcome::Delivered,
             410 => Outcome::DeadLetter(DeadReason::Gone),
@@ -82,10 +82,17 @@ fn faults_of_the_hub_are_never_counted() {
         (E::Certificate(CertificateFault::Expired), AttemptOutcome::NotSent, true),
         (E::Broken, AttemptOutcome::NoAnswer, true),
         (E::Timeout, AttemptOutcome::NoAnswer, true),
-        (E::Guarded, AttemptOutcome::HubFault, false),
+        (E::Blocked, AttemptOutcome::HubFault, false),
         (E::Local, AttemptOutcome::HubFault, false),
     ] {
-        let reaction = Reaction::to(&TargetAnswer::Failed(error), &RetryPolicy::default(), 9, 9, NOW, |_| 0);
+        let reaction = AttemptResult::from_response(
+            &TargetResponse::Failed(error),
+            &RetryPolicy::default(),
+            9,
+            9,
+            NOW,
+            |_| 0,
+        );
         assert_eq!(reaction.attempt, attempt, "{error:?}");
         let expected = if counted {
             Outcome::DeadLetter(DeadReason::Exhausted)
@@ -105,7 +112,7 @@ fn faults_of_the_hub_are_never_counted() {
 
 /// Every legal transition, as `messages.md` describes it: the old state, the transition, whether an attempt was counted before,
 /// and the new state.
-const MOVES: &str = "
+const TRANSITIONS: &str = "
     held Unhold * pending          held Cancel * cancelled          held Expire * expired
     pending Claim * delivering     pending Bury * dead_letter       pending Cancel * cancelled
     pending Expire * expired       retrying Claim * delivering      retrying Bury * dead_letter
@@ -132,7 +139,7 @@ fn table_differs(moves: &str) -> bool {
         T::Release,
         T::Deliver,
         T::Retry,
-        T::Bury,
+        T::DeadLetter,
         T::Cancel,
         T::Expire,
         T::Replay,
@@ -151,8 +158,8 @@ fn table_differs(moves: &str) -> bool {
 
 #[test]
 fn the_state_table_is_the_contract() {
-    assert!(!table_differs(MOVES));
+    assert!(!table_differs(TRANSITIONS));
     // A planted mistake is found: a message under way could be cancelled.
-    assert!(table_differs(&format!("{MOVES} delivering Cancel * cancelled")));
+    assert!(table_differs(&format!("{TRANSITIONS} delivering Cancel * cancelled")));
     assert!(Status::ALL.iter().all(|status| !(status.is_final() && status.is_open())));
 }

@@ -19,10 +19,10 @@ fn entry() -> (MessageId, Timestamp, Duration) {
 }
 
 fn check(text: &str) -> Result<NewMessage, Vec<FieldError>> {
-    Draft::read(text).unwrap().check(&Limits::default(), entry(), None)
+    Draft::parse(text).unwrap().check(&Limits::default(), entry(), None)
 }
 
-fn complaints(text: &str) -> Vec<(String, u16)> {
+fn field_errors(text: &str) -> Vec<(String, u16)> {
     let mut bad: Vec<_> =
         check(text).unwrap_err().into_iter().map(|error| (error.pointer, error.code.0)).collect();
     bad.sort();
@@ -60,7 +60,7 @@ fn a_time_in_the_past_means_now() {
 #[test]
 fn a_message_that_has_expired_is_read_for_a_repeat() {
     let check =
-        |more: &str| Draft::read(&with(more)).unwrap().check_repeatable(&Limits::default(), entry(), None);
+        |more: &str| Draft::parse(&with(more)).unwrap().check_repeatable(&Limits::default(), entry(), None);
     let (message, expired) = check(r#","expires_at":"2027-01-15T08:00:00Z""#).unwrap();
     assert_eq!(message.expires_at, Some(now()));
     assert_eq!(expired.unwrap().pointer, "/expires_at");
@@ -73,10 +73,10 @@ fn a_message_that_has_expired_is_read_for_a_repeat() {
 fn the_sender_is_the_caller_if_it_is_not_said() {
     let text = r#"{"target_service":"b","message_type":"t","content":null}"#;
     let me = "me".parse().unwrap();
-    let message = Draft::read(text).unwrap().check(&Limits::default(), entry(), Some(&me)).unwrap();
+    let message = Draft::parse(text).unwrap().check(&Limits::default(), entry(), Some(&me)).unwrap();
     assert_eq!(message.sender, me);
     assert_eq!(&*message.content, "null");
-    assert_eq!(complaints(text), [("/sender_service".into(), 1003)]);
+    assert_eq!(field_errors(text), [("/sender_service".into(), 1003)]);
 }
 
 #[test]
@@ -99,14 +99,14 @@ fn everything_wrong_is_said_at_once() {
         ("/topic", code::NOT_BUILT.0),
         ("/ttl_seconds", 1003),
     ];
-    assert_eq!(complaints(text), expected.map(|(pointer, code)| (pointer.to_owned(), code)));
+    assert_eq!(field_errors(text), expected.map(|(pointer, code)| (pointer.to_owned(), code)));
 }
 
 #[test]
 fn not_an_object_and_not_json() {
-    assert_eq!(complaints("[1]")[0], (String::new(), 1003));
-    assert!(Draft::read("{").is_err());
-    assert!(Draft::read("{} x").is_err());
+    assert_eq!(field_errors("[1]")[0], (String::new(), 1003));
+    assert!(Draft::parse("{").is_err());
+    assert!(Draft::parse("{} x").is_err());
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn limits_are_exact() {
         (r#","idempotency_key":"""#.to_owned(), "/idempotency_key", 1003),
     ];
     for (more, pointer, code) in bad {
-        assert_eq!(complaints(&with(&more)), [(pointer.to_owned(), code)], "{more}");
+        assert_eq!(field_errors(&with(&more)), [(pointer.to_owned(), code)], "{more}");
     }
 }
 
@@ -157,13 +157,13 @@ fn content_is_bounded_in_size_and_depth() {
     let nested = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
     let string = |length: usize| format!("\"{}\"", "x".repeat(length - 2));
     check(&message(&nested(128))).unwrap();
-    assert_eq!(complaints(&message(&nested(129))), [("/content".to_owned(), 1003)]);
+    assert_eq!(field_errors(&message(&nested(129))), [("/content".to_owned(), 1003)]);
     let deep_metadata = format!(r#"1,"metadata":{{"a":{}}}"#, nested(128));
-    assert_eq!(complaints(&message(&deep_metadata)), [("/metadata".to_owned(), 1003)]);
-    let unread = Draft { content: Some("[".into()), depth: None, ..Draft::read(&message("1")).unwrap() };
+    assert_eq!(field_errors(&message(&deep_metadata)), [("/metadata".to_owned(), 1003)]);
+    let unread = Draft { content: Some("[".into()), depth: None, ..Draft::parse(&message("1")).unwrap() };
     assert_eq!(unread.check(&Limits::default(), entry(), None).unwrap_err()[0].pointer, "/content");
     check(&message(&string(1 << 20))).unwrap();
-    assert_eq!(complaints(&message(&string((1 << 20) + 1))), [("/content".to_owned(), 1004)]);
+    assert_eq!(field_errors(&message(&string((1 << 20) + 1))), [("/content".to_owned(), 1004)]);
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn only_the_first_errors_are_collected() {
     let unknown: String = (0..1_400).map(|at| format!(r#""f{at}":1,"#)).collect();
     // The required fields come last, and are not reported as missing.
     let text = with("").replacen('{', &format!("{{{unknown}"), 1);
-    assert_eq!(Draft::read(&text).unwrap().bad.len(), FieldError::MAX_LISTED);
+    assert_eq!(Draft::parse(&text).unwrap().errors.len(), FieldError::MAX_LISTED);
     let pointers: Vec<String> = check(&text).unwrap_err().into_iter().map(|error| error.pointer).collect();
     assert_eq!(pointers, (0..FieldError::MAX_LISTED).map(|at| format!("/f{at}")).collect::<Vec<_>>());
 

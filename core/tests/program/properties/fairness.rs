@@ -1,17 +1,17 @@
 //! Concurrency and retry budgets: the bounds that always hold, and the values they settle at.
 
-use hub_core::fairness::{Concurrency, Mark, RetryBudget, Sign};
+use hub_core::fairness::{AdaptiveConcurrency, DeliverySeq, LoadSignal, RetryBudget};
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
 enum Step {
     Begin,
-    Finish(prop::sample::Index, Sign),
+    Finish(prop::sample::Index, LoadSignal),
     Ceiling(u16),
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let sign = prop_oneof![6 => Just(Sign::Well), 2 => Just(Sign::Overloaded), 1 => Just(Sign::Unknown)];
+    let sign = prop_oneof![6 => Just(LoadSignal::Healthy), 2 => Just(LoadSignal::Overloaded), 1 => Just(LoadSignal::Unknown)];
     let step = prop_oneof![
         6 => Just(Step::Begin),
         5 => (any::<prop::sample::Index>(), sign).prop_map(|(which, sign)| Step::Finish(which, sign)),
@@ -20,16 +20,16 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..400)
 }
 
-fn fill(limiter: &mut Concurrency) -> Vec<Mark> {
+fn fill(limiter: &mut AdaptiveConcurrency) -> Vec<DeliverySeq> {
     (0..limiter.limit()).map(|_| limiter.begin()).collect()
 }
 
 /// One round of deliveries: as many as may begin at once. Those beyond `capacity` are too much for the target.
-fn round(limiter: &mut Concurrency, capacity: u16) {
+fn round(limiter: &mut AdaptiveConcurrency, capacity: u16) {
     let marks = fill(limiter);
     let most = u32::try_from(marks.len()).unwrap();
     for (number, mark) in (1..).zip(marks) {
-        let sign = if number > capacity { Sign::Overloaded } else { Sign::Well };
+        let sign = if number > capacity { LoadSignal::Overloaded } else { LoadSignal::Healthy };
         limiter.finish(mark, most - u32::from(number) + 1, sign);
     }
 }
@@ -38,9 +38,9 @@ proptest! {
     /// Never fewer than one, never more than the ceiling.
     #[test]
     fn the_limit_keeps_its_bounds(ceiling in 0_u16..400, steps in steps()) {
-        let mut limiter = Concurrency::new(ceiling);
+        let mut limiter = AdaptiveConcurrency::new(ceiling);
         let mut ceiling = ceiling.clamp(1, 200);
-        let mut held: Vec<Mark> = Vec::new();
+        let mut held: Vec<DeliverySeq> = Vec::new();
         for step in steps {
             let before = limiter.limit();
             match step {
@@ -50,9 +50,9 @@ proptest! {
                     let mark = held.swap_remove(which.index(held.len()));
                     limiter.finish(mark, under_way, sign);
                     match sign {
-                        Sign::Well => prop_assert!((before..=before + 1).contains(&limiter.limit())),
-                        Sign::Overloaded => prop_assert!(limiter.limit() <= before && limiter.limit() + 1 >= before * 9 / 10),
-                        Sign::Unknown => prop_assert_eq!(limiter.limit(), before),
+                        LoadSignal::Healthy => prop_assert!((before..=before + 1).contains(&limiter.limit())),
+                        LoadSignal::Overloaded => prop_assert!(limiter.limit() <= before && limiter.limit() + 1 >= before * 9 / 10),
+                        LoadSignal::Unknown => prop_assert_eq!(limiter.limit(), before),
                     }
                 }
                 Step::Finish(..) => {}
@@ -68,7 +68,7 @@ proptest! {
     /// Wherever it starts, the limit finds what the target can take, and stays near it.
     #[test]
     fn the_limit_settles_at_what_the_target_takes(capacity in 1_u16..150, before in 0_u32..200) {
-        let mut limiter = Concurrency::new(200);
+        let mut limiter = AdaptiveConcurrency::new(200);
         for _ in 0..before { round(&mut limiter, 200); }
         for _ in 0..500 { round(&mut limiter, capacity); }
         for _ in 0..100 {
@@ -104,7 +104,7 @@ proptest! {
                 continue;
             }
             exact -= RETRY;
-            let wait = budget.book(now);
+            let wait = budget.reserve(now);
             prop_assert_eq!(i128::from(wait), (-exact).max(0).div_euclid(rate) + i128::from((-exact).max(0) % rate > 0));
             turns.push(now + wait);
             let due = turns.iter().filter(|turn| **turn <= now + wait).count();
@@ -116,17 +116,17 @@ proptest! {
 
 #[test]
 fn an_idle_target_does_not_raise_its_limit() {
-    let mut limiter = Concurrency::new(200);
+    let mut limiter = AdaptiveConcurrency::new(200);
     for _ in 0..1_000 {
         let mark = limiter.begin();
-        limiter.finish(mark, 1, Sign::Well);
+        limiter.finish(mark, 1, LoadSignal::Healthy);
     }
-    assert_eq!(limiter.limit(), Concurrency::START);
+    assert_eq!(limiter.limit(), AdaptiveConcurrency::INITIAL_LIMIT);
 }
 
 #[test]
 fn a_target_that_is_well_soon_gets_all_it_may() {
-    let mut limiter = Concurrency::new(200);
+    let mut limiter = AdaptiveConcurrency::new(200);
     (0..12).for_each(|_| round(&mut limiter, 200));
     assert_eq!(limiter.limit(), 200);
     // After the first overload it grows slowly.
@@ -138,15 +138,15 @@ fn a_target_that_is_well_soon_gets_all_it_may() {
 
 #[test]
 fn one_bad_round_costs_one_step() {
-    let mut limiter = Concurrency::new(200);
-    fill(&mut limiter).into_iter().for_each(|mark| limiter.finish(mark, 10, Sign::Overloaded));
+    let mut limiter = AdaptiveConcurrency::new(200);
+    fill(&mut limiter).into_iter().for_each(|mark| limiter.finish(mark, 10, LoadSignal::Overloaded));
     assert_eq!(limiter.limit(), 9);
 }
 
 #[test]
 fn a_target_without_traffic_gets_ten_retries_a_second() {
     let mut budget = RetryBudget::new(1, 0);
-    let waits: Vec<u64> = (0..120).map(|_| budget.book(0) / 1_000_000).collect();
+    let waits: Vec<u64> = (0..120).map(|_| budget.reserve(0) / 1_000_000).collect();
     assert!(waits[..100].iter().all(|wait| *wait == 0), "saved retries do not wait");
     assert_eq!(waits[100..], (1..=20).map(|number| number * 100).collect::<Vec<_>>());
 }
@@ -154,18 +154,18 @@ fn a_target_without_traffic_gets_ten_retries_a_second() {
 #[test]
 fn a_burst_of_retries_is_shared_by_the_nodes() {
     let mut budget = RetryBudget::new(4, 0);
-    assert_eq!((0..100).take_while(|_| budget.book(0) == 0).count(), 25);
+    assert_eq!((0..100).take_while(|_| budget.reserve(0) == 0).count(), 25);
 }
 
 #[test]
 fn no_retry_waits_longer_than_the_maximum() {
     for nodes in [1, 2, 4, 10] {
         let mut budget = RetryBudget::new(nodes, 0);
-        let waits: Vec<u64> = (0..20_000).map(|_| budget.book(0)).collect();
+        let waits: Vec<u64> = (0..20_000).map(|_| budget.reserve(0)).collect();
         assert_eq!(waits.last(), Some(&1_000_000_000_000), "{nodes} nodes");
         // The same holds for a node that remains alone after sharing.
-        budget.share(1, 0);
-        assert!(budget.book(0) <= 1_000_000_000_000, "{nodes} nodes");
+        budget.set_node_count(1, 0);
+        assert!(budget.reserve(0) <= 1_000_000_000_000, "{nodes} nodes");
     }
 }
 
@@ -174,7 +174,7 @@ fn no_retry_waits_longer_than_the_maximum() {
 fn retries_go_on_while_everything_fails() {
     const SECOND: u64 = 1_000_000_000;
     let mut budget = RetryBudget::new(1, 0);
-    let mut turns: Vec<u64> = (0..500).map(|_| budget.book(0)).collect();
+    let mut turns: Vec<u64> = (0..500).map(|_| budget.reserve(0)).collect();
     let mut retries = vec![0_u32; turns.len()];
     loop {
         let (which, now) = turns.iter().copied().enumerate().min_by_key(|(_, turn)| *turn).unwrap();
@@ -182,7 +182,7 @@ fn retries_go_on_while_everything_fails() {
             break;
         }
         retries[which] += 1;
-        turns[which] = now + budget.book(now);
+        turns[which] = now + budget.reserve(now);
     }
     let total: u32 = retries.iter().sum();
     assert!((2_000..=2_200).contains(&total), "{total} in 200 s, including those saved before");

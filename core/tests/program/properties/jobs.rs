@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hub_core::control::{Command, Formats, JobCommand, Machine, Reply};
 use hub_core::id::{MessageId, RequestId};
-use hub_core::job::{Action, Choice, Item, Job, JobId, Order, Status, Tally, Turn};
+use hub_core::job::{Action, Job, JobCounts, JobId, JobItem, JobProgress, JobSpec, Selector, Status};
 use hub_core::port::{Entry, MemoryMachine as _, Submitted};
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
@@ -36,32 +36,32 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-struct Bench {
+struct Harness {
     machine: Machine,
     index: u64,
     /// Messages that no page has taken yet.
-    waiting: Vec<Item>,
-    last: Option<Turn>,
+    waiting: Vec<JobItem>,
+    last: Option<JobProgress>,
 }
 
-impl Bench {
+impl Harness {
     fn new(count: u128) -> Self {
-        let waiting =
-            (1..=count).map(|number| Item { id: MessageId(Uuid::from_u128(number)), at: Timestamp::EPOCH });
-        let mut bench =
+        let waiting = (1..=count)
+            .map(|number| JobItem { id: MessageId(Uuid::from_u128(number)), at: Timestamp::EPOCH });
+        let mut harness =
             Self { machine: Machine::default(), index: 0, waiting: waiting.collect(), last: None };
-        bench.apply(Command::FinishUpgrade(Formats::V0_2));
-        let order = Order {
+        harness.apply(Command::FinishUpgrade(Formats::V0_2));
+        let order = JobSpec {
             action: Action::Replay,
-            choice: Choice::default(),
+            choice: Selector::default(),
             per_second: 1,
             by: "ops".into(),
             reason: None,
             given_at: Timestamp::EPOCH,
         };
-        assert!(matches!(bench.apply(Command::Job(JobCommand::Begin(Box::new(order)))), Reply::Job(_)));
-        bench.tell(Turn { matched: Some(count as u64), ..bench.blank() });
-        bench
+        assert!(matches!(harness.apply(Command::Job(JobCommand::Begin(Box::new(order)))), Reply::Job(_)));
+        harness.report(JobProgress { matched: Some(count as u64), ..harness.blank() });
+        harness
     }
 
     fn apply(&mut self, command: Command) -> Reply {
@@ -75,14 +75,14 @@ impl Bench {
         Arc::clone(self.machine.state().jobs.get(JOB).unwrap())
     }
 
-    fn blank(&self) -> Turn {
+    fn blank(&self) -> JobProgress {
         let job = self.job();
-        Turn {
+        JobProgress {
             job: JOB,
             turn: job.turn,
             at: self.machine.state().clock,
             matched: None,
-            tally: Tally::default(),
+            tally: JobCounts::default(),
             left: Vec::new(),
             next: Vec::new(),
             place: job.place,
@@ -91,7 +91,7 @@ impl Bench {
         }
     }
 
-    fn tell(&mut self, turn: Turn) -> bool {
+    fn report(&mut self, turn: JobProgress) -> bool {
         self.last = Some(turn.clone());
         self.apply(Command::Job(JobCommand::Turn(Box::new(turn)))) == Reply::Changed(1)
     }
@@ -99,14 +99,15 @@ impl Bench {
     fn turn(&mut self, left: usize, more: usize) {
         let job = self.job();
         let (left, worked) = job.page.split_at(left.min(job.page.len()));
-        let tally = Tally { done: worked.len() as u64, ..Tally::default() };
+        let tally = JobCounts { done: worked.len() as u64, ..JobCounts::default() };
         let more = if left.is_empty() { more.min(self.waiting.len()) } else { 0 };
         let next = self.waiting.split_off(self.waiting.len() - more);
         let is_over = left.is_empty() && next.is_empty() && self.waiting.is_empty();
         let blank = self.blank();
         let place = blank.place.filter(|_| !is_over);
         let has_stopped = job.status() == Status::Stopping;
-        let is_taken = self.tell(Turn { tally, left: left.to_vec(), next: next.clone(), place, ..blank });
+        let is_taken =
+            self.report(JobProgress { tally, left: left.to_vec(), next: next.clone(), place, ..blank });
         assert_eq!(is_taken, job.ended_at.is_none());
         if has_stopped || !is_taken {
             self.waiting.extend(next);
@@ -125,29 +126,29 @@ impl Bench {
 proptest! {
     #[test]
     fn each_message_counts_once(count in 0..20_u8, events in prop::collection::vec(event(), 0..40)) {
-        let mut bench = Bench::new(count.into());
+        let mut harness = Harness::new(count.into());
         for event in events {
-            let before = bench.job();
+            let before = harness.job();
             match event {
-                Event::Turn { left, more } => bench.turn(left, more),
+                Event::Turn { left, more } => harness.turn(left, more),
                 Event::Repeat => {
-                    let last = bench.last.clone().unwrap();
-                    prop_assert!(!bench.tell(last));
-                    prop_assert_eq!(&bench.job(), &before);
+                    let last = harness.last.clone().unwrap();
+                    prop_assert!(!harness.report(last));
+                    prop_assert_eq!(&harness.job(), &before);
                 }
                 Event::Restart => {
-                    let copy = Machine::decode(bench.machine.encode().into()).unwrap();
-                    prop_assert_eq!(&copy, &bench.machine);
-                    bench.machine = copy;
+                    let copy = Machine::decode(harness.machine.encode().into()).unwrap();
+                    prop_assert_eq!(&copy, &harness.machine);
+                    harness.machine = copy;
                 }
                 Event::Stop => {
                     let by = "ops".into();
                     let at = Timestamp::EPOCH;
-                    let stopped = bench.apply(Command::Job(JobCommand::Stop { job: JOB, by, at }));
+                    let stopped = harness.apply(Command::Job(JobCommand::Stop { job: JOB, by, at }));
                     prop_assert!(matches!(stopped, Reply::Job(_)));
                 }
             }
-            bench.check(count.into());
+            harness.check(count.into());
         }
     }
 }

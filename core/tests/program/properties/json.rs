@@ -1,6 +1,6 @@
 //! The scanner against `serde_json`.
 
-use hub_core::json::{JsonError, Top, line_and_column, scan};
+use hub_core::json::{JsonError, RootKind, line_and_column, scan};
 use proptest::prelude::*;
 use serde_json::Value;
 
@@ -36,8 +36,8 @@ proptest! {
         let text = if pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) }.unwrap();
         let shape = scan(&text, 128).unwrap();
         prop_assert_eq!(shape.depth, depth(&value));
-        let top = match &value { Value::Object(_) => Top::Object, Value::Array(_) => Top::Array, _ => Top::Scalar };
-        prop_assert_eq!(shape.top, top);
+        let top = match &value { Value::Object(_) => RootKind::Object, Value::Array(_) => RootKind::Array, _ => RootKind::Scalar };
+        prop_assert_eq!(shape.root, top);
         let found: Vec<(String, Value)> = shape.members.into_iter()
             .map(|(name, value)| (serde_json::from_str(&text[name]).unwrap(), serde_json::from_str(&text[value]).unwrap()))
             .collect();

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use hub_core::id::NodeId;
-use hub_core::time::{LeaderClock, Sample, Timestamp};
+use hub_core::time::{ClockSample, LeaderClock, Timestamp};
 use proptest::prelude::*;
 
 const T: i64 = 1_800_000_000_000;
 
-fn samples(walls: &[i64]) -> Vec<Sample> {
+fn samples(walls: &[i64]) -> Vec<ClockSample> {
     (1..)
         .zip(walls)
-        .map(|(node, wall)| Sample { node: NodeId(node), wall: Timestamp::from_millis(*wall) })
+        .map(|(node, wall)| ClockSample { node: NodeId(node), wall: Timestamp::from_millis(*wall) })
         .collect()
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
-use hub_core::limit::{Ask, Demand, Fate, Key, Meter, Rate, Ruling, decide};
+use hub_core::limit::{DemandResult, Gcra, Key, LimitOutcome, LimitRequest, PermitDemand, Rate, decide};
 use proptest::prelude::*;
 
 /// A token bucket: it fills by one drop a nanosecond, and `interval` drops make a token.
@@ -22,26 +22,26 @@ impl Bucket {
         Self { interval, burst, drops: interval * burst, seen: 0 }
     }
 
-    fn pass_time(&mut self, now: u64) {
+    fn refill(&mut self, now: u64) {
         self.drops = (self.drops + i128::from(now - self.seen)).min(self.interval * self.burst);
         self.seen = now;
     }
 
-    fn can_give(&self, tokens: u32) -> bool {
+    fn has(&self, tokens: u32) -> bool {
         let wanted = i128::from(tokens).min(self.burst);
         self.drops >= wanted * self.interval
     }
 
-    fn give(&mut self, tokens: u32) {
+    fn take(&mut self, tokens: u32) {
         self.drops -= i128::from(tokens) * self.interval;
     }
 
-    fn check(&self, ruling: &Ruling, tokens: u32) {
-        assert_eq!(i128::from(ruling.left), (self.drops / self.interval).max(0));
-        assert_eq!(ruling.full_in.as_nanos(), (self.interval * self.burst - self.drops) as u128);
+    fn check(&self, result: &DemandResult, tokens: u32) {
+        assert_eq!(i128::from(result.remaining), (self.drops / self.interval).max(0));
+        assert_eq!(result.reset_after.as_nanos(), (self.interval * self.burst - self.drops) as u128);
         let lacking = i128::from(tokens).min(self.burst) * self.interval - self.drops;
-        let wait = if ruling.fate == Fate::Refused { lacking } else { 0 };
-        assert_eq!(ruling.wait.as_nanos(), wait as u128);
+        let wait = if result.outcome == LimitOutcome::Rejected { lacking } else { 0 };
+        assert_eq!(result.retry_after.as_nanos(), wait as u128);
     }
 }
 
@@ -64,35 +64,39 @@ fn key(number: usize) -> Key {
     if number == 0 { Key::Caller("caller".into()) } else { Key::Target(name) }
 }
 
-fn demand(number: usize, rates: &[(u64, u32)], permits: u32) -> Demand {
+fn demand(number: usize, rates: &[(u64, u32)], permits: u32) -> PermitDemand {
     let (interval, burst) = rates[number];
-    Demand { key: key(number), rate: Rate::every(Duration::from_nanos(interval), burst), permits }
+    PermitDemand { key: key(number), rate: Rate::every(Duration::from_nanos(interval), burst), permits }
 }
 
 /// The result according to the buckets: which demands get their tokens.
-fn expected(buckets: &[Bucket], ask: &Ask, asked: &[usize]) -> (Option<Fate>, Vec<Fate>) {
+fn expected(
+    buckets: &[Bucket],
+    request: &LimitRequest,
+    asked: &[usize],
+) -> (Option<LimitOutcome>, Vec<LimitOutcome>) {
     let fits: Vec<bool> =
-        asked.iter().zip(&ask.targets).map(|(at, one)| buckets[*at].can_give(one.permits)).collect();
+        asked.iter().zip(&request.targets).map(|(at, one)| buckets[*at].has(one.permits)).collect();
     let every = fits.iter().all(|fits| *fits);
-    let wanted: u32 = ask
+    let wanted: u32 = request
         .targets
         .iter()
         .zip(&fits)
-        .filter(|(_, fits)| **fits || ask.whole)
+        .filter(|(_, fits)| **fits || request.atomic)
         .map(|(one, _)| one.permits)
         .sum();
-    let caller_fits = ask.caller.is_none() || wanted == 0 || buckets[0].can_give(wanted);
-    let goes = caller_fits && (every || !ask.whole);
+    let caller_fits = request.caller.is_none() || wanted == 0 || buckets[0].has(wanted);
+    let goes = caller_fits && (every || !request.atomic);
     let fate = |fits| match (fits, goes) {
-        (false, _) => Fate::Refused,
-        (true, true) => Fate::Taken,
-        (true, false) => Fate::Spared,
+        (false, _) => LimitOutcome::Rejected,
+        (true, true) => LimitOutcome::Granted,
+        (true, false) => LimitOutcome::NotTaken,
     };
     let caller = match (caller_fits, wanted) {
-        (true, 0) => Fate::Spared,
+        (true, 0) => LimitOutcome::NotTaken,
         (fits, _) => fate(fits),
     };
-    (ask.caller.as_ref().map(|_| caller), fits.into_iter().map(fate).collect())
+    (request.caller.as_ref().map(|_| caller), fits.into_iter().map(fate).collect())
 }
 
 proptest! {
@@ -100,41 +104,41 @@ proptest! {
     fn decides_as_buckets_of_tokens_do(rates in prop::array::uniform3(rate()), steps in steps()) {
         let mut buckets: Vec<Bucket> =
             rates.iter().map(|(interval, burst)| Bucket::new(*interval, *burst)).collect();
-        let mut meters = [Meter::default(); 3];
+        let mut meters = [Gcra::default(); 3];
         let mut now = 0;
-        for (pause, first, second, whole, limited) in steps {
+        for (pause, first, second, atomic, limited) in steps {
             now += pause;
             let asked: Vec<usize> =
                 [(1, first), (2, second)].iter().filter(|(_, permits)| *permits > 0).map(|(at, _)| *at).collect();
             let permits = |at: usize| if at == 1 { first } else { second };
             let total = (first + second).min(1_000);
             if first + second > 1_000 { continue; }
-            let ask = Ask {
+            let request = LimitRequest {
                 caller: limited.then(|| demand(0, &rates, total)),
                 targets: asked.iter().map(|at| demand(*at, &rates, permits(*at))).collect(),
-                whole,
+                atomic,
             };
-            for bucket in &mut buckets { bucket.pass_time(now); }
-            let (caller, targets) = expected(&buckets, &ask, &asked);
+            for bucket in &mut buckets { bucket.refill(now); }
+            let (caller, targets) = expected(&buckets, &request, &asked);
             let order: Vec<usize> = limited.then_some(0).into_iter().chain(asked.iter().copied()).collect();
-            let mut own: Vec<Meter> = order.iter().map(|at| meters[*at]).collect();
-            let verdict = decide(&ask, &mut own, now);
+            let mut own: Vec<Gcra> = order.iter().map(|at| meters[*at]).collect();
+            let verdict = decide(&request, &mut own, now);
             for (at, meter) in order.iter().zip(own) { meters[*at] = meter; }
-            prop_assert_eq!(verdict.caller.map(|one| one.fate), caller);
-            prop_assert_eq!(verdict.targets.iter().map(|one| one.fate).collect::<Vec<_>>(), targets.clone());
+            prop_assert_eq!(verdict.caller.map(|one| one.outcome), caller);
+            prop_assert_eq!(verdict.targets.iter().map(|one| one.outcome).collect::<Vec<_>>(), targets.clone());
             let mut paid = 0;
             for (at, fate) in asked.iter().zip(&targets) {
-                if *fate == Fate::Taken {
-                    buckets[*at].give(permits(*at));
+                if *fate == LimitOutcome::Granted {
+                    buckets[*at].take(permits(*at));
                     paid += permits(*at);
                 }
             }
-            if caller == Some(Fate::Taken) { buckets[0].give(paid); }
-            let wanted: u32 = if whole { total } else {
-                asked.iter().zip(&targets).filter(|(_, fate)| **fate != Fate::Refused).map(|(at, _)| permits(*at)).sum()
+            if caller == Some(LimitOutcome::Granted) { buckets[0].take(paid); }
+            let wanted: u32 = if atomic { total } else {
+                asked.iter().zip(&targets).filter(|(_, fate)| **fate != LimitOutcome::Rejected).map(|(at, _)| permits(*at)).sum()
             };
-            if let Some(ruling) = &verdict.caller { buckets[0].check(ruling, wanted); }
-            for (at, ruling) in asked.iter().zip(&verdict.targets) { buckets[*at].check(ruling, permits(*at)); }
+            if let Some(result) = &verdict.caller { buckets[0].check(result, wanted); }
+            for (at, result) in asked.iter().zip(&verdict.targets) { buckets[*at].check(result, permits(*at)); }
         }
     }
 
@@ -142,16 +146,16 @@ proptest! {
     #[test]
     fn the_rate_holds((interval, burst) in rate(), steps in prop::collection::vec((0_u64..20_000, 1_u32..30), 1..200)) {
         let rate = Rate::every(Duration::from_nanos(interval), burst);
-        let mut meter = [Meter::default()];
+        let mut meter = [Gcra::default()];
         let mut now = 0;
         let mut passed = 0_u64;
         let mut largest = 0_u32;
         for (pause, permits) in steps {
             now += pause;
-            let demand = Demand { key: key(0), rate, permits };
-            let ask = Ask { caller: Some(demand), ..Ask::default() };
-            let verdict = decide(&ask, &mut meter, now);
-            if verdict.caller.unwrap().fate == Fate::Taken {
+            let demand = PermitDemand { key: key(0), rate, permits };
+            let request = LimitRequest { caller: Some(demand), ..LimitRequest::default() };
+            let verdict = decide(&request, &mut meter, now);
+            if verdict.caller.unwrap().outcome == LimitOutcome::Granted {
                 passed += u64::from(permits);
                 largest = largest.max(permits);
             }
@@ -163,8 +167,8 @@ proptest! {
     #[test]
     fn the_wait_is_enough_and_no_longer((interval, burst) in rate(), taken in 1_u32..60, permits in 1_u32..60) {
         let rate = Rate::every(Duration::from_nanos(interval), burst);
-        let meter = Meter::default().take(taken, rate, 0);
-        let wait = meter.wait(permits, rate, 0);
+        let meter = Gcra::default().take(taken, rate, 0);
+        let wait = meter.wait_nanos(permits, rate, 0);
         prop_assert!(meter.has(permits, rate, wait));
         prop_assert!(wait == 0 || !meter.has(permits, rate, wait - 1));
     }
@@ -173,7 +177,7 @@ proptest! {
     #[test]
     fn a_clock_set_back_shuts_nobody_out((interval, burst) in rate(), back in 0_u64..1_000_000_000) {
         let rate = Rate::every(Duration::from_nanos(interval), burst);
-        let meter = Meter::default().take(1, rate, back);
+        let meter = Gcra::default().take(1, rate, back);
         let debt = meter.debt(rate, 0);
         prop_assert!(debt <= interval * 1_000);
         prop_assert!(back <= interval * 1_000 || meter.has(burst, rate, 0));

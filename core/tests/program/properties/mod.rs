@@ -7,12 +7,12 @@ mod delivery;
 mod draft;
 mod envelope;
 mod fairness;
+mod instance_selection;
 mod jobs;
 mod json;
 mod leader_clock;
 mod limit;
 mod outlier;
-mod placing;
 mod transaction;
 
 use hub_core::control::Registration;

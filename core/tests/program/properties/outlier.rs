@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use hub_core::breaker::{Call, Config};
+use hub_core::breaker::{CallSample, Config};
 use hub_core::delivery::Evidence;
 use hub_core::id::InstanceId;
-use hub_core::outlier::{Cooldown, CooldownCause, Load, Outliers, Seek, Standing, Visit};
+use hub_core::outlier::{
+    Availability, Cooldown, CooldownCause, InstanceCall, InstanceLoad, OutlierDetector, PickOptions,
+};
 use hub_core::registry::{Health, Instance, Service};
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
@@ -49,7 +51,7 @@ enum Step {
 
 /// One instance in plain numbers.
 #[derive(Clone, Debug, Default)]
-struct Plain {
+struct ModelInstance {
     /// Failures in a row.
     failures: Vec<i64>,
     /// The newest failure or throttle.
@@ -63,25 +65,25 @@ struct Plain {
     rests: i64,
 }
 
-impl Plain {
-    fn standing(&self, instance: &Instance, doubted: bool, now: i64) -> Standing {
+impl ModelInstance {
+    fn availability(&self, instance: &Instance, suspect: bool, now: i64) -> Availability {
         let turned = instance.health_since.as_millis();
         if self.trying || self.rests > now {
-            return Standing::Out;
+            return Availability::Ejected;
         }
         if let Some((_, until)) = self.out {
             let green = instance.health != Health::Critical && self.bad.is_some_and(|bad| turned > bad);
-            return if until <= now || green { Standing::Due } else { Standing::Out };
+            return if until <= now || green { Availability::TrialDue } else { Availability::Ejected };
         }
-        if doubted && self.back.is_none_or(|back| back < turned) {
-            return Standing::Due;
+        if suspect && self.back.is_none_or(|back| back < turned) {
+            return Availability::TrialDue;
         }
         let warm = self.back.map_or(10_000, |back| (now - back).min(10_000));
         let failures = u32::try_from(self.failures.len()).unwrap();
-        Standing::Works { share: u32::try_from(100 + 900 * warm / 10_000).unwrap(), failures }
+        Availability::Healthy { share: u32::try_from(100 + 900 * warm / 10_000).unwrap(), failures }
     }
 
-    fn ends(&mut self, (began, trial): (i64, bool), doubted: bool, evidence: Evidence, now: i64) {
+    fn finish(&mut self, (began, trial): (i64, bool), suspect: bool, evidence: Evidence, now: i64) {
         if trial {
             self.trying = false;
         }
@@ -104,7 +106,7 @@ impl Plain {
             return;
         }
         self.failures.push(now);
-        if trial || (self.out.is_none() && (doubted || self.failures.len() >= 3)) {
+        if trial || (self.out.is_none() && (suspect || self.failures.len() >= 3)) {
             let held = self.back.is_some_and(|back| now - back >= 1_000 * self.length.max(10));
             self.length = if held || self.length == 0 { 5 } else { (self.length * 2).min(300) };
             (self.out, self.back) = (Some((now, now + self.length * 1_000)), None);
@@ -130,30 +132,30 @@ fn service() -> Service {
 }
 
 /// A call under way: its instance, the instance's address at that time, when the call began, and whether it is a trial.
-struct Open {
+struct OpenCall {
     which: usize,
     moves: usize,
     began: i64,
     trial: bool,
-    visit: Visit,
+    visit: InstanceCall,
 }
 
-struct Pair {
+struct Harness {
     now: i64,
     service: Service,
-    real: Outliers,
-    plain: Vec<Plain>,
+    real: OutlierDetector,
+    plain: Vec<ModelInstance>,
     moves: [usize; COUNT],
-    open: Vec<Open>,
+    open: Vec<OpenCall>,
     /// A planted mistake: calls that did not take place are not given back.
     keeps: bool,
 }
 
-impl Pair {
+impl Harness {
     fn new(keeps: bool) -> Self {
-        let plain = vec![Plain::default(); COUNT];
+        let plain = vec![ModelInstance::default(); COUNT];
         let service = service();
-        let real = Outliers::default();
+        let real = OutlierDetector::default();
         Self { now: BEGIN, service, real, plain, moves: [0; COUNT], open: Vec::new(), keeps }
     }
 
@@ -169,43 +171,43 @@ impl Pair {
         self.instance(which).health != Health::Critical
     }
 
-    fn doubted(&self, which: usize) -> bool {
+    fn is_suspect(&self, which: usize) -> bool {
         !self.passes(which) && (0..COUNT).any(|other| self.passes(other))
     }
 
-    fn expected(&self, which: usize) -> Standing {
-        self.plain[which].standing(self.instance(which), self.doubted(which), self.now)
+    fn expected(&self, which: usize) -> Availability {
+        self.plain[which].availability(self.instance(which), self.is_suspect(which), self.now)
     }
 
     fn change(&mut self, which: usize, change: impl FnOnce(&mut Instance)) {
         change(self.service.instances.get_mut(&id(which)).unwrap());
         self.service.revision += 1;
-        self.real.follow(&self.service);
+        self.real.sync(&self.service);
     }
 
     fn step(&mut self, step: &Step) {
         let clock = self.clock();
         match step {
             Step::Begin(which) => {
-                let trial = self.expected(*which) == Standing::Due;
+                let trial = self.expected(*which) == Availability::TrialDue;
                 let visit = self.real.begin(&self.service, &self.service.instances[&id(*which)], clock);
                 self.plain[*which].trying |= trial;
                 let (which, moves, began) = (*which, self.moves[*which], self.now);
-                self.open.push(Open { which, moves, began, trial, visit });
+                self.open.push(OpenCall { which, moves, began, trial, visit });
             }
             Step::End(which, evidence) if !self.open.is_empty() => {
                 let open = self.open.swap_remove(which % self.open.len());
-                let call = Call { evidence: *evidence, took: Duration::ZERO, retry_after: None };
+                let call = CallSample { evidence: *evidence, took: Duration::ZERO, retry_after: None };
                 self.real.finish(&self.service, &open.visit, &call, &CONFIG, clock);
                 if open.moves == self.moves[open.which] {
-                    let doubted = self.doubted(open.which);
-                    self.plain[open.which].ends((open.began, open.trial), doubted, *evidence, self.now);
+                    let suspect = self.is_suspect(open.which);
+                    self.plain[open.which].finish((open.began, open.trial), suspect, *evidence, self.now);
                 }
             }
             Step::GiveBack(which) if !self.open.is_empty() => {
                 let open = self.open.swap_remove(which % self.open.len());
                 if !self.keeps {
-                    self.real.give_back(&open.visit);
+                    self.real.cancel(&open.visit);
                 }
                 if open.trial && open.moves == self.moves[open.which] {
                     self.plain[open.which].trying = false;
@@ -216,8 +218,9 @@ impl Pair {
             Step::Cooldown(which, millis) => {
                 let until = self.now + millis;
                 let instance = self.instance(*which).clone();
-                let cooldown = Cooldown { until: Timestamp::from_millis(until), cause: CooldownCause::Asked };
-                self.real.leave_alone(&instance, cooldown);
+                let cooldown =
+                    Cooldown { until: Timestamp::from_millis(until), cause: CooldownCause::Throttled };
+                self.real.cool_down(&instance, cooldown);
                 self.plain[*which].rests = self.plain[*which].rests.max(until);
             }
             Step::Turn(which) => self.change(*which, |instance| {
@@ -227,12 +230,12 @@ impl Pair {
             }),
             Step::Move(which) => {
                 self.moves[*which] += 1;
-                self.plain[*which] = Plain::default();
+                self.plain[*which] = ModelInstance::default();
                 let url = format!("http://10.0.{}.{which}", self.moves[*which]);
                 self.change(*which, |instance| instance.url = url.into());
             }
             Step::Close => {
-                self.real.hurry(clock);
+                self.real.expedite_trials(clock);
                 for plain in &mut self.plain {
                     plain.out = plain.out.map(|(since, until)| (since, until.min(self.now)));
                 }
@@ -241,9 +244,9 @@ impl Pair {
     }
 
     fn check(&self) -> Result<(), String> {
-        let expected: Vec<Standing> = (0..COUNT).map(|which| self.expected(which)).collect();
-        let standing = |which| self.real.standing(&self.service, self.instance(which), self.clock());
-        let found: Vec<Standing> = (0..COUNT).map(standing).collect();
+        let expected: Vec<Availability> = (0..COUNT).map(|which| self.expected(which)).collect();
+        let standing = |which| self.real.availability(&self.service, self.instance(which), self.clock());
+        let found: Vec<Availability> = (0..COUNT).map(standing).collect();
         if found != expected {
             return Err(format!("{found:?} instead of {expected:?}"));
         }
@@ -260,12 +263,18 @@ impl Pair {
             1
         };
         let works = left.iter().any(|which| self.plain[*which].failures.len() < each);
-        if self.real.any_works(&self.service, &CONFIG) != works {
+        if self.real.any_healthy(&self.service, &CONFIG) != works {
             return Err(format!("any works: {}", !works));
         }
-        let seek = Seek { failed: None, may_try: false, troubled: false, now: self.clock() };
-        let chosen = self.real.choose(&self.service, &seek, |_| Load::default(), |bound| bound / 2).unwrap();
-        let is_well = |which: &usize| matches!(expected[*which], Standing::Works { .. });
+        let seek = PickOptions {
+            failed: None,
+            allow_trial: false,
+            prefer_fewest_failures: false,
+            now: self.clock(),
+        };
+        let chosen =
+            self.real.choose(&self.service, &seek, |_| InstanceLoad::default(), |bound| bound / 2).unwrap();
+        let is_well = |which: &usize| matches!(expected[*which], Availability::Healthy { .. });
         let got = used.iter().find(|which| id(**which) == chosen.id).ok_or("one that is not used")?;
         if used.iter().any(is_well) && !is_well(got) {
             return Err(format!("{} is chosen though another works", chosen.id));
@@ -321,12 +330,12 @@ fn run(keeps: bool) -> Result<(), String> {
     let cases = Cases { cases: 600, failure_persistence: None, ..Cases::default() };
     let mut runner = TestRunner::new_with_rng(cases, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let result = runner.run(&steps(), |steps| {
-        let mut pair = Pair::new(keeps);
+        let mut harness = Harness::new(keeps);
         for (number, step) in steps.iter().enumerate() {
-            pair.step(step);
-            pair.check().map_err(|problem| TestCaseError::fail(format!("step {number}: {problem}")))?;
+            harness.step(step);
+            harness.check().map_err(|problem| TestCaseError::fail(format!("step {number}: {problem}")))?;
         }
-        pair.recover().map_err(TestCaseError::fail)
+        harness.recover().map_err(TestCaseError::fail)
     });
     result.map_err(|error| error.to_string())
 }
@@ -347,7 +356,7 @@ fn at(millis: i64) -> Timestamp {
 
 /// Calls an instance; each ends before the next begins.
 fn calls(
-    real: &mut Outliers,
+    real: &mut OutlierDetector,
     service: &Service,
     which: usize,
     evidence: Evidence,
@@ -356,18 +365,23 @@ fn calls(
 ) {
     for _ in 0..count {
         let visit = real.begin(service, &service.instances[&id(which)], at(millis));
-        let call = Call { evidence, took: Duration::ZERO, retry_after: None };
+        let call = CallSample { evidence, took: Duration::ZERO, retry_after: None };
         real.finish(service, &visit, &call, &CONFIG, at(millis));
     }
 }
 
-const fn load(calls: u32) -> Load {
-    Load { calls, quiet: false }
+const fn load(in_flight: u32) -> InstanceLoad {
+    InstanceLoad { in_flight, stalled: false }
 }
 
 /// How often each is chosen, over all draws.
-fn shares(real: &Outliers, service: &Service, in_flight: [u32; COUNT], troubled: bool) -> [usize; COUNT] {
-    let seek = Seek { failed: None, may_try: false, troubled, now: at(0) };
+fn shares(
+    real: &OutlierDetector,
+    service: &Service,
+    in_flight: [u32; COUNT],
+    prefer_fewest_failures: bool,
+) -> [usize; COUNT] {
+    let seek = PickOptions { failed: None, allow_trial: false, prefer_fewest_failures, now: at(0) };
     let mut shares = [0; COUNT];
     for first in 0..12 {
         for second in 0..12 {
@@ -388,7 +402,7 @@ fn shares(real: &Outliers, service: &Service, in_flight: [u32; COUNT], troubled:
 #[test]
 fn failing_fast_earns_nothing() {
     let service = service();
-    let mut real = Outliers::default();
+    let mut real = OutlierDetector::default();
     let busy = [0, 9, 9, 9];
     assert_eq!(shares(&real, &service, busy, false)[0], 36 + 36, "if idle, it wins each draw that it is in");
     calls(&mut real, &service, 0, Evidence::Failure, 1, 0);
@@ -401,7 +415,7 @@ fn failing_fast_earns_nothing() {
 #[test]
 fn an_instance_whose_checks_fail_gets_what_the_others_cannot_take() {
     let mut service = service();
-    let mut real = Outliers::default();
+    let mut real = OutlierDetector::default();
     service.delivery.max_concurrency = 40;
     for which in 1..COUNT {
         service.instances.get_mut(&id(which)).unwrap().health = Health::Critical;
@@ -413,21 +427,21 @@ fn an_instance_whose_checks_fail_gets_what_the_others_cannot_take() {
     assert_eq!(shares(&real, &service, [10, 0, 0, 0], false), [0, 144, 0, 0]);
 }
 
-fn leave_alone(real: &mut Outliers, service: &Service, which: usize, millis: i64) {
-    let cooldown = Cooldown { until: at(millis), cause: CooldownCause::Asked };
-    real.leave_alone(&service.instances[&id(which)], cooldown);
+fn cool_down(real: &mut OutlierDetector, service: &Service, which: usize, millis: i64) {
+    let cooldown = Cooldown { until: at(millis), cause: CooldownCause::Throttled };
+    real.cool_down(&service.instances[&id(which)], cooldown);
 }
 
 #[test]
 fn a_service_rests_only_when_all_its_instances_do() {
     let service = service();
-    let mut real = Outliers::default();
+    let mut real = OutlierDetector::default();
     for (which, millis) in [(0, 3_000), (1, 2_000), (2, 5_000)] {
-        leave_alone(&mut real, &service, which, millis);
+        cool_down(&mut real, &service, which, millis);
         assert_eq!(real.cooldown(&service, at(0)), None);
     }
-    leave_alone(&mut real, &service, 3, 4_000);
-    let first = Cooldown { until: at(2_000), cause: CooldownCause::Asked };
+    cool_down(&mut real, &service, 3, 4_000);
+    let first = Cooldown { until: at(2_000), cause: CooldownCause::Throttled };
     assert_eq!(real.cooldown(&service, at(0)), Some(first), "until the first may be called");
     assert_eq!(real.cooldown(&service, at(2_000)), None);
     assert_eq!(real.cooldowns(at(3_000)).count(), 2);
@@ -438,21 +452,21 @@ fn a_service_rests_only_when_all_its_instances_do() {
 #[test]
 fn the_only_instance_rests_until_it_listens_elsewhere() {
     let mut service = service();
-    let mut real = Outliers::default();
+    let mut real = OutlierDetector::default();
     for which in 1..COUNT {
         service.instances.remove(&id(which));
     }
     service.revision = 1;
-    real.follow(&service);
-    leave_alone(&mut real, &service, 0, 5_000);
+    real.sync(&service);
+    cool_down(&mut real, &service, 0, 5_000);
     // Its health changed, or it registered again with another weight: no reason to call it earlier.
     (service.revision, service.updated_at) = (2, at(1));
     service.instances.get_mut(&id(0)).unwrap().weight = 7;
-    real.follow(&service);
+    real.sync(&service);
     assert!(real.cooldown(&service, at(0)).is_some());
     service.revision = 3;
     service.instances.get_mut(&id(0)).unwrap().url = "http://10.0.0.99".into();
-    real.follow(&service);
+    real.sync(&service);
     assert_eq!(real.cooldown(&service, at(0)), None);
     assert!(real.is_empty());
 }
@@ -460,33 +474,33 @@ fn the_only_instance_rests_until_it_listens_elsewhere() {
 #[test]
 fn one_that_answers_nothing_is_left_out_at_once_where_there_are_others() {
     let mut service = service();
-    let mut real = Outliers::default();
+    let mut real = OutlierDetector::default();
     let instance = service.instances[&id(0)].clone();
-    assert!(real.leave_out(&service, &instance, at(0)) && !real.leave_out(&service, &instance, at(1)));
-    assert_eq!(real.standing(&service, &instance, at(4_999)), Standing::Out);
-    assert_eq!(real.standing(&service, &instance, at(5_000)), Standing::Due);
+    assert!(real.eject(&service, &instance, at(0)) && !real.eject(&service, &instance, at(1)));
+    assert_eq!(real.availability(&service, &instance, at(4_999)), Availability::Ejected);
+    assert_eq!(real.availability(&service, &instance, at(5_000)), Availability::TrialDue);
     for which in 1..COUNT {
         service.instances.remove(&id(which));
     }
-    assert!(!Outliers::default().leave_out(&service, &instance, at(0)));
+    assert!(!OutlierDetector::default().eject(&service, &instance, at(0)));
 }
 
 #[test]
 fn failing_instances_take_turns_and_a_newly_healthy_one_goes_first() {
     let mut service = service();
-    let mut real = Outliers::default();
+    let mut real = OutlierDetector::default();
     for which in 0..COUNT {
         calls(&mut real, &service, which, Evidence::Failure, 3, i64::try_from(which).unwrap());
     }
-    assert!(!real.any_works(&service, &CONFIG));
+    assert!(!real.any_healthy(&service, &CONFIG));
     let mut turns = Vec::new();
     for turn in 0..6 {
         if turn == 4 {
             service.instances.get_mut(&id(3)).unwrap().health_since = at(104);
         }
         let now = at(100 + turn);
-        let seek = Seek { failed: None, may_try: false, troubled: true, now };
-        let chosen = real.choose(&service, &seek, |_| Load::default(), |_| 0).unwrap().clone();
+        let seek = PickOptions { failed: None, allow_trial: false, prefer_fewest_failures: true, now };
+        let chosen = real.choose(&service, &seek, |_| InstanceLoad::default(), |_| 0).unwrap().clone();
         let which = (0..COUNT).find(|which| id(*which) == chosen.id).unwrap();
         calls(&mut real, &service, which, Evidence::Failure, 1, 100 + turn);
         turns.push(which);

@@ -7,17 +7,17 @@ use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::TlsAcceptor;
 
-use super::connections::LONG_TRUST;
+use super::connections::LONG_LIFETIMES;
 use super::*;
-use crate::connections::Trust;
+use crate::connections::Lifetimes;
 
 /// A self-signed certificate, as people make one for a single server.
-pub(super) struct Own {
+pub(super) struct SelfSigned {
     pub(super) pem: String,
     config: ServerConfig,
 }
 
-impl Own {
+impl SelfSigned {
     pub(super) fn new(change: impl FnOnce(&mut CertificateParams)) -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
@@ -45,21 +45,21 @@ impl Own {
 
     /// A client that trusts this certificate, and resolves every name to this machine.
     pub(super) fn client(&self) -> Outbound {
-        self.trusting(LONG_TRUST)
+        self.client_with_lifetimes(LONG_LIFETIMES)
     }
 
-    pub(super) fn trusting(&self, trust: Trust) -> Outbound {
+    pub(super) fn client_with_lifetimes(&self, lifetimes: Lifetimes) -> Outbound {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("server.pem");
         std::fs::write(&file, &self.pem).unwrap();
         let options = Options { ca_file: Some(file), ..Options::default() };
-        let here = Fixed(Some(vec![Ipv4Addr::LOCALHOST.into()]));
-        options.trusting(trust, with_loopback(), Arc::new(here)).unwrap()
+        let here = FixedResolver(Some(vec![Ipv4Addr::LOCALHOST.into()]));
+        options.build_with_lifetimes(lifetimes, with_loopback(), Arc::new(here)).unwrap()
     }
 }
 
 /// How a client reacts to the certificate of `host`.
-async fn ask(own: &Own, client: &Outbound, host: &str) -> Result<u16, TransportError> {
+async fn call_host(own: &SelfSigned, client: &Outbound, host: &str) -> Result<u16, TransportError> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let acceptor = own.acceptor(&["http/1.1"]);
     let uri = format!("https://{host}:{}/", listener.local_addr().unwrap().port()).parse().unwrap();
@@ -72,39 +72,45 @@ async fn ask(own: &Own, client: &Outbound, host: &str) -> Result<u16, TransportE
             std::future::pending::<()>().await;
         }
     });
-    client.call(call(uri, LONG)).await.map(|answer| answer.status)
+    client.call(call(uri, LONG_TIMEOUT)).await.map(|response| response.status)
 }
 
 #[tokio::test]
 async fn a_server_whose_own_certificate_is_named_is_trusted() {
-    let authority = Own::new(|_| {});
-    assert_eq!(ask(&authority, &authority.client(), "127.0.0.1").await, Ok(200));
-    let plain = Own::new(|params| params.is_ca = IsCa::ExplicitNoCa);
-    assert_eq!(ask(&plain, &plain.client(), "127.0.0.1").await, Ok(200));
-    let old = Own::new(|params| {
+    let authority = SelfSigned::new(|_| {});
+    assert_eq!(call_host(&authority, &authority.client(), "127.0.0.1").await, Ok(200));
+    let plain = SelfSigned::new(|params| params.is_ca = IsCa::ExplicitNoCa);
+    assert_eq!(call_host(&plain, &plain.client(), "127.0.0.1").await, Ok(200));
+    let old = SelfSigned::new(|params| {
         params.subject_alt_names.clear();
         params.distinguished_name.push(DnType::CommonName, "hub.example");
     });
-    assert_eq!(ask(&old, &old.client(), "hub.example").await, Ok(200));
-    let other = TransportError::Certificate(CertificateFault::OtherName);
-    assert_eq!(ask(&old, &old.client(), "example").await, Err(other));
+    assert_eq!(call_host(&old, &old.client(), "hub.example").await, Ok(200));
+    let other = TransportError::Certificate(CertificateFault::NameMismatch);
+    assert_eq!(call_host(&old, &old.client(), "example").await, Err(other));
 }
 
 #[tokio::test]
 async fn it_says_what_is_wrong_with_a_certificate() {
-    let trusted = Own::new(|_| {});
+    let trusted = SelfSigned::new(|_| {});
     for (own, client, fault) in [
-        (Own::new(|_| {}), trusted.client(), CertificateFault::UnknownIssuer),
-        (Own::new(|_| {}), client(), CertificateFault::UnknownIssuer),
+        (SelfSigned::new(|_| {}), trusted.client(), CertificateFault::UnknownIssuer),
+        (SelfSigned::new(|_| {}), client(), CertificateFault::UnknownIssuer),
     ] {
-        assert_eq!(ask(&own, &client, "127.0.0.1").await, Err(TransportError::Certificate(fault)));
+        assert_eq!(call_host(&own, &client, "127.0.0.1").await, Err(TransportError::Certificate(fault)));
     }
     for (own, fault) in [
-        (Own::new(|params| params.not_after = date_time_ymd(2001, 1, 1)), CertificateFault::Expired),
-        (Own::new(|params| params.not_before = date_time_ymd(4000, 1, 1)), CertificateFault::NotYetValid),
+        (SelfSigned::new(|params| params.not_after = date_time_ymd(2001, 1, 1)), CertificateFault::Expired),
+        (
+            SelfSigned::new(|params| params.not_before = date_time_ymd(4000, 1, 1)),
+            CertificateFault::NotYetValid,
+        ),
     ] {
-        assert_eq!(ask(&own, &own.client(), "127.0.0.1").await, Err(TransportError::Certificate(fault)));
+        assert_eq!(
+            call_host(&own, &own.client(), "127.0.0.1").await,
+            Err(TransportError::Certificate(fault))
+        );
     }
-    let other = TransportError::Certificate(CertificateFault::OtherName);
-    assert_eq!(ask(&trusted, &trusted.client(), "other.example").await, Err(other));
+    let other = TransportError::Certificate(CertificateFault::NameMismatch);
+    assert_eq!(call_host(&trusted, &trusted.client(), "other.example").await, Err(other));
 }

@@ -3,14 +3,14 @@
 use hyper::header::HeaderValue;
 use tokio::sync::Notify;
 
-use super::certificates::Own;
+use super::certificates::SelfSigned;
 use super::*;
-use crate::connections::Trust;
-use crate::connector::Guarded;
+use crate::connections::Lifetimes;
+use crate::connector::GuardedConnector;
 
 /// Answers the first request on the first connection, and hangs up on the second one. After that, it either accepts new
 /// connections (`lives`) or is gone.
-async fn closing(lives: bool) -> (Uri, Arc<AtomicUsize>, JoinSet<()>) {
+async fn closing_server(lives: bool) -> (Uri, Arc<AtomicUsize>, JoinSet<()>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let uri = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
     let requests = Arc::<AtomicUsize>::default();
@@ -26,17 +26,20 @@ async fn closing(lives: bool) -> (Uri, Arc<AtomicUsize>, JoinSet<()>) {
         seen.store(2, Ordering::SeqCst);
         let Some(listener) = listener else { return };
         let (second, _) = listener.accept().await.unwrap();
-        serve(second, Then::Answer(ok(b"")), seen).await;
+        serve(second, Behavior::Answer(ok(b"")), seen).await;
     });
     (uri, requests, tasks)
 }
 
 #[tokio::test]
 async fn a_used_connection_that_ends_without_an_answer_costs_no_attempt() {
-    let (uri, requests, _server) = closing(true).await;
+    let (uri, requests, _server) = closing_server(true).await;
     let client = client();
     for _ in 0..2 {
-        assert_eq!(client.call(call(uri.clone(), LONG)).await.map(|answer| answer.status), Ok(200));
+        assert_eq!(
+            client.call(call(uri.clone(), LONG_TIMEOUT)).await.map(|response| response.status),
+            Ok(200)
+        );
         idle().await;
     }
     assert_eq!(requests.load(Ordering::SeqCst), 3, "the second request was repeated once");
@@ -44,12 +47,12 @@ async fn a_used_connection_that_ends_without_an_answer_costs_no_attempt() {
 
 #[tokio::test]
 async fn what_a_used_connection_took_along_may_have_arrived() {
-    let (uri, _requests, _server) = closing(false).await;
+    let (uri, _requests, _server) = closing_server(false).await;
     let client = client();
-    assert!(client.call(call(uri.clone(), LONG)).await.is_ok());
+    assert!(client.call(call(uri.clone(), LONG_TIMEOUT)).await.is_ok());
     idle().await;
     // Nobody accepts the new connection. That does not prove that the request never arrived.
-    assert_eq!(client.call(call(uri, LONG)).await, Err(TransportError::Broken));
+    assert_eq!(client.call(call(uri, LONG_TIMEOUT)).await, Err(TransportError::Broken));
 }
 
 /// Lets the connection return to the pool: a separate task does that.
@@ -59,20 +62,24 @@ pub(super) async fn idle() {
     }
 }
 
-pub(super) const LONG_TRUST: Trust = Trust { age: LONG, silence: LONG };
+pub(super) const LONG_LIFETIMES: Lifetimes = Lifetimes { max_age: LONG_TIMEOUT, keep_alive: LONG_TIMEOUT };
 
 #[tokio::test]
 async fn a_connection_that_is_too_old_gets_no_more_requests() {
-    for (age, connections) in [(Duration::ZERO, 3), (Duration::from_secs(60), 1)] {
-        let receiver = Receiver::start(Then::Answer(ok(b""))).await;
+    for (max_age, connections) in [(Duration::ZERO, 3), (Duration::from_secs(60), 1)] {
+        let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
         let client = Options::default()
-            .trusting(Trust { age, ..LONG_TRUST }, with_loopback(), Arc::new(SystemResolver))
+            .build_with_lifetimes(
+                Lifetimes { max_age, ..LONG_LIFETIMES },
+                with_loopback(),
+                Arc::new(SystemResolver),
+            )
             .unwrap();
         for _ in 0..3 {
-            assert!(client.call(call(receiver.uri(), LONG)).await.is_ok());
+            assert!(client.call(call(receiver.uri(), LONG_TIMEOUT)).await.is_ok());
             idle().await;
         }
-        assert_eq!(receiver.connections.load(Ordering::SeqCst), connections, "{age:?}");
+        assert_eq!(receiver.connections.load(Ordering::SeqCst), connections, "{max_age:?}");
     }
 }
 
@@ -100,8 +107,9 @@ pub(super) async fn read_next_headers(stream: &mut (impl AsyncRead + Unpin)) {
 #[tokio::test]
 async fn a_connection_that_is_given_up_in_good_order_costs_no_attempt() {
     /// Settings, and `GOAWAY` without an error: no request was processed.
-    const FAREWELL: [u8; 26] = [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    let own = Own::new(|_| {});
+    const GOAWAY_FRAMES: [u8; 26] =
+        [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    let own = SelfSigned::new(|_| {});
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let acceptor = own.acceptor(&["h2"]);
     let uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
@@ -109,24 +117,24 @@ async fn a_connection_that_is_given_up_in_good_order_costs_no_attempt() {
     server.spawn(async move {
         let mut first = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
         read_headers(&mut first).await;
-        first.write_all(&FAREWELL).await.unwrap();
+        first.write_all(&GOAWAY_FRAMES).await.unwrap();
         first.flush().await.unwrap();
         let second = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
         let mut second = h2::server::handshake(second).await.unwrap();
-        while let Some(Ok((request, mut answer))) = second.accept().await {
+        while let Some(Ok((request, mut response))) = second.accept().await {
             assert_eq!(request.headers()["idempotency-key"], "one");
-            answer.send_response(hyper::Response::new(()), true).unwrap();
+            response.send_response(hyper::Response::new(()), true).unwrap();
         }
         drop(first);
     });
-    let mut call = call(uri, LONG);
+    let mut call = call(uri, LONG_TIMEOUT);
     call.headers.insert("idempotency-key", HeaderValue::from_static("one"));
-    assert_eq!(own.client().call(call).await.map(|answer| answer.status), Ok(200));
+    assert_eq!(own.client().call(call).await.map(|response| response.status), Ok(200));
 }
 
 #[tokio::test]
 async fn a_connection_that_has_died_in_silence_is_replaced() {
-    let own = Own::new(|_| {});
+    let own = SelfSigned::new(|_| {});
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let acceptor = own.acceptor(&["h2"]);
     let uri: Uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
@@ -138,8 +146,8 @@ async fn a_connection_that_has_died_in_silence_is_replaced() {
         loop {
             let stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
             let mut connection = h2::server::handshake(stream).await.unwrap();
-            let (_, mut answer) = connection.accept().await.unwrap().unwrap();
-            answer.send_response(hyper::Response::new(()), true).unwrap();
+            let (_, mut response) = connection.accept().await.unwrap().unwrap();
+            response.send_response(hyper::Response::new(()), true).unwrap();
             // `accept` also reads and writes. Afterwards nothing does, and the connection stays open.
             tokio::select! {
                 _ = connection.accept() => {}
@@ -148,19 +156,23 @@ async fn a_connection_that_has_died_in_silence_is_replaced() {
             kept.push(connection);
         }
     });
-    let client = own.trusting(Trust { silence: Duration::from_millis(400), ..LONG_TRUST });
+    let client =
+        own.client_with_lifetimes(Lifetimes { keep_alive: Duration::from_millis(400), ..LONG_LIFETIMES });
     for _ in 0..2 {
-        assert_eq!(client.call(call(uri.clone(), LONG)).await.map(|answer| answer.status), Ok(200));
+        assert_eq!(
+            client.call(call(uri.clone(), LONG_TIMEOUT)).await.map(|response| response.status),
+            Ok(200)
+        );
         dies.notify_one();
     }
 }
 
 /// Never answers, and counts how often it was asked.
 #[derive(Default)]
-struct Mute(AtomicUsize);
+struct HangingResolver(AtomicUsize);
 
 #[async_trait]
-impl Resolver for Mute {
+impl Resolver for HangingResolver {
     async fn resolve(&self, _host: &str, _port: u16) -> Result<Vec<SocketAddr>, ResolveError> {
         self.0.fetch_add(1, Ordering::SeqCst);
         std::future::pending().await
@@ -169,9 +181,9 @@ impl Resolver for Mute {
 
 #[tokio::test]
 async fn a_name_server_that_does_not_answer_is_no_fault_of_the_target() {
-    for (connect_timeout_ms, limit) in [(100, LONG), (60_000, Duration::from_millis(100))] {
+    for (connect_timeout_ms, limit) in [(100, LONG_TIMEOUT), (60_000, Duration::from_millis(100))] {
         let options = Options { connect_timeout_ms, ..Options::default() };
-        let client = options.build(with_loopback(), Arc::new(Mute::default())).unwrap();
+        let client = options.build(with_loopback(), Arc::new(HangingResolver::default())).unwrap();
         let call = call("http://slow.example/".parse().unwrap(), limit);
         assert_eq!(client.call(call).await, Err(TransportError::Local));
     }
@@ -179,13 +191,13 @@ async fn a_name_server_that_does_not_answer_is_no_fault_of_the_target() {
 
 #[tokio::test]
 async fn a_name_server_that_does_not_answer_is_asked_once_for_each_name() {
-    let mute = Arc::new(Mute::default());
+    let mute = Arc::new(HangingResolver::default());
     let options = Options { connect_timeout_ms: 20, ..Options::default() };
     let client = options.build(with_loopback(), mute.clone()).unwrap();
     for uri in
         ["http://slow.example/", "http://slow.example/", "http://other.example/", "http://slow.example/"]
     {
-        assert_eq!(client.call(call(uri.parse().unwrap(), LONG)).await, Err(TransportError::Local));
+        assert_eq!(client.call(call(uri.parse().unwrap(), LONG_TIMEOUT)).await, Err(TransportError::Local));
     }
     assert_eq!(mute.0.load(Ordering::SeqCst), 2);
 }
@@ -193,7 +205,7 @@ async fn a_name_server_that_does_not_answer_is_asked_once_for_each_name() {
 #[test]
 fn only_addresses_that_may_be_called_share_the_time_to_connect() {
     let limit = Duration::from_secs(6);
-    let guarded = Guarded::new(Arc::new(SystemResolver), with_loopback(), limit);
+    let guarded = GuardedConnector::new(Arc::new(SystemResolver), with_loopback(), limit);
     let refused = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 80));
     let [one, other] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 80)));
     assert_eq!(guarded.permitted(vec![refused, one, refused]), (vec![one], limit));

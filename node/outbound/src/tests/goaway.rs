@@ -2,7 +2,7 @@
 
 use tokio_rustls::TlsAcceptor;
 
-use super::certificates::Own;
+use super::certificates::SelfSigned;
 use super::connections::{idle, read_headers, read_next_headers};
 use super::*;
 
@@ -34,7 +34,7 @@ struct Target {
 
 impl Target {
     async fn new() -> Self {
-        let own = Own::new(|_| {});
+        let own = SelfSigned::new(|_| {});
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
         Self { listener, acceptor: own.acceptor(&["h2"]), uri, client: own.client() }
@@ -85,14 +85,14 @@ async fn call_after(replies: &[Vec<u8>]) -> (Result<u16, TransportError>, bool, 
         }
         target.serve(&processed).await
     };
-    let call = call(target.uri.clone(), LONG);
-    let departure = call.departure.clone();
+    let call = call(target.uri.clone(), LONG_TIMEOUT);
+    let send_state = call.send_state.clone();
     let result = tokio::select! {
         result = target.client.call(call) => result,
         never = server => never,
     };
     assert_eq!(rejected.len(), replies.len(), "{result:?}");
-    (result.map(|answer| answer.status), departure.has_left(), processed.load(Ordering::SeqCst))
+    (result.map(|answer| answer.status), send_state.maybe_sent(), processed.load(Ordering::SeqCst))
 }
 
 #[tokio::test]
@@ -129,7 +129,7 @@ async fn requests_that_queue_on_a_new_connection_survive_its_goaway() {
     let mut start = |count| {
         for _ in 0..count {
             let client = target.client.clone();
-            let call = call(target.uri.clone(), LONG);
+            let call = call(target.uri.clone(), LONG_TIMEOUT);
             calls.spawn(async move { client.call(call).await });
         }
     };

@@ -4,37 +4,37 @@ use std::time::Duration;
 
 use hub_core::id::NodeId;
 use hub_core::port::Clock;
-use hub_core::time::Sample;
+use hub_core::time::ClockSample;
 
-use super::{HubClock, wrong_clock};
+use super::{HubClock, implausible_clock};
 
 /// The pause before the clock is read again.
-const PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest wait. A machine without a network may never learn the date, and its services need the hub all the same.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const DATE_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// While this node `is_alone`, waits for a clock that can be right, and reports the reason to `say`. A message accepted earlier
 /// would expire too soon, because hub time jumps once the clock is set. A node with others does not wait: they may need it.
 pub async fn wait_for_date(
     clock: &HubClock,
     node: NodeId,
-    patience: Duration,
+    timeout: Duration,
     is_alone: impl Fn() -> bool,
-    say: impl Fn(&str),
+    report: impl Fn(&str),
 ) {
     let set = async {
-        while let Some(reason) = wrong_clock(clock.wall()).filter(|_| is_alone()) {
-            say(&reason);
-            tokio::time::sleep(PAUSE).await;
+        while let Some(reason) = implausible_clock(clock.wall()).filter(|_| is_alone()) {
+            report(&reason);
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    if tokio::time::timeout(patience, set).await.is_err() {
+    if tokio::time::timeout(timeout, set).await.is_err() {
         tracing::warn!(
             "[HUB-2011] this machine still does not know the date; hub time goes on from the last message"
         );
     }
     // Hub time may have begun before the clock was set.
-    clock.adjust(&[Sample { node, wall: clock.wall() }]);
+    clock.adjust(&[ClockSample { node, wall: clock.wall() }]);
 }
 
 #[cfg(test)]
@@ -46,7 +46,7 @@ mod tests {
     use hub_core::time::{Moment, Timestamp};
     use parking_lot::Mutex;
 
-    use super::super::{Machine, SystemMachine};
+    use super::super::{SystemTimeSource, TimeSource};
     use super::*;
 
     const ME: NodeId = NodeId(1);
@@ -54,9 +54,9 @@ mod tests {
 
     /// A machine that starts in 1970, and on which no time passes.
     #[derive(Clone, Default)]
-    struct Unset(Arc<AtomicI64>);
+    struct UnsetClock(Arc<AtomicI64>);
 
-    impl Machine for Unset {
+    impl TimeSource for UnsetClock {
         fn wall(&self) -> Timestamp {
             Timestamp::from_millis(self.0.load(Ordering::SeqCst))
         }
@@ -66,7 +66,7 @@ mod tests {
         }
 
         fn instant(&self) -> Instant {
-            SystemMachine.instant()
+            SystemTimeSource.instant()
         }
     }
 
@@ -75,15 +75,15 @@ mod tests {
         let today = Timestamp::EARLIEST_NOW.plus(2 * DAY);
         // The last time in the state; after a founding with a wrong clock, that may be later than today.
         for last in [today.minus(DAY), today.plus(DAY)] {
-            let machine = Unset::default();
+            let machine = UnsetClock::default();
             let reasons = Mutex::new(Vec::new());
             let clock = HubClock::new(machine.clone());
-            clock.reach(last);
-            let say = |reason: &str| {
+            clock.advance_to(last);
+            let report = |reason: &str| {
                 reasons.lock().push(reason.to_owned());
                 machine.0.store(today.as_millis(), Ordering::SeqCst);
             };
-            wait_for_date(&clock, ME, PATIENCE, || true, say).await;
+            wait_for_date(&clock, ME, DATE_WAIT_TIMEOUT, || true, report).await;
             let reasons = reasons.into_inner();
             assert!(reasons.len() == 1 && reasons[0].contains("shows 1970-01-01"), "{reasons:?}");
             assert_eq!(clock.moment(), Moment { time: today.max(last), date: today });
@@ -92,22 +92,22 @@ mod tests {
 
     #[tokio::test]
     async fn a_machine_that_never_learns_the_date_goes_on_with_the_last_time() {
-        let clock = HubClock::new(Unset::default());
-        clock.reach(Timestamp::EARLIEST_NOW);
+        let clock = HubClock::new(UnsetClock::default());
+        clock.advance_to(Timestamp::EARLIEST_NOW);
         let waits = AtomicI64::default();
-        let say = |_: &str| {
+        let report = |_: &str| {
             waits.fetch_add(1, Ordering::SeqCst);
         };
-        wait_for_date(&clock, ME, Duration::from_millis(1), || true, say).await;
+        wait_for_date(&clock, ME, Duration::from_millis(1), || true, report).await;
         assert!(waits.into_inner() > 0);
         assert_eq!(clock.now(), Timestamp::EARLIEST_NOW);
     }
 
     #[tokio::test]
     async fn a_node_with_others_goes_on_with_the_last_time() {
-        let clock = HubClock::new(Unset::default());
-        clock.reach(Timestamp::EARLIEST_NOW);
-        wait_for_date(&clock, ME, PATIENCE, || false, |reason| panic!("{reason}")).await;
+        let clock = HubClock::new(UnsetClock::default());
+        clock.advance_to(Timestamp::EARLIEST_NOW);
+        wait_for_date(&clock, ME, DATE_WAIT_TIMEOUT, || false, |reason| panic!("{reason}")).await;
         assert_eq!(clock.now(), Timestamp::EARLIEST_NOW);
     }
 }

@@ -7,10 +7,10 @@ use hub_core::control::State;
 use tokio::sync::watch;
 
 use super::HubClock;
-use crate::lifecycle::{Tokens, Work};
+use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// See the module.
-pub struct Follower {
+pub struct ClockFollower {
     /// The control state.
     pub state: watch::Receiver<State>,
     /// The clock to advance.
@@ -18,10 +18,10 @@ pub struct Follower {
 }
 
 #[async_trait]
-impl Work for Follower {
-    async fn run(mut self, _: Tokens) {
+impl Worker for ClockFollower {
+    async fn run(mut self, _: ShutdownTokens) {
         while self.state.changed().await.is_ok() {
-            self.clock.reach(self.state.borrow_and_update().clock);
+            self.clock.advance_to(self.state.borrow_and_update().clock);
         }
     }
 }

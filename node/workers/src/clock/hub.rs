@@ -8,81 +8,85 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use hub_core::id::NodeId;
 use hub_core::port::Clock;
-use hub_core::time::{Ahead, LeaderClock, Moment, OffMedian, Sample, Timestamp};
+use hub_core::time::{CalendarOffset, ClockSample, LeaderClock, Moment, SkewedClock, Timestamp};
 use parking_lot::Mutex;
 
-use super::machine::{Machine, SystemMachine};
+use super::source::{SystemTimeSource, TimeSource};
 
 /// The clocks of this node.
 pub struct HubClock {
-    machine: Box<dyn Machine>,
-    time: ArcSwap<Running>,
+    source: Box<dyn TimeSource>,
+    time: ArcSwap<ClockState>,
     /// Serialises changes of `time`.
-    change: Mutex<()>,
+    write_lock: Mutex<()>,
     /// Whether this node leads or has led, or has compared its clock with others. Before that, no other node has seen its
     /// time.
     settled: AtomicBool,
-    ahead: Mutex<Ahead>,
+    ahead: Mutex<CalendarOffset>,
     /// The newest time of a log, in milliseconds.
-    logged: AtomicI64,
+    newest_log_time: AtomicI64,
 }
 
 /// How hub time currently runs.
 #[derive(Clone)]
-struct Running {
+struct ClockState {
     clock: LeaderClock,
     /// The newest time returned, in milliseconds: hub time never steps back.
-    given: Arc<AtomicI64>,
+    last_returned: Arc<AtomicI64>,
 }
 
-impl Running {
+impl ClockState {
     fn new(clock: LeaderClock) -> Self {
-        Self { clock, given: Arc::new(AtomicI64::new(i64::MIN)) }
+        Self { clock, last_returned: Arc::new(AtomicI64::new(i64::MIN)) }
     }
 }
 
 impl Default for HubClock {
     fn default() -> Self {
-        Self::new(SystemMachine)
+        Self::new(SystemTimeSource)
     }
 }
 
 impl HubClock {
     /// Starts hub time at the machine's wall clock.
     #[must_use]
-    pub fn new(machine: impl Machine) -> Self {
-        let own = Sample { node: NodeId(0), wall: machine.wall() };
+    pub fn new(machine: impl TimeSource) -> Self {
+        let own = ClockSample { node: NodeId(0), wall: machine.wall() };
         let time = LeaderClock::start(&[own], Timestamp::EPOCH, machine.since_boot());
         // The first comparison is believed: a clock that jumps later has to prove itself. A clock that cannot be right shows no
         // date, so the first one that can be is believed instead.
-        let mut ahead = Ahead::default();
+        let mut ahead = CalendarOffset::default();
         if own.wall >= Timestamp::EARLIEST_NOW {
-            ahead.look(own.wall, own.wall);
+            ahead.observe(own.wall, own.wall);
         }
         Self {
-            machine: Box::new(machine),
-            time: ArcSwap::from_pointee(Running::new(time)),
-            change: Mutex::new(()),
+            source: Box::new(machine),
+            time: ArcSwap::from_pointee(ClockState::new(time)),
+            write_lock: Mutex::new(()),
             settled: AtomicBool::new(false),
             ahead: Mutex::new(ahead),
-            logged: AtomicI64::new(i64::MIN),
+            newest_log_time: AtomicI64::new(i64::MIN),
         }
     }
 
     /// Restarts at the median of the samples, but not before `floor` (the newest time in the state) or the newest time of a log.
     /// Once settled, it also never goes back before a time already returned; until then, a clock that was wrong at the start may
     /// be set back.
-    pub fn begin(&self, samples: &[Sample], floor: Timestamp) -> Vec<OffMedian> {
-        let _change = self.change.lock();
-        let since_boot = self.machine.since_boot();
-        let before = self.settled.load(Ordering::Acquire).then(|| Running::clone(&self.time.load()));
-        let given = before.as_ref().map_or(i64::MIN, |before| before.given.load(Ordering::Acquire));
-        let floor = floor.max(Timestamp::from_millis(given.max(self.logged.load(Ordering::Acquire))));
+    pub fn reset(&self, samples: &[ClockSample], floor: Timestamp) -> Vec<SkewedClock> {
+        let _change = self.write_lock.lock();
+        let since_boot = self.source.since_boot();
+        let before = self.settled.load(Ordering::Acquire).then(|| ClockState::clone(&self.time.load()));
+        let last_returned =
+            before.as_ref().map_or(i64::MIN, |before| before.last_returned.load(Ordering::Acquire));
+        let floor = floor
+            .max(Timestamp::from_millis(last_returned.max(self.newest_log_time.load(Ordering::Acquire))));
         let mut clock = LeaderClock::start(samples, floor, since_boot);
         let off = clock.adjust(samples, since_boot);
-        self.compare(&clock, samples, since_boot);
-        let begun = before
-            .map_or_else(|| Running::new(clock.clone()), |before| Running { clock: clock.clone(), ..before });
+        self.measure_lead(&clock, samples, since_boot);
+        let begun = before.map_or_else(
+            || ClockState::new(clock.clone()),
+            |before| ClockState { clock: clock.clone(), ..before },
+        );
         self.time.store(Arc::new(begun));
         if samples.len() > 1 {
             self.settle();
@@ -102,66 +106,66 @@ impl HubClock {
     }
 
     /// Adjusts hub time towards the median of a round of samples. Returns the nodes whose clocks are too far off.
-    pub fn adjust(&self, samples: &[Sample]) -> Vec<OffMedian> {
-        let _change = self.change.lock();
-        let mut time = Running::clone(&self.time.load());
-        let since_boot = self.machine.since_boot();
+    pub fn adjust(&self, samples: &[ClockSample]) -> Vec<SkewedClock> {
+        let _change = self.write_lock.lock();
+        let mut time = ClockState::clone(&self.time.load());
+        let since_boot = self.source.since_boot();
         // While no clock can be right, hub time goes on from the last time in the state. With the first one that can be, it
         // catches up at once: the next start or leader would do that anyway, and cut short all deadlines set until then.
-        if let Some(date) = possible_date(samples).filter(|_| !self.ahead.lock().is_measured()) {
-            time.clock = time.clock.reaching(date, since_boot);
+        if let Some(date) = plausible_date(samples).filter(|_| !self.ahead.lock().is_measured()) {
+            time.clock = time.clock.advanced_to(date, since_boot);
         }
         let off = time.clock.adjust(samples, since_boot);
-        self.compare(&time.clock, samples, since_boot);
+        self.measure_lead(&time.clock, samples, since_boot);
         self.time.store(Arc::new(time));
         off
     }
 
     /// Measures how far `time` is ahead of the true date. Clocks that cannot be right do not show it.
-    fn compare(&self, time: &LeaderClock, samples: &[Sample], since_boot: Duration) {
-        if let Some(date) = possible_date(samples) {
-            self.ahead.lock().look(time.now(since_boot), date);
+    fn measure_lead(&self, time: &LeaderClock, samples: &[ClockSample], since_boot: Duration) {
+        if let Some(date) = plausible_date(samples) {
+            self.ahead.lock().observe(time.now(since_boot), date);
         }
     }
 
     /// Advances to at least `time`, the cluster's time according to a log entry: all nodes must measure durations by the same
     /// time, whatever their wall clocks show.
-    pub fn reach(&self, time: Timestamp) {
-        self.logged.fetch_max(time.as_millis(), Ordering::AcqRel);
-        if self.time.load().clock.now(self.machine.since_boot()) >= time {
+    pub fn advance_to(&self, time: Timestamp) {
+        self.newest_log_time.fetch_max(time.as_millis(), Ordering::AcqRel);
+        if self.time.load().clock.now(self.source.since_boot()) >= time {
             return;
         }
-        let _change = self.change.lock();
-        let before = Running::clone(&self.time.load());
-        let since_boot = self.machine.since_boot();
+        let _change = self.write_lock.lock();
+        let before = ClockState::clone(&self.time.load());
+        let since_boot = self.source.since_boot();
         // Until a clock has shown the date, the cluster's time is the best date known.
         if self.ahead.lock().is_measured() {
-            self.ahead.lock().jumped(time.since(before.clock.now(since_boot)));
+            self.ahead.lock().on_jump(time.since(before.clock.now(since_boot)));
         }
-        let clock = before.clock.reaching(time, since_boot);
-        self.time.store(Arc::new(Running { clock, given: before.given }));
+        let clock = before.clock.advanced_to(time, since_boot);
+        self.time.store(Arc::new(ClockState { clock, last_returned: before.last_returned }));
     }
 
     /// How far this machine's wall clock is from the date on which the cluster agrees. Hub time is no measure for it: after a
     /// founding with a wrong clock, it stays ahead of the true date.
     #[must_use]
-    pub fn off(&self) -> Duration {
-        let wall = self.machine.wall();
+    pub fn wall_offset(&self) -> Duration {
+        let wall = self.source.wall();
         let date = self.moment().date;
         wall.since(date).max(date.since(wall))
     }
 }
 
 /// The median of the clocks, if it can be right.
-fn possible_date(samples: &[Sample]) -> Option<Timestamp> {
+fn plausible_date(samples: &[ClockSample]) -> Option<Timestamp> {
     LeaderClock::median(samples).filter(|median| *median >= Timestamp::EARLIEST_NOW)
 }
 
 impl Clock for HubClock {
     fn now(&self) -> Timestamp {
         let time = self.time.load();
-        let now = time.clock.now(self.machine.since_boot()).as_millis();
-        Timestamp::from_millis(time.given.fetch_max(now, Ordering::AcqRel).max(now))
+        let now = time.clock.now(self.source.since_boot()).as_millis();
+        Timestamp::from_millis(time.last_returned.fetch_max(now, Ordering::AcqRel).max(now))
     }
 
     fn moment(&self) -> Moment {
@@ -171,15 +175,15 @@ impl Clock for HubClock {
     }
 
     fn wall(&self) -> Timestamp {
-        self.machine.wall()
+        self.source.wall()
     }
 
     fn instant(&self) -> Instant {
-        self.machine.instant()
+        self.source.instant()
     }
 
     fn since_boot(&self) -> Duration {
-        self.machine.since_boot()
+        self.source.since_boot()
     }
 }
 
@@ -213,7 +217,7 @@ mod tests {
         }
     }
 
-    impl Machine for Fake {
+    impl TimeSource for Fake {
         fn wall(&self) -> Timestamp {
             Timestamp::from_millis(self.0.0.load(Ordering::SeqCst))
         }
@@ -223,13 +227,15 @@ mod tests {
         }
 
         fn instant(&self) -> Instant {
-            SystemMachine.instant()
+            SystemTimeSource.instant()
         }
     }
 
-    fn samples(walls: &[i64]) -> Vec<Sample> {
-        let sample =
-            |(node, wall): (u64, &i64)| Sample { node: NodeId(node), wall: Timestamp::from_millis(*wall) };
+    fn samples(walls: &[i64]) -> Vec<ClockSample> {
+        let sample = |(node, wall): (u64, &i64)| ClockSample {
+            node: NodeId(node),
+            wall: Timestamp::from_millis(*wall),
+        };
         (1..).zip(walls).map(sample).collect()
     }
 
@@ -248,14 +254,14 @@ mod tests {
             assert_eq!(clock.now().as_millis(), before + 20);
         }
         machine.jump(HOUR);
-        assert_eq!(clock.off(), Duration::from_secs(3600));
+        assert_eq!(clock.wall_offset(), Duration::from_secs(3600));
     }
 
     #[test]
     fn one_clock_of_three_that_is_off_is_named_and_not_counted() {
         let machine = Fake::at(START + HOUR);
         let clock = HubClock::new(machine);
-        let off = clock.begin(&samples(&[START + HOUR, START, START + 4]), Timestamp::EPOCH);
+        let off = clock.reset(&samples(&[START + HOUR, START, START + 4]), Timestamp::EPOCH);
         assert_eq!(off.len(), 1);
         assert_eq!((off[0].node, off[0].millis > 0), (NodeId(1), true));
         assert!((clock.now().as_millis() - START).abs() < 10);
@@ -265,14 +271,14 @@ mod tests {
     fn a_cluster_whose_time_runs_ahead_goes_on_at_normal_speed_on_every_node() {
         let machine = Fake::at(START);
         let clock = HubClock::new(machine.clone());
-        clock.reach(Timestamp::from_millis(START + 24 * HOUR));
+        clock.advance_to(Timestamp::from_millis(START + 24 * HOUR));
         for _ in 0..3 {
             let before = clock.now().as_millis();
             assert!(before >= START + 24 * HOUR);
             clock.adjust(&samples(&[START, START, START]));
             machine.pass(60_000);
             assert_eq!(clock.now().as_millis(), before + 60_000);
-            clock.reach(Timestamp::from_millis(START));
+            clock.advance_to(Timestamp::from_millis(START));
             assert_eq!(clock.now().as_millis(), before + 60_000);
         }
     }
@@ -289,7 +295,7 @@ mod tests {
 
         // Another node learns the cluster's time from its log.
         let clock = HubClock::new(machine);
-        clock.reach(Timestamp::from_millis(START + 24 * HOUR));
+        clock.advance_to(Timestamp::from_millis(START + 24 * HOUR));
         assert_eq!(clock.moment().date.as_millis(), START);
     }
 
@@ -298,16 +304,20 @@ mod tests {
         let machine = Fake::at(START + 24 * HOUR);
         let clock = HubClock::new(machine.clone());
         machine.jump(-24 * HOUR);
-        assert_eq!(clock.off(), Duration::from_secs(24 * 3600), "it may be a jump of this clock");
+        assert_eq!(clock.wall_offset(), Duration::from_secs(24 * 3600), "it may be a jump of this clock");
         (0..3).for_each(|_| drop(clock.adjust(&samples(&[START]))));
-        assert_eq!(clock.off(), Duration::ZERO);
+        assert_eq!(clock.wall_offset(), Duration::ZERO);
 
         // After a restart, and on a node that joins later.
         let clock = HubClock::new(machine.clone());
-        clock.reach(Timestamp::from_millis(START + 24 * HOUR));
-        assert_eq!(clock.off(), Duration::ZERO);
+        clock.advance_to(Timestamp::from_millis(START + 24 * HOUR));
+        assert_eq!(clock.wall_offset(), Duration::ZERO);
         machine.jump(HOUR);
-        assert_eq!(clock.off(), Duration::from_secs(3600), "a clock that is wrong now is still named");
+        assert_eq!(
+            clock.wall_offset(),
+            Duration::from_secs(3600),
+            "a clock that is wrong now is still named"
+        );
     }
 
     #[test]
@@ -317,35 +327,35 @@ mod tests {
         machine.jump(-START);
         (0..3).for_each(|_| drop(clock.adjust(&samples(&[0]))));
         assert_eq!(clock.moment().date.as_millis(), START);
-        assert_eq!(clock.off(), Duration::from_millis(START.unsigned_abs()), "it blames its clock");
+        assert_eq!(clock.wall_offset(), Duration::from_millis(START.unsigned_abs()), "it blames its clock");
     }
 
     #[test]
     fn a_node_that_starts_in_1970_goes_on_with_the_clusters_date() {
         let machine = Fake::at(0);
         let clock = HubClock::new(machine.clone());
-        clock.begin(&samples(&[0]), Timestamp::EPOCH);
-        clock.reach(Timestamp::from_millis(START));
+        clock.reset(&samples(&[0]), Timestamp::EPOCH);
+        clock.advance_to(Timestamp::from_millis(START));
         let now = clock.moment();
         assert_eq!((now.time.as_millis(), now.date.as_millis()), (START, START));
-        assert_eq!(clock.off(), Duration::from_millis(START.unsigned_abs()), "it blames its clock");
+        assert_eq!(clock.wall_offset(), Duration::from_millis(START.unsigned_abs()), "it blames its clock");
 
         // The clock is set, an hour after the last time in the log.
         machine.jump(START + HOUR);
         clock.adjust(&samples(&[START + HOUR]));
         assert_eq!(clock.moment().date.as_millis(), START + HOUR);
-        assert_eq!(clock.off(), Duration::ZERO);
+        assert_eq!(clock.wall_offset(), Duration::ZERO);
     }
 
     #[test]
     fn a_cluster_that_starts_in_1970_catches_up_as_soon_as_a_clock_is_set() {
         let clock = HubClock::new(Fake::at(0));
-        clock.reach(Timestamp::from_millis(START));
+        clock.advance_to(Timestamp::from_millis(START));
         clock.settle();
         clock.adjust(&samples(&[0, 0, 0]));
         assert_eq!(clock.now().as_millis(), START);
         clock.adjust(&samples(&[0, START + HOUR, 0]));
-        assert_eq!(clock.moment(), Moment::plain(Timestamp::from_millis(START + HOUR)));
+        assert_eq!(clock.moment(), Moment::without_offset(Timestamp::from_millis(START + HOUR)));
         clock.adjust(&samples(&[0, START + 2 * HOUR, 0]));
         assert_eq!(clock.now().as_millis(), START + HOUR, "only the first date is taken at once");
     }
@@ -353,17 +363,17 @@ mod tests {
     #[test]
     fn a_node_in_1970_takes_the_time_of_another_that_answers() {
         let clock = HubClock::new(Fake::at(0));
-        clock.begin(&samples(&[0, START]), Timestamp::EPOCH);
-        assert_eq!(clock.moment(), Moment::plain(Timestamp::from_millis(START)));
+        clock.reset(&samples(&[0, START]), Timestamp::EPOCH);
+        assert_eq!(clock.moment(), Moment::without_offset(Timestamp::from_millis(START)));
     }
 
     #[test]
     fn a_wrong_clock_is_turned_back_when_the_node_meets_the_others() {
         let clock = HubClock::new(Fake::at(START + HOUR));
-        clock.begin(&samples(&[START + HOUR]), Timestamp::EPOCH);
+        clock.reset(&samples(&[START + HOUR]), Timestamp::EPOCH);
         assert_eq!(clock.now().as_millis(), START + HOUR, "there is no other node");
         assert!(!clock.is_settled());
-        clock.begin(&samples(&[START + HOUR, START, START]), Timestamp::from_millis(START - 9));
+        clock.reset(&samples(&[START + HOUR, START, START]), Timestamp::from_millis(START - 9));
         assert_eq!(clock.now().as_millis(), START);
         assert!(clock.is_settled());
     }
@@ -371,8 +381,8 @@ mod tests {
     #[test]
     fn a_new_leader_does_not_go_back_before_its_logs() {
         let clock = HubClock::new(Fake::at(START));
-        clock.reach(Timestamp::from_millis(START + HOUR));
-        clock.begin(&samples(&[START]), Timestamp::EPOCH);
+        clock.advance_to(Timestamp::from_millis(START + HOUR));
+        clock.reset(&samples(&[START]), Timestamp::EPOCH);
         let now = clock.moment();
         assert_eq!((now.time.as_millis(), now.date.as_millis()), (START + HOUR, START));
     }
@@ -382,10 +392,10 @@ mod tests {
         let machine = Fake::at(START);
         let clock = HubClock::new(machine);
         clock.settle();
-        let given = clock.now();
-        clock.begin(&samples(&[START - HOUR, START - HOUR]), Timestamp::EPOCH);
-        assert!(clock.now() >= given);
-        clock.begin(&samples(&[START - HOUR, START - HOUR]), Timestamp::from_millis(START + 5_000));
+        let last_returned = clock.now();
+        clock.reset(&samples(&[START - HOUR, START - HOUR]), Timestamp::EPOCH);
+        assert!(clock.now() >= last_returned);
+        clock.reset(&samples(&[START - HOUR, START - HOUR]), Timestamp::from_millis(START + 5_000));
         assert!(clock.now().as_millis() >= START + 5_000);
     }
 }

@@ -4,11 +4,11 @@
 mod date;
 mod follower;
 mod hub;
-mod machine;
 mod sampler;
+mod source;
 
-pub use date::{PATIENCE, wait_for_date};
-pub use follower::Follower;
+pub use date::{DATE_WAIT_TIMEOUT, wait_for_date};
+pub use follower::ClockFollower;
 pub use hub::HubClock;
-pub use machine::{Machine, SystemMachine, wrong_clock};
-pub use sampler::{PeerClocks, Sampler, SamplerMetrics};
+pub use sampler::{ClockSampler, PeerClocks, SamplerMetrics};
+pub use source::{SystemTimeSource, TimeSource, implausible_clock};

@@ -6,28 +6,28 @@ use std::time::Duration;
 use async_trait::async_trait;
 use hub_core::id::NodeId;
 use hub_core::port::Clock;
-use hub_core::time::{LeaderClock, OffMedian, Sample, Timestamp};
+use hub_core::time::{ClockSample, LeaderClock, SkewedClock, Timestamp};
 use prometheus::{Gauge, IntGauge, Registry};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::HubClock;
-use crate::control_port::Seen;
+use crate::control_port::LeaderView;
 
 /// How long the other nodes may take to answer.
-const ANSWER: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two rounds while this node has not reached any other.
-const ALONE: Duration = Duration::from_secs(1);
+const ISOLATED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Asks the other nodes for their wall clocks.
 #[async_trait]
 pub trait PeerClocks: Send + Sync + 'static {
     /// The wall clocks of the live voters that answer within `limit`, without this node's.
-    async fn walls(&self, limit: Duration) -> Vec<Sample>;
+    async fn wall_clocks(&self, timeout: Duration) -> Vec<ClockSample>;
 }
 
 /// Samples the clocks of the cluster, and adjusts hub time.
-pub struct Sampler {
+pub struct ClockSampler {
     /// This node.
     pub node: NodeId,
     /// The hub time to adjust.
@@ -37,7 +37,7 @@ pub struct Sampler {
     /// The newest time in the state.
     pub floor: Box<dyn Fn() -> Timestamp + Send + Sync>,
     /// The groups to watch: when this node begins to lead one, a round starts.
-    pub groups: Vec<watch::Receiver<Seen>>,
+    pub groups: Vec<watch::Receiver<LeaderView>>,
 }
 
 /// Metrics of this machine's clock.
@@ -69,11 +69,11 @@ impl SamplerMetrics {
     }
 }
 
-impl Sampler {
+impl ClockSampler {
     /// Runs a round that may reset the clock: at the start, and when this node begins to lead.
-    pub async fn begin(&self) -> Vec<OffMedian> {
+    pub async fn initial_round(&self) -> Vec<SkewedClock> {
         let samples = self.samples().await;
-        self.clock.begin(&samples, (self.floor)())
+        self.clock.reset(&samples, (self.floor)())
     }
 
     /// Runs forever.
@@ -83,13 +83,13 @@ impl Sampler {
         self.groups.iter_mut().for_each(watch::Receiver::mark_changed);
         loop {
             let alone = !self.clock.is_settled();
-            let pause = if alone { ALONE } else { LeaderClock::SAMPLE_EVERY };
+            let interval = if alone { ISOLATED_INTERVAL } else { LeaderClock::SAMPLE_INTERVAL };
             let leads = tokio::select! {
-                () = tokio::time::sleep(pause) => false,
-                () = begins_to_lead(&mut self.groups, self.node) => true,
+                () = tokio::time::sleep(interval) => false,
+                () = wait_for_leadership(&mut self.groups, self.node) => true,
             };
             let found = if leads || alone {
-                let found = self.begin().await;
+                let found = self.initial_round().await;
                 if leads {
                     self.clock.settle();
                 }
@@ -98,21 +98,21 @@ impl Sampler {
                 let samples = self.samples().await;
                 self.clock.adjust(&samples)
             };
-            metrics.offset.set(self.clock.off().as_secs_f64());
+            metrics.offset.set(self.clock.wall_offset().as_secs_f64());
             metrics.nodes_off.set(i64::try_from(found.len()).unwrap_or(i64::MAX));
-            report(&mut off, &found);
+            log_changes(&mut off, &found);
         }
     }
 
-    async fn samples(&self) -> Vec<Sample> {
-        let mut samples = self.peers.walls(ANSWER).await;
-        samples.push(Sample { node: self.node, wall: self.clock.wall() });
+    async fn samples(&self) -> Vec<ClockSample> {
+        let mut samples = self.peers.wall_clocks(PEER_TIMEOUT).await;
+        samples.push(ClockSample { node: self.node, wall: self.clock.wall() });
         samples
     }
 }
 
 /// Logs once when a clock becomes wrong, and once when it is correct again.
-fn report(known: &mut Vec<NodeId>, found: &[OffMedian]) {
+fn log_changes(known: &mut Vec<NodeId>, found: &[SkewedClock]) {
     for off in found.iter().filter(|off| !known.contains(&off.node)) {
         warn!(
             node = off.node.0,
@@ -127,7 +127,7 @@ fn report(known: &mut Vec<NodeId>, found: &[OffMedian]) {
 }
 
 /// Waits until `node` begins to lead one of the groups.
-async fn begins_to_lead(groups: &mut [watch::Receiver<Seen>], node: NodeId) {
+async fn wait_for_leadership(groups: &mut [watch::Receiver<LeaderView>], node: NodeId) {
     let waits = groups.iter_mut().map(|group| {
         Box::pin(async move {
             while group.changed().await.is_ok() {
@@ -151,11 +151,11 @@ mod tests {
 
     use super::*;
 
-    struct Nobody;
+    struct NoPeers;
 
     #[async_trait]
-    impl PeerClocks for Nobody {
-        async fn walls(&self, _limit: Duration) -> Vec<Sample> {
+    impl PeerClocks for NoPeers {
+        async fn wall_clocks(&self, _limit: Duration) -> Vec<ClockSample> {
             Vec::new()
         }
     }
@@ -164,11 +164,11 @@ mod tests {
     async fn a_node_that_leads_from_the_start_settles_its_clock() {
         let clock = Arc::new(HubClock::default());
         let leadership = Leadership { term: 1, leader: Some(NodeId(1)), ready: true };
-        let (_leads, group) = watch::channel(Seen { leadership, leaderless: None });
-        let sampler = Sampler {
+        let (_leads, group) = watch::channel(LeaderView { leadership, leaderless_since: None });
+        let sampler = ClockSampler {
             node: NodeId(1),
             clock: Arc::clone(&clock),
-            peers: Arc::new(Nobody),
+            peers: Arc::new(NoPeers),
             floor: Box::new(|| Timestamp::EPOCH),
             groups: vec![group],
         };

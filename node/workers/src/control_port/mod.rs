@@ -1,20 +1,20 @@
 //! Answers operators' questions about the cluster from the node's groups.
 
-mod follow;
-mod led;
-mod majority;
+mod handles;
 mod port;
 mod quorum;
+mod quorum_metric;
 mod readiness;
-mod steer;
+mod transfer;
+mod watcher;
 
-pub use follow::{Followed, Seen, follow};
-pub use led::{Led, LedGroups};
-pub use majority::Majorities;
-pub use port::{ControlPort, Parts, Peers, StoreChecks};
-pub use quorum::{removal, without};
-pub use readiness::{Facts, GroupFacts, disk_check, log_disk_check, readiness, stands_still};
-pub use steer::{Steered, hand_over};
+pub use handles::{GroupHandle, GroupHandles};
+pub use port::{ControlPort, ControlPortParts, Peers, StoreChecks};
+pub use quorum::{check_removal, check_stop};
+pub use quorum_metric::QuorumCollector;
+pub use readiness::{GroupFacts, ReadinessFacts, disk_check, log_disk_check, readiness, restore_hold_detail};
+pub use transfer::{GroupAdmin, transfer_leadership};
+pub use watcher::{GroupWatch, LeaderView, watch_group};
 
 #[cfg(test)]
 mod tests;

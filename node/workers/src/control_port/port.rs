@@ -15,14 +15,14 @@ use hub_core::port::{
 };
 use tokio::sync::watch;
 
-use super::led::{Led, LedGroups};
-use super::readiness::{Facts, GroupFacts, readiness};
-use super::steer::leads;
-use super::{removal, without};
+use super::handles::{GroupHandle, GroupHandles};
+use super::readiness::{GroupFacts, ReadinessFacts, readiness};
+use super::transfer::leads;
+use super::{check_removal, check_stop};
 use crate::clock::HubClock;
 
 /// How often a drain checks whether the node still leads.
-const LOOK: Duration = Duration::from_millis(50);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The reports of the other nodes.
 #[async_trait]
@@ -31,13 +31,13 @@ pub trait Peers: Send + Sync + 'static {
     fn live(&self) -> BTreeSet<NodeId>;
 
     /// How long ago another node last answered; `None` if it has not answered yet.
-    fn silence(&self, node: NodeId) -> Option<Duration>;
+    fn last_contact(&self, node: NodeId) -> Option<Duration>;
 
     /// Asks these nodes, and returns those that answer now and are not about to stop.
-    async fn answering(&self, nodes: Vec<NodeId>) -> BTreeSet<NodeId>;
+    async fn ping(&self, nodes: Vec<NodeId>) -> BTreeSet<NodeId>;
 
     /// Tells the other nodes, when they ask, that this one is about to stop.
-    fn leave(&self);
+    fn announce_shutdown(&self);
 
     /// Index of the last entry that another node has applied in each group, as last reported.
     fn applied(&self, node: NodeId) -> BTreeMap<String, u64>;
@@ -59,7 +59,7 @@ pub trait Peers: Send + Sync + 'static {
 pub type StoreChecks = Arc<dyn Fn() -> Vec<Check> + Send + Sync>;
 
 /// The parts that the port is built from.
-pub struct Parts {
+pub struct ControlPortParts {
     /// This node.
     pub node: NodeId,
     /// The cluster's generation.
@@ -69,7 +69,7 @@ pub struct Parts {
     /// Proposes control commands.
     pub proposals: Arc<dyn Replicator<Command, Reply>>,
     /// The groups.
-    pub groups: LedGroups,
+    pub groups: GroupHandles,
     /// Which nodes answer.
     pub peers: Arc<dyn Peers>,
     /// The clocks.
@@ -84,49 +84,51 @@ pub struct Parts {
 
 /// The cluster as operators see and control it through this node.
 pub struct ControlPort {
-    parts: Parts,
+    parts: ControlPortParts,
     stopping: AtomicBool,
 }
 
 impl ControlPort {
     /// Creates the port from its parts.
     #[must_use]
-    pub const fn new(parts: Parts) -> Self {
+    pub const fn new(parts: ControlPortParts) -> Self {
         Self { parts, stopping: AtomicBool::new(false) }
     }
 
     /// Makes this node report that it is not ready, because it is about to stop.
-    pub fn stop_taking(&self) {
+    pub fn mark_stopping(&self) {
         self.stopping.store(true, Ordering::Release);
-        self.parts.peers.leave();
+        self.parts.peers.announce_shutdown();
     }
 
-    fn facts(&self, led: &Led) -> GroupFacts {
-        let leaderless = led.followed.seen.borrow().leaderless;
+    fn group_facts(&self, handle: &GroupHandle) -> GroupFacts {
+        let leaderless = handle.watch.view.borrow().leaderless_since;
         let now = self.parts.clock.instant();
-        let status = led.steered.status();
+        let status = handle.admin.status();
         let live = self.parts.peers.live();
         let others = status.voters.iter().filter(|voter| **voter != self.parts.node);
-        let lost = led.steered.has_lost_majority();
-        let silent: Vec<NodeId> = others.filter(|voter| !live.contains(voter)).copied().collect();
+        let quorum_lost = handle.admin.has_lost_majority();
+        let unreachable: Vec<NodeId> = others.filter(|voter| !live.contains(voter)).copied().collect();
         GroupFacts {
-            tls_failure: silent.iter().find_map(|node| Some((*node, self.parts.peers.tls_failure(*node)?))),
-            silent,
-            votes: status.voters.contains(&self.parts.node),
-            lost,
-            newest: lost.then(|| self.newest(&live)),
+            tls_failure: unreachable
+                .iter()
+                .find_map(|node| Some((*node, self.parts.peers.tls_failure(*node)?))),
+            unreachable,
+            is_voter: status.voters.contains(&self.parts.node),
+            quorum_lost,
+            most_up_to_date: quorum_lost.then(|| self.most_up_to_date(&live)),
             status,
-            caught_up: *led.followed.caught_up.borrow(),
-            leaderless: leaderless.map(|since| now.saturating_duration_since(since)),
+            caught_up: *handle.watch.caught_up.borrow(),
+            leaderless_for: leaderless.map(|since| now.saturating_duration_since(since)),
         }
     }
 
     /// The node with the newest data: this one, or one of these other live nodes. The messages decide, since they change most.
-    fn newest(&self, live: &BTreeSet<NodeId>) -> NodeId {
+    fn most_up_to_date(&self, live: &BTreeSet<NodeId>) -> NodeId {
         let me = self.parts.node;
-        let own = self.parts.groups.iter().map(|led| {
-            let last = led.steered.status().last_log_index;
-            (led.group.as_str().to_owned(), last)
+        let own = self.parts.groups.iter().map(|handle| {
+            let last = handle.admin.status().last_log_index;
+            (handle.group.as_str().to_owned(), last)
         });
         let others = live.iter().map(|node| (*node, self.parts.peers.logged(*node)));
         let reach = |(node, logged): &(NodeId, BTreeMap<String, u64>)| {
@@ -147,8 +149,8 @@ impl ControlPort {
     /// The cluster with these other nodes as the live ones.
     fn status_of(&self, live: &BTreeSet<NodeId>) -> ClusterStatus {
         let state = self.parts.state.borrow().clone();
-        let control = self.parts.groups.control.steered.status();
-        let messages = self.parts.groups.messages.as_ref().map(|led| led.steered.status());
+        let control = self.parts.groups.control.admin.status();
+        let messages = self.parts.groups.messages.as_ref().map(|handle| handle.admin.status());
         let here = std::iter::once((Group::Control, &control))
             .chain(messages.iter().map(|group| (Group::Messages, group)));
         let here: BTreeMap<String, u64> =
@@ -160,7 +162,7 @@ impl ControlPort {
             version: member.version.to_string(),
             role: if control.voters.contains(&member.id) { Role::Voter } else { Role::Learner },
             live: member.id == self.parts.node || live.contains(&member.id),
-            silence: self.parts.peers.silence(member.id),
+            silence: self.parts.peers.last_contact(member.id),
             draining: member.draining,
             applied: if member.id == self.parts.node {
                 here.clone()
@@ -183,10 +185,10 @@ impl ControlPort {
     }
 
     /// The cluster with the nodes as live that answer at this moment.
-    async fn status_now(&self) -> ClusterStatus {
+    async fn fresh_status(&self) -> ClusterStatus {
         let me = self.parts.node;
         let others = self.parts.state.borrow().members.keys().copied().filter(|node| *node != me).collect();
-        let live = self.parts.peers.answering(others).await;
+        let live = self.parts.peers.ping(others).await;
         let mut status = self.status_of(&live);
         if let Some(own) = status.nodes.iter_mut().find(|node| node.id == me) {
             own.live = !self.stopping.load(Ordering::Acquire);
@@ -219,8 +221,8 @@ impl ControlPort {
         for (group, state) in status.groups() {
             let live =
                 |id: &NodeId| status.nodes.iter().any(|node| node.id == *id && node.live && !node.draining);
-            let heir = state.voters.iter().any(|voter| *voter != node && live(voter));
-            if state.leader == Some(node) && !heir {
+            let successor = state.voters.iter().any(|voter| *voter != node && live(voter));
+            if state.leader == Some(node) && !successor {
                 let name = group.as_str();
                 return Err(ClusterError::Unsafe(format!("no other live voter could lead {name}")));
             }
@@ -248,20 +250,20 @@ impl ClusterControl for ControlPort {
     fn readiness(&self) -> Readiness {
         // Copy the state once: a second borrow would deadlock if a writer waited between the two.
         let state = self.parts.state.borrow().clone();
-        readiness(&Facts {
-            control: self.facts(&self.parts.groups.control),
-            messages: self.parts.groups.messages.as_ref().map(|led| self.facts(led)),
+        readiness(&ReadinessFacts {
+            control: self.group_facts(&self.parts.groups.control),
+            messages: self.parts.groups.messages.as_ref().map(|handle| self.group_facts(handle)),
             is_member: state.members.contains_key(&self.parts.node),
             store: (self.parts.store)(),
             claimed: self.parts.claimed.borrow().as_deref().map(str::to_owned),
             draining: self.draining(&state),
-            clock_off: self.parts.clock.off(),
-            standstill: state.standstill,
+            clock_offset: self.parts.clock.wall_offset(),
+            restore_hold: state.standstill,
         })
     }
 
     async fn quorum_without(&self, node: NodeId) -> Option<QuorumCheck> {
-        without(&self.status_now().await, node)
+        check_stop(&self.fresh_status().await, node)
     }
 
     async fn transfer(
@@ -270,8 +272,8 @@ impl ClusterControl for ControlPort {
         to: Option<NodeId>,
         deadline: Instant,
     ) -> Result<NodeId, ClusterError> {
-        let led = self.parts.groups.get(group).ok_or(ClusterError::NoGroup(group))?;
-        let status = led.steered.status();
+        let handle = self.parts.groups.get(group).ok_or(ClusterError::NoGroup(group))?;
+        let status = handle.admin.status();
         if let Some(to) = to {
             if !self.parts.state.borrow().members.contains_key(&to) {
                 return Err(ClusterError::NoNode);
@@ -286,7 +288,7 @@ impl ClusterControl for ControlPort {
         if status.voters.len() < 2 {
             return Err(ClusterError::Unsafe(format!("{} has no other voter", group.as_str())));
         }
-        led.steered.transfer(to, deadline).await
+        handle.admin.transfer(to, deadline).await
     }
 
     async fn drain(&self, node: NodeId, deadline: Instant) -> Result<(), ClusterError> {
@@ -300,11 +302,11 @@ impl ClusterControl for ControlPort {
             if !may_lead(&self.status(), node) {
                 return Ok(());
             }
-            if self.parts.clock.instant() + LOOK >= deadline {
+            if self.parts.clock.instant() + DRAIN_POLL_INTERVAL >= deadline {
                 let what = format!("node {node} is marked as draining, but may still lead a group");
                 return Err(ClusterError::Unfinished(what));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
     }
 
@@ -313,8 +315,8 @@ impl ClusterControl for ControlPort {
     }
 
     async fn remove(&self, node: NodeId, deadline: Instant) -> Result<(), ClusterError> {
-        let status = self.status_now().await;
-        let check = removal(&status, node).ok_or(ClusterError::NoNode)?;
+        let status = self.fresh_status().await;
+        let check = check_removal(&status, node).ok_or(ClusterError::NoNode)?;
         if !check.safe {
             return Err(ClusterError::Unsafe(check.reason));
         }

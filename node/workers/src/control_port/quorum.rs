@@ -6,56 +6,61 @@ use hub_core::id::NodeId;
 use hub_core::port::{Check, ClusterStatus, NodeStatus, QuorumCheck};
 
 /// Voters of one group.
-struct Votes {
+struct VoterCounts {
     /// All voters.
     all: usize,
     /// Live voters.
     live: usize,
     /// Live voters without the node, and without those that cannot open a new connection.
-    left: usize,
+    remaining: usize,
 }
 
 /// Whether a node can stop; `None` if there is no such node.
 #[must_use]
-pub fn without(status: &ClusterStatus, node: NodeId) -> Option<QuorumCheck> {
-    judge(status, node, |Votes { all, left, .. }| {
+pub fn check_stop(status: &ClusterStatus, node: NodeId) -> Option<QuorumCheck> {
+    check_groups(status, node, |VoterCounts { all, remaining, .. }| {
         let needed = all / 2 + 1;
-        let reason = format!("{all} voters, {left} live without node {node}, {needed} needed");
-        QuorumCheck { safe: all > 0 && left >= needed, reason }
+        let reason = format!("{all} voters, {remaining} live without node {node}, {needed} needed");
+        QuorumCheck { safe: all > 0 && remaining >= needed, reason }
     })
 }
 
 /// Whether a node can be removed for good: the cluster must be able to commit the removal, and to keep a majority after it.
 /// `None` if there is no such node.
 #[must_use]
-pub fn removal(status: &ClusterStatus, node: NodeId) -> Option<QuorumCheck> {
-    judge(status, node, |Votes { all, live, left }| {
+pub fn check_removal(status: &ClusterStatus, node: NodeId) -> Option<QuorumCheck> {
+    check_groups(status, node, |VoterCounts { all, live, remaining }| {
         let needed = all.saturating_sub(1) / 2 + 1;
-        let reason = format!("{live} of {all} voters live; {left} without node {node}, {needed} needed");
-        QuorumCheck { safe: live > all / 2 && left >= needed, reason }
+        let reason = format!("{live} of {all} voters live; {remaining} without node {node}, {needed} needed");
+        QuorumCheck { safe: live > all / 2 && remaining >= needed, reason }
     })
 }
 
 /// Whether the others refuse the node's certificate. It still answers on open connections, but an election may need new ones.
-fn is_refused(node: &NodeStatus) -> bool {
+fn is_certificate_rejected(node: &NodeStatus) -> bool {
     node.live && node.troubles.iter().any(|trouble| trouble.check == Check::RAFT_CERTIFICATE)
 }
 
 /// Evaluates the votes of each group in which the node votes.
-fn judge(status: &ClusterStatus, node: NodeId, rule: impl Fn(Votes) -> QuorumCheck) -> Option<QuorumCheck> {
+fn check_groups(
+    status: &ClusterStatus,
+    node: NodeId,
+    rule: impl Fn(VoterCounts) -> QuorumCheck,
+) -> Option<QuorumCheck> {
     status.nodes.iter().find(|known| known.id == node)?;
     let live: BTreeSet<NodeId> =
         status.nodes.iter().filter(|known| known.live).map(|known| known.id).collect();
     let refused: BTreeSet<NodeId> =
-        status.nodes.iter().filter(|known| is_refused(known)).map(|known| known.id).collect();
+        status.nodes.iter().filter(|known| is_certificate_rejected(known)).map(|known| known.id).collect();
     let checks: Vec<QuorumCheck> = status
         .groups()
         .map(|(group, state)| {
             let voters = &state.voters;
             let check = if voters.is_empty() || voters.contains(&node) {
                 let live = voters.iter().filter(|voter| live.contains(voter));
-                let left = live.clone().filter(|voter| **voter != node && !refused.contains(voter)).count();
-                rule(Votes { all: voters.len(), live: live.count(), left })
+                let remaining =
+                    live.clone().filter(|voter| **voter != node && !refused.contains(voter)).count();
+                rule(VoterCounts { all: voters.len(), live: live.count(), remaining })
             } else {
                 QuorumCheck { safe: true, reason: format!("node {node} does not vote") }
             };
@@ -115,7 +120,7 @@ mod tests {
             (&[1, 2, 3, 4, 5], &[1, 2, 3, 4], true),
             (&[1, 2, 3, 4, 5], &[1, 2, 3], false),
         ] {
-            let check = without(&status(voters, live, &[]), NodeId(2)).unwrap();
+            let check = check_stop(&status(voters, live, &[]), NodeId(2)).unwrap();
             assert_eq!(check.safe, safe, "{voters:?} {live:?}: {}", check.reason);
         }
     }
@@ -130,17 +135,17 @@ mod tests {
             (&[1, 2], &[1], false),
             (&[2], &[2], false),
         ] {
-            let check = removal(&status(voters, live, &[]), NodeId(2)).unwrap();
+            let check = check_removal(&status(voters, live, &[]), NodeId(2)).unwrap();
             assert_eq!(check.safe, safe, "{voters:?} {live:?}: {}", check.reason);
         }
-        assert!(removal(&status(&[1], &[1], &[2]), NodeId(2)).unwrap().safe);
+        assert!(check_removal(&status(&[1], &[1], &[2]), NodeId(2)).unwrap().safe);
     }
 
     #[test]
     fn a_learner_can_always_stop_and_a_stranger_is_not_known() {
         let status = status(&[1], &[1, 2], &[2]);
-        assert!(without(&status, NodeId(2)).unwrap().safe);
-        assert!(without(&status, NodeId(3)).is_none());
+        assert!(check_stop(&status, NodeId(2)).unwrap().safe);
+        assert!(check_stop(&status, NodeId(3)).is_none());
     }
 
     #[test]
@@ -151,7 +156,8 @@ mod tests {
                 let check = Check::RAFT_CERTIFICATE.to_owned();
                 node.troubles.push(Trouble { check, detail: String::new(), failing: false });
             }
-            for check in [without(&status, NodeId(2)).unwrap(), removal(&status, NodeId(2)).unwrap()] {
+            for check in [check_stop(&status, NodeId(2)).unwrap(), check_removal(&status, NodeId(2)).unwrap()]
+            {
                 assert_eq!(check.safe, safe, "{refused:?}: {}", check.reason);
                 assert!(check.reason.ends_with("until its certificate is replaced"), "{}", check.reason);
             }

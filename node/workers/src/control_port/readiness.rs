@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use hub_core::control::Standstill;
+use hub_core::control::RestoreHold;
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::membership::room::Room;
+use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::{Check, CheckStatus, GroupStatus, Readiness};
 
 /// A node that is this many entries behind no longer counts as caught up.
-const FAR_BEHIND: u64 = 50_000;
+const MAX_LAG: u64 = 50_000;
 /// How long an existing leader may take to contact the node after a start.
-const FIRST_WORD: Duration = Duration::from_secs(5);
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How far a wall clock may differ from the cluster's.
-const CLOCK_OFF: Duration = Duration::from_secs(5);
+const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(5);
 
 /// One group, as this node sees it.
 #[derive(Clone, Debug)]
@@ -23,22 +23,22 @@ pub struct GroupFacts {
     /// Whether this node has caught up once since its start.
     pub caught_up: bool,
     /// For how long no leader has been known.
-    pub leaderless: Option<Duration>,
+    pub leaderless_for: Option<Duration>,
     /// Whether no leader has had a majority for longer than an election takes.
-    pub lost: bool,
+    pub quorum_lost: bool,
     /// Whether this node votes in the group.
-    pub votes: bool,
+    pub is_voter: bool,
     /// The voters that do not answer this node.
-    pub silent: Vec<NodeId>,
+    pub unreachable: Vec<NodeId>,
     /// One of them that runs, but with which the TLS handshake fails, and why.
     pub tls_failure: Option<(NodeId, String)>,
     /// If no leader has a majority: of the nodes that answer, the one with the newest data.
-    pub newest: Option<NodeId>,
+    pub most_up_to_date: Option<NodeId>,
 }
 
 /// What readiness depends on.
 #[derive(Clone, Debug)]
-pub struct Facts {
+pub struct ReadinessFacts {
     /// The group `control`.
     pub control: GroupFacts,
     /// The group `messages`, if it exists.
@@ -52,23 +52,24 @@ pub struct Facts {
     /// Why this node takes no traffic, if it is draining or stopping.
     pub draining: Option<&'static str>,
     /// How far this machine's wall clock is from the date on which the cluster agrees.
-    pub clock_off: Duration,
+    pub clock_offset: Duration,
     /// Set while the cluster is restored from a backup and has not been resumed.
-    pub standstill: Option<Standstill>,
+    pub restore_hold: Option<RestoreHold>,
 }
 
 /// The checks, in display order.
 #[must_use]
-pub fn readiness(facts: &Facts) -> Readiness {
+pub fn readiness(facts: &ReadinessFacts) -> Readiness {
     let claimed = facts.claimed.iter().map(|why| check("cluster", (CheckStatus::Failing, why.clone())));
     let mut checks: Vec<Check> = claimed.collect();
     checks.push(check("control", control(&facts.control, facts.is_member)));
     checks.extend(facts.messages.as_ref().map(|group| check("messages", messages(group))));
     checks.extend(facts.store.iter().cloned());
-    checks.push(check("clock", clock(facts.clock_off)));
-    checks.push(check("drain", drain(facts.draining)));
-    checks
-        .extend(facts.standstill.map(|found| check("restore", (CheckStatus::Degraded, stands_still(found)))));
+    checks.push(check("clock", clock_check(facts.clock_offset)));
+    checks.push(check("drain", drain_check(facts.draining)));
+    checks.extend(
+        facts.restore_hold.map(|found| check("restore", (CheckStatus::Degraded, restore_hold_detail(found)))),
+    );
     Readiness { checks }
 }
 
@@ -78,8 +79,8 @@ fn check(name: &'static str, (status, detail): (CheckStatus, String)) -> Check {
 
 /// Why a node without a vote must not receive traffic: a rolling restart that waits for readiness must not get ahead of the
 /// data. The exception is a second node, which gets its vote only when a third one joins.
-fn follows(facts: &GroupFacts) -> Option<(CheckStatus, String)> {
-    let waits = !facts.votes && facts.status.voters.len() > 1;
+fn learner_check(facts: &GroupFacts) -> Option<(CheckStatus, String)> {
+    let waits = !facts.is_voter && facts.status.voters.len() > 1;
     waits.then(|| (CheckStatus::Failing, "this node replicates the data, but does not vote yet".to_owned()))
 }
 
@@ -87,14 +88,14 @@ fn lag(status: &GroupStatus) -> u64 {
     status.committed_index.saturating_sub(status.applied_index)
 }
 
-fn leads(status: &GroupStatus) -> String {
+fn leader_detail(status: &GroupStatus) -> String {
     status.leader.map_or_else(|| "no leader".to_owned(), |leader| format!("node {leader} leads"))
 }
 
 /// Why there is no leader, and what to do about it.
-fn without_majority(facts: &GroupFacts) -> String {
-    let since = facts.leaderless.unwrap_or_default().as_secs();
-    let silent: Vec<String> = facts.silent.iter().map(ToString::to_string).collect();
+fn no_quorum_detail(facts: &GroupFacts) -> String {
+    let since = facts.leaderless_for.unwrap_or_default().as_secs();
+    let silent: Vec<String> = facts.unreachable.iter().map(ToString::to_string).collect();
     let silent = silent.join(", ");
     let all = facts.status.voters.len();
     // That node is not gone, so a recovery would only lose data.
@@ -104,7 +105,7 @@ fn without_majority(facts: &GroupFacts) -> String {
              nodes, which needs no restart"
         );
     }
-    let cause = match facts.silent.len() {
+    let cause = match facts.unreachable.len() {
         0 => return format!("no leader has had a majority for {since} s; see `message-hub cluster status`"),
         1 => format!(
             "no majority of {all} voters for {since} s: node {silent} does not answer; start it, or see this node's log if it runs"
@@ -113,7 +114,7 @@ fn without_majority(facts: &GroupFacts) -> String {
             "no majority of {all} voters for {since} s: nodes {silent} do not answer; start them, or see this node's log if they run"
         ),
     };
-    let Some(newest) = facts.newest else { return cause };
+    let Some(newest) = facts.most_up_to_date else { return cause };
     format!(
         "{cause}. If a majority is gone for good, or was emptied, stop all nodes, then run \
          `message-hub cluster recover --data FOLDER` on node {newest}: of those left, it has the newest data"
@@ -124,49 +125,49 @@ fn without_majority(facts: &GroupFacts) -> String {
 /// that the node knows something: it was a member when it stopped, and has waited for a leader since its start.
 fn control(facts: &GroupFacts, is_member: bool) -> (CheckStatus, String) {
     let behind = lag(&facts.status);
-    let waited = facts.leaderless.is_some_and(|since| since >= FIRST_WORD);
-    if facts.lost && (facts.caught_up || (is_member && waited)) {
-        let cause = without_majority(facts);
+    let waited = facts.leaderless_for.is_some_and(|since| since >= FIRST_CONTACT_TIMEOUT);
+    if facts.quorum_lost && (facts.caught_up || (is_member && waited)) {
+        let cause = no_quorum_detail(facts);
         (CheckStatus::Degraded, format!("the last known registry is served: {cause}"))
-    } else if !facts.caught_up && facts.leaderless.is_some() {
+    } else if !facts.caught_up && facts.leaderless_for.is_some() {
         (CheckStatus::Failing, "no leader has contacted this node since its start".to_owned())
-    } else if !facts.caught_up || behind > FAR_BEHIND {
+    } else if !facts.caught_up || behind > MAX_LAG {
         (CheckStatus::Failing, format!("catching up, {behind} entries behind"))
-    } else if let Some(follows) = follows(facts) {
+    } else if let Some(follows) = learner_check(facts) {
         follows
-    } else if facts.leaderless.is_some() {
+    } else if facts.leaderless_for.is_some() {
         (CheckStatus::Degraded, "a leader is being elected".to_owned())
     } else {
-        (CheckStatus::Ok, leads(&facts.status))
+        (CheckStatus::Ok, leader_detail(&facts.status))
     }
 }
 
 /// The check of `messages`. Without a majority, no message can be accepted.
 fn messages(facts: &GroupFacts) -> (CheckStatus, String) {
     let behind = lag(&facts.status);
-    if facts.lost {
-        (CheckStatus::Failing, format!("the message store accepts nothing: {}", without_majority(facts)))
-    } else if !facts.caught_up || behind > FAR_BEHIND {
+    if facts.quorum_lost {
+        (CheckStatus::Failing, format!("the message store accepts nothing: {}", no_quorum_detail(facts)))
+    } else if !facts.caught_up || behind > MAX_LAG {
         (CheckStatus::Failing, format!("catching up, {behind} entries behind"))
-    } else if let Some(follows) = follows(facts) {
+    } else if let Some(follows) = learner_check(facts) {
         follows
-    } else if facts.leaderless.is_some() {
+    } else if facts.leaderless_for.is_some() {
         (CheckStatus::Degraded, "a leader is being elected".to_owned())
     } else {
-        (CheckStatus::Ok, leads(&facts.status))
+        (CheckStatus::Ok, leader_detail(&facts.status))
     }
 }
 
 /// The embedded store's check of the disk.
 #[must_use]
-pub fn disk_check(room: Room) -> Check {
-    let (status, detail) = match room {
-        Room::Enough => (CheckStatus::Ok, "enough free space"),
-        Room::Low => (
+pub fn disk_check(headroom: DiskHeadroom) -> Check {
+    let (status, detail) = match headroom {
+        DiskHeadroom::Enough => (CheckStatus::Ok, "enough free space"),
+        DiskHeadroom::Low => (
             CheckStatus::Failing,
             "free disk space is below the limit: new messages are refused until you free some",
         ),
-        Room::Spent => {
+        DiskHeadroom::Exhausted => {
             (CheckStatus::Failing, "the disk is full: this node writes nothing until you free some space")
         }
     };
@@ -175,17 +176,17 @@ pub fn disk_check(room: Room) -> Check {
 
 /// The check of the disk of a node whose messages are in a database: it still takes them while space is low.
 #[must_use]
-pub fn log_disk_check(room: Room) -> Check {
-    if room == Room::Low {
+pub fn log_disk_check(headroom: DiskHeadroom) -> Check {
+    if headroom == DiskHeadroom::Low {
         let detail = "free disk space is below the limit: free some before the disk is full, or this node takes no traffic";
         return check("disk", (CheckStatus::Degraded, detail.to_owned()));
     }
-    disk_check(room)
+    disk_check(headroom)
 }
 
-fn clock(off: Duration) -> (CheckStatus, String) {
-    let seconds = off.as_secs_f64();
-    if off > CLOCK_OFF {
+fn clock_check(offset: Duration) -> (CheckStatus, String) {
+    let seconds = offset.as_secs_f64();
+    if offset > MAX_CLOCK_OFFSET {
         let detail = format!(
             "[{}] this machine's clock is {seconds:.1} s from the cluster's; correct it (NTP)",
             code::CLOCK
@@ -198,15 +199,15 @@ fn clock(off: Duration) -> (CheckStatus, String) {
 
 /// What operators must know about a restored cluster.
 #[must_use]
-pub fn stands_still(standstill: Standstill) -> String {
-    let at = standstill.backup_at;
+pub fn restore_hold_detail(restore_hold: RestoreHold) -> String {
+    let at = restore_hold.backup_at;
     format!(
         "restored from a backup of {at}: it accepts messages, but calls no service; `message-hub cluster resume` starts deliveries, \
          health checks and transactions"
     )
 }
 
-fn drain(draining: Option<&'static str>) -> (CheckStatus, String) {
+fn drain_check(draining: Option<&'static str>) -> (CheckStatus, String) {
     match draining {
         Some(why) => (CheckStatus::Failing, why.to_owned()),
         None => (CheckStatus::Ok, "not draining".to_owned()),
@@ -225,66 +226,87 @@ mod tests {
         GroupFacts {
             status,
             caught_up: true,
-            leaderless: None,
-            lost: false,
-            votes: true,
-            silent: Vec::new(),
+            leaderless_for: None,
+            quorum_lost: false,
+            is_voter: true,
+            unreachable: Vec::new(),
             tls_failure: None,
-            newest: None,
+            most_up_to_date: None,
         }
     }
 
-    fn facts() -> Facts {
-        Facts {
+    fn facts() -> ReadinessFacts {
+        ReadinessFacts {
             control: group(),
             messages: Some(group()),
             is_member: true,
-            store: vec![disk_check(Room::Enough)],
+            store: vec![disk_check(DiskHeadroom::Enough)],
             claimed: None,
             draining: None,
-            clock_off: Duration::ZERO,
-            standstill: None,
+            clock_offset: Duration::ZERO,
+            restore_hold: None,
         }
     }
 
     #[test]
     fn each_fact_has_its_weight() {
-        let electing = || GroupFacts { leaderless: Some(Duration::ZERO), ..group() };
-        let lost = || GroupFacts { lost: true, ..electing() };
-        let restarted =
-            |since| GroupFacts { caught_up: false, leaderless: Some(Duration::from_secs(since)), ..lost() };
+        let electing = || GroupFacts { leaderless_for: Some(Duration::ZERO), ..group() };
+        let lost = || GroupFacts { quorum_lost: true, ..electing() };
+        let restarted = |since| GroupFacts {
+            caught_up: false,
+            leaderless_for: Some(Duration::from_secs(since)),
+            ..lost()
+        };
         let following = |voters: &[u64]| {
             let voters = voters.iter().copied().map(NodeId).collect();
-            GroupFacts { votes: false, status: GroupStatus { voters, ..group().status }, ..group() }
+            GroupFacts { is_voter: false, status: GroupStatus { voters, ..group().status }, ..group() }
         };
-        let alone = |facts| Facts { messages: None, ..facts };
+        let alone = |facts| ReadinessFacts { messages: None, ..facts };
         let behind =
             GroupFacts { status: GroupStatus { committed_index: 100_000, ..group().status }, ..group() };
         for (facts, expected) in [
             (facts(), CheckStatus::Ok),
-            (Facts { control: electing(), ..facts() }, CheckStatus::Degraded),
-            (Facts { control: lost(), ..facts() }, CheckStatus::Degraded),
-            (alone(Facts { control: restarted(60), ..facts() }), CheckStatus::Degraded),
-            (alone(Facts { control: restarted(1), ..facts() }), CheckStatus::Failing),
-            (alone(Facts { control: restarted(60), is_member: false, ..facts() }), CheckStatus::Failing),
-            (Facts { messages: Some(electing()), ..facts() }, CheckStatus::Degraded),
-            (Facts { messages: Some(lost()), ..facts() }, CheckStatus::Failing),
-            (Facts { control: GroupFacts { caught_up: false, ..group() }, ..facts() }, CheckStatus::Failing),
-            (Facts { messages: Some(behind), ..facts() }, CheckStatus::Failing),
-            (Facts { messages: Some(following(&[1, 2, 3])), ..facts() }, CheckStatus::Failing),
-            (Facts { control: following(&[1, 2, 3]), ..facts() }, CheckStatus::Failing),
-            (Facts { control: following(&[1]), messages: Some(following(&[1])), ..facts() }, CheckStatus::Ok),
-            (Facts { store: vec![disk_check(Room::Low)], ..facts() }, CheckStatus::Failing),
-            (Facts { messages: None, store: Vec::new(), ..facts() }, CheckStatus::Ok),
-            (alone(Facts { store: vec![log_disk_check(Room::Low)], ..facts() }), CheckStatus::Degraded),
-            (alone(Facts { store: vec![log_disk_check(Room::Spent)], ..facts() }), CheckStatus::Failing),
-            (Facts { clock_off: Duration::from_secs(3600), ..facts() }, CheckStatus::Degraded),
-            (Facts { draining: Some("stopping"), ..facts() }, CheckStatus::Failing),
+            (ReadinessFacts { control: electing(), ..facts() }, CheckStatus::Degraded),
+            (ReadinessFacts { control: lost(), ..facts() }, CheckStatus::Degraded),
+            (alone(ReadinessFacts { control: restarted(60), ..facts() }), CheckStatus::Degraded),
+            (alone(ReadinessFacts { control: restarted(1), ..facts() }), CheckStatus::Failing),
             (
-                Facts { standstill: Some(Standstill { backup_at: Timestamp::EPOCH }), ..facts() },
+                alone(ReadinessFacts { control: restarted(60), is_member: false, ..facts() }),
+                CheckStatus::Failing,
+            ),
+            (ReadinessFacts { messages: Some(electing()), ..facts() }, CheckStatus::Degraded),
+            (ReadinessFacts { messages: Some(lost()), ..facts() }, CheckStatus::Failing),
+            (
+                ReadinessFacts { control: GroupFacts { caught_up: false, ..group() }, ..facts() },
+                CheckStatus::Failing,
+            ),
+            (ReadinessFacts { messages: Some(behind), ..facts() }, CheckStatus::Failing),
+            (ReadinessFacts { messages: Some(following(&[1, 2, 3])), ..facts() }, CheckStatus::Failing),
+            (ReadinessFacts { control: following(&[1, 2, 3]), ..facts() }, CheckStatus::Failing),
+            (
+                ReadinessFacts { control: following(&[1]), messages: Some(following(&[1])), ..facts() },
+                CheckStatus::Ok,
+            ),
+            (ReadinessFacts { store: vec![disk_check(DiskHeadroom::Low)], ..facts() }, CheckStatus::Failing),
+            (ReadinessFacts { messages: None, store: Vec::new(), ..facts() }, CheckStatus::Ok),
+            (
+                alone(ReadinessFacts { store: vec![log_disk_check(DiskHeadroom::Low)], ..facts() }),
                 CheckStatus::Degraded,
             ),
-            (Facts { claimed: Some("a cluster misses it".to_owned()), ..facts() }, CheckStatus::Failing),
+            (
+                alone(ReadinessFacts { store: vec![log_disk_check(DiskHeadroom::Exhausted)], ..facts() }),
+                CheckStatus::Failing,
+            ),
+            (ReadinessFacts { clock_offset: Duration::from_secs(3600), ..facts() }, CheckStatus::Degraded),
+            (ReadinessFacts { draining: Some("stopping"), ..facts() }, CheckStatus::Failing),
+            (
+                ReadinessFacts { restore_hold: Some(RestoreHold { backup_at: Timestamp::EPOCH }), ..facts() },
+                CheckStatus::Degraded,
+            ),
+            (
+                ReadinessFacts { claimed: Some("a cluster misses it".to_owned()), ..facts() },
+                CheckStatus::Failing,
+            ),
         ] {
             assert_eq!(readiness(&facts).status(), expected, "{facts:?}");
         }
@@ -293,20 +315,24 @@ mod tests {
     #[test]
     fn a_lost_majority_is_named() {
         let status = GroupStatus { voters: [1, 2, 3, 4].map(NodeId).to_vec(), ..group().status };
-        let silent = |silent: &[u64]| {
-            let silent = silent.iter().copied().map(NodeId).collect();
-            without_majority(&GroupFacts { status: status.clone(), silent, ..group() })
+        let unreachable = |unreachable: &[u64]| {
+            let unreachable = unreachable.iter().copied().map(NodeId).collect();
+            no_quorum_detail(&GroupFacts { status: status.clone(), unreachable, ..group() })
         };
-        assert!(silent(&[3, 4]).contains("nodes 3, 4 do not answer"), "{}", silent(&[3, 4]));
-        assert!(silent(&[]).contains("no leader has had a majority"), "{}", silent(&[]));
+        assert!(unreachable(&[3, 4]).contains("nodes 3, 4 do not answer"), "{}", unreachable(&[3, 4]));
+        assert!(unreachable(&[]).contains("no leader has had a majority"), "{}", unreachable(&[]));
     }
 
     #[test]
     fn no_recovery_is_advised_while_a_node_runs_but_a_certificate_is_refused() {
-        let gone = GroupFacts { silent: vec![NodeId(2), NodeId(3)], newest: Some(NodeId(1)), ..group() };
-        assert!(without_majority(&gone).contains("cluster recover"));
+        let gone = GroupFacts {
+            unreachable: vec![NodeId(2), NodeId(3)],
+            most_up_to_date: Some(NodeId(1)),
+            ..group()
+        };
+        assert!(no_quorum_detail(&gone).contains("cluster recover"));
         let tls_failure = Some((NodeId(3), "the peer's certificate has expired".to_owned()));
-        let advice = without_majority(&GroupFacts { tls_failure, ..gone });
+        let advice = no_quorum_detail(&GroupFacts { tls_failure, ..gone });
         assert!(advice.contains("node 3 runs, but the peer's certificate has expired"), "{advice}");
         assert!(!advice.contains("recover"), "{advice}");
     }

@@ -42,7 +42,7 @@ impl FakeGroup {
 }
 
 #[async_trait]
-impl Steered for FakeGroup {
+impl GroupAdmin for FakeGroup {
     fn status(&self) -> GroupStatus {
         self.status.lock().clone()
     }
@@ -123,24 +123,24 @@ impl Replicator<Command, Reply> for FakeControl {
 }
 
 /// The nodes that answered lately, and those of them that still do.
-struct Live(BTreeSet<NodeId>, Arc<Mutex<BTreeSet<NodeId>>>);
+struct FakePeers(BTreeSet<NodeId>, Arc<Mutex<BTreeSet<NodeId>>>);
 
 #[async_trait]
-impl Peers for Live {
+impl Peers for FakePeers {
     fn live(&self) -> BTreeSet<NodeId> {
         self.0.clone()
     }
 
-    fn silence(&self, _: NodeId) -> Option<Duration> {
+    fn last_contact(&self, _: NodeId) -> Option<Duration> {
         None
     }
 
-    async fn answering(&self, nodes: Vec<NodeId>) -> BTreeSet<NodeId> {
+    async fn ping(&self, nodes: Vec<NodeId>) -> BTreeSet<NodeId> {
         let answering = self.1.lock();
         nodes.into_iter().filter(|node| answering.contains(node)).collect()
     }
 
-    fn leave(&self) {}
+    fn announce_shutdown(&self) {}
 
     fn applied(&self, _: NodeId) -> BTreeMap<String, u64> {
         BTreeMap::new()
@@ -209,27 +209,28 @@ async fn fixture_over(
     let proposals: Arc<dyn Replicator<Command, Reply>> = Arc::new(FakeControl { state, groups });
     let as_port: Arc<dyn Clock> = clock.clone();
     let tasks = Tasks::new(as_port.clone(), &Registry::new()).unwrap();
-    let followed = [Group::Control, Group::Messages].map(|group| follow(group, &proposals, &as_port, &tasks));
+    let followed =
+        [Group::Control, Group::Messages].map(|group| watch_group(group, &proposals, &as_port, &tasks));
     for one in &followed {
         tokio::time::timeout(Duration::from_secs(30), one.wait_caught_up()).await.unwrap();
     }
     let [first, second] = followed;
     let live: BTreeSet<NodeId> = live.iter().copied().map(NodeId).collect();
     let answering = Arc::new(Mutex::new(live.clone()));
-    let port = ControlPort::new(Parts {
+    let port = ControlPort::new(ControlPortParts {
         node: NodeId(1),
         generation: 1,
         state: view,
         proposals,
-        groups: LedGroups {
-            control: Led { group: Group::Control, steered: control.clone(), followed: first },
-            messages: embedded.then(|| Led {
+        groups: GroupHandles {
+            control: GroupHandle { group: Group::Control, admin: control.clone(), watch: first },
+            messages: embedded.then(|| GroupHandle {
                 group: Group::Messages,
-                steered: messages.clone(),
-                followed: second,
+                admin: messages.clone(),
+                watch: second,
             }),
         },
-        peers: Arc::new(Live(live, Arc::clone(&answering))),
+        peers: Arc::new(FakePeers(live, Arc::clone(&answering))),
         clock,
         ids: Arc::new(Ids::new()),
         store,
@@ -266,7 +267,7 @@ async fn a_node_that_has_just_gone_does_not_count() {
 #[tokio::test]
 async fn a_node_that_is_about_to_stop_does_not_count_itself() {
     let fixture = fixture(&[1, 2, 3], &[2, 3]).await;
-    fixture.port.stop_taking();
+    fixture.port.mark_stopping();
     assert!(!fixture.port.quorum_without(NodeId(3)).await.unwrap().safe);
     assert!(fixture.port.quorum_without(NodeId(1)).await.unwrap().safe);
 }
@@ -275,7 +276,7 @@ async fn a_node_that_is_about_to_stop_does_not_count_itself() {
 async fn a_stopping_node_is_not_ready() {
     let fixture = fixture(&[1], &[]).await;
     assert!(fixture.port.readiness().is_ready(), "{:?}", fixture.port.readiness());
-    fixture.port.stop_taking();
+    fixture.port.mark_stopping();
     assert!(!fixture.port.readiness().is_ready());
 }
 
@@ -385,7 +386,7 @@ async fn a_leader_that_has_lost_its_majority_for_a_moment_hands_over_before_it_g
             group.lead(Some(comes_back));
         };
         let (handed, ()) =
-            tokio::join!(hand_over("control", &*group, NodeId(1), &|_| true, &clock, soon()), back);
+            tokio::join!(transfer_leadership("control", &*group, NodeId(1), &|_| true, &clock, soon()), back);
         assert!(handed);
         assert_eq!(group.status().leader, Some(NodeId(heir)));
     }
@@ -396,13 +397,13 @@ async fn a_leader_that_has_lost_its_majority_for_a_moment_hands_over_before_it_g
         let group = unknown(voters);
         let is_live = |voter: NodeId| live.contains(&voter.0);
         assert!(
-            hand_over("control", &*group, NodeId(1), &is_live, &clock, soon()).await,
+            transfer_leadership("control", &*group, NodeId(1), &is_live, &clock, soon()).await,
             "{voters:?} {live:?}"
         );
     }
     let passed = clock.instant() + Duration::from_millis(100);
     let group = unknown(&[1, 2, 3]);
-    assert!(!hand_over("control", &*group, NodeId(1), &|_| true, &clock, passed).await);
+    assert!(!transfer_leadership("control", &*group, NodeId(1), &|_| true, &clock, passed).await);
 }
 
 #[tokio::test]
@@ -421,15 +422,15 @@ async fn a_hand_over_is_tried_again_until_it_happened() {
     let clock = HubClock::default();
     let group = FakeGroup::new(1, &[1, 2]);
     *group.failures.lock() = 2;
-    assert!(hand_over("control", &*group, NodeId(1), &|_| true, &clock, soon()).await);
+    assert!(transfer_leadership("control", &*group, NodeId(1), &|_| true, &clock, soon()).await);
     assert_eq!(group.status().leader, Some(NodeId(2)));
 
     let lone = FakeGroup::new(1, &[1]);
-    assert!(!hand_over("control", &*lone, NodeId(1), &|_| true, &clock, soon()).await);
+    assert!(!transfer_leadership("control", &*lone, NodeId(1), &|_| true, &clock, soon()).await);
     let left_alone = FakeGroup::new(1, &[1, 2]);
-    assert!(!hand_over("control", &*left_alone, NodeId(1), &|_| false, &clock, soon()).await);
+    assert!(!transfer_leadership("control", &*left_alone, NodeId(1), &|_| false, &clock, soon()).await);
     let stuck = FakeGroup::new(1, &[1, 2]);
     *stuck.failures.lock() = u32::MAX;
     let passed = clock.instant() + Duration::from_millis(100);
-    assert!(!hand_over("control", &*stuck, NodeId(1), &|_| true, &clock, passed).await);
+    assert!(!transfer_leadership("control", &*stuck, NodeId(1), &|_| true, &clock, passed).await);
 }

@@ -7,7 +7,7 @@ mod tasks;
 
 pub use kind::{OnCancel, OnError, Stage, TaskKind};
 pub use signal::Signals;
-pub use tasks::{Failure, TaskError, Tasks, Tokens, Work};
+pub use tasks::{ShutdownTokens, TaskError, TaskFailure, Tasks, Worker};
 
 #[cfg(test)]
 mod tests;

@@ -25,18 +25,18 @@ use super::kind::{OnCancel, OnError, Stage, TaskKind};
 pub type TaskError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The first delay before a failed task restarts; it doubles each time.
-const FIRST_WAIT: Duration = Duration::from_millis(100);
+const INITIAL_RESTART_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest delay.
-const LONGEST_WAIT: Duration = Duration::from_secs(10);
+const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(10);
 /// A task that ran this long restarts as if it had never failed.
-const LONG_RUN: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// How long a task with `OnCancel::Finish` may keep running after its hard token is cancelled.
-const LAST_BREATH: Duration = Duration::from_secs(2);
+const ABORT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Tells a task to end.
 #[derive(Clone, Debug)]
-pub struct Tokens {
+pub struct ShutdownTokens {
     /// Accept no new work, finish the current work, then end.
     pub soft: CancellationToken,
     /// End now; the node waits no longer.
@@ -45,14 +45,14 @@ pub struct Tokens {
 
 /// What a worker does. It runs once, and handles its own errors.
 #[async_trait]
-pub trait Work: Send + 'static {
+pub trait Worker: Send + 'static {
     /// Works until the tokens tell it to end, or until it is dropped.
-    async fn run(self, tokens: Tokens);
+    async fn run(self, tokens: ShutdownTokens);
 }
 
 /// A task whose failure stops the node.
 #[derive(Clone, Debug)]
-pub struct Failure {
+pub struct TaskFailure {
     /// Its name.
     pub task: &'static str,
     /// Why it failed.
@@ -65,7 +65,7 @@ pub struct Failure {
 struct Panicked(String);
 
 /// One run of a task. Boxed, because what starts and watches a task is large, and would be compiled again for each of them.
-type Run = BoxFuture<'static, Result<(), TaskError>>;
+type TaskFuture = BoxFuture<'static, Result<(), TaskError>>;
 
 struct StageState {
     soft: CancellationToken,
@@ -76,7 +76,7 @@ struct Inner {
     stages: BTreeMap<Stage, StageState>,
     hard: CancellationToken,
     running: Mutex<BTreeMap<(Stage, &'static str), usize>>,
-    failure: watch::Sender<Option<Failure>>,
+    failure: watch::Sender<Option<TaskFailure>>,
     clock: Arc<dyn Clock>,
     panics: IntCounterVec,
     restarts: IntCounterVec,
@@ -117,13 +117,13 @@ impl Tasks {
 
     /// The tokens of a stage. The hard one also cancels the soft one.
     #[must_use]
-    pub fn tokens(&self, stage: Stage) -> Tokens {
+    pub fn tokens(&self, stage: Stage) -> ShutdownTokens {
         let soft = self.0.stages.get(&stage).map(|state| state.soft.clone());
-        Tokens { soft: soft.unwrap_or_else(|| self.0.hard.child_token()), hard: self.0.hard.clone() }
+        ShutdownTokens { soft: soft.unwrap_or_else(|| self.0.hard.child_token()), hard: self.0.hard.clone() }
     }
 
     /// Starts a task that can run only once; its failure is logged, or stops the node.
-    pub fn once<F>(&self, kind: TaskKind, task: impl FnOnce(Tokens) -> F)
+    pub fn spawn_once<F>(&self, kind: TaskKind, task: impl FnOnce(ShutdownTokens) -> F)
     where
         F: Future<Output = Result<(), TaskError>> + Send + 'static,
     {
@@ -131,54 +131,61 @@ impl Tasks {
     }
 
     /// Starts a worker.
-    pub fn work(&self, kind: TaskKind, worker: impl Work) {
-        self.once(kind, |tokens| worker.run(tokens).map(Ok));
+    pub fn spawn_worker(&self, kind: TaskKind, worker: impl Worker) {
+        self.spawn_once(kind, |tokens| worker.run(tokens).map(Ok));
     }
 
-    fn run_once(&self, kind: TaskKind, run: Run) {
+    fn run_once(&self, kind: TaskKind, run: TaskFuture) {
         let tasks = self.clone();
         self.track(kind, async move {
-            if let Err(error) = tasks.attempt(kind, run).await {
-                tasks.failed_once(kind, error);
+            if let Err(error) = tasks.run_guarded(kind, run).await {
+                tasks.on_failure(kind, error);
             }
         });
     }
 
     /// Starts a task that `make` can create again after a failure. It ends for good when it returns `Ok`.
-    pub fn restarting<F>(&self, kind: TaskKind, mut make: impl FnMut(Tokens) -> F + Send + 'static)
-    where
+    pub fn spawn_restarting<F>(
+        &self,
+        kind: TaskKind,
+        mut make: impl FnMut(ShutdownTokens) -> F + Send + 'static,
+    ) where
         F: Future<Output = Result<(), TaskError>> + Send + 'static,
     {
-        self.run_again(kind, Box::new(move |tokens| Box::pin(make(tokens))));
+        self.run_with_restarts(kind, Box::new(move |tokens| Box::pin(make(tokens))));
     }
 
-    fn run_again(&self, kind: TaskKind, mut make: Box<dyn FnMut(Tokens) -> Run + Send>) {
+    fn run_with_restarts(
+        &self,
+        kind: TaskKind,
+        mut make: Box<dyn FnMut(ShutdownTokens) -> TaskFuture + Send>,
+    ) {
         let tasks = self.clone();
         self.track(kind, async move {
             let tokens = tasks.tokens(kind.stage);
-            let mut wait = FIRST_WAIT;
+            let mut wait = INITIAL_RESTART_BACKOFF;
             loop {
                 let started = tasks.0.clock.instant();
-                let Err(error) = tasks.attempt(kind, make(tokens.clone())).await else { return };
-                tasks.failed_once(kind, error);
+                let Err(error) = tasks.run_guarded(kind, make(tokens.clone())).await else { return };
+                tasks.on_failure(kind, error);
                 if kind.on_error == OnError::StopNode || tokens.soft.is_cancelled() {
                     return;
                 }
-                if tasks.0.clock.instant().saturating_duration_since(started) >= LONG_RUN {
-                    wait = FIRST_WAIT;
+                if tasks.0.clock.instant().saturating_duration_since(started) >= BACKOFF_RESET_AFTER {
+                    wait = INITIAL_RESTART_BACKOFF;
                 }
                 tokio::select! {
                     () = tokens.soft.cancelled() => return,
                     () = tokio::time::sleep(wait) => {}
                 }
-                wait = (wait * 2).min(LONGEST_WAIT);
+                wait = (wait * 2).min(MAX_RESTART_BACKOFF);
                 tasks.0.restarts.with_label_values(&[kind.name]).inc();
             }
         });
     }
 
     /// Waits for a failure that stops the node.
-    pub async fn failed(&self) -> Failure {
+    pub async fn failed(&self) -> TaskFailure {
         let mut watch = self.0.failure.subscribe();
         loop {
             if let Some(failure) = watch.borrow_and_update().clone() {
@@ -193,7 +200,7 @@ impl Tasks {
     /// Reports a failure that stops the node and happened outside a task.
     pub fn fail(&self, task: &'static str, error: TaskError) {
         error!(task, error = %chain(&*error), "this node cannot continue");
-        let failure = Failure { task, error: Arc::new(error) };
+        let failure = TaskFailure { task, error: Arc::new(error) };
         self.0.failure.send_if_modified(|first| first.is_none().then(|| *first = Some(failure)).is_some());
     }
 
@@ -219,7 +226,7 @@ impl Tasks {
     #[expect(clippy::disallowed_methods, reason = "this is the lifecycle: the one place that starts tasks")]
     fn track(&self, kind: TaskKind, task: impl Future<Output = ()> + Send + 'static) {
         let Some(state) = self.0.stages.get(&kind.stage) else { return };
-        let guard = Running::enter(self.0.clone(), kind);
+        let guard = RunningGuard::enter(self.0.clone(), kind);
         let span = info_span!(parent: None, "task", task = kind.name);
         let tracked = state.tracker.track_future(async move {
             let _guard = guard;
@@ -229,13 +236,13 @@ impl Tasks {
     }
 
     /// One run: cancelled as its kind requires, with a panic turned into an error.
-    async fn attempt(&self, kind: TaskKind, run: Run) -> Result<(), TaskError> {
+    async fn run_guarded(&self, kind: TaskKind, run: TaskFuture) -> Result<(), TaskError> {
         let tokens = self.tokens(kind.stage);
         let end = async {
             match kind.on_cancel {
                 OnCancel::Finish => {
                     tokens.hard.cancelled().await;
-                    tokio::time::sleep(LAST_BREATH).await;
+                    tokio::time::sleep(ABORT_GRACE_PERIOD).await;
                 }
                 OnCancel::Drop => tokens.soft.cancelled().await,
             }
@@ -244,12 +251,12 @@ impl Tasks {
             () = end => Ok(()),
             done = AssertUnwindSafe(run).catch_unwind() => done.unwrap_or_else(|panic| {
                 self.0.panics.with_label_values(&[kind.name]).inc();
-                Err(Panicked(message(&*panic)).into())
+                Err(Panicked(panic_message(&*panic)).into())
             }),
         }
     }
 
-    fn failed_once(&self, kind: TaskKind, error: TaskError) {
+    fn on_failure(&self, kind: TaskKind, error: TaskError) {
         match kind.on_error {
             OnError::Restart => warn!(task = kind.name, error = %chain(&*error), "task failed"),
             OnError::StopNode => self.fail(kind.name, error),
@@ -258,9 +265,9 @@ impl Tasks {
 }
 
 /// Counts a task as running for as long as it lives.
-struct Running(Arc<Inner>, TaskKind);
+struct RunningGuard(Arc<Inner>, TaskKind);
 
-impl Running {
+impl RunningGuard {
     fn enter(inner: Arc<Inner>, kind: TaskKind) -> Self {
         let mut running = inner.running.lock();
         *running.entry((kind.stage, kind.name)).or_default() += 1;
@@ -269,7 +276,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         let mut running = self.0.running.lock();
         let key = (self.1.stage, self.1.name);
@@ -282,7 +289,7 @@ impl Drop for Running {
     }
 }
 
-fn message(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".to_owned())
 }

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::*;
 use crate::clock::HubClock;
 
-const WAIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn kind(stage: Stage, on_error: OnError, on_cancel: OnCancel) -> TaskKind {
     TaskKind { name: "test", stage, on_error, on_cancel }
@@ -23,7 +23,7 @@ fn tasks() -> (Tasks, Registry) {
 }
 
 fn soon() -> std::time::Instant {
-    HubClock::default().instant() + WAIT
+    HubClock::default().instant() + TIMEOUT
 }
 
 #[tokio::test]
@@ -33,7 +33,7 @@ async fn a_failed_task_starts_again() {
     let done = Arc::new(Notify::new());
     let counted = runs.clone();
     let third = done.clone();
-    tasks.restarting(kind(Stage::Work, OnError::Restart, OnCancel::Finish), move |_| {
+    tasks.spawn_restarting(kind(Stage::Work, OnError::Restart, OnCancel::Finish), move |_| {
         let runs = counted.clone();
         let done = third.clone();
         async move {
@@ -47,7 +47,7 @@ async fn a_failed_task_starts_again() {
             }
         }
     });
-    tokio::time::timeout(WAIT, done.notified()).await.unwrap();
+    tokio::time::timeout(TIMEOUT, done.notified()).await.unwrap();
     tasks.stop(Stage::Work, soon()).await.unwrap();
     assert_eq!(runs.load(Ordering::SeqCst), 3);
 }
@@ -55,8 +55,10 @@ async fn a_failed_task_starts_again() {
 #[tokio::test]
 async fn a_panic_is_counted_and_stops_the_node_if_its_kind_says_so() {
     let (tasks, registry) = tasks();
-    tasks.once(kind(Stage::Base, OnError::StopNode, OnCancel::Finish), |_| async { panic!("on purpose") });
-    let failure = tokio::time::timeout(WAIT, tasks.failed()).await.unwrap();
+    tasks.spawn_once(kind(Stage::Base, OnError::StopNode, OnCancel::Finish), |_| async {
+        panic!("on purpose")
+    });
+    let failure = tokio::time::timeout(TIMEOUT, tasks.failed()).await.unwrap();
     assert!(failure.error.to_string().contains("on purpose"));
     let counted =
         registry.gather().into_iter().find(|family| family.name() == "hub_task_panics_total").unwrap();
@@ -68,14 +70,14 @@ async fn finishing_tasks_are_waited_for_and_others_dropped() {
     let (tasks, _registry) = tasks();
     let ended = Arc::new(AtomicU32::new(0));
     let counted = ended.clone();
-    tasks.once(kind(Stage::Work, OnError::Restart, OnCancel::Finish), move |tokens| async move {
+    tasks.spawn_once(kind(Stage::Work, OnError::Restart, OnCancel::Finish), move |tokens| async move {
         tokens.soft.cancelled().await;
         tokio::task::yield_now().await;
         counted.fetch_add(1, Ordering::SeqCst);
         Ok(())
     });
-    tasks.once(kind(Stage::Work, OnError::Restart, OnCancel::Drop), |_| std::future::pending());
-    tasks.once(kind(Stage::Base, OnError::Restart, OnCancel::Finish), |tokens| async move {
+    tasks.spawn_once(kind(Stage::Work, OnError::Restart, OnCancel::Drop), |_| std::future::pending());
+    tasks.spawn_once(kind(Stage::Base, OnError::Restart, OnCancel::Finish), |tokens| async move {
         tokens.hard.cancelled().await;
         Ok(())
     });

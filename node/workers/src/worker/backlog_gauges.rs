@@ -16,24 +16,24 @@ use tokio::sync::watch;
 
 use super::Registry;
 use super::labels::{Labels, OTHERS};
-use crate::control_port::Seen;
-use crate::lifecycle::{Tokens, Work};
+use crate::control_port::LeaderView;
+use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// How often the store is queried.
-const EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after a query is this many times as long as the query took, within the two limits.
-const REST: u32 = 20;
+const IDLE_FACTOR: u32 = 20;
 /// The longest pause: one slow query must not hide what waits.
-const LONGEST_REST: Duration = Duration::from_secs(30);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of services with a label of their own.
-const LABELS: usize = 1_000;
+const MAX_LABELS: usize = 1_000;
 
 /// The ports of the gauges.
 pub struct Ports {
     /// The messages.
     pub store: Arc<dyn MessageStore>,
     /// The leadership of the group that reports for the cluster.
-    pub leadership: watch::Receiver<Seen>,
+    pub leadership: watch::Receiver<LeaderView>,
     /// The control state.
     pub registry: Registry,
     /// Time.
@@ -48,48 +48,48 @@ impl Ports {
     /// # Errors
     /// They are registered already.
     pub fn build(self) -> Result<BacklogGauges, prometheus::Error> {
-        let board = Arc::new(Board::new()?);
-        self.metrics.register(Box::new(Shown(Arc::clone(&board))))?;
-        Ok(BacklogGauges { ports: self, board, labels: Labels::new(LABELS) })
+        let gauges = Arc::new(Gauges::new()?);
+        self.metrics.register(Box::new(GaugeCollector(Arc::clone(&gauges))))?;
+        Ok(BacklogGauges { ports: self, gauges, labels: Labels::new(MAX_LABELS) })
     }
 }
 
 /// Keeps the gauges up to date while this node leads.
 pub struct BacklogGauges {
     ports: Ports,
-    board: Arc<Board>,
+    gauges: Arc<Gauges>,
     labels: Labels,
 }
 
 impl BacklogGauges {
     /// Keeps showing the store's reports.
-    async fn follow(&self) {
+    async fn poll(&self) {
         loop {
             let started = self.ports.clock.instant();
             match self.read().await {
-                Ok(counts) => self.board.show(&counts),
+                Ok(counts) => self.gauges.set(&counts),
                 Err(error) => {
                     tracing::debug!(%error, "the backlogs are not shown: the store does not answer");
-                    self.board.clear();
+                    self.gauges.clear();
                 }
             }
             let took = self.ports.clock.instant().saturating_duration_since(started);
-            tokio::time::sleep(pause(took)).await;
+            tokio::time::sleep(poll_interval(took)).await;
         }
     }
 
     async fn read(&self) -> Result<BTreeMap<String, Counts>, StoreError> {
         let backlogs = self.ports.store.backlogs().await?;
-        let waits = self.ports.store.waits().await?;
+        let waits = self.ports.store.head_wait_times().await?;
         let services = self.ports.registry.borrow().services.clone();
-        Ok(add_up(&self.labels, &backlogs, &waits, |service| services.contains_key(service)))
+        Ok(sum_by_label(&self.labels, &backlogs, &waits, |service| services.contains_key(service)))
     }
 }
 
 #[async_trait]
-impl Work for BacklogGauges {
+impl Worker for BacklogGauges {
     /// Runs until `tokens.soft` is cancelled.
-    async fn run(self, tokens: Tokens) {
+    async fn run(self, tokens: ShutdownTokens) {
         let mut leadership = self.ports.leadership.clone();
         loop {
             let leads = leadership.borrow_and_update().leadership.ready;
@@ -98,16 +98,16 @@ impl Work for BacklogGauges {
                 changed = leadership.wait_for(|seen| seen.leadership.ready != leads) => if changed.is_err() {
                     break;
                 },
-                () = self.follow(), if leads => {}
+                () = self.poll(), if leads => {}
             }
-            self.board.clear();
+            self.gauges.clear();
         }
-        self.board.clear();
+        self.gauges.clear();
     }
 }
 
-fn pause(took: Duration) -> Duration {
-    (took * REST).clamp(EVERY, LONGEST_REST)
+fn poll_interval(took: Duration) -> Duration {
+    (took * IDLE_FACTOR).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL)
 }
 
 /// The values under one label.
@@ -119,7 +119,7 @@ struct Counts {
 }
 
 /// The counts by label. The one for all others is always there, so that the metrics exist as long as there is a leader.
-fn add_up(
+fn sum_by_label(
     labels: &Labels,
     backlogs: &[(ServiceName, Backlog)],
     waits: &[(ServiceName, Duration)],
@@ -132,10 +132,10 @@ fn add_up(
     labels.retain(|service| registered(service) || busy.contains(service));
     let mut counts = BTreeMap::from([(OTHERS.to_owned(), Counts::default())]);
     for (service, backlog) in backlogs {
-        if !busy.contains(service) && !labels.has(service) {
+        if !busy.contains(service) && !labels.contains(service) {
             continue;
         }
-        let count = counts.entry(labels.of(service).to_owned()).or_default();
+        let count = counts.entry(labels.label(service).to_owned()).or_default();
         count.open += backlog.depth;
         count.dead += backlog.dead_letters;
         count.oldest_due = count.oldest_due.max(waits.get(service).copied().unwrap_or_default());
@@ -144,14 +144,14 @@ fn add_up(
 }
 
 /// The gauges, which change all at once.
-struct Board {
+struct Gauges {
     open: IntGaugeVec,
     dead: IntGaugeVec,
     oldest_due: GaugeVec,
-    changing: Mutex<()>,
+    update_lock: Mutex<()>,
 }
 
-impl Board {
+impl Gauges {
     fn new() -> Result<Self, prometheus::Error> {
         let opts = |name: &str, help: &str| Opts::new(name, format!("{help}; reported only by the leader"));
         let by_service = ["service"];
@@ -174,16 +174,16 @@ impl Board {
                 ),
                 &by_service,
             )?,
-            changing: Mutex::default(),
+            update_lock: Mutex::default(),
         })
     }
 
     fn clear(&self) {
-        self.show(&BTreeMap::new());
+        self.set(&BTreeMap::new());
     }
 
-    fn show(&self, counts: &BTreeMap<String, Counts>) {
-        let _changing = self.changing.lock();
+    fn set(&self, counts: &BTreeMap<String, Counts>) {
+        let _changing = self.update_lock.lock();
         self.open.reset();
         self.dead.reset();
         self.oldest_due.reset();
@@ -199,15 +199,15 @@ impl Board {
 }
 
 /// Exports the board to Prometheus.
-struct Shown(Arc<Board>);
+struct GaugeCollector(Arc<Gauges>);
 
-impl Collector for Shown {
+impl Collector for GaugeCollector {
     fn desc(&self) -> Vec<&Desc> {
         [self.0.open.desc(), self.0.dead.desc(), self.0.oldest_due.desc()].concat()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _changing = self.0.changing.lock();
+        let _changing = self.0.update_lock.lock();
         [self.0.open.collect(), self.0.dead.collect(), self.0.oldest_due.collect()].concat()
     }
 }
@@ -238,33 +238,33 @@ mod tests {
             backlog("d", 3, 1),
             backlog("e", 4, 0),
         ];
-        let found = add_up(&labels, &all, &waits(&[("a", 7), ("d", 5), ("e", 9)]), |_| true);
+        let found = sum_by_label(&labels, &all, &waits(&[("a", 7), ("d", 5), ("e", 9)]), |_| true);
         let expected = [("(others)", counts(7, 1, 9)), ("a", counts(1, 0, 7)), ("c", counts(0, 2, 0))];
         assert_eq!(found, expected.map(|(service, counts)| (service.to_owned(), counts)).into());
 
         // A service that has a name keeps it, at zero, as long as it is registered.
         let all = [backlog("a", 0, 0), backlog("c", 0, 0), backlog("d", 3, 1)];
-        let found = add_up(&labels, &all, &[], |service| service.as_str() != "c");
+        let found = sum_by_label(&labels, &all, &[], |service| service.as_str() != "c");
         let expected = [("(others)", counts(0, 0, 0)), ("a", counts(0, 0, 0)), ("d", counts(3, 1, 0))];
         assert_eq!(found, expected.map(|(service, counts)| (service.to_owned(), counts)).into());
     }
 
     #[test]
     fn a_slow_query_is_repeated_later_but_soon() {
-        let pauses = [10, 500, 8_000].map(|took| pause(Duration::from_millis(took)).as_secs());
+        let pauses = [10, 500, 8_000].map(|took| poll_interval(Duration::from_millis(took)).as_secs());
         assert_eq!(pauses, [5, 10, 30]);
     }
 
     #[test]
     fn nothing_is_shown_unless_this_node_leads() {
         let registry = prometheus::Registry::new();
-        let board = Arc::new(Board::new().unwrap());
-        registry.register(Box::new(Shown(Arc::clone(&board)))).unwrap();
+        let gauges = Arc::new(Gauges::new().unwrap());
+        registry.register(Box::new(GaugeCollector(Arc::clone(&gauges)))).unwrap();
         assert!(registry.gather().is_empty());
-        board.show(&add_up(&Labels::new(1), &[], &[], |_| true));
+        gauges.set(&sum_by_label(&Labels::new(1), &[], &[], |_| true));
         let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
         assert!(text.contains("hub_service_backlog_messages{service=\"(others)\"} 0"), "{text}");
-        board.clear();
+        gauges.clear();
         assert!(registry.gather().is_empty());
     }
 }

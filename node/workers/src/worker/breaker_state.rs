@@ -12,29 +12,29 @@ use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
 use tokio::sync::watch;
 
 use super::labels::{Labels, OTHERS};
-use crate::lifecycle::{Tokens, Work};
+use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Maximum number of services with a label of their own; the transitions of the others are counted together.
-const LABELS: usize = 1_000;
+const MAX_LABELS: usize = 1_000;
 
 /// Exports the breakers until told to stop.
-pub struct BreakerState {
+pub struct BreakerStateExporter {
     state: watch::Receiver<State>,
-    standing: IntGaugeVec,
+    states: IntGaugeVec,
     labels: Labels,
-    moves: IntCounterVec,
+    transitions: IntCounterVec,
     /// The services with counters of their own. They keep them for good, because a counter must never start again.
     counted: Labels,
     seen: Option<State>,
 }
 
 /// Exports the counters of the services that have a breaker. The others keep their counts, in case they are registered again.
-struct Moves {
+struct TransitionCollector {
     all: IntCounterVec,
     state: watch::Receiver<State>,
 }
 
-impl Collector for Moves {
+impl Collector for TransitionCollector {
     fn desc(&self) -> Vec<&Desc> {
         self.all.desc()
     }
@@ -55,34 +55,35 @@ impl Collector for Moves {
     }
 }
 
-impl BreakerState {
+impl BreakerStateExporter {
     /// Registers the metrics.
     ///
     /// # Errors
     /// They are registered already.
     pub fn new(registry: &Registry, state: watch::Receiver<State>) -> Result<Self, prometheus::Error> {
-        let standing = IntGaugeVec::new(
+        let states = IntGaugeVec::new(
             Opts::new(
                 "hub_breaker_state",
                 "Circuit breaker state, by service: 0 closed, 1 half open, 2 open; absent before any change",
             ),
             &["service"],
         )?;
-        let moves = IntCounterVec::new(
+        let transitions = IntCounterVec::new(
             Opts::new(
                 "hub_breaker_transitions_total",
                 "Circuit breaker state changes seen by this node, by service and new state",
             ),
             &["service", "to"],
         )?;
-        registry.register(Box::new(standing.clone()))?;
-        registry.register(Box::new(Moves { all: moves.clone(), state: state.clone() }))?;
-        let labels = Labels::new(LABELS);
-        let counted = Labels::new(LABELS);
-        Ok(Self { state, standing, labels, moves, counted, seen: None })
+        registry.register(Box::new(states.clone()))?;
+        registry
+            .register(Box::new(TransitionCollector { all: transitions.clone(), state: state.clone() }))?;
+        let labels = Labels::new(MAX_LABELS);
+        let counted = Labels::new(MAX_LABELS);
+        Ok(Self { state, states, labels, transitions, counted, seen: None })
     }
 
-    fn look(&mut self) {
+    fn update(&mut self) {
         let now = self.state.borrow_and_update().clone();
         let before = self.seen.replace(now.clone());
         if before.as_ref().is_some_and(|before| before.breakers.ptr_eq(&now.breakers)) {
@@ -90,16 +91,16 @@ impl BreakerState {
         }
         for service in self.labels.retain(|service| now.breakers.contains_key(service)) {
             // One that was not shown need not be removed.
-            self.standing.remove_label_values(&[service.as_str()]).unwrap_or_default();
+            self.states.remove_label_values(&[service.as_str()]).unwrap_or_default();
         }
         for (service, record) in &now.breakers {
             let old = before.as_ref().and_then(|before| before.breakers.get(service));
             if old.is_some_and(|old| Arc::ptr_eq(old, record)) {
                 continue;
             }
-            let label = self.labels.of(service);
+            let label = self.labels.label(service);
             if label != OTHERS {
-                self.standing.with_label_values(&[label]).set(number(record.state()));
+                self.states.with_label_values(&[label]).set(gauge_value(record.state()));
             }
             // Changes before this node's first look were counted by the nodes that saw them.
             if let Some(before) = &before {
@@ -108,33 +109,33 @@ impl BreakerState {
                 self.count(service, old.map_or(0, |old| old.epoch), record);
             }
         }
-        self.show_others(&now);
+        self.update_others(&now);
     }
 
     /// Services without a label of their own show the worst state among them.
-    fn show_others(&self, now: &State) {
-        let others = now.breakers.iter().filter(|(service, _)| !self.labels.has(service));
-        match others.map(|(_, record)| number(record.state())).max() {
-            Some(worst) => self.standing.with_label_values(&[OTHERS]).set(worst),
+    fn update_others(&self, now: &State) {
+        let others = now.breakers.iter().filter(|(service, _)| !self.labels.contains(service));
+        match others.map(|(_, record)| gauge_value(record.state())).max() {
+            Some(worst) => self.states.with_label_values(&[OTHERS]).set(worst),
             // There may have been none.
-            None => self.standing.remove_label_values(&[OTHERS]).unwrap_or_default(),
+            None => self.states.remove_label_values(&[OTHERS]).unwrap_or_default(),
         }
     }
 
     fn count(&self, service: &ServiceName, seen: u64, record: &Record) {
         let fresh = record.transitions.iter().filter(|moved| moved.epoch > seen && moved.from != moved.to);
         for moved in fresh {
-            self.moves.with_label_values(&[self.counted.of(service), moved.to.as_str()]).inc();
+            self.transitions.with_label_values(&[self.counted.label(service), moved.to.as_str()]).inc();
         }
     }
 }
 
 #[async_trait]
-impl Work for BreakerState {
+impl Worker for BreakerStateExporter {
     /// Runs until `tokens.soft` is cancelled.
-    async fn run(mut self, tokens: Tokens) {
+    async fn run(mut self, tokens: ShutdownTokens) {
         loop {
-            self.look();
+            self.update();
             tokio::select! {
                 () = tokens.soft.cancelled() => return,
                 changed = self.state.changed() => if changed.is_err() {
@@ -145,7 +146,7 @@ impl Work for BreakerState {
     }
 }
 
-const fn number(state: Standing) -> i64 {
+const fn gauge_value(state: Standing) -> i64 {
     match state {
         Standing::Closed => 0,
         Standing::HalfOpen => 1,
@@ -155,7 +156,7 @@ const fn number(state: Standing) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use hub_core::breaker::{Phase, Transition, Who, Why};
+    use hub_core::breaker::{Initiator, Phase, Transition, TransitionReason};
     use hub_core::time::Timestamp;
 
     use super::*;
@@ -169,7 +170,14 @@ mod tests {
             Standing::Open => Phase::Open { opened_at: at, retry_at: at, asked_until: None },
             _ => Record::default().phase,
         };
-        record.transitions.push_back(Transition { at, epoch, from, to, why: Why::Reset, who: Who::Cluster });
+        record.transitions.push_back(Transition {
+            at,
+            epoch,
+            from,
+            to,
+            why: TransitionReason::Reset,
+            who: Initiator::Cluster,
+        });
         state.breakers.insert(service, Arc::new(record));
     }
 
@@ -182,8 +190,8 @@ mod tests {
         let registry = Registry::new();
         let (sender, state) = watch::channel(State::default());
         sender.send_modify(|state| moved(state, "a", 3, Standing::Closed, Standing::Open));
-        let mut metrics = BreakerState::new(&registry, state).unwrap();
-        metrics.look();
+        let mut metrics = BreakerStateExporter::new(&registry, state).unwrap();
+        metrics.update();
         assert!(text(&registry).contains("hub_breaker_state{service=\"a\"} 2"));
         assert!(!text(&registry).contains("hub_breaker_transitions_total{"));
         sender.send_modify(|state| {
@@ -192,7 +200,7 @@ mod tests {
             moved(state, "a", 6, Standing::Open, Standing::Open);
             moved(state, "b", 7, Standing::Closed, Standing::Open);
         });
-        metrics.look();
+        metrics.update();
         let shown = text(&registry);
         for line in [
             "hub_breaker_state{service=\"a\"} 2",
@@ -205,7 +213,7 @@ mod tests {
         }
         assert!(!shown.contains(OTHERS), "{shown}");
         sender.send_modify(|state| drop(state.breakers.remove(&"a".parse::<ServiceName>().unwrap())));
-        metrics.look();
+        metrics.update();
         assert!(!text(&registry).contains("service=\"a\""), "{}", text(&registry));
     }
 
@@ -213,18 +221,18 @@ mod tests {
     fn the_count_of_a_service_goes_on_when_it_is_registered_again() {
         let registry = Registry::new();
         let (sender, state) = watch::channel(State::default());
-        let mut metrics = BreakerState::new(&registry, state).unwrap();
+        let mut metrics = BreakerStateExporter::new(&registry, state).unwrap();
         let shows = |count: u8| {
             let line = format!("hub_breaker_transitions_total{{service=\"a\",to=\"open\"}} {count}");
             text(&registry).contains(&line)
         };
-        metrics.look();
+        metrics.update();
         for count in 1..=3 {
             sender.send_modify(|state| moved(state, "a", 1, Standing::Closed, Standing::Open));
-            metrics.look();
+            metrics.update();
             assert!(shows(count), "{}", text(&registry));
             sender.send_modify(|state| drop(state.breakers.remove(&"a".parse::<ServiceName>().unwrap())));
-            metrics.look();
+            metrics.update();
             assert!(!text(&registry).contains("hub_breaker_transitions_total"), "{}", text(&registry));
         }
     }
@@ -233,14 +241,14 @@ mod tests {
     fn services_beyond_the_limit_show_the_worst_of_them() {
         let registry = Registry::new();
         let (sender, state) = watch::channel(State::default());
-        let mut metrics = BreakerState::new(&registry, state).unwrap();
+        let mut metrics = BreakerStateExporter::new(&registry, state).unwrap();
         metrics.labels = Labels::new(1);
         sender.send_modify(|state| {
             moved(state, "a", 1, Standing::Open, Standing::Closed);
             moved(state, "b", 1, Standing::Open, Standing::Closed);
             moved(state, "c", 1, Standing::Closed, Standing::Open);
         });
-        metrics.look();
+        metrics.update();
         assert!(text(&registry).contains("hub_breaker_state{service=\"(others)\"} 2"), "{}", text(&registry));
     }
 }

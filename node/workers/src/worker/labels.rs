@@ -12,39 +12,39 @@ pub const OTHERS: &str = "(others)";
 /// The services that have a label of their own: the first that were counted.
 #[derive(Debug)]
 pub struct Labels {
-    known: Mutex<HashSet<ServiceName>>,
-    most: usize,
+    labelled: Mutex<HashSet<ServiceName>>,
+    capacity: usize,
 }
 
 impl Labels {
     /// Allows at most this many services with a label of their own.
     #[must_use]
-    pub fn new(most: usize) -> Self {
-        Self { known: Mutex::default(), most }
+    pub fn new(capacity: usize) -> Self {
+        Self { labelled: Mutex::default(), capacity }
     }
 
     /// The label under which `service` is counted.
     #[must_use]
-    pub fn of<'a>(&self, service: &'a ServiceName) -> &'a str {
-        let mut known = self.known.lock();
-        if !known.contains(service) {
-            if known.len() >= self.most {
+    pub fn label<'a>(&self, service: &'a ServiceName) -> &'a str {
+        let mut labelled = self.labelled.lock();
+        if !labelled.contains(service) {
+            if labelled.len() >= self.capacity {
                 return OTHERS;
             }
-            known.insert(service.clone());
+            labelled.insert(service.clone());
         }
         service.as_str()
     }
 
     /// Whether `service` has a label of its own.
     #[must_use]
-    pub fn has(&self, service: &ServiceName) -> bool {
-        self.known.lock().contains(service)
+    pub fn contains(&self, service: &ServiceName) -> bool {
+        self.labelled.lock().contains(service)
     }
 
     /// Takes the label from services for which `holds` is false, so that others can have one. Returns these services.
-    pub fn retain(&self, holds: impl Fn(&ServiceName) -> bool) -> Vec<ServiceName> {
-        let mut known = self.known.lock();
-        known.extract_if(|service| !holds(service)).collect()
+    pub fn retain(&self, keep: impl Fn(&ServiceName) -> bool) -> Vec<ServiceName> {
+        let mut labelled = self.labelled.lock();
+        labelled.extract_if(|service| !keep(service)).collect()
     }
 }

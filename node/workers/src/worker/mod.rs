@@ -2,22 +2,22 @@
 
 pub mod backlog_gauges;
 pub mod breaker;
+pub mod breaker_audit;
 pub mod breaker_state;
-#[cfg(test)]
-mod control_double;
-pub mod copier;
-mod dead_letters;
+mod dead_letter_log;
 pub mod delivery;
-pub mod hastener;
+#[cfg(test)]
+mod fake_control;
 pub mod health_checker;
 pub mod jobs;
 pub mod labels;
 pub mod leases;
 #[cfg(test)]
 mod loopback;
+pub mod projector;
 mod registry;
 pub mod relay;
-pub mod scribe;
+pub mod rescheduler;
 pub mod sweeper;
 pub mod transaction;
 

@@ -6,15 +6,15 @@ use hub_core::control::State;
 use tokio::sync::watch;
 
 use super::Registry;
-use crate::lifecycle::{Tokens, Work};
+use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// See the module.
-pub struct Relay {
+pub struct StateRelay {
     from: Registry,
     to: watch::Sender<State>,
 }
 
-impl Relay {
+impl StateRelay {
     /// Creates the relay and its receiver, which wakes only when the members, the formats or the standstill change.
     #[must_use]
     pub fn new(mut from: Registry) -> (Self, Registry) {
@@ -24,8 +24,8 @@ impl Relay {
 }
 
 #[async_trait]
-impl Work for Relay {
-    async fn run(mut self, _: Tokens) {
+impl Worker for StateRelay {
+    async fn run(mut self, _: ShutdownTokens) {
         while self.from.changed().await.is_ok() {
             let now = self.from.borrow_and_update().clone();
             self.to.send_if_modified(|held| {
@@ -42,7 +42,7 @@ impl Work for Relay {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use hub_core::control::{Formats, Member, Standstill};
+    use hub_core::control::{Formats, Member, RestoreHold};
     use hub_core::id::NodeId;
     use hub_core::time::Timestamp;
     use tokio_util::sync::CancellationToken;
@@ -52,9 +52,9 @@ mod tests {
     #[test]
     fn only_changes_of_the_cluster_wake_the_receiver() {
         let state = watch::Sender::new(State::default());
-        let (relay, mut receiver) = Relay::new(state.subscribe());
+        let (relay, mut receiver) = StateRelay::new(state.subscribe());
         let mut running =
-            relay.run(Tokens { soft: CancellationToken::new(), hard: CancellationToken::new() });
+            relay.run(ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() });
         let mut wakes = |change: fn(&mut State)| {
             state.send_modify(change);
             assert!((&mut running).now_or_never().is_none());
@@ -64,7 +64,7 @@ mod tests {
         };
         assert!(!wakes(|state| state.revision += 1));
         assert!(wakes(|state| state.formats = Formats::NEWEST));
-        assert!(wakes(|state| state.standstill = Some(Standstill { backup_at: Timestamp::EPOCH })));
+        assert!(wakes(|state| state.standstill = Some(RestoreHold { backup_at: Timestamp::EPOCH })));
         assert!(wakes(|state| drop(state.members.insert(NodeId(2), member()))));
         assert!(!wakes(|state| state.revision += 1));
     }

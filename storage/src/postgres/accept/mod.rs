@@ -1,11 +1,11 @@
 //! Accepts messages with group commit.
 
 mod batch;
+pub(super) mod dedup;
 mod flusher;
-pub(super) mod judge;
 mod queue;
 mod statement;
-mod unfit;
+mod unstorable;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,32 +16,32 @@ use tokio::sync::oneshot;
 
 use super::inner::Inner;
 pub(super) use flusher::run;
-pub(super) use queue::Queue;
-use queue::{FLUSH_BYTES, FLUSH_ROWS, Judged, Ticket, Unit};
+pub(super) use queue::WriteQueue;
+use queue::{AcceptResult, MAX_FLUSH_BYTES, MAX_FLUSH_ROWS, Ticket, WriteUnit};
 
 /// A batch is split into units of this many messages, so that the flushers share the work.
-const UNIT_ROWS: usize = FLUSH_ROWS;
+const MAX_UNIT_ROWS: usize = MAX_FLUSH_ROWS;
 /// An answer that takes longer may never come.
-const SLOW: Duration = Duration::from_millis(500);
+const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(500);
 /// How long to wait for an answer once writes are known to hang. If the cause is a locked table, the answer comes soon.
-const LAST_WAIT: Duration = Duration::from_secs(1);
+const BLOCKED_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-type Answer = oneshot::Receiver<Result<Vec<Judged>, StoreError>>;
+type ResponseReceiver = oneshot::Receiver<Result<Vec<AcceptResult>, StoreError>>;
 
 /// A unit passed to the flushers.
-struct Handed {
-    answer: Answer,
+struct QueuedUnit {
+    response: ResponseReceiver,
     ticket: Arc<Ticket>,
 }
 
 /// Splits messages, in order, into parts that are each written in one statement.
-fn cut(messages: Vec<NewMessage>, mode: AcceptMode) -> Vec<(usize, Vec<NewMessage>)> {
+fn split_into_units(messages: Vec<NewMessage>, mode: AcceptMode) -> Vec<(usize, Vec<NewMessage>)> {
     let mut units = Vec::new();
     let mut part: Vec<NewMessage> = Vec::new();
     let mut bytes = 0;
     for message in messages {
         let size = message.size_hint();
-        let full = part.len() >= UNIT_ROWS || bytes + size > FLUSH_BYTES;
+        let full = part.len() >= MAX_UNIT_ROWS || bytes + size > MAX_FLUSH_BYTES;
         if mode == AcceptMode::Each && !part.is_empty() && full {
             units.push((bytes, std::mem::take(&mut part)));
             bytes = 0;
@@ -61,19 +61,19 @@ pub(super) async fn accept(
     messages: Vec<NewMessage>,
     mode: AcceptMode,
     deadline: Instant,
-) -> Result<Vec<Judged>, StoreError> {
-    if let Some(fault) = inner.work.refusal() {
+) -> Result<Vec<AcceptResult>, StoreError> {
+    if let Some(fault) = inner.work.fail_fast_error() {
         return Err(fault.into());
     }
-    let mut handed = Vec::new();
+    let mut queued = Vec::new();
     let mut failed = None;
-    for (bytes, messages) in cut(messages, mode) {
-        let (answer, receiver) = oneshot::channel();
+    for (bytes, messages) in split_into_units(messages, mode) {
+        let (response, receiver) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
         let atomic = mode == AcceptMode::Atomic;
-        let unit = Unit { messages, atomic, bytes, deadline, answer, ticket: Arc::clone(&ticket) };
+        let unit = WriteUnit { messages, atomic, bytes, deadline, response, ticket: Arc::clone(&ticket) };
         match inner.queue.push(unit) {
-            Ok(()) => handed.push(Handed { answer: receiver, ticket }),
+            Ok(()) => queued.push(QueuedUnit { response: receiver, ticket }),
             Err(error) => {
                 failed = Some(error);
                 break;
@@ -82,8 +82,8 @@ pub(super) async fn accept(
     }
     let mut results = Vec::new();
     let mut unknown = false;
-    for one in handed {
-        match wait(inner, one, deadline).await {
+    for one in queued {
+        match await_response(inner, one, deadline).await {
             Ok(part) => results.extend(part),
             Err(error) => {
                 unknown |= matches!(error, StoreError::Unknown(_));
@@ -99,35 +99,39 @@ pub(super) async fn accept(
     }
 }
 
-async fn wait(inner: &Inner, handed: Handed, deadline: Instant) -> Result<Vec<Judged>, StoreError> {
-    let Handed { mut answer, ticket } = handed;
-    let soon = deadline.min(inner.ports.clock.instant() + SLOW);
-    if let Ok(answer) = tokio::time::timeout_at(soon.into(), &mut answer).await {
-        return told(answer);
+async fn await_response(
+    inner: &Inner,
+    queued: QueuedUnit,
+    deadline: Instant,
+) -> Result<Vec<AcceptResult>, StoreError> {
+    let QueuedUnit { mut response, ticket } = queued;
+    let soon = deadline.min(inner.ports.clock.instant() + SLOW_WRITE_THRESHOLD);
+    if let Ok(response) = tokio::time::timeout_at(soon.into(), &mut response).await {
+        return flatten_response(response);
     }
-    let hindered = tokio::select! {
-        answer = &mut answer => return told(answer),
-        hindered = inner.work.is_held() => Some(hindered),
+    let blocked = tokio::select! {
+        response = &mut response => return flatten_response(response),
+        blocked = inner.work.wait_until_blocked() => Some(blocked),
         () = tokio::time::sleep_until(deadline.into()) => None,
     };
-    if ticket.give_up() {
+    if ticket.try_cancel() {
         let late = || StoreError::Unavailable {
             reason: "PostgreSQL did not accept earlier messages in time".to_owned(),
             retryable: true,
         };
-        return Err(hindered.map_or_else(late, StoreError::from));
+        return Err(blocked.map_or_else(late, StoreError::from));
     }
-    let Some(hindered) = hindered else {
+    let Some(blocked) = blocked else {
         return Err(StoreError::Unknown("PostgreSQL did not confirm the write in time".to_owned()));
     };
-    match tokio::time::timeout(LAST_WAIT, answer).await {
-        Ok(answer) => told(answer),
-        Err(_) => Err(StoreError::Unknown(hindered.to_string())),
+    match tokio::time::timeout(BLOCKED_WRITE_TIMEOUT, response).await {
+        Ok(response) => flatten_response(response),
+        Err(_) => Err(StoreError::Unknown(blocked.to_string())),
     }
 }
 
-fn told(
-    answer: Result<Result<Vec<Judged>, StoreError>, oneshot::error::RecvError>,
-) -> Result<Vec<Judged>, StoreError> {
-    answer.unwrap_or_else(|_| Err(StoreError::Unknown("the store stopped before it answered".to_owned())))
+fn flatten_response(
+    response: Result<Result<Vec<AcceptResult>, StoreError>, oneshot::error::RecvError>,
+) -> Result<Vec<AcceptResult>, StoreError> {
+    response.unwrap_or_else(|_| Err(StoreError::Unknown("the store stopped before it answered".to_owned())))
 }

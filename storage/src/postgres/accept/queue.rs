@@ -11,28 +11,28 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 /// Maximum number of rows and bytes in one flush. A larger unit is written alone.
-pub(super) const FLUSH_ROWS: usize = 512;
-pub(super) const FLUSH_BYTES: usize = 2 << 20;
+pub(super) const MAX_FLUSH_ROWS: usize = 512;
+pub(super) const MAX_FLUSH_BYTES: usize = 2 << 20;
 /// Maximum number of rows and bytes waiting.
-const WAITING_ROWS: usize = 50_000;
-const WAITING_BYTES: usize = 256 << 20;
+const MAX_QUEUED_ROWS: usize = 50_000;
+const MAX_QUEUED_BYTES: usize = 256 << 20;
 /// While one flush is in progress, another begins only when this many rows are waiting, because a few large statements have a
 /// much higher throughput than many small ones.
-const CROWD: usize = FLUSH_ROWS / 2;
+const CONCURRENT_FLUSH_MIN_ROWS: usize = MAX_FLUSH_ROWS / 2;
 /// Another flush also begins when the current one has taken this long.
-const PATIENCE: Duration = Duration::from_millis(20);
+const MAX_LINGER: Duration = Duration::from_millis(20);
 
 /// The answer to one message.
-pub(super) type Judged = Result<Accepted, AcceptRefusal>;
+pub(super) type AcceptResult = Result<Accepted, AcceptRefusal>;
 
 /// Messages of one caller that are written in one statement.
-pub(super) struct Unit {
+pub(super) struct WriteUnit {
     pub(super) messages: Vec<NewMessage>,
     /// Write all messages or none.
     pub(super) atomic: bool,
     pub(super) bytes: usize,
     pub(super) deadline: Instant,
-    pub(super) answer: oneshot::Sender<Result<Vec<Judged>, StoreError>>,
+    pub(super) response: oneshot::Sender<Result<Vec<AcceptResult>, StoreError>>,
     pub(super) ticket: Arc<Ticket>,
 }
 
@@ -42,43 +42,43 @@ pub(super) struct Ticket(AtomicU8);
 
 impl Ticket {
     const TAKEN: u8 = 1;
-    const GIVEN_UP: u8 = 2;
+    const CANCELLED: u8 = 2;
 
-    fn claim(&self, as_what: u8) -> bool {
-        self.0.compare_exchange(0, as_what, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    fn try_transition(&self, new_state: u8) -> bool {
+        self.0.compare_exchange(0, new_state, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 
     /// Gives up because the caller's deadline has passed. `true` if the unit will certainly not be written.
-    pub(super) fn give_up(&self) -> bool {
-        self.claim(Self::GIVEN_UP)
+    pub(super) fn try_cancel(&self) -> bool {
+        self.try_transition(Self::CANCELLED)
     }
 }
 
 /// The queue in front of the flushers.
 #[derive(Default)]
-pub(in crate::postgres) struct Queue {
+pub(in crate::postgres) struct WriteQueue {
     state: Mutex<State>,
-    news: Notify,
+    notify: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    units: VecDeque<Unit>,
+    units: VecDeque<WriteUnit>,
     rows: usize,
     bytes: usize,
     closed: bool,
     /// Number of flushes in progress.
-    writing: usize,
+    flushes_in_flight: usize,
     /// Number of flushes started so far.
-    begun: u64,
+    flushes_started: u64,
 }
 
-impl Queue {
+impl WriteQueue {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 
-    pub(super) fn push(&self, unit: Unit) -> Result<(), StoreError> {
+    pub(super) fn push(&self, unit: WriteUnit) -> Result<(), StoreError> {
         let mut state = self.state();
         if state.closed {
             return Err(StoreError::Unavailable {
@@ -86,17 +86,17 @@ impl Queue {
                 retryable: false,
             });
         }
-        if state.rows >= WAITING_ROWS || state.bytes >= WAITING_BYTES {
+        if state.rows >= MAX_QUEUED_ROWS || state.bytes >= MAX_QUEUED_BYTES {
             return Err(StoreError::Overloaded);
         }
         state.rows += unit.messages.len();
         state.bytes += unit.bytes;
         // The flusher notified of the first unit waits until it is time to write.
-        let news = state.units.is_empty() || state.is_time();
+        let notified = state.units.is_empty() || state.should_flush();
         state.units.push_back(unit);
         drop(state);
-        if news {
-            self.news.notify_one();
+        if notified {
+            self.notify.notify_one();
         }
         Ok(())
     }
@@ -105,25 +105,26 @@ impl Queue {
     pub(super) async fn take(&self) -> Option<Flush<'_>> {
         let mut waited_since = None;
         loop {
-            let news = self.news.notified();
-            let next = self.state().next(waited_since);
+            let notified = self.notify.notified();
+            let next = self.state().next_action(waited_since);
             match next {
-                Next::Write { units, more } => {
+                FlusherAction::Write { units, more } => {
                     if more {
                         // Another flusher handles the rest.
-                        self.news.notify_one();
+                        self.notify.notify_one();
                     }
                     return Some(Flush { queue: self, units });
                 }
-                Next::End => {
-                    self.news.notify_one();
+                FlusherAction::Exit => {
+                    self.notify.notify_one();
                     return None;
                 }
-                Next::Gather { begun } => {
-                    waited_since = tokio::time::timeout(PATIENCE, news).await.err().map(|_| begun);
+                FlusherAction::Linger { flushes_started } => {
+                    waited_since =
+                        tokio::time::timeout(MAX_LINGER, notified).await.err().map(|_| flushes_started);
                 }
-                Next::Sleep => {
-                    news.await;
+                FlusherAction::Sleep => {
+                    notified.await;
                     waited_since = None;
                 }
             }
@@ -131,69 +132,69 @@ impl Queue {
     }
 
     /// Removes everything that waits. It will not be written.
-    pub(super) fn drain(&self) -> Vec<Unit> {
+    pub(super) fn drain(&self) -> Vec<WriteUnit> {
         let mut state = self.state();
         (state.rows, state.bytes) = (0, 0);
-        state.units.drain(..).filter(|unit| unit.ticket.claim(Ticket::TAKEN)).collect()
+        state.units.drain(..).filter(|unit| unit.ticket.try_transition(Ticket::TAKEN)).collect()
     }
 
     /// Stops accepting units; those already waiting are still written.
     pub(in crate::postgres) fn close(&self) {
         self.state().closed = true;
-        self.news.notify_one();
+        self.notify.notify_one();
     }
 }
 
 /// What a flusher does next.
-enum Next {
+enum FlusherAction {
     /// Write these units. `more`: others are waiting.
-    Write { units: Vec<Unit>, more: bool },
+    Write { units: Vec<WriteUnit>, more: bool },
     /// Let more units accumulate during the current flush. `begun`: the number of flushes started so far.
-    Gather { begun: u64 },
+    Linger { flushes_started: u64 },
     /// Wait for the first unit.
     Sleep,
     /// End, because the queue is closed and empty.
-    End,
+    Exit,
 }
 
 /// Units that are written together. The flush counts as in progress until this is dropped.
 pub(super) struct Flush<'a> {
-    queue: &'a Queue,
-    pub(super) units: Vec<Unit>,
+    queue: &'a WriteQueue,
+    pub(super) units: Vec<WriteUnit>,
 }
 
 impl Drop for Flush<'_> {
     fn drop(&mut self) {
         let mut state = self.queue.state();
-        state.writing = state.writing.saturating_sub(1);
+        state.flushes_in_flight = state.flushes_in_flight.saturating_sub(1);
     }
 }
 
 impl State {
     /// `waited_since`: the number of flushes started before the flusher ran out of patience.
-    fn next(&mut self, waited_since: Option<u64>) -> Next {
+    fn next_action(&mut self, waited_since: Option<u64>) -> FlusherAction {
         // No flush has started in all that time: the current one is holding up the others.
-        let is_stuck = waited_since == Some(self.begun);
-        let units = if is_stuck || self.is_time() { self.next_flush() } else { Vec::new() };
+        let is_stuck = waited_since == Some(self.flushes_started);
+        let units = if is_stuck || self.should_flush() { self.next_flush() } else { Vec::new() };
         let more = !self.units.is_empty();
         if !units.is_empty() {
-            self.writing += 1;
-            self.begun += 1;
-            return Next::Write { units, more };
+            self.flushes_in_flight += 1;
+            self.flushes_started += 1;
+            return FlusherAction::Write { units, more };
         }
         match (more, self.closed) {
-            (true, _) => Next::Gather { begun: self.begun },
-            (false, true) => Next::End,
-            (false, false) => Next::Sleep,
+            (true, _) => FlusherAction::Linger { flushes_started: self.flushes_started },
+            (false, true) => FlusherAction::Exit,
+            (false, false) => FlusherAction::Sleep,
         }
     }
 
     /// Whether to write the waiting units now.
-    fn is_time(&self) -> bool {
-        self.closed || self.writing == 0 || self.rows >= CROWD
+    fn should_flush(&self) -> bool {
+        self.closed || self.flushes_in_flight == 0 || self.rows >= CONCURRENT_FLUSH_MIN_ROWS
     }
 
-    fn next_flush(&mut self) -> Vec<Unit> {
+    fn next_flush(&mut self) -> Vec<WriteUnit> {
         let mut flush = Vec::new();
         let mut rows = 0;
         let mut bytes = 0;
@@ -201,13 +202,13 @@ impl State {
             rows += unit.messages.len();
             bytes += unit.bytes;
             let alone = unit.atomic && !flush.is_empty();
-            if alone || (!flush.is_empty() && (rows > FLUSH_ROWS || bytes > FLUSH_BYTES)) {
+            if alone || (!flush.is_empty() && (rows > MAX_FLUSH_ROWS || bytes > MAX_FLUSH_BYTES)) {
                 break;
             }
             let Some(unit) = self.units.pop_front() else { break };
             self.rows = self.rows.saturating_sub(unit.messages.len());
             self.bytes = self.bytes.saturating_sub(unit.bytes);
-            if !unit.ticket.claim(Ticket::TAKEN) {
+            if !unit.ticket.try_transition(Ticket::TAKEN) {
                 rows -= unit.messages.len();
                 bytes -= unit.bytes;
                 continue;
@@ -228,47 +229,47 @@ mod tests {
 
     use super::*;
 
-    fn unit(bytes: usize, atomic: bool) -> Unit {
+    fn unit(bytes: usize, atomic: bool) -> WriteUnit {
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
         let deadline = Instant::now();
-        let (answer, _) = oneshot::channel();
-        Unit { messages: Vec::new(), atomic, bytes, deadline, answer, ticket: Arc::default() }
+        let (response, _) = oneshot::channel();
+        WriteUnit { messages: Vec::new(), atomic, bytes, deadline, response, ticket: Arc::default() }
     }
 
     #[tokio::test]
     async fn a_flush_is_bounded_and_an_atomic_unit_goes_alone() {
-        let queue = Queue::default();
-        for (bytes, atomic) in [(1, false), (2, false), (3, true), (FLUSH_BYTES, false), (4, false)] {
+        let queue = WriteQueue::default();
+        for (bytes, atomic) in [(1, false), (2, false), (3, true), (MAX_FLUSH_BYTES, false), (4, false)] {
             queue.push(unit(bytes, atomic)).unwrap();
         }
-        let given_up = unit(5, false);
-        assert!(given_up.ticket.give_up());
-        let ticket = Arc::clone(&given_up.ticket);
-        queue.push(given_up).unwrap();
+        let cancelled = unit(5, false);
+        assert!(cancelled.ticket.try_cancel());
+        let ticket = Arc::clone(&cancelled.ticket);
+        queue.push(cancelled).unwrap();
         queue.close();
         let mut flushes = Vec::new();
         while let Some(flush) = queue.take().await {
             flushes.push(flush.units.iter().map(|unit| unit.bytes).collect::<Vec<_>>());
         }
-        assert_eq!(flushes, [vec![1, 2], vec![3], vec![FLUSH_BYTES], vec![4]]);
-        assert!(!ticket.give_up(), "given up only once");
+        assert_eq!(flushes, [vec![1, 2], vec![3], vec![MAX_FLUSH_BYTES], vec![4]]);
+        assert!(!ticket.try_cancel(), "given up only once");
         assert!(queue.push(unit(1, false)).is_err());
     }
 
     /// The flush that starts immediately, if any.
-    fn begins(queue: &Queue) -> Option<Flush<'_>> {
+    fn begins(queue: &WriteQueue) -> Option<Flush<'_>> {
         queue.take().now_or_never().flatten()
     }
 
     #[tokio::test]
     async fn beside_a_flush_another_begins_for_a_crowd_or_when_it_is_stuck() {
-        let queue = Queue::default();
+        let queue = WriteQueue::default();
         let push = || queue.push(unit(1, false)).unwrap();
         push();
         let first = begins(&queue).expect("nothing is under way");
         push();
         assert!(begins(&queue).is_none(), "waiting units accumulate");
-        queue.state().rows = CROWD;
+        queue.state().rows = CONCURRENT_FLUSH_MIN_ROWS;
         let second = begins(&queue).expect("a crowd");
         queue.state().rows = 0;
         push();

@@ -4,14 +4,14 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::time::Instant;
 
-use hub_core::message::Hold;
+use hub_core::message::HoldKind;
 use hub_core::time::Timestamp;
 use sqlx::PgConnection;
 use uuid::Uuid;
 
-use super::batch::Row;
-use crate::postgres::fault::{Fault, within};
-use crate::postgres::{Ports, gap, row, text};
+use super::batch::PendingRow;
+use crate::postgres::error::{PgError, with_deadline};
+use crate::postgres::{Ports, clock_offset, row, text};
 
 const INSERT: &str = include_str!("../sql/insert.sql");
 
@@ -45,7 +45,7 @@ struct Columns<'a> {
 }
 
 impl<'a> Columns<'a> {
-    fn push(&mut self, one: &'a Row) {
+    fn push(&mut self, one: &'a PendingRow) {
         let message = &one.message;
         let key = message.idempotency.as_ref();
         self.ids.push(message.id.0);
@@ -54,8 +54,8 @@ impl<'a> Columns<'a> {
         self.types.push(&message.message_type);
         self.contents.push(&message.content);
         self.metadata.push(message.metadata.as_deref());
-        self.odd.push(message.metadata.as_deref().is_some_and(text::is_odd));
-        self.correlations.push(message.correlation_id.as_deref().map(text::exact));
+        self.odd.push(message.metadata.as_deref().is_some_and(text::may_be_invalid_jsonb));
+        self.correlations.push(message.correlation_id.as_deref().map(text::escape));
         self.traces.push(message.traceparent.as_deref());
         self.priorities.push(message.priority.get().into());
         self.retries.push(message.max_retries.map(i16::from));
@@ -63,31 +63,31 @@ impl<'a> Columns<'a> {
         self.deliver.push(message.deliver_at.map(Timestamp::as_millis));
         self.expires.push(message.expires_at.map(Timestamp::as_millis));
         self.too_old.push(message.too_old_at.as_millis());
-        self.callers.push(key.map(|key| text::exact(&key.caller)));
-        self.keys.push(key.map(|key| text::exact(&key.key)));
+        self.callers.push(key.map(|key| text::escape(&key.caller)));
+        self.keys.push(key.map(|key| text::escape(&key.key)));
         self.fingerprints.push(key.map(|key| key.fingerprint.0.to_vec()));
         self.leases.push(one.lease.map(row::millis));
-        self.publishes.push(one.publish.map(row::millis));
+        self.publishes.push(one.publish_grace.map(row::millis));
         let (transaction, check) = match &message.hold {
-            Some(Hold::Transaction(id)) => (Some(id.0), None),
-            Some(Hold::Sender { path, check_at }) => (None, Some((&**path, check_at.as_millis()))),
+            Some(HoldKind::Transaction(id)) => (Some(id.0), None),
+            Some(HoldKind::Sender { path, check_at }) => (None, Some((&**path, check_at.as_millis()))),
             None => (None, None),
         };
         self.transactions.push(transaction);
         self.paths.push(check.map(|(path, _)| path));
         self.checks.push(check.map(|(_, at)| at));
-        self.ahead.push(one.ahead.map(row::millis));
+        self.ahead.push(one.head_start.map(row::millis));
     }
 }
 
 /// Inserts rows and updates the counters in part `part`. Returns the ids that were new.
 pub(super) async fn insert(
     connection: &mut PgConnection,
-    rows: impl Iterator<Item = &Row>,
+    rows: impl Iterator<Item = &PendingRow>,
     ports: &Ports,
     part: i64,
     deadline: Instant,
-) -> Result<HashSet<Uuid>, Fault> {
+) -> Result<HashSet<Uuid>, PgError> {
     let mut columns = Columns::default();
     rows.for_each(|row| columns.push(row));
     let now = ports.clock.moment();
@@ -119,7 +119,7 @@ pub(super) async fn insert(
         .bind(part)
         .bind(columns.ahead)
         .bind(now.date.as_millis())
-        .bind(gap::lead(now));
-    let rows = within("writing messages", deadline, query.fetch_all(connection)).await?;
+        .bind(clock_offset::cluster_lead(now));
+    let rows = with_deadline("writing messages", deadline, query.fetch_all(connection)).await?;
     rows.iter().map(|found| row::get(found, 0)).collect()
 }

@@ -1,8 +1,8 @@
 //! Receives a copy of an embedded store. Each part is written in one transaction with its progress. No hub uses the database
 //! until the copy is finished.
 
-mod columns;
-mod found;
+mod destination;
+mod statements;
 mod write;
 
 use std::sync::Arc;
@@ -13,34 +13,34 @@ use hub_core::time::Timestamp;
 use secrecy::SecretString;
 use sqlx::{Connection, PgConnection};
 
-use super::fault::{Fault, command, within};
-use super::gap::Gap;
+use super::clock_offset::ClockOffset;
+use super::error::{PgError, execute_command, with_deadline};
 use super::setup::{self, SetupError};
-use crate::copy::{Done, Origin};
+use crate::copy::{CopyProgress, Origin};
 
-pub use found::Standing;
+pub use destination::DestinationState;
 
 /// Differs from the name used by hubs, because connected hubs are counted by theirs.
-const SESSION_NAME: &str = "message-hub-store-copy";
-const SESSION: &str = "SET statement_timeout = 0; SET idle_in_transaction_session_timeout = '5min'; \
+const APPLICATION_NAME: &str = "message-hub-store-copy";
+const SESSION_SETTINGS: &str = "SET statement_timeout = 0; SET idle_in_transaction_session_timeout = '5min'; \
      SET client_min_messages = warning; SET timezone = 'UTC'; \
      SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
 
 /// Time limits for connecting, for one part of the copy, and for the migrations and the final counts.
-const CONNECT: Duration = Duration::from_secs(10);
-const PART: Duration = Duration::from_secs(120);
-const WHOLE: Duration = Duration::from_secs(3_600);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(120);
+const LONG_OPERATION_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-const HUBS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
+const COUNT_HUB_SESSIONS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
      AND pid <> pg_backend_pid() AND application_name = 'message-hub'";
-const BEGIN: &str = "INSERT INTO store_copy (cluster, node, entry) VALUES ($1, $2, $3)";
+const BEGIN_COPY: &str = "INSERT INTO store_copy (cluster, node, entry) VALUES ($1, $2, $3)";
 const NOW: &str = "SELECT hub_millis(hub_now())";
 /// Held until this session ends.
-const ALONE: &str = "SELECT pg_try_advisory_lock(4854, 3)";
-const ONLY_THE_COPY: &str = "SELECT count(*) = (SELECT messages FROM store_copy) FROM messages";
-const FINISH: &str = "UPDATE store_copy SET finished_at = coalesce(finished_at, hub_now()) \
+const TRY_LOCK: &str = "SELECT pg_try_advisory_lock(4854, 3)";
+const HAS_ONLY_COPIED_ROWS: &str = "SELECT count(*) = (SELECT messages FROM store_copy) FROM messages";
+const FINISH_COPY: &str = "UPDATE store_copy SET finished_at = coalesce(finished_at, hub_now()) \
      WHERE cluster = $1 AND node = $2 AND entry = $3 AND copied_at IS NOT NULL";
-const WIPE: &str = "TRUNCATE messages, attempts, deliveries, endings, idempotency, backlog, audit, held, archive, store_copy";
+const TRUNCATE_ALL: &str = "TRUNCATE messages, attempts, deliveries, endings, idempotency, backlog, audit, held, archive, store_copy";
 
 /// Why a copy into a database failed.
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +50,7 @@ pub enum ImportError {
     Setup(#[from] SetupError),
     /// Its contents do not allow this copy to begin or resume.
     #[error("{0}")]
-    Refused(Standing),
+    Refused(DestinationState),
     /// Hubs are connected to it.
     #[error("hubs are using the database: they have {0} open connections")]
     InUse(i64),
@@ -59,13 +59,13 @@ pub enum ImportError {
     Interrupted(String),
     /// The written data differs from the source.
     #[error("the copy is not what it should be: {0}")]
-    Wrong(String),
+    Mismatch(String),
 }
 
-impl From<Fault> for ImportError {
-    fn from(fault: Fault) -> Self {
+impl From<PgError> for ImportError {
+    fn from(fault: PgError) -> Self {
         match fault {
-            Fault::Corrupt(reason) => Self::Wrong(reason),
+            PgError::Corrupt(reason) => Self::Mismatch(reason),
             other => Self::Interrupted(other.to_string()),
         }
     }
@@ -77,9 +77,9 @@ pub struct Import {
     clock: Arc<dyn Clock>,
     origin: Origin,
     database: u128,
-    gap: Gap,
-    done: Done,
-    days: write::Days,
+    clock_offset: ClockOffset,
+    progress: CopyProgress,
+    partitions: write::KnownPartitions,
 }
 
 impl Import {
@@ -87,20 +87,20 @@ impl Import {
     ///
     /// # Errors
     /// The database cannot be used.
-    pub async fn look(
+    pub async fn inspect(
         url: &SecretString,
         origin: Origin,
         clock: &dyn Clock,
-    ) -> Result<Standing, ImportError> {
+    ) -> Result<DestinationState, ImportError> {
         let mut connection = connect(url, clock).await?;
-        let deadline = clock.instant() + PART;
-        timed(clock.instant() + PART, setup::missing(&mut connection)).await?;
-        let standing = found::standing(&mut connection, origin, deadline).await?;
-        if !matches!(standing, Standing::Finished(_)) {
-            nobody_works(&mut connection, deadline).await?;
+        let deadline = clock.instant() + BATCH_TIMEOUT;
+        with_timeout(clock.instant() + BATCH_TIMEOUT, setup::pending_migrations(&mut connection)).await?;
+        let state = destination::inspect(&mut connection, origin, deadline).await?;
+        if !matches!(state, DestinationState::Finished(_)) {
+            ensure_no_hubs(&mut connection, deadline).await?;
         }
         drop(connection.close().await);
-        Ok(standing)
+        Ok(state)
     }
 
     /// Migrates the database and begins a copy, or resumes it. With `start_over`, the data of an unfinished copy is deleted
@@ -113,54 +113,72 @@ impl Import {
         origin: Origin,
         clock: Arc<dyn Clock>,
         start_over: bool,
-    ) -> Result<(Self, Standing), ImportError> {
+    ) -> Result<(Self, DestinationState), ImportError> {
         let mut connection = connect(url, &*clock).await?;
-        let database = timed(clock.instant() + WHOLE, setup::bring_up_to_date(&mut connection)).await?.id;
-        let deadline = clock.instant() + PART;
-        command(&mut connection, "setting up the session", deadline, SESSION).await?;
-        let alone = sqlx::query_scalar(ALONE).fetch_one(&mut connection);
-        if !within("looking for other copies", deadline, alone).await? {
-            return Err(ImportError::Wrong("another process is copying into the same database".to_owned()));
+        let database = with_timeout(
+            clock.instant() + LONG_OPERATION_TIMEOUT,
+            setup::prepare_connection(&mut connection),
+        )
+        .await?
+        .id;
+        let deadline = clock.instant() + BATCH_TIMEOUT;
+        execute_command(&mut connection, "setting up the session", deadline, SESSION_SETTINGS).await?;
+        let locked = sqlx::query_scalar(TRY_LOCK).fetch_one(&mut connection);
+        if !with_deadline("looking for other copies", deadline, locked).await? {
+            return Err(ImportError::Mismatch(
+                "another process is copying into the same database".to_owned(),
+            ));
         }
-        let gap = compare(&mut connection, &*clock, deadline).await?;
+        let clock_offset = measure_clock_offset(&mut connection, &*clock, deadline).await?;
         let during = "beginning the copy";
-        command(&mut connection, during, deadline, "BEGIN").await?;
-        command(&mut connection, during, deadline, "LOCK TABLE store_copy IN EXCLUSIVE MODE").await?;
-        let mut standing = found::standing(&mut connection, origin, deadline).await?;
-        if !matches!(standing, Standing::Finished(_)) {
-            nobody_works(&mut connection, deadline).await?;
-            if start_over && standing.is_unfinished() {
-                let alone = sqlx::query_scalar(ONLY_THE_COPY).fetch_one(&mut connection);
-                if !within("counting the rows to delete", clock.instant() + WHOLE, alone).await? {
-                    return Err(ImportError::Refused(Standing::Occupied));
+        execute_command(&mut connection, during, deadline, "BEGIN").await?;
+        execute_command(&mut connection, during, deadline, "LOCK TABLE store_copy IN EXCLUSIVE MODE").await?;
+        let mut state = destination::inspect(&mut connection, origin, deadline).await?;
+        if !matches!(state, DestinationState::Finished(_)) {
+            ensure_no_hubs(&mut connection, deadline).await?;
+            if start_over && state.is_unfinished() {
+                let locked = sqlx::query_scalar(HAS_ONLY_COPIED_ROWS).fetch_one(&mut connection);
+                if !with_deadline(
+                    "counting the rows to delete",
+                    clock.instant() + LONG_OPERATION_TIMEOUT,
+                    locked,
+                )
+                .await?
+                {
+                    return Err(ImportError::Refused(DestinationState::Occupied));
                 }
-                command(&mut connection, "starting over", deadline, WIPE).await?;
-                standing = Standing::Empty;
+                execute_command(&mut connection, "starting over", deadline, TRUNCATE_ALL).await?;
+                state = DestinationState::Empty;
             }
         }
-        let done = match standing {
-            Standing::Empty => {
-                let begin = sqlx::query(BEGIN)
-                    .bind(found::cluster_text(origin.cluster))
+        let progress = match state {
+            DestinationState::Empty => {
+                let begin = sqlx::query(BEGIN_COPY)
+                    .bind(destination::cluster_text(origin.cluster))
                     .bind(origin.node.cast_signed())
                     .bind(origin.entry.cast_signed());
-                within(during, deadline, begin.execute(&mut connection)).await?;
-                Done::default()
+                with_deadline(during, deadline, begin.execute(&mut connection)).await?;
+                CopyProgress::default()
             }
-            Standing::Part(done) | Standing::Finished(done) => done,
+            DestinationState::Partial(progress) | DestinationState::Finished(progress) => progress,
             other => return Err(ImportError::Refused(other)),
         };
-        command(&mut connection, during, deadline, "COMMIT").await?;
+        execute_command(&mut connection, during, deadline, "COMMIT").await?;
         // A hub that connected earlier does not know of this copy. One that connects from now on will find it.
-        if standing == Standing::Empty
-            && let Err(error) = nobody_works(&mut connection, deadline).await
+        if state == DestinationState::Empty
+            && let Err(error) = ensure_no_hubs(&mut connection, deadline).await
         {
-            command(&mut connection, "undoing the start of the copy", deadline, "DELETE FROM store_copy")
-                .await?;
+            execute_command(
+                &mut connection,
+                "undoing the start of the copy",
+                deadline,
+                "DELETE FROM store_copy",
+            )
+            .await?;
             return Err(error);
         }
-        let days = write::Days::default();
-        Ok((Self { connection, clock, origin, database, gap, done, days }, standing))
+        let partitions = write::KnownPartitions::default();
+        Ok((Self { connection, clock, origin, database, clock_offset, progress, partitions }, state))
     }
 
     /// The id of the database.
@@ -171,8 +189,8 @@ impl Import {
 
     /// The progress so far.
     #[must_use]
-    pub const fn done(&self) -> Done {
-        self.done
+    pub const fn progress(&self) -> CopyProgress {
+        self.progress
     }
 
     /// Lets hubs use the database. Call this only once the source can no longer be started with its own copy.
@@ -180,14 +198,15 @@ impl Import {
     /// # Errors
     /// The database failed. The call may be repeated.
     pub async fn finish(mut self) -> Result<(), ImportError> {
-        let deadline = self.clock.instant() + PART;
-        let finish = sqlx::query(FINISH)
-            .bind(found::cluster_text(self.origin.cluster))
+        let deadline = self.clock.instant() + BATCH_TIMEOUT;
+        let finish = sqlx::query(FINISH_COPY)
+            .bind(destination::cluster_text(self.origin.cluster))
             .bind(self.origin.node.cast_signed())
             .bind(self.origin.entry.cast_signed());
-        let finished = within("finishing the copy", deadline, finish.execute(&mut self.connection)).await?;
+        let finished =
+            with_deadline("finishing the copy", deadline, finish.execute(&mut self.connection)).await?;
         if finished.rows_affected() != 1 {
-            return Err(ImportError::Wrong("the copy is no longer in the database".to_owned()));
+            return Err(ImportError::Mismatch("the copy is no longer in the database".to_owned()));
         }
         drop(self.connection.close().await);
         Ok(())
@@ -195,28 +214,34 @@ impl Import {
 }
 
 /// Fails if a hub is connected.
-async fn nobody_works(connection: &mut PgConnection, deadline: Instant) -> Result<(), ImportError> {
-    let hubs = sqlx::query_scalar(HUBS).fetch_one(connection);
-    match within("looking for hubs", deadline, hubs).await? {
+async fn ensure_no_hubs(connection: &mut PgConnection, deadline: Instant) -> Result<(), ImportError> {
+    let hubs = sqlx::query_scalar(COUNT_HUB_SESSIONS).fetch_one(connection);
+    match with_deadline("looking for hubs", deadline, hubs).await? {
         0_i64 => Ok(()),
         hubs => Err(ImportError::InUse(hubs)),
     }
 }
 
 /// Compares the database's clock with that of this process.
-async fn compare(connection: &mut PgConnection, clock: &dyn Clock, deadline: Instant) -> Result<Gap, Fault> {
+async fn measure_clock_offset(
+    connection: &mut PgConnection,
+    clock: &dyn Clock,
+    deadline: Instant,
+) -> Result<ClockOffset, PgError> {
     let before = clock.moment();
-    let there = sqlx::query_scalar(NOW).fetch_one(connection);
-    let there = Timestamp::from_millis(within("reading the clock", deadline, there).await?);
-    Ok(Gap::between(before, there, clock.moment()))
+    let database_time = sqlx::query_scalar(NOW).fetch_one(connection);
+    let database_time =
+        Timestamp::from_millis(with_deadline("reading the clock", deadline, database_time).await?);
+    Ok(ClockOffset::measure(before, database_time, clock.moment()))
 }
 
 async fn connect(url: &SecretString, clock: &dyn Clock) -> Result<PgConnection, ImportError> {
-    let options = setup::parse(url)?.application_name(SESSION_NAME);
-    Ok(setup::visit(&options, clock.instant() + CONNECT, async |connection| Ok(connection)).await?)
+    let options = setup::parse(url)?.application_name(APPLICATION_NAME);
+    Ok(setup::with_connection(&options, clock.instant() + CONNECT_TIMEOUT, async |connection| Ok(connection))
+        .await?)
 }
 
-async fn timed<T>(
+async fn with_timeout<T>(
     deadline: Instant,
     work: impl Future<Output = Result<T, SetupError>>,
 ) -> Result<T, SetupError> {

@@ -7,35 +7,37 @@ use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use hub_core::delivery::Settlement;
 use hub_core::id::ServiceName;
-use hub_core::port::{Claimed, Clock, DeliveryQueue, QueueSignal, StoreError, Want};
+use hub_core::port::{Claimed, Clock, DeliveryQueue, FreeSlots, QueueSignal, StoreError};
 use hub_core::time::Timestamp;
 use sqlx::{Connection, PgConnection, Row};
 use tokio::sync::Mutex;
 
-use super::hub::{Hub, copy_of, database, options, sql, virtual_host};
+use super::harness::{Hub, clone_database, database, options, sql, virtual_host};
 use crate::rabbitmq::broker::Shared;
 use crate::rabbitmq::{Prefix, Queue};
-use crate::suite::{self, BACKLOG, HANDS, ManualClock, Stage, make_partitions, turn_hands};
+use crate::suite::{
+    self, BACKLOG, Harness, INSTALL_MANUAL_CLOCK, ManualClock, database_clock_hook, make_partitions,
+};
 
 const CLAIMABLE: &str = "SELECT count(*) FROM deliveries WHERE target = $1 AND owner IS NULL AND due <= hub_now() \
      AND (expires_at IS NULL OR expires_at > hub_now())";
 
 /// A node's queue that waits for messages in transit. The suite expects messages immediately, but a broker takes a moment.
-struct Patient {
+struct WaitingQueue {
     queue: Queue,
     shared: Arc<Shared>,
     database: Mutex<PgConnection>,
 }
 
-impl Patient {
+impl WaitingQueue {
     async fn claimable(&self, target: &ServiceName) -> i64 {
         let query = sqlx::query(CLAIMABLE).bind(target.as_str());
         query.fetch_one(&mut *self.database.lock().await).await.unwrap().get(0)
     }
 
     /// Waits until all claimable messages have arrived.
-    async fn arrived(&self, target: &ServiceName, until: Instant) {
-        while self.claimable(target).await > i64::from(self.shared.shelves.waiting(target)) {
+    async fn wait_for_arrival(&self, target: &ServiceName, until: Instant) {
+        while self.claimable(target).await > i64::from(self.shared.buffers.waiting(target)) {
             assert!(self.shared.now() < until, "messages of {target} never came through the broker");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -43,17 +45,17 @@ impl Patient {
 }
 
 #[async_trait]
-impl DeliveryQueue for Patient {
+impl DeliveryQueue for WaitingQueue {
     async fn next(&self) -> QueueSignal {
         self.queue.next().await
     }
 
-    async fn claim(&self, wants: Vec<Want>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
+    async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
         // This detects expired leases and registers interest in the target without claiming anything.
         self.queue.due().await?;
         for want in &wants {
-            self.queue.claim(vec![Want { count: 0, ..want.clone() }], deadline).await?;
-            self.arrived(&want.target, deadline).await;
+            self.queue.claim(vec![FreeSlots { count: 0, ..want.clone() }], deadline).await?;
+            self.wait_for_arrival(&want.target, deadline).await;
         }
         self.queue.claim(wants, deadline).await
     }
@@ -80,35 +82,35 @@ impl DeliveryQueue for Patient {
     }
 }
 
-async fn on_fresh_stage(number: usize, tables: &str, broker: &str, case: &suite::Case) {
-    let database = copy_of(tables, number).await;
+async fn run_case(number: usize, tables: &str, broker: &str, case: &suite::Case) {
+    let database = clone_database(tables, number).await;
     let clock = Arc::new(ManualClock::default());
     let mut options = options(broker);
     options.prefix = format!("case-{number}").parse::<Prefix>().unwrap();
-    options.least_prefetch = 200;
+    options.min_prefetch = 200;
     let hub = Hub::start_with(1, &database, options, clock.clone(), BACKLOG);
-    hub.is_connected().await;
+    hub.wait_until_connected().await;
     let connect = async || PgConnection::connect(&database).await.unwrap();
-    let queue = Patient {
+    let queue = WaitingQueue {
         queue: hub.queue.clone(),
         shared: Arc::clone(&hub.shared),
         database: Mutex::new(connect().await),
     };
     assert_eq!(clock.now().as_millis(), 1_800_000_000_000, "where the database's clock stands");
-    let stage = Stage {
+    let harness = Harness {
         store: Arc::new(hub.store.clone()),
         transactions: Arc::new(hub.store.clone()),
         audit: Arc::new(hub.store.clone()),
         queue: Arc::new(queue),
         clock,
         slots: Arc::clone(&hub.slots),
-        moved: Some(turn_hands(connect().await)),
+        clock_hook: Some(database_clock_hook(connect().await)),
         has_broker: true,
     };
-    let verdict = (case.run)(&stage).await;
-    drop(stage);
-    hub.end().await;
-    if let Err(failure) = verdict {
+    let outcome = (case.run)(&harness).await;
+    drop(harness);
+    hub.stop().await;
+    if let Err(failure) = outcome {
         panic!("{}: {failure}", case.name);
     }
 }
@@ -117,10 +119,10 @@ async fn on_fresh_stage(number: usize, tables: &str, broker: &str, case: &suite:
 async fn rabbitmq_before_postgres_passes_every_case() {
     let tables = database().await;
     let broker = virtual_host().await;
-    sql(&tables, HANDS).await;
+    sql(&tables, INSTALL_MANUAL_CLOCK).await;
     make_partitions(PgConnection::connect(&tables).await.unwrap()).await.unwrap();
     let cases = suite::cases();
-    let runs = cases.iter().enumerate().map(|(number, case)| on_fresh_stage(number, &tables, &broker, case));
-    stream::iter(runs).buffer_unordered(suite::AT_A_TIME).collect::<()>().await;
+    let runs = cases.iter().enumerate().map(|(number, case)| run_case(number, &tables, &broker, case));
+    stream::iter(runs).buffer_unordered(suite::MAX_CONCURRENT_CASES).collect::<()>().await;
     println!("{} cases of the delivery queue on PostgreSQL and RabbitMQ", cases.len());
 }

@@ -4,21 +4,21 @@ use hub_core::id::RequestId;
 use hub_test_servers::{Kind as Engine, Server};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::hub::{Hub, broker, database, options, service, until, virtual_host};
+use super::harness::{Hub, broker, database, options, service, virtual_host, wait_until};
 use crate::rabbitmq::admin::Admin;
-use crate::rabbitmq::{Error, Standing};
+use crate::rabbitmq::{BrokerStatus, Error};
 
 /// Waits until the hub reports this problem.
-async fn is_told(hub: &Hub, says: &str) {
-    until(says, async || match hub.shared.standing() {
-        Standing::Lacks(why) | Standing::Silent(why) => why.contains(says),
-        Standing::Works => false,
+async fn wait_for_problem(hub: &Hub, expected: &str) {
+    wait_until(expected, async || match hub.shared.status() {
+        BrokerStatus::Degraded(why) | BrokerStatus::Disconnected(why) => why.contains(expected),
+        BrokerStatus::Healthy => false,
     })
     .await;
 }
 
-async fn works(hub: &Hub) {
-    until("nothing is wrong any more", async || hub.shared.standing() == Standing::Works).await;
+async fn wait_until_healthy(hub: &Hub) {
+    wait_until("nothing is wrong any more", async || hub.shared.status() == BrokerStatus::Healthy).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -27,28 +27,28 @@ async fn a_limit_of_the_virtual_host_is_named_and_concerns_the_queues_beyond_it(
     let broker = broker().await;
     let settings = options(broker.url());
     let mut admin = Admin::connect(settings.clone()).await.unwrap();
-    admin.set_up(&service("first")).await.unwrap();
+    admin.declare(&service("first")).await.unwrap();
     broker.admin().limit("{\"max-queues\": 2}").await.unwrap();
-    let error = admin.set_up(&service("second")).await.unwrap_err();
-    assert!(matches!(error, Error::Limit(_)) && !error.is_lasting(), "{error:?}");
+    let error = admin.declare(&service("second")).await.unwrap_err();
+    assert!(matches!(error, Error::Limit(_)) && !error.is_permanent(), "{error:?}");
     admin.close().await;
 
     let mut hub = Hub::start(1, &database, settings.clone());
-    hub.is_connected().await;
+    hub.wait_until_connected().await;
     hub.deliver(20);
     let waiting = hub.accept("second", 5).await;
     let mut ids = hub.accept("first", 5).await;
-    hub.has_delivered(&ids).await;
-    is_told(&hub, "queue limit").await;
+    hub.assert_delivered_once(&ids).await;
+    wait_for_problem(&hub, "queue limit").await;
     broker.admin().clear_limits().await.unwrap();
     ids.extend(waiting);
-    hub.has_delivered(&ids).await;
-    works(&hub).await;
-    hub.end().await;
+    hub.assert_delivered_once(&ids).await;
+    wait_until_healthy(&hub).await;
+    hub.stop().await;
 
     broker.admin().limit("{\"max-connections\": 0}").await.unwrap();
     let error = Admin::connect(settings).await.err().unwrap();
-    assert!(matches!(error, Error::Limit(_)) && !error.is_lasting(), "{error:?}");
+    assert!(matches!(error, Error::Limit(_)) && !error.is_permanent(), "{error:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,20 +63,20 @@ async fn a_right_that_is_taken_away_is_named() {
     let login = format!("{poor}:poor@");
     let mut hub =
         Hub::start(1, &database, options(&broker.url().replace("message_hub:message_hub@", &login)));
-    hub.is_connected().await;
+    hub.wait_until_connected().await;
     hub.deliver(20);
     let mut ids = hub.accept("target", 5).await;
-    hub.has_delivered(&ids).await;
-    works(&hub).await;
+    hub.assert_delivered_once(&ids).await;
+    wait_until_healthy(&hub).await;
     broker.admin().permit(&poor, [".*", "^$", ".*"]).await.unwrap();
     // The broker checks the rights again on a new connection.
     broker.admin().close_connections().await.unwrap();
     ids.extend(hub.accept("target", 5).await);
-    is_told(&hub, "ACCESS_REFUSED").await;
+    wait_for_problem(&hub, "ACCESS_REFUSED").await;
     broker.admin().permit(&poor, all).await.unwrap();
-    hub.has_delivered(&ids).await;
-    works(&hub).await;
-    hub.end().await;
+    hub.assert_delivered_once(&ids).await;
+    wait_until_healthy(&hub).await;
+    hub.stop().await;
 }
 
 /// A queue whose leader is frozen behaves like one that has lost its majority: the broker reports that it exists and is
@@ -86,31 +86,31 @@ async fn a_queue_that_does_not_answer_is_named_and_holds_up_no_other() {
     let database = database().await;
     let server = Server::launch(Engine::RabbitMq).await.unwrap();
     let mut hub = Hub::start(1, &database, options(&server.url()));
-    hub.is_connected().await;
+    hub.wait_until_connected().await;
     let leader = async |does: &str| {
         let call = format!("ok = sys:{does}('%2F_message-hub.silent')");
         server.admin().eval(&call).await.unwrap();
     };
     let waiting = hub.accept("silent", 5).await;
-    until("its queue is there", async || hub.metric("confirmed_total") == 5).await;
+    wait_until("its queue is there", async || hub.metric("confirmed_total") == 5).await;
     leader("suspend").await;
     hub.deliver(20);
     let mut ids = hub.accept("target", 5).await;
-    hub.has_delivered(&ids).await;
+    hub.assert_delivered_once(&ids).await;
     // More than can be in progress at a time.
     let more = hub.accept("silent", 1_200).await;
     ids.extend(hub.accept("target", 100).await);
-    hub.has_delivered(&ids).await;
-    is_told(&hub, "message-hub.silent does not answer").await;
+    hub.assert_delivered_once(&ids).await;
+    wait_for_problem(&hub, "message-hub.silent does not answer").await;
     ids.extend(hub.accept("target", 100).await);
-    hub.has_delivered(&ids).await;
+    hub.assert_delivered_once(&ids).await;
     assert_eq!((hub.metric("connections_total"), hub.metric("republished_total")), (1, 0));
     leader("resume").await;
     ids.extend(waiting.into_iter().chain(more));
-    hub.has_delivered(&ids).await;
-    works(&hub).await;
+    hub.assert_delivered_once(&ids).await;
+    wait_until_healthy(&hub).await;
     assert_eq!(hub.metric("connections_total"), 1);
-    hub.end().await;
+    hub.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -118,10 +118,10 @@ async fn a_policy_that_drops_messages_is_found() {
     let broker = broker().await;
     let admin = Admin::connect(options(broker.url())).await.unwrap();
     let mark = |number| RequestId(uuid::Uuid::from_u128(number));
-    assert_eq!(admin.try_keeping(mark(1)).await.unwrap(), (200, 200));
+    assert_eq!(admin.check_retention(mark(1)).await.unwrap(), (200, 200));
     for (number, policy) in [(2, r#"{"message-ttl": 100}"#), (3, r#"{"max-length": 50}"#)] {
         broker.admin().set_policy("^message-hub", "all", policy).await.unwrap();
-        let (left, all) = admin.try_keeping(mark(number)).await.unwrap();
+        let (left, all) = admin.check_retention(mark(number)).await.unwrap();
         assert!(left <= 50 && all == 200, "{policy}: {left} of {all}");
     }
     admin.close().await;
@@ -134,7 +134,7 @@ async fn only_policies_for_the_hubs_type_of_queue_count() {
     for (number, kind, left) in [(1, "classic_queues", 200), (2, "quorum_queues", 50)] {
         broker.admin().set_policy("^message-hub", kind, r#"{"max-length": 50}"#).await.unwrap();
         let mark = RequestId(uuid::Uuid::from_u128(number));
-        assert_eq!(admin.try_keeping(mark).await.unwrap(), (left, 200), "{kind}");
+        assert_eq!(admin.check_retention(mark).await.unwrap(), (left, 200), "{kind}");
     }
     let vhost = format!("-p '{}' ", broker.name());
     assert!(admin.policies_command().contains(&vhost), "{}", admin.policies_command());
@@ -158,7 +158,7 @@ async fn a_broker_is_found_under_its_ipv6_address() {
     };
     let use_it = async {
         let mut admin = Admin::connect(options(&url)).await.unwrap();
-        assert_eq!(admin.set_up(&service("target")).await.unwrap().work.unwrap().messages, 0);
+        assert_eq!(admin.declare(&service("target")).await.unwrap().work.unwrap().messages, 0);
         admin.close().await;
     };
     tokio::join!(pass_on, use_it);

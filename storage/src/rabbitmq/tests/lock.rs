@@ -2,7 +2,7 @@
 
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
-use super::hub::{sql, until};
+use super::harness::{sql, wait_until};
 
 /// A lock that is held until [`Lock::release`].
 pub(super) struct Lock(PgConnection);
@@ -42,10 +42,10 @@ impl Lock {
     }
 
     /// Waits until another session is blocked by this lock.
-    pub(super) async fn is_waited_for(&mut self) {
+    pub(super) async fn wait_for_waiter(&mut self) {
         const WAITING: &str = "SELECT EXISTS \
              (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))";
-        until("a session waits for the lock", async || {
+        wait_until("a session waits for the lock", async || {
             self.0.fetch_one(WAITING).await.unwrap().get::<bool, _>(0)
         })
         .await;

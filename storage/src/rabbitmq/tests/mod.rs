@@ -2,7 +2,7 @@
 
 mod conformance;
 mod faults;
-mod hub;
+mod harness;
 mod limits;
 mod lock;
 mod publishing;

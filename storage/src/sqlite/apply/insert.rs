@@ -8,107 +8,111 @@ use hub_core::message::{NewMessage, Status};
 use hub_core::port::{AcceptRefusal, Accepted, BacklogLimits};
 use hub_core::time::Timestamp;
 
-use super::rows::key_name;
-use super::work::{Known, Slot, Work, first_status};
+use super::applier::{Applier, CachedMessage, MessageState, initial_status};
+use super::rows::scoped_key;
 use crate::sqlite::command::{Insert, Item};
-use crate::sqlite::fault::Fault;
-use crate::sqlite::row::{Hold, KEY_LIFETIME, KeyRow, Open};
+use crate::sqlite::error::DbError;
+use crate::sqlite::row::{DeliveryRow, KEY_LIFETIME, KeyRow, Lease};
 
 /// The load of the earlier messages in a batch.
 #[derive(Clone, Copy, Default)]
-struct Load {
+struct PendingLoad {
     count: u64,
     bytes: u64,
 }
 
-type Judged = Result<Accepted, AcceptRefusal>;
+type AcceptResult = Result<Accepted, AcceptRefusal>;
 
-impl Work<'_> {
-    pub(super) async fn insert(&mut self, insert: Insert) -> Result<Vec<Judged>, Fault> {
-        self.find_first(&insert).await?;
+impl Applier<'_> {
+    pub(super) async fn insert(&mut self, insert: Insert) -> Result<Vec<AcceptResult>, DbError> {
+        self.load_backlog_ages(&insert).await?;
         if insert.atomic
-            && let Some(refusals) = self.refuse_together(&insert)
+            && let Some(rejections) = self.check_atomic_batch(&insert)
         {
             for item in &insert.items {
-                self.effects.not_inserted(self.node, item);
+                self.effects.record_rejected(self.node, item);
             }
-            return Ok(refusals);
+            return Ok(rejections);
         }
         // An atomic batch was judged as a whole. A message that stands further ahead in the line makes the backlog look older,
         // so a second check could refuse the messages after it. Without such messages, the second check stays, so that version
         // 0.1 gets the same result.
-        let limits = if insert.atomic && insert.items.iter().any(|item| item.turn.is_some()) {
+        let limits = if insert.atomic && insert.items.iter().any(|item| item.virtual_time.is_some()) {
             BacklogLimits::NONE
         } else {
-            insert.limits.for_sender(insert.extra_room)
+            insert.limits.for_sender(insert.extra_headroom)
         };
         Ok(insert.items.into_iter().map(|item| self.insert_one(item, &limits)).collect())
     }
 
-    fn insert_one(&mut self, item: Item, limits: &BacklogLimits) -> Judged {
-        let judged = self.known(&item.message);
-        let judged = judged.or_else(|| self.no_room(&item.message, limits, Load::default()).map(Err));
-        match judged {
+    fn insert_one(&mut self, item: Item, limits: &BacklogLimits) -> AcceptResult {
+        let result = self.check_duplicate(&item.message);
+        let result = result
+            .or_else(|| self.check_backlog_limits(&item.message, limits, PendingLoad::default()).map(Err));
+        match result {
             None => {
-                self.effects.inserted(self.node, &item);
-                Ok(self.take(item))
+                self.effects.record_inserted(self.node, &item);
+                Ok(self.accept(item))
             }
-            Some(judged) => {
-                self.effects.not_inserted(self.node, &item);
-                judged
+            Some(result) => {
+                self.effects.record_rejected(self.node, &item);
+                result
             }
         }
     }
 
     /// The refusals of an atomic batch; `None` if all its messages can be accepted in sequence.
-    fn refuse_together(&self, insert: &Insert) -> Option<Vec<Judged>> {
+    fn check_atomic_batch(&self, insert: &Insert) -> Option<Vec<AcceptResult>> {
         let mut ids = HashSet::new();
         let mut keys = HashMap::new();
-        let mut more = HashMap::new();
-        let mut refusals = Vec::with_capacity(insert.items.len());
-        let limits = insert.limits.for_sender(insert.extra_room);
+        let mut pending = HashMap::new();
+        let mut rejections = Vec::with_capacity(insert.items.len());
+        let limits = insert.limits.for_sender(insert.extra_headroom);
         for item in &insert.items {
             let message = &item.message;
             if ids.contains(&message.id) {
-                refusals.push(None);
+                rejections.push(None);
                 continue;
             }
             let key = message.idempotency.as_ref();
             let earlier = key.and_then(|key| keys.get(&(&key.caller, &key.key)).map(|first| (key, first)));
-            let before: Load = more.get(&message.target).copied().unwrap_or_default();
-            let refusal = match (self.known(message), earlier) {
-                (Some(judged), _) => judged.err(),
+            let before: PendingLoad = pending.get(&message.target).copied().unwrap_or_default();
+            let rejection = match (self.check_duplicate(message), earlier) {
+                (Some(result), _) => result.err(),
                 (None, Some((key, first))) => (*first != key.fingerprint).then_some(AcceptRefusal::KeyReused),
                 (None, None) => {
-                    let refusal = self.no_room(message, &limits, before);
-                    if refusal.is_none() {
+                    let rejection = self.check_backlog_limits(message, &limits, before);
+                    if rejection.is_none() {
                         ids.insert(message.id);
                         keys.extend(key.map(|key| ((&key.caller, &key.key), key.fingerprint)));
                         if message.hold.is_none() {
                             let bytes = before.bytes + message.bytes();
-                            more.insert(&message.target, Load { count: before.count + 1, bytes });
+                            pending.insert(&message.target, PendingLoad { count: before.count + 1, bytes });
                         }
                     }
-                    refusal
+                    rejection
                 }
             };
-            refusals.push(refusal);
+            rejections.push(rejection);
         }
-        if refusals.iter().all(Option::is_none) {
+        if rejections.iter().all(Option::is_none) {
             return None;
         }
         Some(
-            refusals.into_iter().map(|refusal| Err(refusal.unwrap_or(AcceptRefusal::BatchRefused))).collect(),
+            rejections
+                .into_iter()
+                .map(|rejection| Err(rejection.unwrap_or(AcceptRefusal::BatchRefused)))
+                .collect(),
         )
     }
 
     /// The answer to a message that already exists, by its id or by its caller's key; `None` if it is new.
-    fn known(&self, message: &NewMessage) -> Option<Judged> {
-        if let Some(known) = self.set.slots.get(&message.id).and_then(|slot| slot.known.as_ref()) {
-            return Some(Ok(accepted(message, known.created_at, false)));
+    fn check_duplicate(&self, message: &NewMessage) -> Option<AcceptResult> {
+        if let Some(state) = self.set.messages.get(&message.id).and_then(|cached| cached.state.as_ref()) {
+            return Some(Ok(accepted(message, state.created_at, false)));
         }
         let key = message.idempotency.as_ref()?;
-        let row = self.set.keys.get(&key_name(key))?;
+        let row = self.set.keys.get(&scoped_key(key))?;
         if self.clock().since(row.stored_at) >= KEY_LIFETIME {
             return None;
         }
@@ -120,79 +124,88 @@ impl Work<'_> {
     }
 
     /// Why a new message cannot be accepted after those in `before`.
-    fn no_room(&self, message: &NewMessage, limits: &BacklogLimits, before: Load) -> Option<AcceptRefusal> {
+    fn check_backlog_limits(
+        &self,
+        message: &NewMessage,
+        limits: &BacklogLimits,
+        before: PendingLoad,
+    ) -> Option<AcceptRefusal> {
         let target = &message.target;
-        let counters = self.ledger.backlog.get(target).copied().unwrap_or_default();
+        let counters = self.machine.backlog.get(target).copied().unwrap_or_default();
         let depth = counters.depth.saturating_add(before.count);
         let bytes = counters.bytes.saturating_add(before.bytes);
-        let bound = limits.refuse(depth, bytes, message.bytes(), self.waited(target, limits))?;
+        let bound = limits.exceeded_bound(depth, bytes, message.bytes(), self.backlog_age(target, limits))?;
         Some(AcceptRefusal::BacklogFull { target: target.clone(), bound, retry_after: Duration::ZERO })
     }
 
-    fn take(&mut self, item: Item) -> Accepted {
-        let Item { message, claim, turn } = item;
-        let seq = self.ledger.next_seq;
-        self.ledger.next_seq += 1;
-        self.remember_key(&message);
-        let answer = accepted(&message, message.created_at, false);
-        let known = Some(Known::new(&message));
-        self.count(&message.target, |counters| counters.accepted_total += 1);
+    fn accept(&mut self, item: Item) -> Accepted {
+        let Item { message, claim, virtual_time } = item;
+        let seq = self.machine.next_seq;
+        self.machine.next_seq += 1;
+        self.store_key(&message);
+        let response = accepted(&message, message.created_at, false);
+        let state = Some(MessageState::new(&message));
+        self.update_counters(&message.target, |counters| counters.accepted_total += 1);
         // A held message has no open row, and does not count towards a backlog.
-        let open = message.hold.is_none().then(|| self.open(&message, seq, claim.as_ref(), turn));
-        let dirty = open.is_some();
-        self.set.touched.extend(dirty.then_some(message.id));
-        self.set.slots.insert(message.id, Slot { seq, known, open, stored: false, dirty, fate: None });
+        let delivery =
+            message.hold.is_none().then(|| self.new_delivery(&message, seq, claim.as_ref(), virtual_time));
+        let dirty = delivery.is_some();
+        self.set.dirty.extend(dirty.then_some(message.id));
+        self.set.messages.insert(
+            message.id,
+            CachedMessage { seq, state, delivery, delivery_stored: false, dirty, update: None },
+        );
         self.set.inserts.push((seq, message));
-        answer
+        response
     }
 
     /// Creates the open row of a new message, and counts it.
-    fn open(
+    fn new_delivery(
         &mut self,
         message: &NewMessage,
         seq: i64,
         claim: Option<&Claim>,
-        turn: Option<Timestamp>,
-    ) -> Open {
+        virtual_time: Option<Timestamp>,
+    ) -> DeliveryRow {
         let clock = self.clock();
         let bytes = message.bytes();
-        let hold = claim.map(|claim| Hold {
+        let lease = claim.map(|claim| Lease {
             owner: claim.owner,
             term: claim.term,
             claimed_at: clock,
             lease_end: claim.lease_end,
         });
-        let open = Open {
+        let delivery = DeliveryRow {
             id: message.id,
             seq,
             target: message.target.clone(),
             priority: message.priority,
-            status: if hold.is_some() { Status::Delivering } else { Status::Pending },
+            status: if lease.is_some() { Status::Delivering } else { Status::Pending },
             created_at: message.created_at,
-            due: turn.unwrap_or_else(|| message.due_at()),
+            due: virtual_time.unwrap_or_else(|| message.due_at()),
             expires_at: message.expires_at,
             too_old_at: message.too_old_at,
             attempt: claim.map_or(0, |claim| claim.attempt),
             retry_count: 0,
             may_have_arrived: false,
-            hold,
+            lease,
             error: None,
             bytes,
         };
-        if hold.is_none() {
-            self.waits(&open.target, open.due, clock);
+        if lease.is_none() {
+            self.record_waiting(&delivery.target, delivery.due, clock);
         }
-        self.count(&message.target, |counters| {
+        self.update_counters(&message.target, |counters| {
             counters.depth += 1;
             counters.bytes += bytes;
-            counters.in_flight += u64::from(hold.is_some());
+            counters.in_flight += u64::from(lease.is_some());
         });
-        open
+        delivery
     }
 
-    fn remember_key(&mut self, message: &NewMessage) {
+    fn store_key(&mut self, message: &NewMessage) {
         let Some(key) = &message.idempotency else { return };
-        let name = key_name(key);
+        let name = scoped_key(key);
         let row = KeyRow {
             fingerprint: key.fingerprint,
             message: message.id,
@@ -204,7 +217,7 @@ impl Work<'_> {
     }
 }
 
-impl Known {
+impl MessageState {
     fn new(message: &NewMessage) -> Self {
         Self {
             target: message.target.clone(),
@@ -213,7 +226,7 @@ impl Known {
             deliver_at: message.deliver_at,
             expires_at: message.expires_at,
             too_old_at: message.too_old_at,
-            status: first_status(message),
+            status: initial_status(message),
             attempt: 0,
             retry_count: 0,
             may_have_arrived: false,
@@ -252,14 +265,14 @@ mod tests {
         let item = |number| {
             let id = MessageId(Uuid::from_u128(number));
             let message = plain_message(id, "sender".parse().unwrap(), "target".parse().unwrap(), now);
-            Item { turn: Some(now.minus(age)), ..message.into() }
+            Item { virtual_time: Some(now.minus(age)), ..message.into() }
         };
         let limits = BacklogLimits { age: Some(age), ..BacklogLimits::NONE };
         let command = Command::Insert(Insert::new(vec![item(1), item(2)], true, limits));
         let commands = vec![Submitted { request: RequestId(Uuid::nil()), command }];
         let mark = AppliedMark { index: 1, ..AppliedMark::default() };
         let replies = machine.apply(vec![Entry { index: 1, term: 1, now, commands }], mark).await.unwrap();
-        let Reply::Inserted(judged) = &replies[0][0] else { panic!("{replies:?}") };
-        assert!(judged.iter().all(Result::is_ok), "{judged:?}");
+        let Reply::Inserted(result) = &replies[0][0] else { panic!("{replies:?}") };
+        assert!(result.iter().all(Result::is_ok), "{result:?}");
     }
 }

@@ -1,16 +1,16 @@
 //! Applies entries. The rows they touch are read in bulk, and the commands run in memory one after the other. The changes stay in
 //! the [`WorkingSet`] until they are written in bulk.
 
+mod applier;
 mod claim;
-mod hasten;
-mod holding;
+mod expedite;
+mod held;
 mod insert;
 mod operator;
 mod overlay;
 mod rows;
-mod set;
 mod sweep;
-mod work;
+mod working_set;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use hub_core::port::{Claimed, Entry};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 
-use self::work::Work;
+use self::applier::Applier;
 use super::command::{Command, Item, Reply};
-use super::fault::Fault;
+use super::error::DbError;
 
-pub(super) use rows::{find_keys, key_name, write_counters, write_open};
-pub(super) use set::WorkingSet;
-pub(super) use work::{Counters, KeyName, Ledger};
+pub(super) use applier::{Counters, MachineState, ScopedKey};
+pub(super) use rows::{find_keys, scoped_key, write_counters, write_deliveries};
+pub(super) use working_set::WorkingSet;
 
 /// The effects of applied entries on the delivery queue of this node.
 #[derive(Debug, Default)]
@@ -36,13 +36,13 @@ pub(super) struct Effects {
     /// Messages inserted with a claim of this node.
     pub(super) claimed: Vec<Claimed>,
     /// Messages that had a claim of this node but were not inserted, with its term.
-    pub(super) refused: Vec<(MessageId, u64)>,
+    pub(super) rejected: Vec<(MessageId, u64)>,
     /// Claims of this node.
     pub(super) granted: Vec<Grant>,
     /// Targets with a message that became due.
     pub(super) due: BTreeSet<ServiceName>,
     /// The earliest time at which a written message becomes due.
-    pub(super) later: Option<Timestamp>,
+    pub(super) next_due: Option<Timestamp>,
     /// The highest term applied.
     pub(super) term: u64,
 }
@@ -59,24 +59,24 @@ pub(super) struct Grant {
 }
 
 impl Effects {
-    fn waits(&mut self, target: &ServiceName, due: Timestamp, clock: Timestamp) {
+    fn record_waiting(&mut self, target: &ServiceName, due: Timestamp, clock: Timestamp) {
         if due > clock {
-            self.later = Some(self.later.map_or(due, |other| other.min(due)));
+            self.next_due = Some(self.next_due.map_or(due, |other| other.min(due)));
         } else if !self.due.contains(target) {
             self.due.insert(target.clone());
         }
     }
 
-    fn inserted(&mut self, node: NodeId, item: &Item) {
+    fn record_inserted(&mut self, node: NodeId, item: &Item) {
         if let Some(claim) = item.claim.as_ref().filter(|claim| claim.owner == node) {
             let message = item.message.to_message();
             self.claimed.push(Claimed { claim: claim.clone(), message, retry_count: 0, last_error: None });
         }
     }
 
-    fn not_inserted(&mut self, node: NodeId, item: &Item) {
+    fn record_rejected(&mut self, node: NodeId, item: &Item) {
         let own = item.claim.as_ref().filter(|claim| claim.owner == node);
-        self.refused.extend(own.map(|claim| (claim.message, claim.term)));
+        self.rejected.extend(own.map(|claim| (claim.message, claim.term)));
     }
 }
 
@@ -84,55 +84,57 @@ impl Effects {
 /// changes.
 pub(super) async fn entries(
     connection: &mut SqliteConnection,
-    ledger: &mut Ledger,
+    machine: &mut MachineState,
     set: &mut WorkingSet,
     node: NodeId,
     entries: Vec<Entry<Command>>,
-) -> Result<(Vec<Vec<Reply>>, Effects), Fault> {
-    let mut work = Work { connection, ledger, set, node, effects: Effects::default() };
-    work.load(&entries).await?;
+) -> Result<(Vec<Vec<Reply>>, Effects), DbError> {
+    let mut applier = Applier { connection, machine, set, node, effects: Effects::default() };
+    applier.load(&entries).await?;
     let mut replies = Vec::with_capacity(entries.len());
     for entry in entries {
-        work.ledger.clock = work.ledger.clock.max(entry.now);
-        work.effects.term = work.effects.term.max(entry.term);
-        let mut of_entry = Vec::with_capacity(entry.commands.len());
+        applier.machine.clock = applier.machine.clock.max(entry.now);
+        applier.effects.term = applier.effects.term.max(entry.term);
+        let mut entry_replies = Vec::with_capacity(entry.commands.len());
         for submitted in entry.commands {
-            of_entry.push(match submitted.command {
-                Command::Insert(insert) => Reply::Inserted(work.insert(insert).await?),
-                Command::Cancel(id) => Reply::Cancelled(work.cancel(id, submitted.request).await?),
-                Command::Replay(id) => Reply::DeadLetter(work.replay(id, submitted.request)),
-                Command::Discard(id) => Reply::DeadLetter(work.discard(id, submitted.request)),
-                Command::Settle(all) => Reply::Settled(work.settle(all).await?),
-                Command::Claim(claim) => Reply::Claimed(work.claim(claim, submitted.request).await?),
-                Command::ClaimOne(claim) => Reply::Claimed(work.claim_named(claim, submitted.request)),
-                Command::Sweep(sweep) => Reply::Swept(work.sweep(sweep).await?),
+            entry_replies.push(match submitted.command {
+                Command::Insert(insert) => Reply::Inserted(applier.insert(insert).await?),
+                Command::Cancel(id) => Reply::Cancelled(applier.cancel(id, submitted.request).await?),
+                Command::Replay(id) => Reply::DeadLetter(applier.replay(id, submitted.request)),
+                Command::Discard(id) => Reply::DeadLetter(applier.discard(id, submitted.request)),
+                Command::Settle(all) => Reply::Settled(applier.settle(all).await?),
+                Command::Claim(claim) => Reply::Claimed(applier.claim(claim, submitted.request).await?),
+                Command::ClaimOne(claim) => Reply::Claimed(applier.claim_by_id(claim, submitted.request)),
+                Command::Sweep(sweep) => Reply::Swept(applier.sweep(sweep).await?),
                 Command::Audit(records) => {
-                    work.set.audits.extend(records);
+                    applier.set.audits.extend(records);
                     Reply::Audited
                 }
-                Command::ForgetAudits(old) => {
-                    work.forget_audits(old).await?;
+                Command::PruneAudit(old) => {
+                    applier.prune_audit(old).await?;
                     Reply::Audited
                 }
-                Command::EndHold(hold_ends) => {
-                    Reply::Given(hold_ends.into_iter().map(|given| work.end_hold(given)).collect())
-                }
+                Command::EndHold(hold_ends) => Reply::HoldsEnded(
+                    hold_ends.into_iter().map(|decision| applier.end_hold(decision)).collect(),
+                ),
                 Command::Archive(ended) => {
-                    work.set.ended.extend(ended);
+                    applier.set.archived.extend(ended);
                     Reply::Archived
                 }
-                Command::ForgetArchived(old) => {
-                    work.forget_archived(old).await?;
+                Command::PruneArchive(old) => {
+                    applier.prune_archive(old).await?;
                     Reply::Archived
                 }
-                Command::Hasten(ids) => Reply::Settled(ids.into_iter().map(|id| work.hasten(id)).collect()),
+                Command::MakeDue(ids) => {
+                    Reply::Settled(ids.into_iter().map(|id| applier.make_due(id)).collect())
+                }
                 Command::Expedite(ids) => {
-                    Reply::Settled(ids.into_iter().map(|id| work.expedite(id)).collect())
+                    Reply::Settled(ids.into_iter().map(|id| applier.expedite(id)).collect())
                 }
-                Command::DropDeadLetters(ids) => Reply::Settled(work.drop_dead_letters(ids).await?),
+                Command::DropDeadLetters(ids) => Reply::Settled(applier.drop_dead_letters(ids).await?),
             });
         }
-        replies.push(of_entry);
+        replies.push(entry_replies);
     }
-    Ok((replies, work.effects))
+    Ok((replies, applier.effects))
 }

@@ -4,13 +4,17 @@ use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{Status, Transition};
 use hub_core::port::{CancelOutcome, DeadLetterOutcome};
 
-use super::work::{Ending, Fate, Work, less};
-use crate::sqlite::fault::Fault;
-use crate::sqlite::row::{Open, blob};
+use super::applier::{Applier, FinalState, RowUpdate, decrease};
+use crate::sqlite::error::DbError;
+use crate::sqlite::row::{DeliveryRow, blob};
 
-impl Work<'_> {
-    pub(super) async fn cancel(&mut self, id: MessageId, request: RequestId) -> Result<CancelOutcome, Fault> {
-        Ok(match self.call_back(id, request) {
+impl Applier<'_> {
+    pub(super) async fn cancel(
+        &mut self,
+        id: MessageId,
+        request: RequestId,
+    ) -> Result<CancelOutcome, DbError> {
+        Ok(match self.try_cancel(id, request) {
             CancelOutcome::Cancelled { may_have_arrived: false } => {
                 CancelOutcome::Cancelled { may_have_arrived: self.has_arrived(id).await? }
             }
@@ -20,123 +24,128 @@ impl Work<'_> {
 
     /// Whether the target received the message in an earlier attempt and answered that it failed or refused it. The message's
     /// own flag covers only attempts without an answer. It must keep this meaning, so that nodes of all versions store the same.
-    async fn has_arrived(&mut self, id: MessageId) -> Result<bool, Fault> {
+    async fn has_arrived(&mut self, id: MessageId) -> Result<bool, DbError> {
         if self.set.attempts.iter().any(|(of, attempt)| *of == id && attempt.outcome.has_arrived()) {
             return Ok(true);
         }
         let arrived =
             "SELECT 1 FROM attempts WHERE id = ? AND outcome NOT IN ('not_sent', 'hub_fault') LIMIT 1";
         let found = sqlx::query(arrived).bind(blob(id)).fetch_optional(&mut *self.connection).await;
-        Ok(found.map_err(Fault::sql("reading attempts"))?.is_some())
+        Ok(found.map_err(DbError::sql("reading attempts"))?.is_some())
     }
 
-    fn call_back(&mut self, id: MessageId, request: RequestId) -> CancelOutcome {
+    fn try_cancel(&mut self, id: MessageId, request: RequestId) -> CancelOutcome {
         let Some(status) = self.status(id) else { return CancelOutcome::NotFound };
-        let Some(slot) = self.set.slots.get(&id) else { return CancelOutcome::NotFound };
-        let repeated = slot.known.as_ref().filter(|known| known.last_request == Some(request.0));
+        let Some(cached) = self.set.messages.get(&id) else { return CancelOutcome::NotFound };
+        let repeated = cached.state.as_ref().filter(|state| state.last_request == Some(request.0));
         if status == Status::Cancelled
-            && let Some(known) = repeated
+            && let Some(state) = repeated
         {
-            return CancelOutcome::Cancelled { may_have_arrived: known.may_have_arrived };
+            return CancelOutcome::Cancelled { may_have_arrived: state.may_have_arrived };
         }
-        if slot.open.as_ref().and_then(|open| open.hold).is_some_and(|hold| hold.lease_end <= self.clock()) {
-            self.lapse(id);
+        if cached
+            .delivery
+            .as_ref()
+            .and_then(|delivery| delivery.lease)
+            .is_some_and(|lease| lease.lease_end <= self.clock())
+        {
+            self.expire_lease(id);
         }
-        let open = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref());
-        let Some((open, next)) =
-            open.and_then(|open| Some((open, open.status.after(Transition::Cancel, open.retry_count > 0)?)))
-        else {
+        let delivery = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref());
+        let Some((delivery, next)) = delivery.and_then(|delivery| {
+            Some((delivery, delivery.status.after(Transition::Cancel, delivery.retry_count > 0)?))
+        }) else {
             return CancelOutcome::Conflict(status);
         };
-        let may_have_arrived = open.may_have_arrived;
-        self.end(id, Ending { request: Some(request.0), ..Ending::plain(next) });
+        let may_have_arrived = delivery.may_have_arrived;
+        self.end(id, FinalState { request: Some(request.0), ..FinalState::new(next) });
         CancelOutcome::Cancelled { may_have_arrived }
     }
 
     pub(super) fn replay(&mut self, id: MessageId, request: RequestId) -> DeadLetterOutcome {
         let clock = self.clock();
         let Some(status) = self.status(id) else { return DeadLetterOutcome::NotFound };
-        let Some(slot) = self.set.slots.get_mut(&id) else { return DeadLetterOutcome::NotFound };
-        let Some(known) = slot.known.as_mut() else { return DeadLetterOutcome::Conflict(status) };
-        if known.last_request == Some(request.0) {
+        let Some(cached) = self.set.messages.get_mut(&id) else { return DeadLetterOutcome::NotFound };
+        let Some(state) = cached.state.as_mut() else { return DeadLetterOutcome::Conflict(status) };
+        if state.last_request == Some(request.0) {
             return DeadLetterOutcome::Done(Status::Pending);
         }
         let Some(next) = status.after(Transition::Replay, false) else {
             return DeadLetterOutcome::Conflict(status);
         };
-        if known.expires_at.is_some_and(|expires| expires <= clock) {
+        if state.expires_at.is_some_and(|expires| expires <= clock) {
             return DeadLetterOutcome::Expired;
         }
-        known.last_request = Some(request.0);
-        let open = Open {
+        state.last_request = Some(request.0);
+        let delivery = DeliveryRow {
             id,
-            seq: slot.seq,
-            target: known.target.clone(),
-            priority: known.priority,
+            seq: cached.seq,
+            target: state.target.clone(),
+            priority: state.priority,
             status: next,
-            created_at: known.created_at,
+            created_at: state.created_at,
             due: clock,
-            expires_at: known.expires_at,
+            expires_at: state.expires_at,
             // A replayed message gets its full lifetime again.
-            too_old_at: clock.plus(known.too_old_at.since(known.created_at)),
-            attempt: known.attempt,
+            too_old_at: clock.plus(state.too_old_at.since(state.created_at)),
+            attempt: state.attempt,
             retry_count: 0,
-            may_have_arrived: known.may_have_arrived,
-            hold: None,
+            may_have_arrived: state.may_have_arrived,
+            lease: None,
             error: None,
-            bytes: known.bytes,
+            bytes: state.bytes,
         };
-        slot.fate = Some(Fate {
-            seq: slot.seq,
+        cached.update = Some(RowUpdate {
+            seq: cached.seq,
             status: next,
             processed_at: None,
             retry_count: 0,
-            attempt: known.attempt,
-            may_have_arrived: known.may_have_arrived,
+            attempt: state.attempt,
+            may_have_arrived: state.may_have_arrived,
             dead_reason: None,
             error: None,
             last_request: Some(request.0),
         });
-        let target = known.target.clone();
-        let bytes = known.bytes;
-        slot.open = Some(open);
-        self.touch(id);
-        self.count(&target, |counters| {
+        let target = state.target.clone();
+        let bytes = state.bytes;
+        cached.delivery = Some(delivery);
+        self.mark_dirty(id);
+        self.update_counters(&target, |counters| {
             counters.depth += 1;
             counters.bytes += bytes;
-            less(&mut counters.dead_letters, 1);
+            decrease(&mut counters.dead_letters, 1);
         });
-        self.waits(&target, clock, clock);
+        self.record_waiting(&target, clock, clock);
         DeadLetterOutcome::Done(next)
     }
 
     pub(super) fn discard(&mut self, id: MessageId, request: RequestId) -> DeadLetterOutcome {
         let clock = self.clock();
         let Some(status) = self.status(id) else { return DeadLetterOutcome::NotFound };
-        let Some(slot) = self.set.slots.get_mut(&id) else { return DeadLetterOutcome::NotFound };
-        let Some(known) = slot.known.as_mut() else { return DeadLetterOutcome::Conflict(status) };
-        if status == Status::Discarded && known.last_request == Some(request.0) {
+        let Some(cached) = self.set.messages.get_mut(&id) else { return DeadLetterOutcome::NotFound };
+        let Some(state) = cached.state.as_mut() else { return DeadLetterOutcome::Conflict(status) };
+        if status == Status::Discarded && state.last_request == Some(request.0) {
             return DeadLetterOutcome::Done(status);
         }
         let Some(next) = status.after(Transition::Discard, false) else {
             return DeadLetterOutcome::Conflict(status);
         };
-        known.status = next;
-        known.last_request = Some(request.0);
-        slot.fate = Some(Fate {
-            seq: slot.seq,
+        state.status = next;
+        state.last_request = Some(request.0);
+        cached.update = Some(RowUpdate {
+            seq: cached.seq,
             status: next,
             processed_at: Some(clock),
-            retry_count: known.retry_count,
-            attempt: known.attempt,
-            may_have_arrived: known.may_have_arrived,
-            dead_reason: known.dead_reason.clone(),
-            error: known.error.clone(),
+            retry_count: state.retry_count,
+            attempt: state.attempt,
+            may_have_arrived: state.may_have_arrived,
+            dead_reason: state.dead_reason.clone(),
+            error: state.error.clone(),
             last_request: Some(request.0),
         });
-        let target = known.target.clone();
-        self.touch(id);
-        self.count(&target, |counters| less(&mut counters.dead_letters, 1));
+        let target = state.target.clone();
+        self.mark_dirty(id);
+        self.update_counters(&target, |counters| decrease(&mut counters.dead_letters, 1));
         DeadLetterOutcome::Done(next)
     }
 }

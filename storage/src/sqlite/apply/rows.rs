@@ -4,22 +4,24 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use hub_core::audit;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Attempt, Hold, IdempotencyKey, NewMessage, Status};
+use hub_core::message::{Attempt, HoldKind, IdempotencyKey, NewMessage, Status};
 use hub_core::port::Entry;
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
-use super::set::WorkingSet;
-use super::work::{Counters, Fate, KeyName, Known, Ledger, Slot, Work, first_status};
-use crate::sqlite::bulk::{Bulk, Query};
-use crate::sqlite::command::{Command, Ended};
-use crate::sqlite::fault::Fault;
-use crate::sqlite::row::{self, KeyRow, Open, blob, key_columns, open_columns};
+use super::applier::{
+    Applier, CachedMessage, Counters, MachineState, MessageState, RowUpdate, ScopedKey, initial_status,
+};
+use super::working_set::WorkingSet;
+use crate::sqlite::bulk::{BulkStatement, Query};
+use crate::sqlite::command::{ArchiveEntry, Command};
+use crate::sqlite::error::DbError;
+use crate::sqlite::row::{self, DeliveryRow, KeyRow, blob, key_columns, open_columns};
 
 /// Only open rows, which is enough to settle, hasten or claim.
-static FIND_OPEN: Bulk = Bulk::new(
+static SELECT_DELIVERIES: BulkStatement = BulkStatement::new(
     "reading open messages",
     concat!("SELECT ", open_columns!(), " FROM deliveries d WHERE d.id IN ("),
     "?",
@@ -27,7 +29,7 @@ static FIND_OPEN: Bulk = Bulk::new(
 );
 
 /// Whole messages: for inserts (which nearly always find nothing) and for operators' commands.
-static FIND_WHOLE: Bulk = Bulk::new(
+static SELECT_MESSAGES: BulkStatement = BulkStatement::new(
     "reading messages",
     concat!(
         "SELECT m.id, m.seq, m.target_service, m.priority, m.created_at, m.expires_at, m.too_old_at, m.status, \
@@ -41,10 +43,10 @@ static FIND_WHOLE: Bulk = Bulk::new(
     ")",
 );
 
-const NEWEST: &str =
+const SELECT_MAX_ID: &str =
     "SELECT max(id) FROM (SELECT max(id) AS id FROM messages UNION ALL SELECT max(id) FROM deliveries)";
 
-static FIND_KEYS: Bulk = Bulk::new(
+static SELECT_KEYS: BulkStatement = BulkStatement::new(
     "reading idempotency keys",
     concat!(
         "SELECT i.caller, i.key, ",
@@ -56,15 +58,15 @@ static FIND_KEYS: Bulk = Bulk::new(
 );
 
 #[derive(Default)]
-struct Needs {
-    whole: Vec<MessageId>,
-    open: Vec<MessageId>,
-    keys: Vec<KeyName>,
+struct ReadSet {
+    messages: Vec<MessageId>,
+    deliveries: Vec<MessageId>,
+    keys: Vec<ScopedKey>,
 }
 
-impl Needs {
+impl ReadSet {
     fn of(entries: &[Entry<Command>]) -> Self {
-        let mut needs = Self::default();
+        let mut reads = Self::default();
         let mut seen = HashSet::new();
         let mut settled = Vec::new();
         let mut keys = HashSet::new();
@@ -72,46 +74,46 @@ impl Needs {
             match &submitted.command {
                 Command::Insert(insert) => {
                     for item in &insert.items {
-                        needs.whole.extend(seen.insert(item.message.id).then_some(item.message.id));
+                        reads.messages.extend(seen.insert(item.message.id).then_some(item.message.id));
                         if let Some(key) = &item.message.idempotency {
-                            let name = key_name(key);
-                            needs.keys.extend(keys.insert(name.clone()).then_some(name));
+                            let name = scoped_key(key);
+                            reads.keys.extend(keys.insert(name.clone()).then_some(name));
                         }
                     }
                 }
                 Command::Cancel(id) | Command::Replay(id) | Command::Discard(id) => {
-                    needs.whole.extend(seen.insert(*id).then_some(*id));
+                    reads.messages.extend(seen.insert(*id).then_some(*id));
                 }
                 Command::Settle(all) => settled.extend(all.iter().map(|one| one.claim.message)),
-                Command::Hasten(ids) | Command::Expedite(ids) => settled.extend(ids),
+                Command::MakeDue(ids) | Command::Expedite(ids) => settled.extend(ids),
                 Command::ClaimOne(claim) => settled.push(claim.message),
                 Command::DropDeadLetters(ids) => {
-                    needs.whole.extend(ids.iter().copied().filter(|id| seen.insert(*id)));
+                    reads.messages.extend(ids.iter().copied().filter(|id| seen.insert(*id)));
                 }
                 Command::EndHold(hold_ends) => {
                     let fresh = hold_ends.iter().map(|given| given.message).filter(|id| seen.insert(*id));
-                    needs.whole.extend(fresh);
+                    reads.messages.extend(fresh);
                 }
                 Command::Claim(_)
                 | Command::Sweep(_)
                 | Command::Audit(_)
-                | Command::ForgetAudits(_)
+                | Command::PruneAudit(_)
                 | Command::Archive(_)
-                | Command::ForgetArchived(_) => {}
+                | Command::PruneArchive(_) => {}
             }
         }
-        needs.open.extend(settled.into_iter().filter(|id| seen.insert(*id)));
-        needs
+        reads.deliveries.extend(settled.into_iter().filter(|id| seen.insert(*id)));
+        reads
     }
 }
 
 /// Those of the idempotency keys that are stored.
 pub(in crate::sqlite) async fn find_keys(
     connection: &mut SqliteConnection,
-    names: &[KeyName],
-) -> Result<HashMap<KeyName, KeyRow>, Fault> {
-    let bind = |query: Query, (caller, key): &KeyName| query.bind(caller.clone()).bind(key.clone());
-    let rows = FIND_KEYS.fetch(connection, names, bind).await?;
+    names: &[ScopedKey],
+) -> Result<HashMap<ScopedKey, KeyRow>, DbError> {
+    let bind = |query: Query, (caller, key): &ScopedKey| query.bind(caller.clone()).bind(key.clone());
+    let rows = SELECT_KEYS.fetch(connection, names, bind).await?;
     let read = |found: &SqliteRow| {
         let name = (row::get(found, 0, "caller")?, row::get(found, 1, "key")?);
         Ok((name, KeyRow::read(found, 2)?))
@@ -119,69 +121,73 @@ pub(in crate::sqlite) async fn find_keys(
     rows.iter().map(read).collect()
 }
 
-pub(in crate::sqlite) fn key_name(key: &IdempotencyKey) -> KeyName {
+pub(in crate::sqlite) fn scoped_key(key: &IdempotencyKey) -> ScopedKey {
     (key.caller.clone(), key.key.clone())
 }
 
-impl Work<'_> {
+impl Applier<'_> {
     /// Reads the rows that `entries` touch and that the set lacks.
-    pub(super) async fn load(&mut self, entries: &[Entry<Command>]) -> Result<(), Fault> {
-        let Needs { mut whole, mut open, mut keys } = Needs::of(entries);
+    pub(super) async fn load(&mut self, entries: &[Entry<Command>]) -> Result<(), DbError> {
+        let ReadSet { mut messages, mut deliveries, mut keys } = ReadSet::of(entries);
         // Of these, the set has only the open row. They are read again.
-        let partial = |set: &WorkingSet, id| set.slots.get(id).is_some_and(|slot| slot.known.is_none());
-        let again: Vec<MessageId> = whole.iter().filter(|id| partial(self.set, id)).copied().collect();
+        let partial =
+            |set: &WorkingSet, id| set.messages.get(id).is_some_and(|cached| cached.state.is_none());
+        let again: Vec<MessageId> = messages.iter().filter(|id| partial(self.set, id)).copied().collect();
         if !again.is_empty() {
             self.flush().await?;
             for id in &again {
-                self.set.slots.remove(id);
+                self.set.messages.remove(id);
             }
         }
-        let newest = self.newest().await?;
-        let is_lacking = |id: &MessageId| *id <= newest && !self.set.slots.contains_key(id);
-        whole.retain(is_lacking);
-        open.retain(is_lacking);
+        let max_id = self.max_id().await?;
+        let is_missing = |id: &MessageId| *id <= max_id && !self.set.messages.contains_key(id);
+        messages.retain(is_missing);
+        deliveries.retain(is_missing);
         keys.retain(|name| !self.set.keys.contains_key(name));
-        for found in FIND_OPEN.fetch(self.connection, &open, |query, id| query.bind(blob(*id))).await? {
-            if let Some(open) = Open::read(&found, 0)? {
-                self.adopt(open);
+        for found in
+            SELECT_DELIVERIES.fetch(self.connection, &deliveries, |query, id| query.bind(blob(*id))).await?
+        {
+            if let Some(deliveries) = DeliveryRow::read(&found, 0)? {
+                self.cache_delivery(deliveries);
             }
         }
-        self.load_whole(&whole).await?;
+        self.load_messages(&messages).await?;
         self.set.keys.extend(find_keys(self.connection, &keys).await?);
         Ok(())
     }
 
     /// An id that no message in the database exceeds.
-    async fn newest(&mut self) -> Result<MessageId, Fault> {
-        if let Some(newest) = self.set.newest {
-            return Ok(newest);
+    async fn max_id(&mut self) -> Result<MessageId, DbError> {
+        if let Some(max_id) = self.set.max_id {
+            return Ok(max_id);
         }
-        let found = sqlx::query_scalar::<_, Option<Vec<u8>>>(NEWEST).fetch_one(&mut *self.connection).await;
-        let found = found.map_err(Fault::sql("looking for the newest message"))?;
+        let found =
+            sqlx::query_scalar::<_, Option<Vec<u8>>>(SELECT_MAX_ID).fetch_one(&mut *self.connection).await;
+        let found = found.map_err(DbError::sql("looking for the newest message"))?;
         // If the id is damaged, every message is looked up.
-        let newest = found.map_or(Uuid::nil(), |bytes| Uuid::from_slice(&bytes).unwrap_or(Uuid::max()));
-        Ok(*self.set.newest.insert(MessageId(newest)))
+        let max_id = found.map_or(Uuid::nil(), |bytes| Uuid::from_slice(&bytes).unwrap_or(Uuid::max()));
+        Ok(*self.set.max_id.insert(MessageId(max_id)))
     }
 
     /// Writes all changes so far, so that later queries see them.
-    pub(super) async fn flush(&mut self) -> Result<(), Fault> {
+    pub(super) async fn flush(&mut self) -> Result<(), DbError> {
         self.set.flush(self.connection).await
     }
 
     /// Reads whole messages. None of them may already be in the set.
-    pub(super) async fn load_whole(&mut self, ids: &[MessageId]) -> Result<(), Fault> {
-        for found in FIND_WHOLE.fetch(self.connection, ids, |query, id| query.bind(blob(*id))).await? {
-            let (id, slot) = read_whole(&found)?;
-            self.set.slots.insert(id, slot);
+    pub(super) async fn load_messages(&mut self, ids: &[MessageId]) -> Result<(), DbError> {
+        for found in SELECT_MESSAGES.fetch(self.connection, ids, |query, id| query.bind(blob(*id))).await? {
+            let (id, cached) = read_cached_message(&found)?;
+            self.set.messages.insert(id, cached);
         }
         Ok(())
     }
 }
 
-fn read_whole(found: &SqliteRow) -> Result<(MessageId, Slot), Fault> {
+fn read_cached_message(found: &SqliteRow) -> Result<(MessageId, CachedMessage), DbError> {
     let id = row::message_id(row::get(found, 0, "id")?)?;
     let request: Option<&[u8]> = row::get(found, 13, "last_request")?;
-    let known = Known {
+    let state = MessageState {
         target: row::service(found, 2, "target_service")?,
         priority: row::priority(found, 3)?,
         created_at: row::time(found, 4, "created_at")?,
@@ -195,25 +201,31 @@ fn read_whole(found: &SqliteRow) -> Result<(MessageId, Slot), Fault> {
         dead_reason: row::text(found, 11, "dead_reason")?,
         error: row::text(found, 12, "error_message")?,
         last_request: match request {
-            Some(bytes) => {
-                Some(Uuid::from_slice(bytes).map_err(|_| Fault::Corrupt("column last_request".to_owned()))?)
-            }
+            Some(bytes) => Some(
+                Uuid::from_slice(bytes).map_err(|_| DbError::Corrupt("column last_request".to_owned()))?,
+            ),
             None => None,
         },
         bytes: row::get::<i64>(found, 14, "content")?.cast_unsigned(),
     };
-    let open = Open::read(found, 16)?;
-    let stored = open.is_some();
-    let slot =
-        Slot { seq: row::get(found, 1, "seq")?, known: Some(known), open, stored, dirty: false, fate: None };
-    Ok((id, slot))
+    let delivery = DeliveryRow::read(found, 16)?;
+    let delivery_stored = delivery.is_some();
+    let cached = CachedMessage {
+        seq: row::get(found, 1, "seq")?,
+        state: Some(state),
+        delivery,
+        delivery_stored,
+        dirty: false,
+        update: None,
+    };
+    Ok((id, cached))
 }
 
 /// A message to insert with its number, and how it has ended since.
-type New<'a> = (&'a (i64, NewMessage), Option<Fate>);
+type PendingInsert<'a> = (&'a (i64, NewMessage), Option<RowUpdate>);
 
 /// With `OR FAIL`, SQLite does not copy each page before it changes it. No transaction is committed after a failure.
-static MESSAGES: Bulk = Bulk::new(
+static INSERT_MESSAGES: BulkStatement = BulkStatement::new(
     "inserting messages",
     "INSERT OR FAIL INTO messages (seq, status, processed_at, retry_count, attempt, may_have_arrived, dead_reason, \
      error_message, last_request, id, sender_service, target_service, message_type, priority, created_at, \
@@ -223,7 +235,7 @@ static MESSAGES: Bulk = Bulk::new(
     "",
 );
 
-static FATES: Bulk = Bulk::new(
+static UPDATE_MESSAGES: BulkStatement = BulkStatement::new(
     "ending messages",
     "UPDATE OR FAIL messages SET status = v.column2, processed_at = v.column3, retry_count = v.column4, \
      attempt = v.column5, may_have_arrived = v.column6, dead_reason = v.column7, error_message = v.column8, \
@@ -232,7 +244,7 @@ static FATES: Bulk = Bulk::new(
     ") AS v WHERE messages.seq = v.column1",
 );
 
-static OPEN: Bulk = Bulk::new(
+static UPSERT_DELIVERIES: BulkStatement = BulkStatement::new(
     "writing open messages",
     "REPLACE INTO deliveries (id, seq, target, priority, status, created_at, due, expires_at, too_old_at, \
      ends_at, attempt, retry_count, may_have_arrived, owner, term, claimed_at, lease_end, error_message, \
@@ -241,9 +253,10 @@ static OPEN: Bulk = Bulk::new(
     "",
 );
 
-static CLOSED: Bulk = Bulk::new("closing messages", "DELETE FROM deliveries WHERE id IN (", "?", ")");
+static DELETE_DELIVERIES: BulkStatement =
+    BulkStatement::new("closing messages", "DELETE FROM deliveries WHERE id IN (", "?", ")");
 
-static ATTEMPTS: Bulk = Bulk::new(
+static UPSERT_ATTEMPTS: BulkStatement = BulkStatement::new(
     "writing attempts",
     "REPLACE INTO attempts (id, number, node, started_at, duration_ms, outcome, http_status, instance, \
      error_class, response) VALUES ",
@@ -251,37 +264,38 @@ static ATTEMPTS: Bulk = Bulk::new(
     "",
 );
 
-static KEYS: Bulk = Bulk::new(
+static UPSERT_KEYS: BulkStatement = BulkStatement::new(
     "writing idempotency keys",
     "REPLACE INTO idempotency (caller, key, fingerprint, message, accepted_at, stored_at, twin) VALUES ",
     "(?,?,?,?,?,?,?)",
     "",
 );
 
-static BACKLOG: Bulk = Bulk::new(
+static UPSERT_COUNTERS: BulkStatement = BulkStatement::new(
     "writing counters",
     "REPLACE INTO backlog (target, depth, in_flight, accepted_total, delivered_total, dead_letters, bytes) VALUES ",
     "(?,?,?,?,?,?,?)",
     "",
 );
 
-static AUDIT: Bulk = Bulk::new(
+static INSERT_AUDIT: BulkStatement = BulkStatement::new(
     "writing the audit log",
     "INSERT OR IGNORE INTO audit (id, at, actor, action, target, reason) VALUES ",
     "(?,?,?,?,?,?)",
     "",
 );
 
-static HELD: Bulk = Bulk::new(
+static INSERT_HELD: BulkStatement = BulkStatement::new(
     "writing held messages",
     "INSERT INTO held (id, sender, created_at, expires_at, transaction_id, check_path, check_at) VALUES ",
     "(?,?,?,?,?,?,?)",
     "",
 );
 
-static UNHELD: Bulk = Bulk::new("removing held messages", "DELETE FROM held WHERE id IN (", "?", ")");
+static DELETE_HELD: BulkStatement =
+    BulkStatement::new("removing held messages", "DELETE FROM held WHERE id IN (", "?", ")");
 
-static ARCHIVE: Bulk = Bulk::new(
+static INSERT_ARCHIVE: BulkStatement = BulkStatement::new(
     "archiving transactions",
     "INSERT OR IGNORE INTO archive (id, ended_at, record) VALUES ",
     "(?,?,?)",
@@ -290,82 +304,86 @@ static ARCHIVE: Bulk = Bulk::new(
 
 impl WorkingSet {
     /// Writes all changes so far, so that later queries see them.
-    pub(in crate::sqlite) async fn flush(&mut self, connection: &mut SqliteConnection) -> Result<(), Fault> {
+    pub(in crate::sqlite) async fn flush(
+        &mut self,
+        connection: &mut SqliteConnection,
+    ) -> Result<(), DbError> {
         let inserts = std::mem::take(&mut self.inserts);
-        self.newest = inserts.iter().map(|(_, message)| Some(message.id)).fold(self.newest, Ord::max);
-        self.written.extend(inserts.iter().map(|(_, message)| &message.id).chain(&self.touched));
+        self.max_id = inserts.iter().map(|(_, message)| Some(message.id)).fold(self.max_id, Ord::max);
+        self.written.extend(inserts.iter().map(|(_, message)| &message.id).chain(&self.dirty));
         // A message that has already ended is inserted with its end.
-        let mut fate_of = |id| self.slots.get_mut(&id).and_then(|slot| slot.fate.take());
-        let new: Vec<New<'_>> = inserts.iter().map(|insert| (insert, fate_of(insert.1.id))).collect();
-        let mut fates = Vec::new();
+        let mut take_update = |id| self.messages.get_mut(&id).and_then(|cached| cached.update.take());
+        let new: Vec<PendingInsert<'_>> =
+            inserts.iter().map(|insert| (insert, take_update(insert.1.id))).collect();
+        let mut updates = Vec::new();
         let mut open = Vec::new();
         let mut closed = Vec::new();
-        for id in std::mem::take(&mut self.touched) {
-            let Some(slot) = self.slots.get_mut(&id) else { continue };
-            slot.dirty = false;
-            fates.extend(slot.fate.take());
-            match &slot.open {
+        for id in std::mem::take(&mut self.dirty) {
+            let Some(cached) = self.messages.get_mut(&id) else { continue };
+            cached.dirty = false;
+            updates.extend(cached.update.take());
+            match &cached.delivery {
                 Some(row) => {
-                    debug_assert_eq!(row.hold.is_some(), row.status == Status::Delivering, "{row:?}");
+                    debug_assert_eq!(row.lease.is_some(), row.status == Status::Delivering, "{row:?}");
                     open.push(row.clone());
                 }
-                None if slot.stored => closed.push(id),
+                None if cached.delivery_stored => closed.push(id),
                 None => {}
             }
-            slot.stored = slot.open.is_some();
+            cached.delivery_stored = cached.delivery.is_some();
         }
-        let held: Vec<(&NewMessage, &Hold)> =
+        let held: Vec<(&NewMessage, &HoldKind)> =
             inserts.iter().filter_map(|(_, message)| Some((message, message.hold.as_ref()?))).collect();
         let attempts = std::mem::take(&mut self.attempts);
-        MESSAGES.execute(connection, &new, bind_message).await?;
-        FATES.execute(connection, &fates, bind_fate).await?;
-        CLOSED.execute(connection, &closed, |query, id: &MessageId| query.bind(blob(*id))).await?;
-        write_open(connection, &open).await?;
-        ATTEMPTS.execute(connection, &attempts, bind_attempt).await?;
+        INSERT_MESSAGES.execute(connection, &new, bind_message).await?;
+        UPDATE_MESSAGES.execute(connection, &updates, bind_update).await?;
+        DELETE_DELIVERIES.execute(connection, &closed, |query, id: &MessageId| query.bind(blob(*id))).await?;
+        write_deliveries(connection, &open).await?;
+        UPSERT_ATTEMPTS.execute(connection, &attempts, bind_attempt).await?;
         let names = std::mem::take(&mut self.new_keys);
-        let keys: Vec<(KeyName, KeyRow)> = names
+        let keys: Vec<(ScopedKey, KeyRow)> = names
             .into_iter()
             .filter_map(|name| self.keys.get(&name).map(|row| (name.clone(), *row)))
             .collect();
-        KEYS.execute(connection, &keys, bind_key).await?;
-        AUDIT.execute(connection, &std::mem::take(&mut self.audits), bind_audit).await?;
+        UPSERT_KEYS.execute(connection, &keys, bind_key).await?;
+        INSERT_AUDIT.execute(connection, &std::mem::take(&mut self.audits), bind_audit).await?;
         // In this order, because a message inserted in this batch may already have been released.
-        HELD.execute(connection, &held, bind_held).await?;
-        let unheld = std::mem::take(&mut self.unheld);
-        UNHELD.execute(connection, &unheld, |query, id: &MessageId| query.bind(blob(*id))).await?;
-        ARCHIVE.execute(connection, &std::mem::take(&mut self.ended), bind_ended).await?;
+        INSERT_HELD.execute(connection, &held, bind_held).await?;
+        let unheld = std::mem::take(&mut self.ended_holds);
+        DELETE_HELD.execute(connection, &unheld, |query, id: &MessageId| query.bind(blob(*id))).await?;
+        INSERT_ARCHIVE.execute(connection, &std::mem::take(&mut self.archived), bind_archived).await?;
         Ok(())
     }
 }
 
 /// Writes the rows of open messages.
-pub(in crate::sqlite) async fn write_open(
+pub(in crate::sqlite) async fn write_deliveries(
     connection: &mut SqliteConnection,
-    open: &[Open],
-) -> Result<(), Fault> {
-    OPEN.execute(connection, open, bind_open).await.map(drop)
+    open: &[DeliveryRow],
+) -> Result<(), DbError> {
+    UPSERT_DELIVERIES.execute(connection, open, bind_delivery).await.map(drop)
 }
 
 /// Writes the counters of the targets that have changed.
 pub(in crate::sqlite) async fn write_counters(
     connection: &mut SqliteConnection,
-    ledger: &Ledger,
+    machine: &MachineState,
     counted: &mut BTreeSet<ServiceName>,
-) -> Result<(), Fault> {
+) -> Result<(), DbError> {
     let rows: Vec<(ServiceName, Counters)> = std::mem::take(counted)
         .into_iter()
         .map(|target| {
-            let counters = ledger.backlog.get(&target).copied().unwrap_or_default();
+            let counters = machine.backlog.get(&target).copied().unwrap_or_default();
             (target, counters)
         })
         .collect();
-    BACKLOG.execute(connection, &rows, bind_counters).await.map(drop)
+    UPSERT_COUNTERS.execute(connection, &rows, bind_counters).await.map(drop)
 }
 
-fn bind_message(query: Query, ((seq, message), fate): &New<'_>) -> Query {
-    let untouched = Fate {
+fn bind_message(query: Query, ((seq, message), update): &PendingInsert<'_>) -> Query {
+    let untouched = RowUpdate {
         seq: *seq,
-        status: first_status(message),
+        status: initial_status(message),
         processed_at: None,
         retry_count: 0,
         attempt: 0,
@@ -374,7 +392,7 @@ fn bind_message(query: Query, ((seq, message), fate): &New<'_>) -> Query {
         error: None,
         last_request: None,
     };
-    bind_fate(query, fate.as_ref().unwrap_or(&untouched))
+    bind_update(query, update.as_ref().unwrap_or(&untouched))
         .bind(blob(message.id))
         .bind(message.sender.as_str().to_owned())
         .bind(message.target.as_str().to_owned())
@@ -392,21 +410,21 @@ fn bind_message(query: Query, ((seq, message), fate): &New<'_>) -> Query {
         .bind(message.content.clone())
 }
 
-fn bind_fate(query: Query, fate: &Fate) -> Query {
+fn bind_update(query: Query, update: &RowUpdate) -> Query {
     query
-        .bind(fate.seq)
-        .bind(fate.status.as_str())
-        .bind(fate.processed_at.map(Timestamp::as_millis))
-        .bind(i64::from(fate.retry_count))
-        .bind(i64::from(fate.attempt))
-        .bind(i64::from(fate.may_have_arrived))
-        .bind(fate.dead_reason.clone())
-        .bind(fate.error.clone())
-        .bind(fate.last_request.map(|request| request.as_bytes().to_vec()))
+        .bind(update.seq)
+        .bind(update.status.as_str())
+        .bind(update.processed_at.map(Timestamp::as_millis))
+        .bind(i64::from(update.retry_count))
+        .bind(i64::from(update.attempt))
+        .bind(i64::from(update.may_have_arrived))
+        .bind(update.dead_reason.clone())
+        .bind(update.error.clone())
+        .bind(update.last_request.map(|request| request.as_bytes().to_vec()))
 }
 
-fn bind_open(query: Query, open: &Open) -> Query {
-    let hold = open.hold;
+fn bind_delivery(query: Query, open: &DeliveryRow) -> Query {
+    let hold = open.lease;
     query
         .bind(blob(open.id))
         .bind(open.seq)
@@ -444,7 +462,7 @@ fn bind_attempt(query: Query, (id, attempt): &(MessageId, Attempt)) -> Query {
         .bind(attempt.response.clone())
 }
 
-fn bind_key(query: Query, ((caller, key), row): &(KeyName, KeyRow)) -> Query {
+fn bind_key(query: Query, ((caller, key), row): &(ScopedKey, KeyRow)) -> Query {
     query
         .bind(caller.clone())
         .bind(key.clone())
@@ -465,10 +483,10 @@ fn bind_audit(query: Query, record: &audit::Record) -> Query {
         .bind(record.reason.clone())
 }
 
-fn bind_held(query: Query, (message, hold): &(&NewMessage, &Hold)) -> Query {
+fn bind_held(query: Query, (message, hold): &(&NewMessage, &HoldKind)) -> Query {
     let (transaction, check) = match hold {
-        Hold::Transaction(id) => (Some(id.0.as_bytes().to_vec()), None),
-        Hold::Sender { path, check_at } => (None, Some((path.clone(), check_at.as_millis()))),
+        HoldKind::Transaction(id) => (Some(id.0.as_bytes().to_vec()), None),
+        HoldKind::Sender { path, check_at } => (None, Some((path.clone(), check_at.as_millis()))),
     };
     query
         .bind(blob(message.id))
@@ -480,7 +498,7 @@ fn bind_held(query: Query, (message, hold): &(&NewMessage, &Hold)) -> Query {
         .bind(check.map(|(_, at)| at))
 }
 
-fn bind_ended(query: Query, ended: &Ended) -> Query {
+fn bind_archived(query: Query, ended: &ArchiveEntry) -> Query {
     query.bind(ended.id.0.as_bytes().to_vec()).bind(ended.ended_at.as_millis()).bind(ended.record.to_vec())
 }
 

@@ -6,91 +6,96 @@ use hub_core::message::{Status, Transition};
 use hub_core::port::SweepReport;
 use hub_core::time::Timestamp;
 
-use super::work::{Ending, Work, less};
-use crate::sqlite::bulk::Bulk;
-use crate::sqlite::command::{ForgetAudits, Sweep};
-use crate::sqlite::fault::Fault;
+use super::applier::{Applier, FinalState, decrease};
+use crate::sqlite::bulk::BulkStatement;
+use crate::sqlite::command::{PruneAudit, Sweep};
+use crate::sqlite::error::DbError;
 use crate::sqlite::row::{self, KEY_LIFETIME, blob, open_columns};
 
-const ENDED: &str = concat!(
+const SELECT_OVERDUE: &str = concat!(
     "SELECT ",
     open_columns!(),
     " FROM deliveries d INDEXED BY deliveries_end ",
     "WHERE d.owner IS NULL AND d.ends_at <= ?1 ORDER BY d.ends_at, d.id LIMIT ?2"
 );
 
-const OLD: &str = "SELECT m.seq, m.id FROM messages m INDEXED BY messages_final \
+const SELECT_PRUNABLE: &str = "SELECT m.seq, m.id FROM messages m INDEXED BY messages_final \
      WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at <= ?1 \
      ORDER BY m.processed_at, m.seq LIMIT ?2";
 
-const OLD_KEYS: &str = "DELETE FROM idempotency WHERE (caller, key) IN (SELECT i.caller, i.key \
+const PRUNE_KEYS: &str = "DELETE FROM idempotency WHERE (caller, key) IN (SELECT i.caller, i.key \
      FROM idempotency i INDEXED BY idempotency_age WHERE i.stored_at <= ?1 \
      ORDER BY i.stored_at, i.caller, i.key LIMIT ?2)";
 
 /// Ids begin with the time.
-const OLD_AUDITS: &str =
+const PRUNE_AUDIT: &str =
     "DELETE FROM audit WHERE id IN (SELECT a.id FROM audit a WHERE a.id < ?1 ORDER BY a.id LIMIT ?2)";
 
-const NEXT: &str = "SELECT min(d.ends_at) FROM deliveries d INDEXED BY deliveries_end WHERE d.owner IS NULL";
+const SELECT_NEXT_END: &str =
+    "SELECT min(d.ends_at) FROM deliveries d INDEXED BY deliveries_end WHERE d.owner IS NULL";
 
-static DROP_MESSAGES: Bulk =
-    Bulk::new("deleting old messages", "DELETE FROM messages WHERE seq IN (", "?", ")");
-static DROP_ATTEMPTS: Bulk =
-    Bulk::new("deleting old attempts", "DELETE FROM attempts WHERE id IN (", "?", ")");
+static DELETE_MESSAGES: BulkStatement =
+    BulkStatement::new("deleting old messages", "DELETE FROM messages WHERE seq IN (", "?", ")");
+static DELETE_ATTEMPTS: BulkStatement =
+    BulkStatement::new("deleting old attempts", "DELETE FROM attempts WHERE id IN (", "?", ")");
 
-impl Work<'_> {
-    pub(super) async fn sweep(&mut self, sweep: Sweep) -> Result<SweepReport, Fault> {
+impl Applier<'_> {
+    pub(super) async fn sweep(&mut self, sweep: Sweep) -> Result<SweepReport, DbError> {
         let clock = self.clock();
         self.flush().await?;
-        let lapsed = self.lapse_all(sweep.limit).await?;
+        let expired_leases = self.expire_leases(sweep.limit).await?;
         self.flush().await?;
-        let ended = self.select(sqlx::query(ENDED).bind(clock.as_millis()).bind(sweep.limit)).await?;
+        let ended = self
+            .load_deliveries(sqlx::query(SELECT_OVERDUE).bind(clock.as_millis()).bind(sweep.limit))
+            .await?;
         let mut report = SweepReport::default();
         for id in &ended {
-            self.end_of_time(*id, &sweep, &mut report);
+            self.end_overdue(*id, &sweep, &mut report);
         }
         let held = self.expire_held(sweep.limit).await?;
         report.expired += u64::try_from(held).unwrap_or(u64::MAX);
         self.flush().await?;
         let pruned = self.prune(clock.minus(sweep.retention), sweep.limit).await?;
         report.pruned = u64::try_from(pruned).unwrap_or(u64::MAX);
-        let keys = self.forget_keys(clock.minus(KEY_LIFETIME), sweep.limit).await?;
+        let keys = self.prune_keys(clock.minus(KEY_LIFETIME), sweep.limit).await?;
         let full = |count: usize| u32::try_from(count).unwrap_or(u32::MAX) >= sweep.limit;
-        let counts = [lapsed, ended.len(), held, pruned, keys];
+        let counts = [expired_leases, ended.len(), held, pruned, keys];
         report.more = sweep.limit > 0 && counts.into_iter().any(full);
-        let next: Option<i64> = sqlx::query_scalar(NEXT)
+        let next: Option<i64> = sqlx::query_scalar(SELECT_NEXT_END)
             .fetch_one(&mut *self.connection)
             .await
-            .map_err(Fault::sql("looking for the next expiry"))?;
-        let ends = [next.map(Timestamp::from_millis), self.next_held_end().await?];
+            .map_err(DbError::sql("looking for the next expiry"))?;
+        let ends = [next.map(Timestamp::from_millis), self.next_held_expiry().await?];
         report.next = ends.into_iter().flatten().min();
         Ok(report)
     }
 
-    fn end_of_time(&mut self, id: MessageId, sweep: &Sweep, report: &mut SweepReport) {
+    fn end_overdue(&mut self, id: MessageId, sweep: &Sweep, report: &mut SweepReport) {
         let clock = self.clock();
-        let Some(open) = self.set.slots.get(&id).and_then(|slot| slot.open.as_ref()) else { return };
-        if open.expires_at.is_some_and(|expires| expires <= clock) {
-            if let Some(status) = open.status.after(Transition::Expire, false) {
-                report.expired += u64::from(self.end(id, Ending::plain(status)));
+        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+            return;
+        };
+        if delivery.expires_at.is_some_and(|expires| expires <= clock) {
+            if let Some(status) = delivery.status.after(Transition::Expire, false) {
+                report.expired += u64::from(self.end(id, FinalState::new(status)));
             }
             return;
         }
-        let gone = sweep.gone.contains(&open.target);
+        let gone = sweep.unregistered.contains(&delivery.target);
         let reason = if gone { DeadReason::NoTarget } else { DeadReason::TooOld };
-        if let Some(status) = open.status.after(Transition::Bury, false) {
-            let ending = Ending { reason: Some(reason.as_str()), ..Ending::plain(status) };
-            report.buried += u64::from(status == Status::DeadLetter && self.end(id, ending));
+        if let Some(status) = delivery.status.after(Transition::DeadLetter, false) {
+            let ending = FinalState { reason: Some(reason.as_str()), ..FinalState::new(status) };
+            report.dead_lettered += u64::from(status == Status::DeadLetter && self.end(id, ending));
         }
     }
 
-    async fn prune(&mut self, before: Timestamp, limit: u32) -> Result<usize, Fault> {
-        let rows = sqlx::query(OLD)
+    async fn prune(&mut self, before: Timestamp, limit: u32) -> Result<usize, DbError> {
+        let rows = sqlx::query(SELECT_PRUNABLE)
             .bind(before.as_millis())
             .bind(limit)
             .fetch_all(&mut *self.connection)
             .await
-            .map_err(Fault::sql("looking for old messages"))?;
+            .map_err(DbError::sql("looking for old messages"))?;
         let mut old = Vec::with_capacity(rows.len());
         for found in &rows {
             let seq: i64 = row::get(found, 0, "seq")?;
@@ -101,53 +106,54 @@ impl Work<'_> {
     }
 
     /// Deletes messages that have ended, with their attempts.
-    async fn delete(&mut self, old: &[(i64, MessageId)]) -> Result<(), Fault> {
-        DROP_ATTEMPTS.execute(self.connection, old, |query, (_, id)| query.bind(blob(*id))).await?;
-        DROP_MESSAGES.execute(self.connection, old, |query, (seq, _)| query.bind(*seq)).await?;
+    async fn delete(&mut self, old: &[(i64, MessageId)]) -> Result<(), DbError> {
+        DELETE_ATTEMPTS.execute(self.connection, old, |query, (_, id)| query.bind(blob(*id))).await?;
+        DELETE_MESSAGES.execute(self.connection, old, |query, (seq, _)| query.bind(*seq)).await?;
         for (_, id) in old {
-            self.set.slots.remove(id);
+            self.set.messages.remove(id);
             self.set.written.insert(*id);
         }
         Ok(())
     }
 
     /// Returns `true` for each message that was a dead letter and is now deleted.
-    pub(super) async fn drop_dead_letters(&mut self, ids: Vec<MessageId>) -> Result<Vec<bool>, Fault> {
+    pub(super) async fn drop_dead_letters(&mut self, ids: Vec<MessageId>) -> Result<Vec<bool>, DbError> {
         self.flush().await?;
         let mut dropped = Vec::with_capacity(ids.len());
         let mut old = Vec::new();
         for id in ids {
-            let dead = self.set.slots.get(&id).filter(|slot| slot.open.is_none()).and_then(|slot| {
-                let known = slot.known.as_ref().filter(|known| known.status == Status::DeadLetter)?;
-                Some((slot.seq, known.target.clone()))
-            });
+            let dead =
+                self.set.messages.get(&id).filter(|cached| cached.delivery.is_none()).and_then(|cached| {
+                    let state = cached.state.as_ref().filter(|state| state.status == Status::DeadLetter)?;
+                    Some((cached.seq, state.target.clone()))
+                });
             dropped.push(dead.is_some());
             let Some((seq, target)) = dead else { continue };
-            self.count(&target, |counters| less(&mut counters.dead_letters, 1));
-            self.set.slots.remove(&id);
+            self.update_counters(&target, |counters| decrease(&mut counters.dead_letters, 1));
+            self.set.messages.remove(&id);
             old.push((seq, id));
         }
         self.delete(&old).await?;
         Ok(dropped)
     }
 
-    pub(super) async fn forget_audits(&mut self, old: ForgetAudits) -> Result<(), Fault> {
+    pub(super) async fn prune_audit(&mut self, old: PruneAudit) -> Result<(), DbError> {
         self.flush().await?;
-        let done = sqlx::query(OLD_AUDITS)
+        let done = sqlx::query(PRUNE_AUDIT)
             .bind(row::first_id_at(old.before))
             .bind(old.limit)
             .execute(&mut *self.connection)
             .await;
-        done.map(drop).map_err(Fault::sql("deleting old audit records"))
+        done.map(drop).map_err(DbError::sql("deleting old audit records"))
     }
 
-    async fn forget_keys(&mut self, before: Timestamp, limit: u32) -> Result<usize, Fault> {
-        let done = sqlx::query(OLD_KEYS)
+    async fn prune_keys(&mut self, before: Timestamp, limit: u32) -> Result<usize, DbError> {
+        let done = sqlx::query(PRUNE_KEYS)
             .bind(before.as_millis())
             .bind(limit)
             .execute(&mut *self.connection)
             .await
-            .map_err(Fault::sql("deleting old idempotency keys"))?;
+            .map_err(DbError::sql("deleting old idempotency keys"))?;
         Ok(usize::try_from(done.rows_affected()).unwrap_or(usize::MAX))
     }
 }

@@ -8,7 +8,7 @@ use hub_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::ForgetAudits;
+use super::PruneAudit;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct AuditV1<S> {
@@ -26,20 +26,20 @@ struct RecordV1<S> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct ForgetAuditsV1 {
+pub(super) struct PruneAuditV1 {
     before: i64,
     limit: u32,
 }
 
-impl ForgetAuditsV1 {
-    pub(super) fn of(old: ForgetAudits) -> Self {
+impl PruneAuditV1 {
+    pub(super) fn of(old: PruneAudit) -> Self {
         Self { before: old.before.as_millis(), limit: old.limit }
     }
 }
 
-pub(super) fn decode_forget(bytes: &[u8]) -> Result<ForgetAudits, CodecError> {
-    let ForgetAuditsV1 { before, limit } = decode_body(bytes)?;
-    Ok(ForgetAudits { before: Timestamp::from_millis(before), limit })
+pub(super) fn decode_prune(bytes: &[u8]) -> Result<PruneAudit, CodecError> {
+    let PruneAuditV1 { before, limit } = decode_body(bytes)?;
+    Ok(PruneAudit { before: Timestamp::from_millis(before), limit })
 }
 
 impl<'a> AuditV1<&'a str> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::ClaimOne;
-use super::shape::millis;
+use super::wire::millis;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClaimOneV1 {

@@ -2,11 +2,11 @@
 
 mod audit;
 mod claim_one;
-mod holding;
+mod held;
 mod ids;
 mod reply;
-mod shape;
-mod turns;
+mod virtual_times;
+mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use hub_core::codec::{self, CodecError, Decoded, Envelope, Kind};
 use hub_core::delivery::{Claim, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::NewMessage;
-use hub_core::port::{BacklogLimits, Want};
+use hub_core::port::{BacklogLimits, FreeSlots};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 
-pub use reply::{Granted, Reply};
+pub use reply::{GrantedClaim, Reply};
 
 const KIND_INSERT: Kind = 100;
 const KIND_CANCEL: Kind = 101;
@@ -30,11 +30,11 @@ const KIND_CLAIM: Kind = 104;
 const KIND_SETTLE: Kind = 105;
 const KIND_SWEEP: Kind = 106;
 const KIND_AUDIT: Kind = 107;
-const KIND_FORGET_AUDITS: Kind = 108;
+const KIND_PRUNE_AUDIT: Kind = 108;
 const KIND_END_HOLD: Kind = 109;
 const KIND_ARCHIVE: Kind = 110;
-const KIND_FORGET_ARCHIVED: Kind = 111;
-const KIND_HASTEN: Kind = 112;
+const KIND_PRUNE_ARCHIVE: Kind = 111;
+const KIND_EXPEDITE: Kind = 112;
 const KIND_DROP_DEAD_LETTERS: Kind = 113;
 const KIND_CLAIM_ONE: Kind = 114;
 
@@ -60,16 +60,16 @@ pub enum Command {
     /// Record operator actions.
     Audit(Vec<Record>),
     /// Delete old records of operator actions. Answers `Audited`.
-    ForgetAudits(ForgetAudits),
+    PruneAudit(PruneAudit),
     /// Release or drop held messages. A message that is not held is left unchanged.
-    EndHold(Vec<Given>),
+    EndHold(Vec<HoldDecision>),
     /// Archive ended transactions. Rows that are already there stay as they are.
-    Archive(Vec<Ended>),
+    Archive(Vec<ArchiveEntry>),
     /// Delete transactions that ended long ago. Answers `Archived`.
-    ForgetArchived(ForgetArchived),
+    PruneArchive(PruneArchive),
     /// Make messages due now that wait for a retry. Answers `Settled`. Version 0.1 does not know it.
-    Hasten(Vec<MessageId>),
-    /// Like `Hasten`, and give each message one retry back, so that the early attempt uses none. Needs the formats of version
+    MakeDue(Vec<MessageId>),
+    /// Like `MakeDue`, and give each message one retry back, so that the early attempt uses none. Needs the formats of version
     /// 0.3.
     Expedite(Vec<MessageId>),
     /// Delete dead letters. Answers `Settled`; messages that are no dead letters stay. Version 0.1 does not know it.
@@ -78,16 +78,16 @@ pub enum Command {
 
 /// The decision about a held message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Given {
+pub struct HoldDecision {
     /// The message.
     pub message: MessageId,
     /// Why the message is dropped; `None` if it is released for delivery.
-    pub dropped: Option<Arc<str>>,
+    pub drop_reason: Option<Arc<str>>,
 }
 
 /// A row of the archive, as in [`ArchiveRow`](hub_core::control::ArchiveRow).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ended {
+pub struct ArchiveEntry {
     /// The id of the row.
     pub id: TransactionId,
     /// When its transaction ended.
@@ -98,7 +98,7 @@ pub struct Ended {
 
 /// Old transactions to delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ForgetArchived {
+pub struct PruneArchive {
     /// Deletes those that ended before this time.
     pub before: Timestamp,
     /// Maximum number of rows to delete, oldest first. A transaction may have two.
@@ -107,7 +107,7 @@ pub struct ForgetArchived {
 
 /// Old records to delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ForgetAudits {
+pub struct PruneAudit {
     /// Deletes those from before this time.
     pub before: Timestamp,
     /// Maximum number to delete, oldest first.
@@ -124,7 +124,7 @@ pub struct Insert {
     /// The backlog limits of each target.
     pub limits: BacklogLimits,
     /// Whether they may be exceeded by half, because the sender has little in the targets' backlogs. Stamped by the leader.
-    pub extra_room: bool,
+    pub extra_headroom: bool,
 }
 
 /// One message to accept.
@@ -135,26 +135,26 @@ pub struct Item {
     /// The claim stamped by the leader if the message got a free delivery slot.
     pub claim: Option<Claim>,
     /// When the message counts as due, if the leader has stamped it with a place ahead of others.
-    pub turn: Option<Timestamp>,
+    pub virtual_time: Option<Timestamp>,
 }
 
 impl Insert {
     /// Messages as a caller sends them, which the leader has not stamped yet.
     #[must_use]
     pub const fn new(items: Vec<Item>, atomic: bool, limits: BacklogLimits) -> Self {
-        Self { items, atomic, limits, extra_room: false }
+        Self { items, atomic, limits, extra_headroom: false }
     }
 
     /// The message to which a stored index refers.
-    fn item_mut(&mut self, place: u32) -> Result<&mut Item, CodecError> {
-        let item = usize::try_from(place).ok().and_then(|place| self.items.get_mut(place));
-        item.ok_or_else(|| CodecError::Body(format!("no message {place} in the batch")))
+    fn item_mut(&mut self, index: u32) -> Result<&mut Item, CodecError> {
+        let item = usize::try_from(index).ok().and_then(|index| self.items.get_mut(index));
+        item.ok_or_else(|| CodecError::Body(format!("no message {index} in the batch")))
     }
 }
 
 impl From<NewMessage> for Item {
     fn from(message: NewMessage) -> Self {
-        Self { message, claim: None, turn: None }
+        Self { message, claim: None, virtual_time: None }
     }
 }
 
@@ -166,9 +166,9 @@ pub struct ClaimDue {
     /// The term of the requesting leader.
     pub term: u64,
     /// How many messages to claim for which targets.
-    pub wants: Vec<Want>,
+    pub wants: Vec<FreeSlots>,
     /// The waiting time that raises a message by one priority; zero disables this, as in version 0.1.
-    pub lift: Duration,
+    pub aging_interval: Duration,
 }
 
 /// A node's request for the claim on one message.
@@ -192,7 +192,7 @@ pub struct Sweep {
     /// How long messages are kept after they became final.
     pub retention: Duration,
     /// Targets that are not registered: their messages end as `no_target`, not `too_old`.
-    pub gone: Vec<ServiceName>,
+    pub unregistered: Vec<ServiceName>,
 }
 
 impl codec::Command for Command {
@@ -200,37 +200,35 @@ impl codec::Command for Command {
         match self {
             // The lowest version that holds everything, because earlier versions of the program cannot read the others.
             Self::Insert(insert)
-                if insert.extra_room || insert.items.iter().any(|item| item.turn.is_some()) =>
+                if insert.extra_headroom || insert.items.iter().any(|item| item.virtual_time.is_some()) =>
             {
-                Envelope::required(KIND_INSERT, 4, &turns::InsertV4::of(insert))
+                Envelope::required(KIND_INSERT, 4, &virtual_times::InsertV4::of(insert))
             }
             Self::Insert(insert) if insert.items.iter().any(|item| item.message.hold.is_some()) => {
-                Envelope::required(KIND_INSERT, 3, &holding::InsertV3::of(insert))
+                Envelope::required(KIND_INSERT, 3, &held::InsertV3::of(insert))
             }
-            Self::Insert(insert) => Envelope::required(KIND_INSERT, 2, &shape::InsertV2::of(insert)),
-            Self::Cancel(id) => Envelope::required(KIND_CANCEL, 1, &shape::MessageIdV1::of(*id)),
-            Self::Replay(id) => Envelope::required(KIND_REPLAY, 1, &shape::MessageIdV1::of(*id)),
-            Self::Discard(id) => Envelope::required(KIND_DISCARD, 1, &shape::MessageIdV1::of(*id)),
-            Self::Claim(claim) if claim.lift.is_zero() => {
-                Envelope::required(KIND_CLAIM, 1, &shape::ClaimDueV1::of(claim))
+            Self::Insert(insert) => Envelope::required(KIND_INSERT, 2, &wire::InsertV2::of(insert)),
+            Self::Cancel(id) => Envelope::required(KIND_CANCEL, 1, &wire::MessageIdV1::of(*id)),
+            Self::Replay(id) => Envelope::required(KIND_REPLAY, 1, &wire::MessageIdV1::of(*id)),
+            Self::Discard(id) => Envelope::required(KIND_DISCARD, 1, &wire::MessageIdV1::of(*id)),
+            Self::Claim(claim) if claim.aging_interval.is_zero() => {
+                Envelope::required(KIND_CLAIM, 1, &wire::ClaimDueV1::of(claim))
             }
-            Self::Claim(claim) => Envelope::required(KIND_CLAIM, 2, &shape::ClaimDueV2::of(claim)),
+            Self::Claim(claim) => Envelope::required(KIND_CLAIM, 2, &wire::ClaimDueV2::of(claim)),
             Self::ClaimOne(claim) => Envelope::required(KIND_CLAIM_ONE, 1, &claim_one::ClaimOneV1::of(claim)),
-            Self::Settle(all) => Envelope::required(KIND_SETTLE, 1, &shape::SettleV1::of(all)),
-            Self::Sweep(sweep) => Envelope::required(KIND_SWEEP, 1, &shape::SweepV1::of(sweep)),
+            Self::Settle(all) => Envelope::required(KIND_SETTLE, 1, &wire::SettleV1::of(all)),
+            Self::Sweep(sweep) => Envelope::required(KIND_SWEEP, 1, &wire::SweepV1::of(sweep)),
             Self::Audit(all) => Envelope::required(KIND_AUDIT, 1, &audit::AuditV1::of(all)),
-            Self::ForgetAudits(old) => {
-                Envelope::required(KIND_FORGET_AUDITS, 1, &audit::ForgetAuditsV1::of(*old))
-            }
+            Self::PruneAudit(old) => Envelope::required(KIND_PRUNE_AUDIT, 1, &audit::PruneAuditV1::of(*old)),
             Self::EndHold(hold_ends) => {
-                Envelope::required(KIND_END_HOLD, 1, &holding::HoldEndsV1::of(hold_ends))
+                Envelope::required(KIND_END_HOLD, 1, &held::HoldEndsV1::of(hold_ends))
             }
-            Self::Archive(ended) => Envelope::required(KIND_ARCHIVE, 1, &holding::ArchiveV1::of(ended)),
-            Self::ForgetArchived(old) => {
-                Envelope::required(KIND_FORGET_ARCHIVED, 1, &holding::ForgetArchivedV1::of(*old))
+            Self::Archive(ended) => Envelope::required(KIND_ARCHIVE, 1, &held::ArchiveV1::of(ended)),
+            Self::PruneArchive(old) => {
+                Envelope::required(KIND_PRUNE_ARCHIVE, 1, &held::PruneArchiveV1::of(*old))
             }
-            Self::Hasten(ids) => Envelope::required(KIND_HASTEN, 1, &ids::IdsV1::of(ids)),
-            Self::Expedite(ids) => Envelope::required(KIND_HASTEN, 2, &ids::IdsV1::of(ids)),
+            Self::MakeDue(ids) => Envelope::required(KIND_EXPEDITE, 1, &ids::IdsV1::of(ids)),
+            Self::Expedite(ids) => Envelope::required(KIND_EXPEDITE, 2, &ids::IdsV1::of(ids)),
             Self::DropDeadLetters(ids) => Envelope::required(KIND_DROP_DEAD_LETTERS, 1, &ids::IdsV1::of(ids)),
         }
     }
@@ -238,25 +236,25 @@ impl codec::Command for Command {
     fn decode(envelope: Envelope) -> Result<Decoded<Self>, CodecError> {
         let body = &envelope.body;
         Ok(Decoded::Value(match (envelope.kind, envelope.version) {
-            (KIND_INSERT, 1) => Self::Insert(shape::decode_insert_v1(body)?),
-            (KIND_INSERT, 2) => Self::Insert(shape::decode_insert(body)?),
-            (KIND_INSERT, 3) => Self::Insert(holding::decode_insert_v3(body)?),
-            (KIND_INSERT, 4) => Self::Insert(turns::decode_insert_v4(body)?),
-            (KIND_CANCEL, 1) => Self::Cancel(shape::decode_message_id(body)?),
-            (KIND_REPLAY, 1) => Self::Replay(shape::decode_message_id(body)?),
-            (KIND_DISCARD, 1) => Self::Discard(shape::decode_message_id(body)?),
-            (KIND_CLAIM, 1) => Self::Claim(shape::decode_claim_v1(body)?),
-            (KIND_CLAIM, 2) => Self::Claim(shape::decode_claim(body)?),
+            (KIND_INSERT, 1) => Self::Insert(wire::decode_insert_v1(body)?),
+            (KIND_INSERT, 2) => Self::Insert(wire::decode_insert(body)?),
+            (KIND_INSERT, 3) => Self::Insert(held::decode_insert_v3(body)?),
+            (KIND_INSERT, 4) => Self::Insert(virtual_times::decode_insert_v4(body)?),
+            (KIND_CANCEL, 1) => Self::Cancel(wire::decode_message_id(body)?),
+            (KIND_REPLAY, 1) => Self::Replay(wire::decode_message_id(body)?),
+            (KIND_DISCARD, 1) => Self::Discard(wire::decode_message_id(body)?),
+            (KIND_CLAIM, 1) => Self::Claim(wire::decode_claim_v1(body)?),
+            (KIND_CLAIM, 2) => Self::Claim(wire::decode_claim(body)?),
             (KIND_CLAIM_ONE, 1) => Self::ClaimOne(claim_one::decode(body)?),
-            (KIND_SETTLE, 1) => Self::Settle(shape::decode_settle(body)?),
-            (KIND_SWEEP, 1) => Self::Sweep(shape::decode_sweep(body)?),
+            (KIND_SETTLE, 1) => Self::Settle(wire::decode_settle(body)?),
+            (KIND_SWEEP, 1) => Self::Sweep(wire::decode_sweep(body)?),
             (KIND_AUDIT, 1) => Self::Audit(audit::decode(body)?),
-            (KIND_FORGET_AUDITS, 1) => Self::ForgetAudits(audit::decode_forget(body)?),
-            (KIND_END_HOLD, 1) => Self::EndHold(holding::decode_hold_ends(body)?),
-            (KIND_ARCHIVE, 1) => Self::Archive(holding::decode_archive(body)?),
-            (KIND_FORGET_ARCHIVED, 1) => Self::ForgetArchived(holding::decode_forget(body)?),
-            (KIND_HASTEN, 1) => Self::Hasten(ids::decode(body)?),
-            (KIND_HASTEN, 2) => Self::Expedite(ids::decode(body)?),
+            (KIND_PRUNE_AUDIT, 1) => Self::PruneAudit(audit::decode_prune(body)?),
+            (KIND_END_HOLD, 1) => Self::EndHold(held::decode_hold_ends(body)?),
+            (KIND_ARCHIVE, 1) => Self::Archive(held::decode_archive(body)?),
+            (KIND_PRUNE_ARCHIVE, 1) => Self::PruneArchive(held::decode_prune(body)?),
+            (KIND_EXPEDITE, 1) => Self::MakeDue(ids::decode(body)?),
+            (KIND_EXPEDITE, 2) => Self::Expedite(ids::decode(body)?),
             (KIND_DROP_DEAD_LETTERS, 1) => Self::DropDeadLetters(ids::decode(body)?),
             _ => return envelope.unknown(),
         }))
@@ -267,17 +265,17 @@ impl codec::Command for Command {
             Self::Insert(insert) => insert.items.iter().map(|item| item.message.size_hint() + 128).sum(),
             Self::Settle(all) => all.iter().map(settlement_size).sum(),
             Self::Claim(claim) => 64 + 64 * claim.wants.len(),
-            Self::Sweep(sweep) => 64 + 64 * sweep.gone.len(),
+            Self::Sweep(sweep) => 64 + 64 * sweep.unregistered.len(),
             Self::Audit(all) => all.iter().map(audit::size).sum(),
             Self::EndHold(hold_ends) => 64 + 40 * hold_ends.len(),
-            Self::Archive(ended) => ended.iter().map(Ended::size).sum(),
-            Self::Hasten(ids) | Self::Expedite(ids) | Self::DropDeadLetters(ids) => 64 + 16 * ids.len(),
+            Self::Archive(ended) => ended.iter().map(ArchiveEntry::size).sum(),
+            Self::MakeDue(ids) | Self::Expedite(ids) | Self::DropDeadLetters(ids) => 64 + 16 * ids.len(),
             Self::Cancel(_)
             | Self::ClaimOne(_)
             | Self::Replay(_)
             | Self::Discard(_)
-            | Self::ForgetAudits(_)
-            | Self::ForgetArchived(_) => 64,
+            | Self::PruneAudit(_)
+            | Self::PruneArchive(_) => 64,
         }
     }
 
@@ -287,7 +285,7 @@ impl codec::Command for Command {
     }
 }
 
-impl Ended {
+impl ArchiveEntry {
     /// Approximate size in the log, in bytes.
     pub(crate) fn size(&self) -> usize {
         64 + self.record.len()

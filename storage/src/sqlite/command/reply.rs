@@ -16,7 +16,7 @@ const KIND_REPLY: Kind = 150;
 
 /// A claim that was granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Granted {
+pub struct GrantedClaim {
     /// The claimed message.
     pub message: MessageId,
     /// Number of the attempt.
@@ -27,7 +27,7 @@ pub struct Granted {
     pub retry_count: u32,
 }
 
-impl Granted {
+impl GrantedClaim {
     /// The full claim, requested by `owner` in `term`.
     #[must_use]
     pub const fn claim(&self, owner: NodeId, term: u64) -> Claim {
@@ -47,7 +47,7 @@ pub enum Reply {
     /// Reply to `Replay` and `Discard`.
     DeadLetter(DeadLetterOutcome),
     /// Reply to `Claim`.
-    Claimed(Vec<Granted>),
+    Claimed(Vec<GrantedClaim>),
     /// Reply to `Settle`: one result for each settlement; `false` for those that came too late. Reply to `Hasten`: one for each
     /// message; `false` for those that did not wait for a retry. Reply to `DropDeadLetters`: `false` if it was not a dead letter.
     Settled(Vec<bool>),
@@ -56,7 +56,7 @@ pub enum Reply {
     /// Reply to `Audit`.
     Audited,
     /// Reply to `EndHold`: the current status of each message; `None` if there is no such message.
-    Given(Vec<Option<Status>>),
+    HoldsEnded(Vec<Option<Status>>),
     /// Reply to `Archive`.
     Archived,
 }
@@ -178,7 +178,7 @@ impl InsertedV1 {
                 }
             }
             // SQLite stores every text, so nothing is ever unfit here.
-            Err(AcceptRefusal::BatchRefused | AcceptRefusal::Unfit) => Self::BatchRefused,
+            Err(AcceptRefusal::BatchRefused | AcceptRefusal::Unstorable) => Self::BatchRefused,
         }
     }
 
@@ -192,15 +192,15 @@ impl InsertedV1 {
                 replayed,
             }),
             Self::KeyReused => Err(AcceptRefusal::KeyReused),
-            Self::BacklogFull { target } => Err(full(&target, BacklogBound::Count)?),
-            Self::BacklogHeavy { target } => Err(full(&target, BacklogBound::Bytes)?),
-            Self::BacklogOld { target } => Err(full(&target, BacklogBound::Age)?),
+            Self::BacklogFull { target } => Err(backlog_full(&target, BacklogBound::Count)?),
+            Self::BacklogHeavy { target } => Err(backlog_full(&target, BacklogBound::Bytes)?),
+            Self::BacklogOld { target } => Err(backlog_full(&target, BacklogBound::Age)?),
             Self::BatchRefused => Err(AcceptRefusal::BatchRefused),
         })
     }
 }
 
-fn full(target: &str, bound: BacklogBound) -> Result<AcceptRefusal, CodecError> {
+fn backlog_full(target: &str, bound: BacklogBound) -> Result<AcceptRefusal, CodecError> {
     let target = target.parse().map_err(|error| CodecError::Body(format!("service name {error}")))?;
     Ok(AcceptRefusal::BacklogFull { target, bound, retry_after: Duration::ZERO })
 }
@@ -225,13 +225,15 @@ impl ReplyV1 {
             Reply::Settled(results) => Self::Settled(results.clone()),
             Reply::Swept(report) => Self::Swept(SweptV1 {
                 expired: report.expired,
-                buried: report.buried,
+                buried: report.dead_lettered,
                 pruned: report.pruned,
                 more: report.more,
                 next: report.next.map(Timestamp::as_millis),
             }),
             Reply::Audited => Self::Audited,
-            Reply::Given(all) => Self::Given(all.iter().map(|status| status.map(StatusV1::of)).collect()),
+            Reply::HoldsEnded(all) => {
+                Self::Given(all.iter().map(|status| status.map(StatusV1::of)).collect())
+            }
             Reply::Archived => Self::Archived,
         }
     }
@@ -259,7 +261,7 @@ impl ReplyV1 {
             Self::Settled(results) => Reply::Settled(results),
             Self::Swept(report) => Reply::Swept(SweepReport {
                 expired: report.expired,
-                buried: report.buried,
+                dead_lettered: report.buried,
                 dead: Vec::new(),
                 pruned: report.pruned,
                 more: report.more,
@@ -267,7 +269,7 @@ impl ReplyV1 {
             }),
             Self::Audited => Reply::Audited,
             Self::Given(all) => {
-                Reply::Given(all.into_iter().map(|status| status.map(StatusV1::into_status)).collect())
+                Reply::HoldsEnded(all.into_iter().map(|status| status.map(StatusV1::into_status)).collect())
             }
             Self::Archived => Reply::Archived,
         })
@@ -275,7 +277,7 @@ impl ReplyV1 {
 }
 
 impl GrantedV1 {
-    fn of(granted: &Granted) -> Self {
+    fn of(granted: &GrantedClaim) -> Self {
         Self {
             message: granted.message.0.into_bytes(),
             attempt: granted.attempt,
@@ -284,8 +286,8 @@ impl GrantedV1 {
         }
     }
 
-    fn into_granted(self) -> Granted {
-        Granted {
+    fn into_granted(self) -> GrantedClaim {
+        GrantedClaim {
             message: MessageId(Uuid::from_bytes(self.message)),
             attempt: self.attempt,
             lease_end: Timestamp::from_millis(self.lease_end),

@@ -70,17 +70,17 @@ fn inserted(term: u64, proposals: &[Submitted<Command>]) -> Effects {
 }
 
 /// The effects if the message already exists.
-fn refused(term: u64, proposals: &[Submitted<Command>]) -> Effects {
+fn rejected(term: u64, proposals: &[Submitted<Command>]) -> Effects {
     let claim = item_of(proposals).claim.as_ref();
-    let refused = claim.map(|claim| (claim.message, claim.term)).into_iter().collect();
-    Effects { term, refused, ..Effects::default() }
+    let rejected = claim.map(|claim| (claim.message, claim.term)).into_iter().collect();
+    Effects { term, rejected, ..Effects::default() }
 }
 
-fn led(term: u64) -> (Arc<Feed>, Arc<TestSlots>) {
+fn leader_feed(term: u64) -> (Arc<Feed>, Arc<TestSlots>) {
     let slots = Arc::new(TestSlots::default());
     slots.grant(&target(), SLOTS);
     let feed = Feed::new(ME, slots.clone());
-    feed.started(term);
+    feed.leadership_started(term);
     assert_eq!(signal(&feed), Some(QueueSignal::Started));
     (feed, slots)
 }
@@ -107,7 +107,7 @@ fn unused(feed: &Feed) -> Vec<(MessageId, u64)> {
 
 #[test]
 fn a_message_from_a_node_whose_clock_is_ahead_waits_only_if_it_is_scheduled() {
-    let (feed, _slots) = led(1);
+    let (feed, _slots) = leader_feed(1);
     let [ahead, later] = [NOW + 1, NOW + 2].map(Timestamp::from_millis);
     for (number, deliver_at, is_claimed) in [(1, None, true), (2, Some(ahead), true), (3, Some(later), false)]
     {
@@ -119,7 +119,7 @@ fn a_message_from_a_node_whose_clock_is_ahead_waits_only_if_it_is_scheduled() {
 
 #[test]
 fn a_stamp_is_the_leaders_own_and_needs_a_slot() {
-    let (feed, slots) = led(1);
+    let (feed, slots) = leader_feed(1);
     for number in 0..SLOTS as u8 {
         let stamped = stamped(&feed, 1, item(number));
         let claim = item_of(&stamped).claim.clone().unwrap();
@@ -132,7 +132,7 @@ fn a_stamp_is_the_leaders_own_and_needs_a_slot() {
 
 #[test]
 fn an_abandoned_proposal_frees_its_slot_and_is_stamped_anew() {
-    let (feed, slots) = led(1);
+    let (feed, slots) = leader_feed(1);
     let first = stamped(&feed, 1, item(1));
     assert_eq!(slots.free(&target()), SLOTS - 1);
     feed.abandoned(&first);
@@ -146,22 +146,22 @@ fn an_abandoned_proposal_frees_its_slot_and_is_stamped_anew() {
 
 #[test]
 fn a_copy_of_a_message_that_is_under_way_gets_no_second_slot() {
-    let (feed, slots) = led(1);
+    let (feed, slots) = leader_feed(1);
     let first = stamped(&feed, 1, item(1));
     let copy = stamped(&feed, 1, item(1));
     assert_eq!(item_of(&copy).claim, None);
     feed.abandoned(&copy);
     feed.publish(inserted(1, &first));
     assert_eq!(handed_over(&feed), [(id(1), 1)]);
-    feed.publish(refused(1, &copy));
+    feed.publish(rejected(1, &copy));
     assert_eq!(slots.free(&target()), SLOTS - 1, "the slot is with the dispatcher now");
 }
 
 #[test]
 fn an_unknown_outcome_keeps_its_slot_only_until_the_leadership_is_over() {
-    let (feed, slots) = led(1);
+    let (feed, slots) = leader_feed(1);
     let doubtful = stamped(&feed, 1, item(1));
-    feed.stopped(1);
+    feed.leadership_lost(1);
     assert_eq!(signal(&feed), Some(QueueSignal::Stopped));
     assert_eq!(slots.free(&target()), SLOTS, "freed at once");
     // It was written after all, but this node no longer delivers it, so its claim is released.
@@ -173,12 +173,12 @@ fn an_unknown_outcome_keeps_its_slot_only_until_the_leadership_is_over() {
 
 #[test]
 fn abandoning_an_old_copy_does_not_free_the_slot_of_the_new_one() {
-    let (feed, slots) = led(1);
+    let (feed, slots) = leader_feed(1);
     let old = stamped(&feed, 1, item(1));
-    feed.stopped(1);
+    feed.leadership_lost(1);
     // An entry of term 3 is applied, so the old copy is certainly lost.
     feed.publish(Effects { term: 3, ..Effects::default() });
-    feed.started(3);
+    feed.leadership_started(3);
     assert_eq!([signal(&feed), signal(&feed)], [Some(QueueSignal::Stopped), Some(QueueSignal::Started)]);
     let new = stamped(&feed, 3, item_of(&old).clone());
     assert_eq!(slots.free(&target()), SLOTS - 1);
@@ -190,10 +190,10 @@ fn abandoning_an_old_copy_does_not_free_the_slot_of_the_new_one() {
 
 #[test]
 fn a_leader_again_uses_only_claims_of_its_own_term() {
-    let (feed, slots) = led(1);
+    let (feed, slots) = leader_feed(1);
     let old = stamped(&feed, 1, item(1));
     // This node lost and regained the leadership without noticing: the new term commits the old entry.
-    feed.started(3);
+    feed.leadership_started(3);
     assert_eq!([signal(&feed), signal(&feed)], [Some(QueueSignal::Stopped), Some(QueueSignal::Started)]);
     feed.publish(inserted(1, &old));
     assert_eq!((handed_over(&feed), unused(&feed)), (vec![], vec![(id(1), 1)]));
@@ -202,10 +202,10 @@ fn a_leader_again_uses_only_claims_of_its_own_term() {
 
 #[test]
 fn what_was_not_taken_in_time_is_given_back() {
-    let (feed, slots) = led(1);
+    let (feed, slots) = leader_feed(1);
     let one = stamped(&feed, 1, item(1));
     feed.publish(inserted(1, &one));
-    feed.stopped(1);
+    feed.leadership_lost(1);
     assert_eq!(signal(&feed), Some(QueueSignal::Stopped));
     assert_eq!(signal(&feed), None, "nothing to deliver any more");
     assert_eq!(unused(&feed), [(id(1), 1)]);
@@ -214,12 +214,12 @@ fn what_was_not_taken_in_time_is_given_back() {
 
 #[test]
 fn a_pause_of_the_leadership_within_its_term_loses_nothing() {
-    let (feed, slots) = led(1);
+    let (feed, slots) = leader_feed(1);
     let one = stamped(&feed, 1, item(1));
     // The leader is briefly unknown, but the term is not over.
-    feed.stopped(0);
+    feed.leadership_lost(0);
     feed.publish(inserted(1, &one));
-    feed.started(1);
+    feed.leadership_started(1);
     assert_eq!([signal(&feed), signal(&feed)], [Some(QueueSignal::Stopped), Some(QueueSignal::Started)]);
     assert_eq!(handed_over(&feed), [(id(1), 1)]);
     assert_eq!(slots.free(&target()), SLOTS - 1);
@@ -227,9 +227,9 @@ fn a_pause_of_the_leadership_within_its_term_loses_nothing() {
 
 #[test]
 fn claims_of_an_earlier_process_are_neither_used_nor_given_back() {
-    let (before, _) = led(1);
+    let (before, _) = leader_feed(1);
     let one = stamped(&before, 1, item(1));
-    let (feed, slots) = led(1);
+    let (feed, slots) = leader_feed(1);
     feed.publish(inserted(1, &one));
     assert_eq!((handed_over(&feed), unused(&feed)), (vec![], vec![]));
     assert_eq!(slots.free(&target()), SLOTS);
@@ -249,26 +249,26 @@ fn granted(request: RequestId, claims: Vec<Claim>) -> Effects {
 
 #[test]
 fn claims_that_nobody_waits_for_any_more_are_given_back() {
-    let (feed, _) = led(1);
+    let (feed, _) = leader_feed(1);
     let request = |number| RequestId(Uuid::from_u128(number));
     // Taken.
-    let expected = feed.expect(request(1), 1);
+    let expected = feed.register_claim(request(1), 1);
     feed.publish(granted(request(1), vec![claim(1)]));
-    expected.taken();
+    expected.complete();
     assert_eq!(unused(&feed), []);
     // Given up before it is applied, and after.
-    drop(feed.expect(request(2), 1));
+    drop(feed.register_claim(request(2), 1));
     feed.publish(granted(request(2), vec![claim(2), claim(3)]));
     assert_eq!(unused(&feed), [(id(2), 1), (id(3), 1)]);
-    let expected = feed.expect(request(4), 1);
+    let expected = feed.register_claim(request(4), 1);
     feed.publish(granted(request(4), vec![claim(4)]));
     drop(expected);
     assert_eq!(unused(&feed), [(id(4), 1)]);
     // Requested by an earlier process, or lost with its term.
     feed.publish(granted(request(5), vec![claim(5)]));
-    drop(feed.expect(request(6), 1));
+    drop(feed.register_claim(request(6), 1));
     feed.publish(Effects { term: 2, ..Effects::default() });
-    assert!(feed.state().asked.is_empty());
+    assert!(feed.state().claim_requests.is_empty());
     assert_eq!(unused(&feed), []);
 }
 
@@ -304,7 +304,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// A small simulation around the feed: the log, and what the dispatcher and the releaser received.
-struct World {
+struct Simulation {
     feed: Arc<Feed>,
     slots: Arc<TestSlots>,
     term: u64,
@@ -318,14 +318,14 @@ struct World {
     deaf: bool,
 }
 
-impl World {
+impl Simulation {
     fn new(deaf: bool) -> Self {
-        let (feed, slots) = led(1);
+        let (feed, slots) = leader_feed(1);
         let (log, written, used, unused) = Default::default();
         Self { feed, slots, term: 1, leads: true, log, written, used, unused, deaf }
     }
 
-    fn look(&mut self) {
+    fn poll_signals(&mut self) {
         while let Some(signal) = signal(&self.feed) {
             if let QueueSignal::Claimed(all) = signal {
                 for one in all {
@@ -348,7 +348,7 @@ impl World {
             self.written.extend(claim.map(|claim| (claim.message, claim.term)));
             self.feed.publish(inserted(term, &entry));
         } else {
-            self.feed.publish(refused(term, &entry));
+            self.feed.publish(rejected(term, &entry));
         }
     }
 
@@ -384,15 +384,15 @@ impl World {
                     self.apply(true);
                 }
                 self.feed.publish(Effects { term: self.term, ..Effects::default() });
-                self.feed.started(self.term);
+                self.feed.leadership_started(self.term);
                 self.leads = true;
             }
-            Step::Look => self.look(),
+            Step::Look => self.poll_signals(),
         }
     }
 
     fn lose(&mut self) {
-        self.feed.stopped(self.term);
+        self.feed.leadership_lost(self.term);
         self.term += 1;
         self.leads = false;
     }
@@ -401,7 +401,7 @@ impl World {
 /// Runs the steps and a final change of leader; then every claim and slot must be accounted for. There may never be more free
 /// slots than exist. After the dispatcher has taken its signals, all slots except those of proposals in flight must be free.
 fn run(steps: &[Step], deaf: bool) -> Result<(), String> {
-    let mut world = World::new(deaf);
+    let mut world = Simulation::new(deaf);
     for step in steps {
         world.step(*step);
         let free = world.slots.free(&target());
@@ -412,7 +412,7 @@ fn run(steps: &[Step], deaf: bool) -> Result<(), String> {
         }
     }
     world.step(Step::Cut(false));
-    world.look();
+    world.poll_signals();
     let mut ends = [world.used, world.unused].concat();
     ends.sort_unstable();
     world.written.sort_unstable();

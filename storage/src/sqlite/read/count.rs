@@ -3,7 +3,7 @@
 use hub_core::message::Status;
 
 use super::Reader;
-use crate::sqlite::fault::Fault;
+use crate::sqlite::error::DbError;
 use crate::sqlite::row;
 
 /// The status of an open message is in `deliveries`.
@@ -15,11 +15,11 @@ impl Reader {
     ///
     /// # Errors
     /// The database cannot be read.
-    pub async fn counts(&self) -> Result<Vec<(Status, u64)>, Fault> {
+    pub async fn counts(&self) -> Result<Vec<(Status, u64)>, DbError> {
         let rows = sqlx::query(COUNTS)
-            .fetch_all(&self.current().await?)
+            .fetch_all(&self.up_to_date_pool().await?)
             .await
-            .map_err(Fault::sql("counting messages"))?;
+            .map_err(DbError::sql("counting messages"))?;
         let count = |found| Ok((row::status(found, 0)?, row::get::<i64>(found, 1, "count")?.unsigned_abs()));
         rows.iter().map(count).collect()
     }

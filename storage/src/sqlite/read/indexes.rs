@@ -6,14 +6,15 @@ use std::time::Duration;
 use sqlx::Sqlite;
 
 use super::Reader;
-use crate::sqlite::fault::Fault;
-use crate::sqlite::record::{BY_NUMBER, read_message};
-use crate::sqlite::row::{Open, open_columns};
+use crate::sqlite::error::DbError;
+use crate::sqlite::record::{SELECT_BY_SEQ, read_message};
+use crate::sqlite::row::{DeliveryRow, open_columns};
 
 /// Pause between two steps, so that other reads can proceed.
-pub(super) const REST: Duration = Duration::from_millis(20);
+pub(super) const STEP_DELAY: Duration = Duration::from_millis(20);
 
-const OPEN: &str = concat!("SELECT ", open_columns!(), " FROM deliveries d NOT INDEXED WHERE d.seq = ?");
+const SELECT_DELIVERY_BY_SEQ: &str =
+    concat!("SELECT ", open_columns!(), " FROM deliveries d NOT INDEXED WHERE d.seq = ?");
 
 /// The indexes of one table.
 struct Table {
@@ -31,7 +32,7 @@ pub(in crate::sqlite) struct Index {
     pub(in crate::sqlite) name: &'static str,
     rebuild: &'static str,
     /// Finds the numbers of rows that are missing in the index.
-    lacking: &'static str,
+    find_missing: &'static str,
 }
 
 macro_rules! step {
@@ -50,7 +51,7 @@ macro_rules! in_steps {
         Index {
             name: $name,
             rebuild: concat!("REINDEX ", $name),
-            lacking: concat!(
+            find_missing: concat!(
                 "SELECT r.rowid FROM ",
                 $table,
                 " r NOT INDEXED WHERE r.rowid > ?1 AND r.rowid <= ?2 AND r.",
@@ -75,7 +76,7 @@ macro_rules! at_once {
         Index {
             name: $name,
             rebuild: concat!("REINDEX ", $name),
-            lacking: concat!(
+            find_missing: concat!(
                 "SELECT ",
                 $number,
                 " FROM ",
@@ -164,34 +165,34 @@ static MESSAGES: [Index; 7] = [
     ),
 ];
 
-/// All tables with indexes but `idempotency`, whose rows have no numbers ([`Reader::mend_keys`]).
+/// All tables with indexes but `idempotency`, whose rows have no numbers ([`Reader::scrub_keys`]).
 static TABLES: [Table; 4] = [
-    Table { indexes: &DELIVERIES, step: None, row: Some(OPEN) },
+    Table { indexes: &DELIVERIES, step: None, row: Some(SELECT_DELIVERY_BY_SEQ) },
     Table { indexes: &HELD, step: None, row: None },
     Table { indexes: &ARCHIVE, step: step!("archive"), row: None },
-    Table { indexes: &MESSAGES, step: step!("messages"), row: Some(BY_NUMBER) },
+    Table { indexes: &MESSAGES, step: step!("messages"), row: Some(SELECT_BY_SEQ) },
 ];
 
 impl Reader {
     /// Finds indexes that lack entries of intact rows. The entry of a damaged row may be correct, so it does not count. Like
     /// [`Self::look_through`], forces no commits, unless it restores an id.
-    pub(in crate::sqlite) async fn lacking_indexes(&self) -> Result<Vec<&'static Index>, Fault> {
-        let mut lacking = Vec::new();
+    pub(in crate::sqlite) async fn incomplete_indexes(&self) -> Result<Vec<&'static Index>, DbError> {
+        let mut incomplete = Vec::new();
         for table in &TABLES {
             let Some(step) = table.step else {
-                self.compare(table, None, &mut lacking).await?;
+                self.compare(table, None, &mut incomplete).await?;
                 continue;
             };
             let mut from = i64::MIN;
             loop {
                 let to = sqlx::query_scalar(step).bind(from).fetch_one(&self.pool()).await;
-                let Some(to) = to.map_err(Fault::sql("looking for rows to compare"))? else { break };
-                self.compare(table, Some((from, to)), &mut lacking).await?;
+                let Some(to) = to.map_err(DbError::sql("looking for rows to compare"))? else { break };
+                self.compare(table, Some((from, to)), &mut incomplete).await?;
                 from = to;
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(STEP_DELAY).await;
             }
         }
-        Ok(lacking)
+        Ok(incomplete)
     }
 
     /// Adds the indexes that lack entries of rows after the first number, up to the second.
@@ -199,41 +200,41 @@ impl Reader {
         &self,
         table: &Table,
         rows: Option<(i64, i64)>,
-        lacking: &mut Vec<&'static Index>,
-    ) -> Result<(), Fault> {
+        incomplete: &mut Vec<&'static Index>,
+    ) -> Result<(), DbError> {
         for index in table.indexes {
-            let query = sqlx::query_scalar::<Sqlite, i64>(index.lacking);
+            let query = sqlx::query_scalar::<Sqlite, i64>(index.find_missing);
             let query = match rows {
                 Some((from, to)) => query.bind(from).bind(to),
                 None => query,
             };
             let found = query.fetch_all(&self.pool()).await;
-            let found = found.map_err(Fault::sql("comparing indexes with their tables"))?;
-            let known = lacking.iter().any(|known| std::ptr::eq(*known, index));
-            if !known && self.any_whole(&found, table.row).await? {
-                lacking.push(index);
+            let found = found.map_err(DbError::sql("comparing indexes with their tables"))?;
+            let known = incomplete.iter().any(|known| std::ptr::eq(*known, index));
+            if !known && self.any_intact(&found, table.row).await? {
+                incomplete.push(index);
             }
         }
         Ok(())
     }
 
     /// Rebuilds an index from its table. Writes wait until this is done.
-    pub(in crate::sqlite) async fn rebuild(&self, index: &Index) -> Result<(), Fault> {
-        let (_paused, mut connection) = self.alone().await?;
+    pub(in crate::sqlite) async fn rebuild(&self, index: &Index) -> Result<(), DbError> {
+        let (_paused, mut connection) = self.exclusive_connection().await?;
         let rebuilt = sqlx::query(index.rebuild).execute(&mut connection).await;
-        rebuilt.map(drop).map_err(Fault::sql("rebuilding an index"))
+        rebuilt.map(drop).map_err(DbError::sql("rebuilding an index"))
     }
 
-    async fn any_whole(&self, numbers: &[i64], row: Option<&'static str>) -> Result<bool, Fault> {
+    async fn any_intact(&self, numbers: &[i64], row: Option<&'static str>) -> Result<bool, DbError> {
         let Some(query) = row else { return Ok(!numbers.is_empty()) };
         for number in numbers {
             let found = sqlx::query(query).bind(number).fetch_optional(&self.pool()).await;
             // The message may have ended in the meantime.
-            let Some(found) = found.map_err(Fault::sql("reading a row that an index lacks"))? else {
+            let Some(found) = found.map_err(DbError::sql("reading a row that an index lacks"))? else {
                 continue;
             };
-            let read = if query == OPEN {
-                Open::read(&found, 0).map(drop)
+            let read = if query == SELECT_DELIVERY_BY_SEQ {
+                DeliveryRow::read(&found, 0).map(drop)
             } else {
                 read_message(&found, 0).map(drop)
             };
@@ -241,7 +242,7 @@ impl Reader {
                 Ok(()) => return Ok(true),
                 Err(error) => tracing::error!(%error, "a row of the message database is damaged"),
             }
-            if query == BY_NUMBER {
+            if query == SELECT_BY_SEQ {
                 // Before an index is rebuilt with the wrong id, and hides the message.
                 self.restore_id(*number).await?;
             }

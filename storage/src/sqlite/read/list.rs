@@ -1,4 +1,4 @@
-//! Lists messages by running the walks of [`listing`](crate::listing) on SQLite's indexes.
+//! Lists messages by running the walks of [`listing`](crate::list) on SQLite's indexes.
 
 use std::collections::HashMap;
 
@@ -7,9 +7,9 @@ use hub_core::message::{Cursor, Filter, Page};
 use sqlx::{QueryBuilder, Sqlite, SqliteConnection};
 
 use super::Reader;
-use crate::listing::{Found, Ids, Path, Walk, walks};
-use crate::sqlite::bulk::Bulk;
-use crate::sqlite::fault::Fault;
+use crate::listing::{IndexScan, PageCandidates, ScanResult, ScanState, plan_scans};
+use crate::sqlite::bulk::BulkStatement;
+use crate::sqlite::error::DbError;
 use crate::sqlite::record::records;
 use crate::sqlite::row::{self, blob};
 
@@ -20,25 +20,25 @@ impl Reader {
         filter: &Filter,
         after: Option<Cursor>,
         limit: u32,
-    ) -> Result<Page, Fault> {
+    ) -> Result<Page, DbError> {
         let during = "listing messages";
-        let mut moment = self.current().await?.begin().await.map_err(Fault::sql(during))?;
+        let mut transaction = self.up_to_date_pool().await?.begin().await.map_err(DbError::sql(during))?;
         let mut found = Vec::new();
-        for walk in walks(filter) {
-            found.push(walk.run(&mut moment, filter, after, limit).await?);
+        for scan in plan_scans(filter) {
+            found.push(scan.run(&mut transaction, filter, after, limit).await?);
         }
-        let ids = Ids::of(found, limit);
-        let sizes = sizes(&mut moment, ids.candidates()).await?;
-        let (page, next) = ids.fit(|id| sizes.get(&id).copied().unwrap_or(0));
-        let (mut items, _damaged) = records(&mut moment, &page, self.damaged()).await?;
-        moment.commit().await.map_err(Fault::sql(during))?;
+        let ids = PageCandidates::merge(found, limit);
+        let sizes = sizes(&mut transaction, ids.candidates()).await?;
+        let (page, next) = ids.into_page(|id| sizes.get(&id).copied().unwrap_or(0));
+        let (mut items, _damaged) = records(&mut transaction, &page, self.damaged()).await?;
+        transaction.commit().await.map_err(DbError::sql(during))?;
         items.sort_unstable_by_key(|record| std::cmp::Reverse(record.message.id));
         Ok(Page { items, next })
     }
 }
 
 /// Reads only the sizes, because the content may be spread over many pages of the database.
-static SIZES: Bulk = Bulk::new(
+static SELECT_SIZES: BulkStatement = BulkStatement::new(
     "sizing messages",
     "SELECT m.id, octet_length(m.content) + coalesce(octet_length(m.metadata), 0) FROM messages m WHERE m.id IN (",
     "?",
@@ -48,9 +48,9 @@ static SIZES: Bulk = Bulk::new(
 async fn sizes(
     connection: &mut SqliteConnection,
     ids: &[MessageId],
-) -> Result<HashMap<MessageId, usize>, Fault> {
+) -> Result<HashMap<MessageId, usize>, DbError> {
     let mut sizes = HashMap::with_capacity(ids.len());
-    for found in &SIZES.fetch(connection, ids, |query, id| query.bind(blob(*id))).await? {
+    for found in &SELECT_SIZES.fetch(connection, ids, |query, id| query.bind(blob(*id))).await? {
         let bytes: i64 = row::get(found, 1, "size")?;
         sizes.insert(
             row::message_id(row::get(found, 0, "id")?)?,
@@ -60,46 +60,46 @@ async fn sizes(
     Ok(sizes)
 }
 
-impl Walk {
+impl IndexScan {
     async fn run(
         &self,
         connection: &mut SqliteConnection,
         filter: &Filter,
         after: Option<Cursor>,
         limit: u32,
-    ) -> Result<Found, Fault> {
-        let mut path = Path::new(filter, after, limit);
+    ) -> Result<ScanResult, DbError> {
+        let mut state = ScanState::new(filter, after, limit);
         loop {
             let rows = self
-                .query(filter, &path)
+                .query(filter, &state)
                 .build()
                 .fetch_all(&mut *connection)
                 .await
-                .map_err(Fault::sql("walking over messages"))?;
+                .map_err(DbError::sql("walking over messages"))?;
             let step = rows.iter().map(|found| {
                 Ok((row::message_id(row::get(found, 0, "id")?)?, row::get::<bool>(found, 1, "hit")?))
             });
-            if let Some(found) = path.step(step.collect::<Result<_, Fault>>()?) {
+            if let Some(found) = state.step(step.collect::<Result<_, DbError>>()?) {
                 return Ok(found);
             }
         }
     }
 
     /// Selects the next ids of this walk, each with whether the rest of the filter matches.
-    fn query(&self, filter: &Filter, path: &Path) -> QueryBuilder<Sqlite> {
+    fn query(&self, filter: &Filter, state: &ScanState) -> QueryBuilder<Sqlite> {
         let mut query = QueryBuilder::new("SELECT ");
         let (id, table) = self.source();
         query.push(id).push(", (1 = 1");
-        self.conditions(filter, &mut query);
+        self.push_filter(filter, &mut query);
         query.push(")").push(table);
-        self.place(&mut query);
-        if let Some(from) = path.from {
+        self.push_index_condition(&mut query);
+        if let Some(from) = state.from {
             query.push(" AND ").push(id).push(" < ").push_bind(blob(from));
         }
-        if let Some(until) = path.until {
+        if let Some(until) = state.until {
             query.push(" AND ").push(id).push(" >= ").push_bind(blob(until));
         }
-        query.push(" ORDER BY ").push(id).push(" DESC LIMIT ").push_bind(path.stride);
+        query.push(" ORDER BY ").push(id).push(" DESC LIMIT ").push_bind(state.batch_size);
         query
     }
 
@@ -112,10 +112,10 @@ impl Walk {
                 "m.id",
                 " FROM messages m INDEXED BY messages_correlation LEFT JOIN deliveries d ON d.id = m.id",
             ),
-            Self::Rare(_) => ("m.id", " FROM messages m INDEXED BY messages_rare"),
-            Self::DeadOf(_) => ("m.id", " FROM messages m INDEXED BY messages_dead"),
+            Self::RareStatus(_) => ("m.id", " FROM messages m INDEXED BY messages_rare"),
+            Self::DeadLettersOfTarget(_) => ("m.id", " FROM messages m INDEXED BY messages_dead"),
             Self::Open => ("d.id", " FROM deliveries d CROSS JOIN messages m ON m.seq = d.seq"),
-            Self::OpenOf(_) => (
+            Self::OpenOfTarget(_) => (
                 "d.id",
                 " FROM deliveries d INDEXED BY deliveries_target CROSS JOIN messages m ON m.seq = d.seq",
             ),
@@ -129,7 +129,7 @@ impl Walk {
 
     /// Adds the walk's condition on its index. Statuses are written as literals, because otherwise SQLite does not use a
     /// partial index.
-    fn place(&self, query: &mut QueryBuilder<Sqlite>) {
+    fn push_index_condition(&self, query: &mut QueryBuilder<Sqlite>) {
         match self {
             Self::All | Self::Held => query.push(" WHERE 1 = 1"),
             Self::Target(target) => {
@@ -139,15 +139,15 @@ impl Walk {
                 query.push(" WHERE m.sender_service = ").push_bind(sender.as_str().to_owned())
             }
             Self::Correlation(id) => query.push(" WHERE m.correlation_id = ").push_bind(id.clone()),
-            Self::Rare(status) => query
+            Self::RareStatus(status) => query
                 .push(" WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = '")
                 .push(status.as_str())
                 .push("'"),
-            Self::DeadOf(target) => query
+            Self::DeadLettersOfTarget(target) => query
                 .push(" WHERE m.status = 'dead_letter' AND m.target_service = ")
                 .push_bind(target.as_str().to_owned()),
             Self::Open => query.push(" WHERE d.owner IS NULL"),
-            Self::OpenOf(target) => {
+            Self::OpenOfTarget(target) => {
                 query.push(" WHERE d.owner IS NULL AND d.target = ").push_bind(target.as_str().to_owned())
             }
             Self::Claimed => query.push(" WHERE d.owner IS NOT NULL"),
@@ -155,10 +155,10 @@ impl Walk {
     }
 
     /// Adds every condition of the filter. Repeating those that the walk already guarantees costs nothing.
-    fn conditions(&self, filter: &Filter, query: &mut QueryBuilder<Sqlite>) {
+    fn push_filter(&self, filter: &Filter, query: &mut QueryBuilder<Sqlite>) {
         if let Some(status) = filter.status {
             let column = match self {
-                Self::Open | Self::OpenOf(_) | Self::Claimed => "d.status",
+                Self::Open | Self::OpenOfTarget(_) | Self::Claimed => "d.status",
                 Self::Correlation(_) => "coalesce(d.status, m.status)",
                 _ => "m.status",
             };

@@ -2,28 +2,28 @@
 
 mod audit;
 mod count;
-mod groups;
-mod holding;
-mod ids;
+mod dead_groups;
+mod held;
 mod indexes;
-mod inspect;
+mod integrity;
 mod keys;
 mod list;
 mod queue;
 mod record;
 mod replace;
+mod restore_id;
+mod retention;
 mod scheduled;
-mod surplus;
 
 pub(super) use audit::record as read_audit;
-pub(super) use holding::read_hold;
+pub(super) use held::read_hold;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
-use hub_core::message::Line;
+use hub_core::message::QueueStats;
 use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
 use parking_lot::RwLock;
@@ -31,12 +31,12 @@ use sqlx::sqlite::{SqlitePool, SqlitePoolOptions, SqliteRow};
 use sqlx::{ConnectOptions, SqliteConnection};
 use tokio::sync::SetOnce;
 
-use super::damaged::Damaged;
+use super::damaged::DamagedMessages;
 use super::database;
-use super::fault::Fault;
+use super::error::DbError;
 use super::row;
-use super::space::Spare;
-use super::writer::{Paused, Writer};
+use super::vacuum::FreeBytes;
+use super::writer::{PausedWriter, Writer};
 
 /// Reads the database; cheap to clone.
 #[derive(Clone)]
@@ -47,9 +47,9 @@ pub struct Reader {
     writer: Option<Writer>,
     /// A description of damage to the database, once found.
     damage: Arc<SetOnce<String>>,
-    spare: Spare,
+    free_bytes: FreeBytes,
     /// Individual damaged messages.
-    damaged: Damaged,
+    damaged: DamagedMessages,
 }
 
 /// The counters of targets `b`; `$claimed` is the age of the oldest claimed message.
@@ -87,7 +87,7 @@ fn pool(path: &Path, connections: u32) -> SqlitePool {
         .connect_lazy_with(database::options(path).read_only(true).pragma("cache_size", "-4096"))
 }
 
-fn backlog(found: &SqliteRow) -> Result<Backlog, Fault> {
+fn backlog(found: &SqliteRow) -> Result<Backlog, DbError> {
     let waiting = row::optional_time(found, 7, "created_at")?;
     let claimed = row::optional_time(found, 8, "created_at")?;
     let oldest = waiting.into_iter().chain(claimed).min();
@@ -96,13 +96,17 @@ fn backlog(found: &SqliteRow) -> Result<Backlog, Fault> {
 
 impl Reader {
     /// `link` is the writer, with its findings about the database; `None` if nothing writes.
-    pub(super) fn open(path: &Path, connections: u32, link: Option<(Writer, Spare, Damaged)>) -> Self {
-        let (writer, spare, damaged) = match link {
-            Some((writer, spare, damaged)) => (Some(writer), spare, damaged),
+    pub(super) fn open(
+        path: &Path,
+        connections: u32,
+        link: Option<(Writer, FreeBytes, DamagedMessages)>,
+    ) -> Self {
+        let (writer, free_bytes, damaged) = match link {
+            Some((writer, free_bytes, damaged)) => (Some(writer), free_bytes, damaged),
             None => Default::default(),
         };
         let pool = Arc::new(RwLock::new(pool(path, connections)));
-        Self { pool, connections, writer, damage: Arc::default(), spare, damaged }
+        Self { pool, connections, writer, damage: Arc::default(), free_bytes, damaged }
     }
 
     /// The newest time of any applied entry. Durations count in it, so it stands still while a leader's time is behind it.
@@ -114,20 +118,20 @@ impl Reader {
     }
 
     /// The individual messages found to be damaged.
-    pub(super) const fn damaged(&self) -> &Damaged {
+    pub(super) const fn damaged(&self) -> &DamagedMessages {
         &self.damaged
     }
 
     /// Free bytes within the database file.
-    pub(super) fn spare(&self) -> Spare {
-        self.spare.clone()
+    pub(super) fn free_bytes(&self) -> FreeBytes {
+        self.free_bytes.clone()
     }
 
     /// Returns some free pages of the database file to the file system, if there are more than new data needs. Commits do the
     /// same, but a node may have nothing to commit.
-    pub(super) async fn shrink(&self) -> Result<(), Fault> {
+    pub(super) async fn shrink(&self) -> Result<(), DbError> {
         match &self.writer {
-            Some(writer) if self.spare.is_surplus() => writer.shrink().await,
+            Some(writer) if self.free_bytes.exceeds_reserve() => writer.shrink().await,
             _ => Ok(()),
         }
     }
@@ -138,13 +142,13 @@ impl Reader {
     }
 
     /// Waits until a check in the background finds damage to the database, and describes it.
-    pub async fn found_damage(&self) -> &str {
+    pub async fn wait_for_damage(&self) -> &str {
         self.damage.wait().await
     }
 
     /// Records damage.
-    pub(super) fn condemn(&self, fault: &Fault) {
-        if let Fault::Corrupt(reason) = fault {
+    pub(super) fn report_damage(&self, fault: &DbError) {
+        if let DbError::Corrupt(reason) = fault {
             tracing::error!(%reason, "the message database is damaged; this node stops");
             // The first reason is kept.
             let _first = self.damage.set(reason.clone());
@@ -162,38 +166,38 @@ impl Reader {
     }
 
     /// Whether a message for the target may wait and is not claimed. Reads nothing from the disk.
-    pub(super) async fn any_waits(&self, target: &ServiceName) -> bool {
+    pub(super) async fn has_waiting(&self, target: &ServiceName) -> bool {
         match &self.writer {
-            Some(writer) => writer.any_waits(target).await,
+            Some(writer) => writer.has_waiting(target).await,
             None => true,
         }
     }
 
     /// The messages that wait for a target without a claim; `None` if there are none.
-    pub(super) async fn line(&self, target: &ServiceName) -> Result<Option<Line>, Fault> {
+    pub(super) async fn queue_stats(&self, target: &ServiceName) -> Result<Option<QueueStats>, DbError> {
         match &self.writer {
-            Some(writer) => writer.line(target).await,
+            Some(writer) => writer.queue_stats(target).await,
             None => Ok(None),
         }
     }
 
     /// The database with everything applied before this call.
-    async fn current(&self) -> Result<SqlitePool, Fault> {
+    async fn up_to_date_pool(&self) -> Result<SqlitePool, DbError> {
         if let Some(writer) = &self.writer {
-            writer.show().await?;
+            writer.make_visible().await?;
         }
         Ok(self.pool())
     }
 
     /// A connection that repairs rows and indexes. Nothing is applied while the first value exists.
-    async fn alone(&self) -> Result<(Option<Paused>, SqliteConnection), Fault> {
+    async fn exclusive_connection(&self) -> Result<(Option<PausedWriter>, SqliteConnection), DbError> {
         let paused = match &self.writer {
             Some(writer) => Some(writer.pause().await?),
             None => None,
         };
         let path = self.pool().connect_options().get_filename().to_owned();
         let connected = database::writer_options(&path).connect().await;
-        Ok((paused, connected.map_err(Fault::sql("opening the database for a repair"))?))
+        Ok((paused, connected.map_err(DbError::sql("opening the database for a repair"))?))
     }
 
     fn pool(&self) -> SqlitePool {
@@ -201,21 +205,21 @@ impl Reader {
     }
 
     /// One target's counters.
-    pub(super) async fn backlog(&self, target: &ServiceName) -> Result<Backlog, Fault> {
+    pub(super) async fn backlog(&self, target: &ServiceName) -> Result<Backlog, DbError> {
         let found = sqlx::query(BACKLOG)
             .bind(target.as_str())
-            .fetch_optional(&self.current().await?)
+            .fetch_optional(&self.up_to_date_pool().await?)
             .await
-            .map_err(Fault::sql("reading a backlog"))?;
+            .map_err(DbError::sql("reading a backlog"))?;
         found.map_or_else(|| Ok(Backlog::default()), |found| backlog(&found))
     }
 
     /// The counters of all targets.
-    pub(super) async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, Fault> {
+    pub(super) async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, DbError> {
         let rows = sqlx::query(BACKLOGS)
-            .fetch_all(&self.current().await?)
+            .fetch_all(&self.up_to_date_pool().await?)
             .await
-            .map_err(Fault::sql("reading backlogs"))?;
+            .map_err(DbError::sql("reading backlogs"))?;
         rows.iter().map(|found| Ok((row::service(found, 0, "target")?, backlog(found)?))).collect()
     }
 }
@@ -224,7 +228,7 @@ impl Reader {
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
-    use hub_core::port::Retries;
+    use hub_core::port::RetryScope;
 
     use super::*;
 
@@ -277,7 +281,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (reader, thousands) = reader(folder.path(), SCHEDULED).await;
         let target = "target".parse().unwrap();
-        let found = reader.retries(&target, Retries::All, Timestamp::EPOCH, 10).await.unwrap();
+        let found = reader.retries(&target, RetryScope::All, Timestamp::EPOCH, 10).await.unwrap();
         assert_eq!(found.len(), 1);
         let thousands = thousands.load(Ordering::Relaxed);
         assert!(thousands < 10, "{thousands} thousand instructions");

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Attempt;
-use hub_core::port::Retries;
+use hub_core::port::RetryScope;
 use hub_core::time::Timestamp;
 
 use super::Reader;
-use crate::sqlite::fault::Fault;
+use crate::sqlite::error::DbError;
 use crate::sqlite::row;
 
 const ENDED_TARGETS: &str = "SELECT e.target, sum(e.old) FROM (SELECT d.target, \
@@ -42,9 +42,9 @@ const UNTRIED: &str = "SELECT d.id FROM deliveries d INDEXED BY deliveries_targe
 
 /// The messages that a sweep would end.
 #[derive(Debug)]
-pub(in crate::sqlite) struct Endings {
+pub(in crate::sqlite) struct SweepPreview {
     /// Whether there is anything to do.
-    pub(in crate::sqlite) work: bool,
+    pub(in crate::sqlite) has_work: bool,
     /// Targets of messages that have expired or are too old, each with the number of those that are too old.
     pub(in crate::sqlite) targets: Vec<(ServiceName, u64)>,
     /// When the next message expires or becomes too old.
@@ -56,10 +56,10 @@ impl Reader {
     pub(in crate::sqlite) async fn due(
         &self,
         now: Timestamp,
-    ) -> Result<(Vec<ServiceName>, Option<Timestamp>), Fault> {
+    ) -> Result<(Vec<ServiceName>, Option<Timestamp>), DbError> {
         let Some(writer) = &self.writer else { return Ok((Vec::new(), None)) };
         // In this order, because a message whose claim ends in between is waiting afterwards.
-        let (mut due, mut next) = writer.expired(now).await?;
+        let (mut due, mut next) = writer.expired_leases(now).await?;
         for (target, first) in writer.first_due().await? {
             if first <= now {
                 due.insert(target);
@@ -71,7 +71,7 @@ impl Reader {
     }
 
     /// When the first waiting message of each target became or becomes due.
-    pub(in crate::sqlite) async fn first_due(&self) -> Result<Vec<(ServiceName, Timestamp)>, Fault> {
+    pub(in crate::sqlite) async fn first_due(&self) -> Result<Vec<(ServiceName, Timestamp)>, DbError> {
         match &self.writer {
             Some(writer) => writer.first_due().await,
             None => Ok(Vec::new()),
@@ -83,13 +83,13 @@ impl Reader {
         &self,
         target: &ServiceName,
         now: Timestamp,
-    ) -> Result<Option<MessageId>, Fault> {
+    ) -> Result<Option<MessageId>, DbError> {
         let found = sqlx::query(UNTRIED)
             .bind(target.as_str())
             .bind(now.as_millis())
-            .fetch_optional(&self.current().await?)
+            .fetch_optional(&self.up_to_date_pool().await?)
             .await
-            .map_err(Fault::sql("looking for a message that has not failed"))?;
+            .map_err(DbError::sql("looking for a message that has not failed"))?;
         found.map(|found| row::message_id(row::get(&found, 0, "id")?)).transpose()
     }
 
@@ -97,55 +97,55 @@ impl Reader {
     pub(in crate::sqlite) async fn retries(
         &self,
         target: &ServiceName,
-        retries: Retries,
+        retries: RetryScope,
         now: Timestamp,
         limit: u32,
-    ) -> Result<Vec<MessageId>, Fault> {
+    ) -> Result<Vec<MessageId>, DbError> {
         let rows = sqlx::query(RETRIES)
             .bind(target.as_str())
             .bind(now.as_millis())
-            .bind(retries == Retries::All)
+            .bind(retries == RetryScope::All)
             .bind(Attempt::RETRY_AFTER)
             .bind(limit)
-            .fetch_all(&self.current().await?)
+            .fetch_all(&self.up_to_date_pool().await?)
             .await
-            .map_err(Fault::sql("looking for retries"))?;
+            .map_err(DbError::sql("looking for retries"))?;
         rows.iter().map(|found| row::message_id(row::get(found, 0, "id")?)).collect()
     }
 
     /// The messages that a sweep at `now` would end, among the first `limit` messages.
-    pub(in crate::sqlite) async fn endings(
+    pub(in crate::sqlite) async fn preview_sweep(
         &self,
         now: Timestamp,
         retention: Duration,
         key_lifetime: Duration,
         limit: u32,
-    ) -> Result<Endings, Fault> {
+    ) -> Result<SweepPreview, DbError> {
         let during = "looking for messages to sweep";
-        let pool = self.current().await?;
+        let pool = self.up_to_date_pool().await?;
         let found = sqlx::query(ANY_WORK)
             .bind(now.as_millis())
             .bind(now.minus(retention).as_millis())
             .bind(now.minus(key_lifetime).as_millis())
             .fetch_one(&pool)
             .await
-            .map_err(Fault::sql(during))?;
-        let work: bool = row::get(&found, 0, "work")?;
+            .map_err(DbError::sql(during))?;
+        let has_work: bool = row::get(&found, 0, "work")?;
         let ends = [row::optional_time(&found, 1, "ends_at")?, row::optional_time(&found, 2, "expires_at")?];
         let next = ends.into_iter().flatten().min();
         let mut targets = Vec::new();
-        if work {
+        if has_work {
             let rows = sqlx::query(ENDED_TARGETS)
                 .bind(now.as_millis())
                 .bind(limit)
                 .fetch_all(&pool)
                 .await
-                .map_err(Fault::sql(during))?;
+                .map_err(DbError::sql(during))?;
             for found in &rows {
                 let old: i64 = row::get(found, 1, "old")?;
                 targets.push((row::service(found, 0, "target")?, old.cast_unsigned()));
             }
         }
-        Ok(Endings { work, targets, next })
+        Ok(SweepPreview { has_work, targets, next })
     }
 }

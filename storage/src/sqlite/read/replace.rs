@@ -6,62 +6,62 @@ use hub_core::time::Timestamp;
 use sqlx::{Connection, SqliteConnection};
 
 use super::Reader;
-use crate::sqlite::fault::Fault;
+use crate::sqlite::error::DbError;
 use crate::sqlite::record::checksum;
 use crate::sqlite::row::blob;
 
 const DURING: &str = "rewriting a message";
 
-const SENT: &str = "UPDATE messages SET sender_service = ?, target_service = ?, message_type = ?, content = ?, metadata = ?, \
+const UPDATE_CONTENT: &str = "UPDATE messages SET sender_service = ?, target_service = ?, message_type = ?, content = ?, metadata = ?, \
      priority = ?, created_at = ?, expires_at = ?, max_retries = ?, traceparent = ?, checksum = ? WHERE id = ?";
 
 /// A message with a row in `deliveries` is left unchanged: that row holds its status and follows the log. A readable status that
 /// differs from the copy's stays too: the other node may have applied more of the log, or less.
-const FATE: &str = "UPDATE messages SET status = ?2, processed_at = ?3, retry_count = ?4, dead_reason = ?5, \
+const UPDATE_STATE: &str = "UPDATE messages SET status = ?2, processed_at = ?3, retry_count = ?4, dead_reason = ?5, \
      error_message = ?6, deliver_at = ?7 WHERE id = ?1 AND NOT EXISTS (SELECT 1 FROM deliveries d WHERE d.id = ?1) \
      AND EXISTS (SELECT 1 FROM held h WHERE h.id = ?1) = (?2 = 'held') \
      AND (status <> ?2 AND status IN ('held', 'delivered', 'cancelled', 'expired', 'dead_letter', 'discarded')) IS NOT TRUE";
 
-const ATTEMPT: &str = "UPDATE attempts SET node = ?, started_at = ?, duration_ms = ?, outcome = ?, http_status = ?, \
+const UPDATE_ATTEMPT: &str = "UPDATE attempts SET node = ?, started_at = ?, duration_ms = ?, outcome = ?, http_status = ?, \
      instance = ?, error_class = ?, response = ? WHERE id = ? AND number = ?";
 
 impl Reader {
     /// Replaces this node's copy with another node's, and reads it again to check that this has repaired it.
-    pub(in crate::sqlite) async fn replace(&self, copy: &Record) -> Result<(), Fault> {
-        let (paused, mut connection) = self.alone().await?;
-        if let Err(Fault::Corrupt(reason)) = write(&mut connection, copy).await {
+    pub(in crate::sqlite) async fn replace(&self, replica: &Record) -> Result<(), DbError> {
+        let (paused, mut connection) = self.exclusive_connection().await?;
+        if let Err(DbError::Corrupt(reason)) = write(&mut connection, replica).await {
             // An index still refers to the row as it was before the damage.
             tracing::warn!(%reason, "rebuilding the indexes of the messages");
             let rebuilt = sqlx::query("REINDEX messages").execute(&mut connection).await;
-            rebuilt.map_err(Fault::sql(DURING))?;
-            write(&mut connection, copy).await?;
+            rebuilt.map_err(DbError::sql(DURING))?;
+            write(&mut connection, replica).await?;
         }
         drop(paused);
-        self.recheck(copy.message.id).await
+        self.recheck(replica.message.id).await
     }
 
     /// Fails if the message is still damaged. Otherwise, it no longer counts as damaged.
-    pub(in crate::sqlite) async fn recheck(&self, id: MessageId) -> Result<(), Fault> {
+    pub(in crate::sqlite) async fn recheck(&self, id: MessageId) -> Result<(), DbError> {
         self.record(id).await?;
-        self.damaged().mended(id);
+        self.damaged().mark_repaired(id);
         Ok(())
     }
 }
 
-async fn write(connection: &mut SqliteConnection, copy: &Record) -> Result<(), Fault> {
-    let mut moment = connection.begin_with("BEGIN IMMEDIATE").await.map_err(Fault::sql(DURING))?;
-    write_sent(&mut moment, &copy.message).await.map_err(Fault::sql(DURING))?;
-    if copy.status == Status::Held || !copy.status.is_open() {
-        write_fate(&mut moment, copy).await.map_err(Fault::sql(DURING))?;
+async fn write(connection: &mut SqliteConnection, replica: &Record) -> Result<(), DbError> {
+    let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await.map_err(DbError::sql(DURING))?;
+    write_content(&mut transaction, &replica.message).await.map_err(DbError::sql(DURING))?;
+    if replica.status == Status::Held || !replica.status.is_open() {
+        write_state(&mut transaction, replica).await.map_err(DbError::sql(DURING))?;
     }
-    for attempt in &copy.attempts {
-        write_attempt(&mut moment, copy.message.id, attempt).await.map_err(Fault::sql(DURING))?;
+    for attempt in &replica.attempts {
+        write_attempt(&mut transaction, replica.message.id, attempt).await.map_err(DbError::sql(DURING))?;
     }
-    moment.commit().await.map_err(Fault::sql(DURING))
+    transaction.commit().await.map_err(DbError::sql(DURING))
 }
 
-async fn write_sent(connection: &mut SqliteConnection, message: &Message) -> sqlx::Result<()> {
-    sqlx::query(SENT)
+async fn write_content(connection: &mut SqliteConnection, message: &Message) -> sqlx::Result<()> {
+    sqlx::query(UPDATE_CONTENT)
         .bind(message.sender.as_str())
         .bind(message.target.as_str())
         .bind(&*message.message_type)
@@ -79,15 +79,15 @@ async fn write_sent(connection: &mut SqliteConnection, message: &Message) -> sql
         .map(drop)
 }
 
-async fn write_fate(connection: &mut SqliteConnection, copy: &Record) -> sqlx::Result<()> {
-    sqlx::query(FATE)
-        .bind(blob(copy.message.id))
-        .bind(copy.status.as_str())
-        .bind(copy.processed_at.map(Timestamp::as_millis))
-        .bind(copy.retry_count)
-        .bind(copy.dead_reason.as_deref())
-        .bind(copy.error_message.as_deref())
-        .bind(copy.deliver_at.map(Timestamp::as_millis))
+async fn write_state(connection: &mut SqliteConnection, replica: &Record) -> sqlx::Result<()> {
+    sqlx::query(UPDATE_STATE)
+        .bind(blob(replica.message.id))
+        .bind(replica.status.as_str())
+        .bind(replica.processed_at.map(Timestamp::as_millis))
+        .bind(replica.retry_count)
+        .bind(replica.dead_reason.as_deref())
+        .bind(replica.error_message.as_deref())
+        .bind(replica.deliver_at.map(Timestamp::as_millis))
         .execute(connection)
         .await
         .map(drop)
@@ -98,7 +98,7 @@ async fn write_attempt(
     id: MessageId,
     attempt: &Attempt,
 ) -> sqlx::Result<()> {
-    sqlx::query(ATTEMPT)
+    sqlx::query(UPDATE_ATTEMPT)
         .bind(attempt.node.0.cast_signed())
         .bind(attempt.started_at.as_millis())
         .bind(attempt.duration_ms)

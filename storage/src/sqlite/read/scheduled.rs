@@ -5,7 +5,7 @@ use hub_core::port::Scheduled;
 use hub_core::time::Timestamp;
 
 use super::Reader;
-use crate::sqlite::fault::Fault;
+use crate::sqlite::error::DbError;
 use crate::sqlite::row;
 
 /// Names every priority, so that the index skips the messages that are due.
@@ -19,10 +19,10 @@ impl Reader {
         &self,
         target: &ServiceName,
         now: Timestamp,
-    ) -> Result<Scheduled, Fault> {
+    ) -> Result<Scheduled, DbError> {
         let query = sqlx::query(SCHEDULED).bind(target.as_str()).bind(now.as_millis());
-        let found = query.fetch_one(&self.current().await?).await;
-        let found = found.map_err(Fault::sql("counting scheduled messages"))?;
+        let found = query.fetch_one(&self.up_to_date_pool().await?).await;
+        let found = found.map_err(DbError::sql("counting scheduled messages"))?;
         Ok(Scheduled {
             count: row::get::<i64>(&found, 0, "count")?.cast_unsigned(),
             bytes: row::get::<i64>(&found, 1, "bytes")?.cast_unsigned(),

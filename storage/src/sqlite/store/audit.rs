@@ -7,8 +7,8 @@ use hub_core::audit::{Filter, Page, Record};
 use hub_core::port::{AuditLog, StoreError};
 use uuid::Uuid;
 
-use super::{Store, unexpected};
-use crate::sqlite::command::{Command, ForgetAudits, Reply};
+use super::{Store, unexpected_reply};
+use crate::sqlite::command::{Command, PruneAudit, Reply};
 
 #[async_trait]
 impl AuditLog for Store {
@@ -18,7 +18,7 @@ impl AuditLog for Store {
         }
         match self.inner.propose(Command::Audit(records), deadline).await? {
             Reply::Audited => Ok(()),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -26,11 +26,11 @@ impl AuditLog for Store {
         Ok(self.inner.ports.reader.audits(filter, after, limit).await?)
     }
 
-    async fn forget(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError> {
-        let Some(term) = self.inner.leads() else { return Ok(false) };
+    async fn prune(&self, retention: Duration, limit: u32, deadline: Instant) -> Result<bool, StoreError> {
+        let Some(term) = self.inner.leader_term() else { return Ok(false) };
         let before = self.inner.ports.clock.now().minus(retention);
-        let old = self.inner.ports.reader.old_audits(before, limit).await?;
-        let command = Command::ForgetAudits(ForgetAudits { before, limit });
-        self.inner.forget(term, command, (old, limit), deadline).await
+        let old = self.inner.ports.reader.count_old_audits(before, limit).await?;
+        let command = Command::PruneAudit(PruneAudit { before, limit });
+        self.inner.prune(term, command, (old, limit), deadline).await
     }
 }

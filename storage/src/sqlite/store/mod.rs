@@ -2,12 +2,12 @@
 
 mod audit;
 mod disk;
-mod hasten;
-mod holding;
-mod mend;
+mod expedite;
 mod queue;
+mod retention;
+mod scrub;
 mod service;
-mod surplus;
+mod transactions;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,16 +16,16 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::future::join_all;
 use hub_core::control::Formats;
-use hub_core::current::Current;
 use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::membership::room::Room;
+use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, IdSource, MessageCopies, MessageStore, ProposeError, ReadError, Replicator, Retries,
-    Scheduled, StoreError, Submitted, Surplus, SweepReport,
+    DeadLetterOutcome, IdSource, MessageReplicas, MessageStore, ProposeError, ReadError, Replicator,
+    RetentionCutoff, RetryScope, Scheduled, StoreError, Submitted, SweepReport,
 };
+use hub_core::reloadable::Reloadable;
 
 use super::command::{Command, Insert, Item, Reply, Sweep};
 use super::feed::Feed;
@@ -36,23 +36,23 @@ pub use disk::{DiskGuard, DiskLimit};
 pub use service::StoreService;
 
 /// How long before its end a key no longer counts as known: it could expire before the message that repeats it is written.
-const KEY_MARGIN: Duration = Duration::from_secs(60);
+const KEY_EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// Maximum size of the messages or settlements in one command, in bytes, if the batch can be split.
-const COMMAND_BYTES: usize = 512 << 10;
+const MAX_COMMAND_BYTES: usize = 512 << 10;
 /// Pause before a command is proposed again.
-const PAUSE: Duration = Duration::from_millis(20);
+const PROPOSE_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Settings of the store.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
     /// The backlog limits of each target; messages above them are refused.
-    pub backlog: Current<BacklogLimits>,
+    pub backlog: Reloadable<BacklogLimits>,
     /// How long a sender is asked to wait when a backlog is full.
     pub backlog_retry_after: Duration,
     /// The data folder, whose file system is monitored.
     pub data_folder: std::path::PathBuf,
     /// The free space below which new messages are refused.
-    pub disk_limit: Current<DiskLimit>,
+    pub disk_limit: Reloadable<DiskLimit>,
 }
 
 /// The ports that the store depends on.
@@ -62,11 +62,11 @@ pub struct StorePorts {
     /// The reader of this node's machine.
     pub reader: Reader,
     /// Bytes of the group's log that are about to be deleted.
-    pub log_surplus: Arc<dyn Fn() -> u64 + Send + Sync>,
+    pub purgeable_log_bytes: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// The formats that the cluster writes. The store proposes no command that needs newer ones.
     pub formats: Arc<dyn Fn() -> Formats + Send + Sync>,
     /// Copies of messages on other nodes.
-    pub copies: Arc<dyn MessageCopies>,
+    pub replicas: Arc<dyn MessageReplicas>,
     /// The feed that receives the machine's effects and stamps entries for the group.
     pub feed: Arc<Feed>,
     /// The clock.
@@ -86,7 +86,7 @@ struct Inner {
     ports: StorePorts,
     disk: DiskGuard,
     /// Whether new messages would not reach a majority, even if this node has room for them.
-    crowded: AtomicBool,
+    quorum_disk_low: AtomicBool,
 }
 
 impl StoreOptions {
@@ -105,50 +105,51 @@ impl StoreOptions {
     #[must_use]
     pub fn build(self, ports: StorePorts) -> (StoreService, Store) {
         let disk = DiskGuard::new(self.data_folder.clone(), self.disk_limit.clone());
-        let inner = Arc::new(Inner { options: self, ports, disk, crowded: AtomicBool::new(false) });
+        let inner = Arc::new(Inner { options: self, ports, disk, quorum_disk_low: AtomicBool::new(false) });
         (StoreService::new(Arc::clone(&inner)), Store { inner })
     }
 }
 
 impl Inner {
     /// Whether every node can read commands of these formats.
-    fn writes(&self, formats: Formats) -> bool {
+    fn supports(&self, formats: Formats) -> bool {
         (self.ports.formats)() >= formats
     }
 
-    fn room(&self) -> Result<Room, StoreError> {
-        let spare = || self.ports.reader.spare().bytes().saturating_add((self.ports.log_surplus)());
-        self.disk.room(self.ports.clock.instant(), spare)
+    fn headroom(&self) -> Result<DiskHeadroom, StoreError> {
+        let reusable =
+            || self.ports.reader.free_bytes().bytes().saturating_add((self.ports.purgeable_log_bytes)());
+        self.disk.headroom(self.ports.clock.instant(), reusable)
     }
 
-    fn takes_messages(&self) -> Result<bool, StoreError> {
-        Ok(self.room()? == Room::Enough && !self.crowded.load(Ordering::Relaxed))
+    fn accepts_messages(&self) -> Result<bool, StoreError> {
+        Ok(self.headroom()? == DiskHeadroom::Enough && !self.quorum_disk_low.load(Ordering::Relaxed))
     }
 }
 
 impl Store {
     /// This node's disk space. If it is unknown, it counts as enough, and the next write shows whether it is.
     #[must_use]
-    pub fn room(&self) -> Room {
-        self.inner.room().unwrap_or_default()
+    pub fn headroom(&self) -> DiskHeadroom {
+        self.inner.headroom().unwrap_or_default()
     }
 
     /// Sets whether too few other nodes have room for new messages to form a majority. New messages are then refused here,
     /// too.
-    pub fn crowd(&self, crowded: bool) {
-        self.inner.crowded.store(crowded, Ordering::Relaxed);
+    pub fn set_quorum_disk_low(&self, is_low: bool) {
+        self.inner.quorum_disk_low.store(is_low, Ordering::Relaxed);
     }
 }
 
 /// Answers other nodes whose copy is damaged.
 #[async_trait]
-impl MessageCopies for Store {
-    async fn copy(&self, id: MessageId) -> Option<Record> {
+impl MessageReplicas for Store {
+    async fn fetch(&self, id: MessageId) -> Option<Record> {
         self.inner.ports.reader.record(id).await.ok()?
     }
 }
 
-fn unread(error: ReadError) -> StoreError {
+fn read_error(error: ReadError) -> StoreError {
     let retryable = error != ReadError::Stopped;
     StoreError::Unavailable { reason: error.to_string(), retryable }
 }
@@ -162,19 +163,23 @@ impl MessageStore for Store {
         deadline: Instant,
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
         let inner = &self.inner;
-        if !inner.takes_messages()? {
+        if !inner.accepts_messages()? {
             return Err(StoreError::DiskLow);
         }
         // A large batch becomes a few commands, which the group writes together with those of other callers.
-        let commands = cut(messages, mode, *inner.options.backlog.get());
+        let commands = insert_commands(messages, mode, *inner.options.backlog.get());
         let inserts = commands.into_iter().map(|(count, command)| inner.insert(count, command, deadline));
-        whole(join_all(inserts).await)
+        join_results(join_all(inserts).await)
     }
 
-    async fn repeats(&self, keys: &[IdempotencyKey], deadline: Instant) -> Result<Vec<bool>, StoreError> {
+    async fn find_repeats(
+        &self,
+        keys: &[IdempotencyKey],
+        deadline: Instant,
+    ) -> Result<Vec<bool>, StoreError> {
         let ports = &self.inner.ports;
-        ports.replicator.read_barrier(deadline).await.map_err(unread)?;
-        let since = ports.clock.now().minus(KEY_LIFETIME.saturating_sub(KEY_MARGIN));
+        ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
+        let since = ports.clock.now().minus(KEY_LIFETIME.saturating_sub(KEY_EXPIRY_MARGIN));
         Ok(ports.reader.repeats(keys, since).await?)
     }
 
@@ -186,7 +191,7 @@ impl MessageStore for Store {
     ) -> Result<Option<Record>, StoreError> {
         let ports = &self.inner.ports;
         if consistency == Consistency::Linearizable {
-            ports.replicator.read_barrier(deadline).await.map_err(unread)?;
+            ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
         }
         Ok(ports.reader.record(id).await?)
     }
@@ -199,40 +204,40 @@ impl MessageStore for Store {
         &self,
         target: Option<&ServiceName>,
         visible_to: Option<&ServiceName>,
-        most: u32,
+        limit: u32,
     ) -> Result<DeadGroups, StoreError> {
-        Ok(self.inner.ports.reader.dead_groups(target, visible_to, most).await?)
+        Ok(self.inner.ports.reader.dead_groups(target, visible_to, limit).await?)
     }
 
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
         match self.inner.propose(Command::Cancel(id), deadline).await? {
             Reply::Cancelled(outcome) => Ok(outcome),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         match self.inner.propose(Command::Replay(id), deadline).await? {
             Reply::DeadLetter(outcome) => Ok(outcome),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         match self.inner.propose(Command::Discard(id), deadline).await? {
             Reply::DeadLetter(outcome) => Ok(outcome),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
-    async fn hasten(
+    async fn expedite_retries(
         &self,
         target: &ServiceName,
-        retries: Retries,
+        retries: RetryScope,
         limit: u32,
         deadline: Instant,
     ) -> Result<u32, StoreError> {
-        self.inner.hasten(target, retries, limit, deadline).await
+        self.inner.expedite_retries(target, retries, limit, deadline).await
     }
 
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError> {
@@ -247,7 +252,7 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.backlogs().await?)
     }
 
-    async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
+    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
         let first = self.inner.ports.reader.first_due().await?;
         let now = self.inner.ports.clock.now();
         Ok(first
@@ -264,28 +269,28 @@ impl MessageStore for Store {
         limit: u32,
         deadline: Instant,
     ) -> Result<SweepReport, StoreError> {
-        let Some(term) = self.inner.leads() else { return Ok(SweepReport::default()) };
+        let Some(term) = self.inner.leader_term() else { return Ok(SweepReport::default()) };
         let now = self.inner.ports.clock.now();
-        let endings = self.inner.ports.reader.endings(now, retention, KEY_LIFETIME, limit).await?;
-        if !endings.work {
-            return Ok(SweepReport { next: endings.next, ..SweepReport::default() });
+        let preview = self.inner.ports.reader.preview_sweep(now, retention, KEY_LIFETIME, limit).await?;
+        if !preview.has_work {
+            return Ok(SweepReport { next: preview.next, ..SweepReport::default() });
         }
-        let mut gone = Vec::new();
+        let mut unregistered = Vec::new();
         let mut dead = Vec::new();
-        for (target, old) in endings.targets {
+        for (target, old) in preview.targets {
             let reason = if registered(&target) { DeadReason::TooOld } else { DeadReason::NoTarget };
             if reason == DeadReason::NoTarget {
-                gone.push(target.clone());
+                unregistered.push(target.clone());
             }
             if old > 0 {
                 dead.push((target, reason, old));
             }
         }
-        let command = Command::Sweep(Sweep { limit, retention, gone });
+        let command = Command::Sweep(Sweep { limit, retention, unregistered });
         let proposal = Submitted { request: self.inner.ports.ids.request_id(), command };
         match self.inner.propose_in_term(term, proposal, deadline).await? {
             Reply::Swept(report) => Ok(SweepReport { dead, ..report }),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -300,18 +305,22 @@ impl MessageStore for Store {
 
     async fn drop_dead_letters(
         &self,
-        surplus: Surplus,
+        cutoff: RetentionCutoff,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
-        self.inner.drop_dead_letters(surplus, limit, deadline).await
+        self.inner.drop_dead_letters(cutoff, limit, deadline).await
     }
 }
 
-type Results = Vec<Result<Accepted, AcceptRefusal>>;
+type AcceptResults = Vec<Result<Accepted, AcceptRefusal>>;
 
 /// Splits messages, in order, into commands.
-fn cut(messages: Vec<NewMessage>, mode: AcceptMode, limits: BacklogLimits) -> Vec<(usize, Command)> {
+fn insert_commands(
+    messages: Vec<NewMessage>,
+    mode: AcceptMode,
+    limits: BacklogLimits,
+) -> Vec<(usize, Command)> {
     let atomic = mode == AcceptMode::Atomic;
     let mut commands = Vec::new();
     let mut items: Vec<Item> = Vec::new();
@@ -319,7 +328,7 @@ fn cut(messages: Vec<NewMessage>, mode: AcceptMode, limits: BacklogLimits) -> Ve
     let close = |items: Vec<Item>| (items.len(), Command::Insert(Insert::new(items, atomic, limits)));
     for message in messages {
         let size = message.size_hint();
-        if !atomic && !items.is_empty() && bytes + size > COMMAND_BYTES {
+        if !atomic && !items.is_empty() && bytes + size > MAX_COMMAND_BYTES {
             commands.push(close(std::mem::take(&mut items)));
             bytes = 0;
         }
@@ -333,11 +342,11 @@ fn cut(messages: Vec<NewMessage>, mode: AcceptMode, limits: BacklogLimits) -> Ve
 }
 
 /// Joins the answers to the parts of a batch.
-fn whole<T>(answers: Vec<Result<Vec<T>, StoreError>>) -> Result<Vec<T>, StoreError> {
-    let some_done = answers.iter().any(|answer| matches!(answer, Ok(_) | Err(StoreError::Unknown(_))));
+fn join_results<T>(responses: Vec<Result<Vec<T>, StoreError>>) -> Result<Vec<T>, StoreError> {
+    let some_done = responses.iter().any(|response| matches!(response, Ok(_) | Err(StoreError::Unknown(_))));
     let mut results = Vec::new();
-    for answer in answers {
-        match answer {
+    for response in responses {
+        match response {
             Ok(part) => results.extend(part),
             // Part of the batch was written, so the whole cannot be reported as certainly not done.
             Err(error) if some_done => return Err(StoreError::Unknown(error.to_string())),
@@ -348,17 +357,17 @@ fn whole<T>(answers: Vec<Result<Vec<T>, StoreError>>) -> Result<Vec<T>, StoreErr
 }
 
 /// Which messages of a command are held. The reply does not repeat this.
-fn held(command: &Command) -> Vec<bool> {
+fn held_flags(command: &Command) -> Vec<bool> {
     let Command::Insert(insert) = command else { return Vec::new() };
     insert.items.iter().map(|item| item.message.hold.is_some()).collect()
 }
 
 /// The error for a reply of the wrong kind, or to a skipped command.
-fn unexpected(reply: &Reply) -> StoreError {
+fn unexpected_reply(reply: &Reply) -> StoreError {
     StoreError::Unknown(format!("unexpected reply {reply:?}"))
 }
 
-fn failed(error: ProposeError) -> StoreError {
+fn propose_error(error: ProposeError) -> StoreError {
     match error {
         ProposeError::Overloaded => StoreError::Overloaded,
         ProposeError::TooLarge { bytes } => StoreError::TooLarge { bytes },
@@ -373,10 +382,15 @@ fn failed(error: ProposeError) -> StoreError {
 }
 
 impl Inner {
-    async fn insert(&self, count: usize, command: Command, deadline: Instant) -> Result<Results, StoreError> {
-        let held = held(&command);
+    async fn insert(
+        &self,
+        count: usize,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<AcceptResults, StoreError> {
+        let held = held_flags(&command);
         let reply = self.propose(command, deadline).await?;
-        let Reply::Inserted(mut results) = reply else { return Err(unexpected(&reply)) };
+        let Reply::Inserted(mut results) = reply else { return Err(unexpected_reply(&reply)) };
         if results.len() != count {
             return Err(StoreError::Unknown(format!("{} answers for {count} messages", results.len())));
         }
@@ -393,7 +407,7 @@ impl Inner {
     }
 
     /// The term in which this node leads and is up to date.
-    fn leads(&self) -> Option<u64> {
+    fn leader_term(&self) -> Option<u64> {
         let leadership = self.ports.replicator.leadership();
         let mine = leadership.leader == Some(self.ports.feed.node()) && leadership.ready;
         mine.then_some(leadership.term)
@@ -409,12 +423,12 @@ impl Inner {
                 Ok(committed) => return Ok(committed.reply),
                 Err(ProposeError::Unknown(reason)) => unknown = Some(reason),
                 // An earlier attempt may have been written, so this error alone does not tell the outcome.
-                Err(error) => return Err(unknown.map_or_else(|| failed(error), StoreError::Unknown)),
+                Err(error) => return Err(unknown.map_or_else(|| propose_error(error), StoreError::Unknown)),
             }
-            if self.ports.clock.instant() + PAUSE >= deadline {
+            if self.ports.clock.instant() + PROPOSE_BACKOFF >= deadline {
                 return Err(StoreError::Unknown(unknown.unwrap_or_default()));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PROPOSE_BACKOFF).await;
         }
     }
 
@@ -425,8 +439,12 @@ impl Inner {
         proposal: Submitted<Command>,
         deadline: Instant,
     ) -> Result<Reply, StoreError> {
-        let mut replies =
-            self.ports.replicator.propose_in_term(term, vec![proposal], deadline).await.map_err(failed)?;
+        let mut replies = self
+            .ports
+            .replicator
+            .propose_in_term(term, vec![proposal], deadline)
+            .await
+            .map_err(propose_error)?;
         replies
             .pop()
             .map(|committed| committed.reply)
@@ -434,11 +452,11 @@ impl Inner {
     }
 
     /// Deletes up to `most` rows, of which `old` were found, if this node leads in `term`. Returns whether there may be more.
-    async fn forget(
+    async fn prune(
         &self,
         term: u64,
         command: Command,
-        (old, most): (u32, u32),
+        (old, limit): (u32, u32),
         deadline: Instant,
     ) -> Result<bool, StoreError> {
         if old == 0 {
@@ -446,8 +464,8 @@ impl Inner {
         }
         let proposal = Submitted { request: self.ports.ids.request_id(), command };
         match self.propose_in_term(term, proposal, deadline).await? {
-            Reply::Archived | Reply::Audited => Ok(old >= most),
-            other => Err(unexpected(&other)),
+            Reply::Archived | Reply::Audited => Ok(old >= limit),
+            other => Err(unexpected_reply(&other)),
         }
     }
 }

@@ -7,20 +7,22 @@ use futures::future::join_all;
 use hub_core::control::Formats;
 use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{Attempt, LIFT};
-use hub_core::port::{Claimed, DeliveryQueue, ProposeError, QueueSignal, StoreError, Submitted, Want};
+use hub_core::message::{AGING_INTERVAL, Attempt};
+use hub_core::port::{Claimed, DeliveryQueue, FreeSlots, ProposeError, QueueSignal, StoreError, Submitted};
 use hub_core::time::Timestamp;
 
-use super::{COMMAND_BYTES, Inner, PAUSE, Store, failed, unexpected, whole};
+use super::{
+    Inner, MAX_COMMAND_BYTES, PROPOSE_BACKOFF, Store, join_results, propose_error, unexpected_reply,
+};
 use crate::sqlite::command::{ClaimDue, ClaimOne, Command, Reply, settlement_size};
 
 /// How long to postpone a message that is damaged on this node. By then, a node with an intact copy may lead. The message is due
 /// earlier if this node's copy is repaired.
-const PUT_OFF: Duration = Duration::from_secs(600);
+const DAMAGED_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// The error class of the attempt that records this.
-pub(super) const DAMAGED: &str = "damaged";
+pub(super) const DAMAGED_ERROR_CLASS: &str = "damaged";
 /// Maximum number of settlements in one command.
-const AT_ONCE: usize = 512;
+const MAX_SETTLEMENTS: usize = 512;
 
 impl Store {
     /// Proposes the claiming command that `command` makes for this node and its term, and returns the claimed messages.
@@ -30,7 +32,7 @@ impl Store {
         deadline: Instant,
     ) -> Result<Vec<Claimed>, StoreError> {
         let inner = &self.inner;
-        let Some(term) = inner.leads() else {
+        let Some(term) = inner.leader_term() else {
             return Err(StoreError::Unavailable {
                 reason: "this node does not lead the group".to_owned(),
                 retryable: true,
@@ -40,19 +42,19 @@ impl Store {
         let request = inner.ports.ids.request_id();
         let command = command(owner, term);
         // From here on, claims that are granted but not returned are released.
-        let expected = inner.ports.feed.expect(request, term);
+        let pending = inner.ports.feed.register_claim(request, term);
         let granted = match inner.propose_in_term(term, Submitted { request, command }, deadline).await {
             Ok(Reply::Claimed(granted)) => granted,
-            Ok(other) => return Err(unexpected(&other)),
+            Ok(other) => return Err(unexpected_reply(&other)),
             Err(error) => {
                 if !matches!(error, StoreError::Unknown(_)) {
-                    expected.taken();
+                    pending.complete();
                 }
                 return Err(error);
             }
         };
-        let mut messages = expected.messages();
-        let mut last_errors = expected.last_errors();
+        let mut messages = pending.messages();
+        let mut last_errors = pending.last_errors();
         let mut claimed = Vec::with_capacity(granted.len());
         let mut damaged = Vec::new();
         for one in granted {
@@ -62,21 +64,21 @@ impl Store {
                     let last_error = last_errors.remove(&one.message);
                     claimed.push(Claimed { claim, message, retry_count: one.retry_count, last_error });
                 }
-                None => damaged.push(self.put_off(claim)),
+                None => damaged.push(self.postpone(claim)),
             }
         }
-        let put_off: Vec<MessageId> = damaged.iter().map(|settlement| settlement.claim.message).collect();
+        let postponed: Vec<MessageId> = damaged.iter().map(|settlement| settlement.claim.message).collect();
         if !damaged.is_empty() {
             inner.settle(damaged, deadline).await?;
         }
-        expected.taken();
+        pending.complete();
         // They may have been repaired before they were put off.
-        join_all(put_off.into_iter().map(|id| inner.resume(id, deadline))).await;
+        join_all(postponed.into_iter().map(|id| inner.resume_postponed(id, deadline))).await;
         Ok(claimed)
     }
 
     /// The settlement that postpones a claimed message which this node cannot read.
-    fn put_off(&self, claim: Claim) -> Settlement {
+    fn postpone(&self, claim: Claim) -> Settlement {
         let now = self.inner.ports.clock.now();
         let attempt = Attempt {
             number: claim.attempt,
@@ -86,10 +88,10 @@ impl Store {
             duration_ms: 0,
             outcome: AttemptOutcome::HubFault,
             http_status: None,
-            error_class: Some(DAMAGED.into()),
+            error_class: Some(DAMAGED_ERROR_CLASS.into()),
             response: None,
         };
-        let outcome = SettleOutcome::RetryAt { at: now.plus(PUT_OFF), counted: false };
+        let outcome = SettleOutcome::RetryAt { at: now.plus(DAMAGED_RETRY_DELAY), counted: false };
         let error = Some("the message is damaged on the node that was to deliver it".into());
         Settlement { claim, outcome, attempt: Some(attempt), error }
     }
@@ -101,10 +103,13 @@ impl DeliveryQueue for Store {
         self.inner.ports.feed.next().await
     }
 
-    async fn claim(&self, wants: Vec<Want>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        let lift = if self.inner.writes(Formats::V0_2) { LIFT } else { Duration::ZERO };
-        self.propose_claim(|owner, term| Command::Claim(ClaimDue { owner, term, wants, lift }), deadline)
-            .await
+    async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
+        let aging_interval = if self.inner.supports(Formats::V0_2) { AGING_INTERVAL } else { Duration::ZERO };
+        self.propose_claim(
+            |owner, term| Command::Claim(ClaimDue { owner, term, wants, aging_interval }),
+            deadline,
+        )
+        .await
     }
 
     async fn claim_untried(
@@ -113,7 +118,7 @@ impl DeliveryQueue for Store {
         lease: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        if !self.inner.writes(Formats::V0_3) {
+        if !self.inner.supports(Formats::V0_3) {
             return Ok(None);
         }
         let ports = &self.inner.ports;
@@ -133,13 +138,13 @@ impl DeliveryQueue for Store {
 }
 
 /// Splits settlements, in order, into the parts that become commands.
-fn cut(settlements: Vec<Settlement>) -> Vec<Vec<Settlement>> {
+fn split_settlements(settlements: Vec<Settlement>) -> Vec<Vec<Settlement>> {
     let mut parts = Vec::<Vec<Settlement>>::new();
     let mut bytes = 0;
     for settlement in settlements {
         let size = settlement_size(&settlement);
-        let has_room = |part: &&mut Vec<_>| part.len() < AT_ONCE && bytes + size <= COMMAND_BYTES;
-        match parts.last_mut().filter(has_room) {
+        let fits = |part: &&mut Vec<_>| part.len() < MAX_SETTLEMENTS && bytes + size <= MAX_COMMAND_BYTES;
+        match parts.last_mut().filter(fits) {
             Some(part) => {
                 part.push(settlement);
                 bytes += size;
@@ -159,8 +164,9 @@ impl Inner {
         settlements: Vec<Settlement>,
         deadline: Instant,
     ) -> Result<Vec<bool>, StoreError> {
-        let proposals = cut(settlements).into_iter().map(|part| self.propose_settlements(part, deadline));
-        whole(join_all(proposals).await)
+        let proposals =
+            split_settlements(settlements).into_iter().map(|part| self.propose_settlements(part, deadline));
+        join_results(join_all(proposals).await)
     }
 
     /// Proposes as the leader, or otherwise through the leader. The claim decides whether a settlement is valid, so one from
@@ -174,7 +180,7 @@ impl Inner {
         let mut unknown = None;
         loop {
             let proposal = Submitted { request, command: Command::Settle(settlements.clone()) };
-            let proposed = match self.leads() {
+            let proposed = match self.leader_term() {
                 Some(term) => {
                     let replies = self.ports.replicator.propose_in_term(term, vec![proposal], deadline).await;
                     replies.map(|mut replies| replies.pop().map(|committed| committed.reply))
@@ -188,16 +194,16 @@ impl Inner {
                 Ok(Some(Reply::Settled(results))) if results.len() == settlements.len() => {
                     return Ok(results);
                 }
-                Ok(other) => return Err(unexpected(&other.unwrap_or(Reply::Skipped))),
+                Ok(other) => return Err(unexpected_reply(&other.unwrap_or(Reply::Skipped))),
                 Err(ProposeError::Unknown(reason)) => unknown = Some(reason),
                 Err(ProposeError::LeadershipMoved) => {}
-                Err(error) => return Err(unknown.map_or_else(|| failed(error), StoreError::Unknown)),
+                Err(error) => return Err(unknown.map_or_else(|| propose_error(error), StoreError::Unknown)),
             }
-            if self.ports.clock.instant() + PAUSE >= deadline {
-                let error = || failed(ProposeError::LeadershipMoved);
+            if self.ports.clock.instant() + PROPOSE_BACKOFF >= deadline {
+                let error = || propose_error(ProposeError::LeadershipMoved);
                 return Err(unknown.map_or_else(error, StoreError::Unknown));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PROPOSE_BACKOFF).await;
         }
     }
 }

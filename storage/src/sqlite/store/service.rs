@@ -9,26 +9,26 @@ use futures::future::BoxFuture;
 use hub_core::control::Formats;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::ServiceName;
-use hub_core::membership::room::Room;
+use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::Leadership;
 use tokio_util::sync::CancellationToken;
 
-use super::{Inner, mend};
-use crate::sqlite::fault::Fault;
+use super::{Inner, scrub};
+use crate::sqlite::error::DbError;
 
 /// Time limit for releasing unused claims. If it passes, their leases soon end anyway.
-const GIVE_BACK: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit when the node stops.
-const LAST_GIVE_BACK: Duration = Duration::from_secs(1);
+const SHUTDOWN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause between two measurements of the lines.
-const MEASURE: Duration = Duration::from_millis(250);
+const MIN_MEASURE_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest pause while no message joins a line. A line that has ended would otherwise give the next message an old place.
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The pause between two steps that make the database file smaller, and the pause after a step that failed.
-const SHRINK: Duration = Duration::from_millis(250);
-const SHRINK_AGAIN: Duration = Duration::from_secs(10);
+const SHRINK_INTERVAL: Duration = Duration::from_millis(250);
+const SHRINK_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The background service of the store.
 pub struct StoreService {
@@ -45,23 +45,23 @@ impl StoreService {
         Box::pin(async move {
             let Self { inner } = self;
             tokio::join!(
-                watch(&inner, &stop),
-                give_back(&inner, &stop),
-                inspect(&inner, &stop),
-                measure(&inner, &stop),
+                watch_leadership(&inner, &stop),
+                release_unused_claims(&inner, &stop),
+                check_pages(&inner, &stop),
+                measure_queues(&inner, &stop),
                 shrink(&inner, &stop),
-                mend::run(&inner, &stop)
+                scrub::run(&inner, &stop)
             );
-            release(&inner, inner.ports.feed.take_unused(), LAST_GIVE_BACK).await;
+            release(&inner, inner.ports.feed.take_unused(), SHUTDOWN_RELEASE_TIMEOUT).await;
         })
     }
 }
 
 /// Runs the check that was skipped at start, once.
-async fn inspect(inner: &Inner, stop: &CancellationToken) {
+async fn check_pages(inner: &Inner, stop: &CancellationToken) {
     let found = tokio::select! {
         () = stop.cancelled() => return,
-        found = inner.ports.reader.inspect() => found,
+        found = inner.ports.reader.check_pages() => found,
     };
     if let Err(error) = found {
         tracing::error!(%error, "cannot check the message database");
@@ -69,28 +69,28 @@ async fn inspect(inner: &Inner, stop: &CancellationToken) {
 }
 
 /// Measures the lines of the targets while this node leads.
-async fn measure(inner: &Inner, stop: &CancellationToken) {
-    let look = |targets: Vec<ServiceName>| async move {
-        let mut lines = HashMap::new();
+async fn measure_queues(inner: &Inner, stop: &CancellationToken) {
+    let load = |targets: Vec<ServiceName>| async move {
+        let mut fair_queue = HashMap::new();
         // Version 0.1 cannot read the places of messages in a line.
-        if !inner.writes(Formats::V0_2) {
-            return Ok(lines);
+        if !inner.supports(Formats::V0_2) {
+            return Ok(fair_queue);
         }
         for target in targets {
-            lines.extend(inner.ports.reader.line(&target).await?.map(|line| (target, line)));
+            fair_queue.extend(inner.ports.reader.queue_stats(&target).await?.map(|stats| (target, stats)));
         }
-        Ok::<_, Fault>(lines)
+        Ok::<_, DbError>(fair_queue)
     };
     let clock = &*inner.ports.clock;
-    let lines = inner.ports.feed.lines();
+    let fair_queue = inner.ports.feed.fair_queue();
     let work = async {
         loop {
-            drop(tokio::time::timeout(LONGEST_PAUSE, lines.joined()).await);
+            drop(tokio::time::timeout(MAX_MEASURE_INTERVAL, fair_queue.enqueued()).await);
             let started = clock.instant();
-            lines.measure(clock, look).await;
+            fair_queue.measure(clock, load).await;
             // So that this takes at most a twentieth of the time.
             let took = clock.instant().saturating_duration_since(started);
-            tokio::time::sleep(MEASURE.max(took * 20)).await;
+            tokio::time::sleep(MIN_MEASURE_INTERVAL.max(took * 20)).await;
         }
     };
     tokio::select! {
@@ -104,12 +104,12 @@ async fn measure(inner: &Inner, stop: &CancellationToken) {
 async fn shrink(inner: &Inner, stop: &CancellationToken) {
     let work = async {
         loop {
-            tokio::time::sleep(SHRINK).await;
-            if inner.room().is_ok_and(|room| room == Room::Low)
+            tokio::time::sleep(SHRINK_INTERVAL).await;
+            if inner.headroom().is_ok_and(|headroom| headroom == DiskHeadroom::Low)
                 && let Err(error) = inner.ports.reader.shrink().await
             {
                 tracing::warn!(%error, "cannot make the message database smaller");
-                tokio::time::sleep(SHRINK_AGAIN).await;
+                tokio::time::sleep(SHRINK_BACKOFF).await;
             }
         }
     };
@@ -120,10 +120,10 @@ async fn shrink(inner: &Inner, stop: &CancellationToken) {
 }
 
 /// Releases claims that came too late to be handed over, so that no message waits for an unused lease.
-async fn give_back(inner: &Inner, stop: &CancellationToken) {
+async fn release_unused_claims(inner: &Inner, stop: &CancellationToken) {
     let work = async {
         loop {
-            release(inner, inner.ports.feed.unused().await, GIVE_BACK).await;
+            release(inner, inner.ports.feed.unused().await, RELEASE_TIMEOUT).await;
         }
     };
     tokio::select! {
@@ -132,8 +132,8 @@ async fn give_back(inner: &Inner, stop: &CancellationToken) {
     }
 }
 
-async fn release(inner: &Inner, claims: Vec<Claim>, within: Duration) {
-    let deadline = inner.ports.clock.instant() + within;
+async fn release(inner: &Inner, claims: Vec<Claim>, timeout: Duration) {
+    let deadline = inner.ports.clock.instant() + timeout;
     let unused = |claim| Settlement { claim, outcome: SettleOutcome::Released, attempt: None, error: None };
     let settlements: Vec<_> = claims.into_iter().map(unused).collect();
     let count = settlements.len();
@@ -142,34 +142,34 @@ async fn release(inner: &Inner, claims: Vec<Claim>, within: Duration) {
     }
 }
 
-async fn watch(inner: &Inner, stop: &CancellationToken) {
+async fn watch_leadership(inner: &Inner, stop: &CancellationToken) {
     let replicator = &inner.ports.replicator;
-    let mut seen = replicator.leadership();
-    tell(inner, seen);
+    let mut current = replicator.leadership();
+    notify_feed(inner, current);
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
-            next = replicator.leadership_changed(seen) => {
-                tell(inner, next);
-                seen = next;
+            next = replicator.leadership_changed(current) => {
+                notify_feed(inner, next);
+                current = next;
             }
         }
     }
-    inner.ports.feed.stopped(seen.term);
+    inner.ports.feed.leadership_lost(current.term);
 }
 
-fn tell(inner: &Inner, now: Leadership) {
+fn notify_feed(inner: &Inner, now: Leadership) {
     let feed = &inner.ports.feed;
     // If there is no leader, this node may still become the leader of this term.
-    let over = match now.leader {
+    let ended_term = match now.leader {
         Some(leader) if leader != feed.node() => now.term,
         _ => now.term.saturating_sub(1),
     };
     if now.leader == Some(feed.node()) && now.ready {
-        feed.lines().begin(inner.ports.clock.now());
-        feed.started(now.term);
+        feed.fair_queue().enable(inner.ports.clock.now());
+        feed.leadership_started(now.term);
     } else {
-        feed.lines().end();
-        feed.stopped(over);
+        feed.fair_queue().disable();
+        feed.leadership_lost(ended_term);
     }
 }

@@ -4,20 +4,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use hub_core::id::{NodeId, RequestId, ServiceName};
-use hub_core::message::{Filter, Fingerprint, Hold, IdempotencyKey, Record, Status};
-use hub_core::port::{BacklogLimits, CheckStatus, Entry, StateMachine, Submitted, Want};
+use hub_core::message::{Filter, Fingerprint, HoldKind, IdempotencyKey, Record, Status};
+use hub_core::port::{BacklogLimits, CheckStatus, Entry, FreeSlots, StateMachine, Submitted};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;
 
-use super::{NOW, apply, close, entry, found, id, items, mark, open};
-use crate::copy::Done;
-use crate::sqlite::command::{ClaimDue, Command, Ended, Given, Reply};
-use crate::sqlite::fault::Fault;
-use crate::sqlite::folder::Folder;
+use super::{NOW, apply, close, entry, existing_messages, id, items, mark, open};
+use crate::copy::CopyProgress;
+use crate::sqlite::command::{ArchiveEntry, ClaimDue, Command, HoldDecision, Reply};
+use crate::sqlite::error::DbError;
+use crate::sqlite::folder::DatabaseFolder;
 use crate::sqlite::read::Reader;
 use crate::sqlite::recount::recount;
-use crate::sqlite::{Repaired, SqliteMachine, Walk, database, record, repair};
+use crate::sqlite::{Export, RepairReport, SqliteMachine, database, record, repair};
 
 #[tokio::test]
 async fn a_flipped_byte_is_noticed_or_harmless() {
@@ -25,7 +25,7 @@ async fn a_flipped_byte_is_noticed_or_harmless() {
     let mut machine = open(folder.path()).await.unwrap();
     apply(&mut machine, 1..=40).await;
     assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(40)));
-    let wanted = found(&machine, 1..=40).await.unwrap();
+    let wanted = existing_messages(&machine, 1..=40).await.unwrap();
     close(machine).await;
     let whole = std::fs::read(folder.path().join("messages-0.db")).unwrap();
     let pointer = std::fs::read(folder.path().join("current")).unwrap();
@@ -38,7 +38,7 @@ async fn a_flipped_byte_is_noticed_or_harmless() {
         std::fs::write(other.path().join("messages-0.db"), damaged).unwrap();
         std::fs::write(other.path().join("current"), &pointer).unwrap();
         let read = match open(other.path()).await {
-            Ok(machine) if machine.applied() == mark(40) => found(&machine, 1..=40).await,
+            Ok(machine) if machine.applied() == mark(40) => existing_messages(&machine, 1..=40).await,
             Ok(machine) => panic!("byte {at}: applied {:?}", machine.applied()),
             Err(fault) => Err(fault),
         };
@@ -101,7 +101,7 @@ async fn a_damaged_key_still_leads_to_its_message() {
 
 /// Changes a database that no machine uses.
 async fn change(folder: &Path, text: &str) {
-    change_file(&Folder::open(folder).unwrap().database(), text).await;
+    change_file(&DatabaseFolder::open(folder).unwrap().database(), text).await;
 }
 
 async fn change_file(database: &Path, text: &str) {
@@ -143,7 +143,10 @@ async fn a_damaged_counter_is_corrected_before_a_message_is_judged_by_it() {
     assert!(matches!(&reply, Reply::Inserted(judged) if judged[0].is_ok()), "{reply:?}");
     close(machine).await;
     change(folder.path(), "UPDATE deliveries SET target = 'other' WHERE seq = 1").await;
-    assert!(matches!(open(folder.path()).await, Err(Fault::Corrupt(_))), "the row is wrong, not the counter");
+    assert!(
+        matches!(open(folder.path()).await, Err(DbError::Corrupt(_))),
+        "the row is wrong, not the counter"
+    );
 }
 
 /// Removes all entries from an index, as damage may do.
@@ -173,7 +176,7 @@ async fn a_counter_of_dead_letters_stays_if_an_index_has_lost_them() {
     let machine = open(folder.path()).await.unwrap();
     assert_eq!(machine.reader().backlog(&target).await.unwrap().dead_letters, 1, "both indexes have it");
     close(machine).await;
-    let path = Folder::open(folder.path()).unwrap().database();
+    let path = DatabaseFolder::open(folder.path()).unwrap().database();
     empty_index(&path, "messages_dead").await;
     let mut connection = database::connect(&path).await.unwrap();
     let (_, mut ledger) = database::read_state(&mut connection).await.unwrap();
@@ -187,18 +190,18 @@ async fn an_index_that_lost_its_entries_is_found_and_made_again() {
     let mut machine = open(folder.path()).await.unwrap();
     apply(&mut machine, 1..=700).await;
     machine.close().await.unwrap();
-    assert!(machine.reader().lacking_indexes().await.unwrap().is_empty());
+    assert!(machine.reader().incomplete_indexes().await.unwrap().is_empty());
     close(machine).await;
-    let database = Folder::open(folder.path()).unwrap().database();
+    let database = DatabaseFolder::open(folder.path()).unwrap().database();
     for index in ["messages_id", "deliveries_due"] {
         empty_index(&database, index).await;
         let reader = Reader::open(&database, 1, None);
         assert_eq!(reader.record(id(5)).await.unwrap().is_none(), index == "messages_id", "{index}");
-        let lacking = reader.lacking_indexes().await.unwrap();
+        let lacking = reader.incomplete_indexes().await.unwrap();
         let names: Vec<_> = lacking.iter().map(|index| index.name).collect();
         assert_eq!(names, [index]);
         reader.rebuild(lacking[0]).await.unwrap();
-        assert!(reader.lacking_indexes().await.unwrap().is_empty());
+        assert!(reader.incomplete_indexes().await.unwrap().is_empty());
         assert!(reader.record(id(5)).await.unwrap().is_some());
     }
 }
@@ -210,22 +213,23 @@ async fn indexes_of_held_messages_and_ended_transactions_are_made_again_too() {
     let now = Timestamp::from_millis(NOW);
     let mut held = entry(1);
     for item in items(&mut held) {
-        item.message.hold = Some(Hold::Sender { path: "/check".into(), check_at: now });
+        item.message.hold = Some(HoldKind::Sender { path: "/check".into(), check_at: now });
         item.message.expires_at = Some(now.plus(Duration::from_secs(60)));
     }
-    let ended = Ended { id: TransactionId(Uuid::from_u128(7)), ended_at: now, record: [1_u8][..].into() };
+    let ended =
+        ArchiveEntry { id: TransactionId(Uuid::from_u128(7)), ended_at: now, record: [1_u8][..].into() };
     held.commands
         .push(Submitted { request: RequestId(Uuid::from_u128(8)), command: Command::Archive(vec![ended]) });
     machine.apply(vec![held], mark(1)).await.unwrap();
     close(machine).await;
-    let database = Folder::open(folder.path()).unwrap().database();
+    let database = DatabaseFolder::open(folder.path()).unwrap().database();
     for index in ["held_end", "archive_age", "sqlite_autoindex_archive_1"] {
         empty_index(&database, index).await;
         let reader = Reader::open(&database, 1, None);
-        let lacking = reader.lacking_indexes().await.unwrap();
+        let lacking = reader.incomplete_indexes().await.unwrap();
         assert_eq!(lacking.iter().map(|index| index.name).collect::<Vec<_>>(), [index]);
         reader.rebuild(lacking[0]).await.unwrap();
-        assert!(reader.lacking_indexes().await.unwrap().is_empty());
+        assert!(reader.incomplete_indexes().await.unwrap().is_empty());
     }
 }
 
@@ -235,11 +239,11 @@ async fn the_index_of_keys_is_made_again_with_the_right_times() {
     let mut machine = open(folder.path()).await.unwrap();
     machine.apply(vec![with_key(1)], mark(1)).await.unwrap();
     close(machine).await;
-    let database = Folder::open(folder.path()).unwrap().database();
+    let database = DatabaseFolder::open(folder.path()).unwrap().database();
     change(folder.path(), "UPDATE idempotency SET stored_at = 5").await;
     empty_index(&database, "idempotency_age").await;
     let reader = Reader::open(&database, 1, None);
-    reader.mend_keys().await.unwrap();
+    reader.scrub_keys().await.unwrap();
     let options = crate::sqlite::database::options(&database);
     let mut connection = <sqlx::SqliteConnection as sqlx::Connection>::connect_with(&options).await.unwrap();
     let times = "SELECT i.stored_at FROM idempotency i INDEXED BY idempotency_age WHERE i.stored_at > 0";
@@ -258,20 +262,20 @@ async fn a_repair_makes_damaged_rows_of_open_messages_again() {
     {
         change(folder.path(), &format!("UPDATE deliveries SET {damage} WHERE seq = 2")).await;
         let found = repair(folder.path(), false).await.unwrap();
-        assert_eq!(found, Repaired { applied: mark(5), renewed: vec![id(2)] }, "{damage}");
+        assert_eq!(found, RepairReport { applied: mark(5), rebuilt: vec![id(2)] }, "{damage}");
         assert_eq!(repair(folder.path(), true).await.unwrap(), found, "a look changed something: {damage}");
-        assert!(repair(folder.path(), false).await.unwrap().renewed.is_empty(), "{damage}");
+        assert!(repair(folder.path(), false).await.unwrap().rebuilt.is_empty(), "{damage}");
     }
     // Damage that a start finds.
     change(folder.path(), "UPDATE backlog SET target = 'no name'").await;
-    empty_index(&Folder::open(folder.path()).unwrap().database(), "deliveries_due").await;
-    assert!(matches!(open(folder.path()).await, Err(Fault::Corrupt(_))));
+    empty_index(&DatabaseFolder::open(folder.path()).unwrap().database(), "deliveries_due").await;
+    assert!(matches!(open(folder.path()).await, Err(DbError::Corrupt(_))));
     repair(folder.path(), true).await.unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     let renewed = machine.reader().record(id(2)).await.unwrap().unwrap();
     assert!(renewed.status == Status::Pending && renewed.error_message.is_some(), "{renewed:?}");
-    let want = Want { target: "target".parse().unwrap(), count: 9, lease: Duration::from_secs(20) };
-    let claim = ClaimDue { owner: NodeId(1), term: 1, wants: vec![want], lift: Duration::ZERO };
+    let want = FreeSlots { target: "target".parse().unwrap(), count: 9, lease: Duration::from_secs(20) };
+    let claim = ClaimDue { owner: NodeId(1), term: 1, wants: vec![want], aging_interval: Duration::ZERO };
     let commands = vec![Submitted { request: RequestId(Uuid::from_u128(6)), command: Command::Claim(claim) }];
     let now = Timestamp::from_millis(NOW + 1);
     let replies = machine.apply(vec![Entry { index: 6, term: 1, now, commands }], mark(6)).await.unwrap();
@@ -285,12 +289,12 @@ async fn a_flipped_id_in_the_row_of_an_open_message_is_named_and_a_repair_makes_
         let mut machine = open(folder.path()).await.unwrap();
         apply(&mut machine, 1..=9).await;
         machine.checkpoint().await.unwrap();
-        machine.reader().inspect_open().await.unwrap();
+        machine.reader().check_deliveries().await.unwrap();
         assert_eq!(machine.reader().damage_check(), None);
         close(machine).await;
         // Without free space in pages, the file has the row only once.
         change(folder.path(), "VACUUM").await;
-        let database = Folder::open(folder.path()).unwrap().database();
+        let database = DatabaseFolder::open(folder.path()).unwrap().database();
         let mut bytes = std::fs::read(&database).unwrap();
         let row = [id(2).0.as_bytes().as_slice(), b"\x02target"].concat();
         let at = bytes.windows(row.len()).position(|window| window == row).unwrap();
@@ -299,19 +303,19 @@ async fn a_flipped_id_in_the_row_of_an_open_message_is_named_and_a_repair_makes_
 
         // A large database starts without a check.
         let reader = Reader::open(&database, 1, None);
-        assert!(matches!(reader.inspect_open().await, Err(Fault::Corrupt(_))), "byte {byte}");
-        let damage = reader.found_damage().await;
+        assert!(matches!(reader.check_deliveries().await, Err(DbError::Corrupt(_))), "byte {byte}");
+        let damage = reader.wait_for_damage().await;
         assert!(damage.contains(&format!("message {} has a damaged id", id(2))), "{damage}");
 
-        assert_eq!(repair(folder.path(), true).await.unwrap().renewed, [id(2)], "byte {byte}");
+        assert_eq!(repair(folder.path(), true).await.unwrap().rebuilt, [id(2)], "byte {byte}");
         let machine = open(folder.path()).await.unwrap();
-        machine.reader().inspect_open().await.unwrap();
+        machine.reader().check_deliveries().await.unwrap();
         assert_eq!(machine.reader().backlog(&"target".parse().unwrap()).await.unwrap().depth, 9);
     }
 }
 
 /// Five messages. The third is cancelled after an attempt.
-async fn five(folder: &Path) -> SqliteMachine {
+async fn five_messages(folder: &Path) -> SqliteMachine {
     let mut machine = open(folder).await.unwrap();
     apply(&mut machine, 1..=5).await;
     let commands =
@@ -334,22 +338,22 @@ async fn five(folder: &Path) -> SqliteMachine {
 #[tokio::test]
 async fn a_walk_leaves_out_damaged_messages_and_names_them() {
     let folder = tempfile::tempdir().unwrap();
-    close(five(folder.path()).await).await;
+    close(five_messages(folder.path()).await).await;
     let damage = "UPDATE messages SET content = 'x' WHERE seq IN (2, 5); UPDATE deliveries SET attempt = 3 WHERE seq = 4; \
                   UPDATE attempts SET outcome = 'failee'";
     change(folder.path(), damage).await;
-    let mut walk = Walk::open(folder.path()).await.unwrap();
+    let mut walk = Export::open(folder.path()).await.unwrap();
     let batch = walk.messages(0).await.unwrap();
     assert_eq!(batch.messages.iter().map(|whole| whole.seq).collect::<Vec<_>>(), [1, 3, 4]);
     assert!(batch.attempts.is_empty());
-    let waits = batch.messages[2].waits.as_ref().unwrap();
+    let waits = batch.messages[2].delivery.as_ref().unwrap();
     assert!(waits.may_have_arrived && waits.attempt == 0, "its row is damaged, but not the message");
     assert!(walk.messages(4).await.unwrap().messages.is_empty());
     assert_eq!(walk.damaged(), [id(2), id(5)]);
     let all = walk.totals();
     assert_eq!((all.messages, all.open), (5, 4));
-    let done = Done { messages: 3, open: 2, ..Done::default() };
-    let intact = walk.intact(done).await.unwrap();
+    let done = CopyProgress { messages: 3, open: 2, ..CopyProgress::default() };
+    let intact = walk.intact_totals(done).await.unwrap();
     assert_eq!((intact.messages, intact.open, intact.dead_letters), (3, 2, 0));
 }
 
@@ -359,38 +363,38 @@ async fn a_walk_leaves_out_a_message_that_may_still_be_held() {
     let mut machine = open(folder.path()).await.unwrap();
     let mut entries: Vec<_> = (1..=3).map(entry).collect();
     for item in entries.iter_mut().take(2).flat_map(items) {
-        item.message.hold = Some(Hold::Transaction(TransactionId(Uuid::from_u128(7))));
+        item.message.hold = Some(HoldKind::Transaction(TransactionId(Uuid::from_u128(7))));
     }
     machine.apply(entries, mark(3)).await.unwrap();
-    let command = Command::EndHold(vec![Given { message: id(1), dropped: None }]);
+    let command = Command::EndHold(vec![HoldDecision { message: id(1), drop_reason: None }]);
     let commands = vec![Submitted { request: RequestId(Uuid::from_u128(4)), command }];
     let now = Timestamp::from_millis(NOW);
     machine.apply(vec![Entry { index: 4, term: 1, now, commands }], mark(4)).await.unwrap();
     close(machine).await;
     let damage = "UPDATE held SET id = zeroblob(16); UPDATE deliveries SET id = zeroblob(16) WHERE seq = 1";
     change(folder.path(), damage).await;
-    let mut walk = Walk::open(folder.path()).await.unwrap();
+    let mut walk = Export::open(folder.path()).await.unwrap();
     let batch = walk.messages(0).await.unwrap();
     assert_eq!(batch.messages.iter().map(|whole| whole.seq).collect::<Vec<_>>(), [1, 3]);
-    assert!(batch.messages[0].waits.is_some(), "it was released");
+    assert!(batch.messages[0].delivery.is_some(), "it was released");
     assert_eq!(walk.damaged(), [id(2)]);
 }
 
 #[tokio::test]
 async fn a_walk_leaves_out_totals_under_a_damaged_name() {
     let folder = tempfile::tempdir().unwrap();
-    close(five(folder.path()).await).await;
+    close(five_messages(folder.path()).await).await;
     let damage = "INSERT INTO backlog SELECT 'no name', depth, in_flight, accepted_total, delivered_total, dead_letters, bytes \
                   FROM backlog";
     change(folder.path(), damage).await;
-    let mut walk = Walk::open(folder.path()).await.unwrap();
-    assert_eq!(walk.grown().await.unwrap().len(), 1);
+    let mut walk = Export::open(folder.path()).await.unwrap();
+    assert_eq!(walk.cumulative_totals().await.unwrap().len(), 1);
 }
 
 #[tokio::test]
 async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
     let folder = tempfile::tempdir().unwrap();
-    let machine = five(folder.path()).await;
+    let machine = five_messages(folder.path()).await;
     let reader = machine.reader();
     let whole = reader.record(id(3)).await.unwrap().unwrap();
     assert_eq!((whole.status, whole.attempts.len()), (Status::Cancelled, 1));
@@ -410,12 +414,12 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
             .await
             .unwrap();
         assert_eq!(flipped.rows_affected(), 1, "{damage}");
-        reader.look_through().await.unwrap();
-        assert_eq!(reader.damaged().some().await, [id(3)], "found before anyone reads it: {damage}");
+        reader.scrub_messages().await.unwrap();
+        assert_eq!(reader.damaged().wait_for_any().await, [id(3)], "found before anyone reads it: {damage}");
         assert!(reader.recheck(id(3)).await.is_err() && !reader.damaged().is_empty(), "{damage}");
         assert_eq!(listed().await, 4, "{damage}");
         assert!(
-            matches!(reader.record(id(3)).await, Err(Fault::Corrupt(_))),
+            matches!(reader.record(id(3)).await, Err(DbError::Corrupt(_))),
             "a damaged message is shown: {damage}"
         );
         let mut paused = machine.writer().pause().await.unwrap();
@@ -435,7 +439,7 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
 
 /// Five messages, of which the row of the third has a flipped bit in its id. The indexes have the true id.
 async fn with_flipped_id(folder: &Path, byte: usize) -> (Reader, Record) {
-    let machine = five(folder).await;
+    let machine = five_messages(folder).await;
     let whole = machine.reader().record(id(3)).await.unwrap().unwrap();
     let copy = folder.join("flipped");
     let vacuum = sqlx::query("VACUUM INTO ?").bind(copy.to_str().unwrap().to_owned());
@@ -453,7 +457,7 @@ async fn a_flipped_id_is_restored_before_an_index_takes_it_over() {
     for byte in [0, 7, 15] {
         let folder = tempfile::tempdir().unwrap();
         let (reader, whole) = with_flipped_id(folder.path(), byte).await;
-        assert!(reader.lacking_indexes().await.unwrap().is_empty());
+        assert!(reader.incomplete_indexes().await.unwrap().is_empty());
         assert_eq!(reader.damaged().all(), [id(3)], "byte {byte}");
         assert!(reader.damage_check().is_some_and(|check| check.status == CheckStatus::Degraded));
         change_file(&folder.path().join("flipped"), "REINDEX messages").await;
@@ -468,12 +472,12 @@ async fn a_flipped_id_that_indexes_have_taken_over_is_restored_too() {
         let (reader, whole) = with_flipped_id(folder.path(), 7).await;
         change_file(&folder.path().join("flipped"), rebuild).await;
         assert_eq!(reader.record(id(3)).await.unwrap(), None, "{rebuild}");
-        reader.look_through().await.unwrap();
+        reader.scrub_messages().await.unwrap();
         assert_eq!(reader.record(id(3)).await.unwrap(), Some(whole), "{rebuild}");
         assert_eq!(reader.damaged().all(), [id(3)], "{rebuild}");
         reader.recheck(id(3)).await.unwrap();
         assert!(
-            reader.lacking_indexes().await.unwrap().is_empty() && reader.damaged().is_empty(),
+            reader.incomplete_indexes().await.unwrap().is_empty() && reader.damaged().is_empty(),
             "{rebuild}"
         );
     }
@@ -482,13 +486,13 @@ async fn a_flipped_id_that_indexes_have_taken_over_is_restored_too() {
 #[tokio::test]
 async fn a_damaged_attempt_is_replaced_too() {
     let folder = tempfile::tempdir().unwrap();
-    let machine = five(folder.path()).await;
+    let machine = five_messages(folder.path()).await;
     let reader = machine.reader();
     let whole = reader.record(id(3)).await.unwrap().unwrap();
     let damage = "UPDATE attempts SET outcome = 'failee'";
     sqlx::query(damage).execute(machine.writer().pause().await.unwrap().connection()).await.unwrap();
-    assert!(matches!(reader.record(id(3)).await, Err(Fault::Corrupt(_))));
-    assert_eq!(reader.damaged().some().await, [id(3)]);
+    assert!(matches!(reader.record(id(3)).await, Err(DbError::Corrupt(_))));
+    assert_eq!(reader.damaged().wait_for_any().await, [id(3)]);
     reader.replace(&whole).await.unwrap();
     assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), whole);
 }
@@ -496,16 +500,16 @@ async fn a_damaged_attempt_is_replaced_too() {
 #[tokio::test]
 async fn a_message_that_its_index_has_otherwise_is_replaced_too() {
     let folder = tempfile::tempdir().unwrap();
-    close(five(folder.path()).await).await;
-    let database = Folder::open(folder.path()).unwrap().database();
+    close(five_messages(folder.path()).await).await;
+    let database = DatabaseFolder::open(folder.path()).unwrap().database();
     let reader = Reader::open(&database, 1, None);
     let whole = reader.record(id(3)).await.unwrap().unwrap();
     empty_index(&database, "messages_target").await;
     let reader = Reader::open(&database, 1, None);
-    reader.damaged().found(id(3), &Fault::Corrupt("a flipped bit".to_owned()));
+    reader.damaged().report(id(3), &DbError::Corrupt("a flipped bit".to_owned()));
     reader.replace(&whole).await.unwrap();
     assert!(reader.damaged().is_empty());
-    assert!(reader.lacking_indexes().await.unwrap().is_empty());
+    assert!(reader.incomplete_indexes().await.unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -523,9 +527,9 @@ async fn the_search_for_damage_forces_no_commit_and_finds_what_is_behind_large_m
     sqlx::query(damage).execute(machine.writer().pause().await.unwrap().connection()).await.unwrap();
     apply(&mut machine, 7..=8).await;
     let reader = machine.reader();
-    assert!(reader.lacking_indexes().await.unwrap().is_empty());
-    reader.look_through().await.unwrap();
-    assert_eq!(reader.damaged().some().await, [id(6)]);
+    assert!(reader.incomplete_indexes().await.unwrap().is_empty());
+    reader.scrub_messages().await.unwrap();
+    assert_eq!(reader.damaged().wait_for_any().await, [id(6)]);
     // A crash, which loses all that was not committed.
     drop((reader, machine));
     assert_eq!(open(folder.path()).await.unwrap().applied(), mark(6));

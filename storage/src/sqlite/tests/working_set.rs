@@ -73,7 +73,7 @@ async fn repeats_and_settlements_find_their_messages_before_and_after_a_write() 
     // This is the first commit.
     let backlog = machine.reader().backlog(&"target".parse().unwrap()).await.unwrap();
     assert_eq!((backlog.accepted_total, backlog.delivered_total, backlog.depth), (MANY, MANY / 2, MANY / 2));
-    assert_eq!(found(&machine, 1..=MANY).await.unwrap().len() as u64, MANY);
+    assert_eq!(existing_messages(&machine, 1..=MANY).await.unwrap().len() as u64, MANY);
 }
 
 #[tokio::test]
@@ -99,7 +99,7 @@ async fn a_write_that_fails_after_the_replies_ends_the_machine_and_commits_nothi
     drop(machine);
     let machine = open(folder.path()).await.unwrap();
     assert_eq!(machine.applied(), AppliedMark::default(), "the log has to bring all of them again");
-    assert_eq!(found(&machine, 1..=3).await.unwrap(), []);
+    assert_eq!(existing_messages(&machine, 1..=3).await.unwrap(), []);
 }
 
 #[tokio::test]
@@ -123,9 +123,9 @@ async fn reading_an_older_message_commits_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     apply(&mut machine, 1..=1).await;
-    machine.writer().show().await.unwrap();
+    machine.writer().make_visible().await.unwrap();
     apply(&mut machine, 2..=2).await;
-    assert_eq!(found(&machine, 1..=1).await.unwrap().len(), 1);
+    assert_eq!(existing_messages(&machine, 1..=1).await.unwrap().len(), 1);
     drop(machine);
     assert_eq!(open(folder.path()).await.unwrap().applied(), mark(1));
 }
@@ -137,7 +137,8 @@ async fn readers_that_wait_together_share_one_commit() {
     apply(&mut machine, 1..=1).await;
     let writer = machine.writer().clone();
     // The lock is fair: the first reader commits, an entry is applied, and then it is the second reader's turn.
-    let (first, (), second) = futures::join!(writer.show(), apply(&mut machine, 2..=2), writer.show());
+    let (first, (), second) =
+        futures::join!(writer.make_visible(), apply(&mut machine, 2..=2), writer.make_visible());
     first.and(second).unwrap();
     drop((writer, machine));
     assert_eq!(open(folder.path()).await.unwrap().applied(), mark(1), "the second reader has committed, too");

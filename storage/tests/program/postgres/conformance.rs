@@ -4,40 +4,40 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use hub_core::port::Clock;
-use hub_storage::suite::{self, BACKLOG, ManualClock, Stage, make_partitions, turn_hands};
+use hub_storage::suite::{self, BACKLOG, Harness, ManualClock, database_clock_hook, make_partitions};
 
-use super::base::{Base, Node};
+use super::harness::{Node, TestDatabase};
 
-async fn on_fresh_stage(number: usize, tables: &Base, case: &suite::Case) {
-    let base = tables.copy(number).await;
+async fn run_case(number: usize, tables: &TestDatabase, case: &suite::Case) {
+    let db = tables.clone_schema(number).await;
     let clock = Arc::new(ManualClock::default());
-    let node = Node::start_with(&base.url, 1, clock.clone(), |options| options.backlog = BACKLOG.into());
+    let node = Node::start_with(&db.url, 1, clock.clone(), |options| options.backlog = BACKLOG.into());
     let store = Arc::new(node.store.clone());
-    let stage = Stage {
+    let harness = Harness {
         store: store.clone(),
         transactions: store.clone(),
         audit: store.clone(),
         queue: store,
         clock: clock.clone(),
         slots: node.slots.clone(),
-        moved: Some(turn_hands(base.connect().await)),
+        clock_hook: Some(database_clock_hook(db.connect().await)),
         has_broker: false,
     };
     assert_eq!(clock.now().as_millis(), 1_800_000_000_000, "where the database's clock stands");
-    let verdict = (case.run)(&stage).await;
-    drop(stage);
-    node.end().await;
-    if let Err(failure) = verdict {
+    let outcome = (case.run)(&harness).await;
+    drop(harness);
+    node.stop().await;
+    if let Err(failure) = outcome {
         panic!("{}: {failure}", case.name);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgres_passes_every_case() {
-    let tables = Base::with_hands().await;
+    let tables = TestDatabase::with_manual_clock().await;
     let cases = suite::cases();
     make_partitions(tables.connect().await).await.unwrap();
-    let runs = cases.iter().enumerate().map(|(number, case)| on_fresh_stage(number, &tables, case));
-    stream::iter(runs).buffer_unordered(suite::AT_A_TIME).collect::<()>().await;
+    let runs = cases.iter().enumerate().map(|(number, case)| run_case(number, &tables, case));
+    stream::iter(runs).buffer_unordered(suite::MAX_CONCURRENT_CASES).collect::<()>().await;
     println!("{} cases of the message store on PostgreSQL", cases.len());
 }

@@ -1,16 +1,16 @@
 //! Tests of the message store on real PostgreSQL servers: the conformance suite, faults, several hubs, wrong clocks, and daily
 //! partitions.
 
-mod base;
-mod clocks;
+mod blocked_writes;
+mod breaker_projection;
+mod clock_skew;
 mod conformance;
-mod copies;
-mod copying;
-mod days;
 mod faults;
-mod hindered;
-mod many;
+mod harness;
+mod multi_node;
+mod partitions;
 mod proxy;
-mod room;
+mod resource_limits;
 mod setup;
-mod transactions;
+mod store_copy;
+mod transaction_projection;

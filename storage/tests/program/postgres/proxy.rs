@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 /// What the proxy does from now on.
 #[derive(Default)]
-struct Plan {
+struct FaultPlan {
     /// After a statement that contains this, the proxy closes both connections instead of passing on the answer.
     needle: Mutex<Option<Vec<u8>>>,
     /// Does not pass on the statement either.
@@ -26,9 +26,9 @@ struct Plan {
     cuts: AtomicU32,
 }
 
-impl Plan {
+impl FaultPlan {
     /// Whether `sent` contains the needle, which is found only once.
-    fn finds(&self, sent: &[u8]) -> bool {
+    fn matches(&self, sent: &[u8]) -> bool {
         let mut needle = self.needle.lock();
         let found =
             needle.as_ref().is_some_and(|needle| sent.windows(needle.len()).any(|part| part == needle));
@@ -41,7 +41,7 @@ impl Plan {
 
 pub(crate) struct Proxy {
     url: String,
-    plan: Arc<Plan>,
+    plan: Arc<FaultPlan>,
     running: JoinHandle<()>,
 }
 
@@ -53,13 +53,13 @@ impl Drop for Proxy {
 
 impl Proxy {
     /// Starts a proxy in front of the server in `url`.
-    pub(crate) async fn before(url: &str) -> Self {
+    pub(crate) async fn start(url: &str) -> Self {
         let (head, rest) = url.split_once('@').unwrap();
         let (server, database) = rest.split_once('/').unwrap();
         let server: SocketAddr = server.parse().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("{head}@{}/{database}", listener.local_addr().unwrap());
-        let plan = Arc::new(Plan::default());
+        let plan = Arc::new(FaultPlan::default());
         #[expect(clippy::disallowed_methods, reason = "the test is the lifecycle")]
         let running = tokio::spawn(serve(listener, server, Arc::clone(&plan)));
         Self { url, plan, running }
@@ -71,7 +71,7 @@ impl Proxy {
 
     /// Closes the connection when the server answers the next statement that contains `needle`. With `stay_down`, refuses new
     /// connections after that.
-    pub(crate) fn cut_answer_to(&self, needle: &str, stay_down: bool) {
+    pub(crate) fn cut_response_to(&self, needle: &str, stay_down: bool) {
         self.plan.stay_down.store(stay_down, Ordering::SeqCst);
         *self.plan.needle.lock() = Some(needle.as_bytes().to_vec());
     }
@@ -80,7 +80,7 @@ impl Proxy {
     /// that.
     pub(crate) fn cut_before(&self, needle: &str) {
         self.plan.swallow.store(true, Ordering::SeqCst);
-        self.cut_answer_to(needle, true);
+        self.cut_response_to(needle, true);
     }
 
     pub(crate) fn set_down(&self, down: bool) {
@@ -98,21 +98,21 @@ impl Proxy {
     }
 }
 
-async fn serve(listener: TcpListener, server: SocketAddr, plan: Arc<Plan>) {
+async fn serve(listener: TcpListener, server: SocketAddr, plan: Arc<FaultPlan>) {
     while let Ok((client, _)) = listener.accept().await {
         if *plan.down.borrow() {
             continue;
         }
         #[expect(clippy::disallowed_methods, reason = "the test is the lifecycle")]
-        tokio::spawn(carry(client, server, Arc::clone(&plan)));
+        tokio::spawn(forward(client, server, Arc::clone(&plan)));
     }
 }
 
-async fn went_down(down: &mut watch::Receiver<bool>) {
+async fn wait_until_down(down: &mut watch::Receiver<bool>) {
     let _ = down.wait_for(|down| *down).await;
 }
 
-async fn carry(mut client: TcpStream, server: SocketAddr, plan: Arc<Plan>) {
+async fn forward(mut client: TcpStream, server: SocketAddr, plan: Arc<FaultPlan>) {
     let Ok(mut server) = TcpStream::connect(server).await else { return };
     let mut asked = vec![0; 64 << 10];
     let mut answered = vec![0; 64 << 10];
@@ -122,11 +122,11 @@ async fn carry(mut client: TcpStream, server: SocketAddr, plan: Arc<Plan>) {
     loop {
         let passes = !*stalled.borrow_and_update();
         tokio::select! {
-            () = went_down(&mut down) => return,
+            () = wait_until_down(&mut down) => return,
             _ = stalled.changed() => {}
             read = client.read(&mut asked), if passes => match read {
                 Ok(count) if count > 0 => {
-                    doomed |= plan.finds(&asked[..count]);
+                    doomed |= plan.matches(&asked[..count]);
                     if doomed && plan.swallow.load(Ordering::SeqCst) {
                         plan.down.send_replace(true);
                         return;

@@ -6,70 +6,70 @@ use secrecy::SecretString;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 
-use super::base::{Base, Node, deadline, until};
+use super::harness::{Node, TestDatabase, deadline, wait_until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_hubs_may_migrate_at_once() {
-    let base = Base::empty().await;
-    let secret = base.secret();
+    let db = TestDatabase::empty().await;
+    let secret = db.secret();
     let all = futures::future::join_all((0..4).map(|_| prepare(&secret, deadline()))).await;
-    let applied: usize = all.into_iter().map(|prepared| prepared.unwrap().applied).sum();
+    let applied: usize = all.into_iter().map(|prepared| prepared.unwrap().applied_migrations).sum();
     assert!(applied > 0);
-    assert_eq!(prepare(&secret, deadline()).await.unwrap().applied, 0, "nothing is left to do");
-    let tables = base
-        .number(
+    assert_eq!(prepare(&secret, deadline()).await.unwrap().applied_migrations, 0, "nothing is left to do");
+    let tables = db
+        .query_i64(
             "SELECT count(*) FROM pg_class WHERE relkind IN ('r', 'p') AND relname IN ('messages', 'deliveries', \
              'attempts', 'idempotency', 'backlog', 'circuit_breaker_state', 'transactions')",
         )
         .await;
     assert_eq!(tables, 7);
-    let ahead = base.number("SELECT count(*) FROM pg_inherits WHERE inhparent = 'messages'::regclass").await;
+    let ahead = db.query_i64("SELECT count(*) FROM pg_inherits WHERE inhparent = 'messages'::regclass").await;
     assert_eq!(ahead, 8, "today and a week");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn people_find_where_a_message_stands() {
-    let base = Base::migrated().await;
-    let node = Node::start(&base.url, 1);
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
     node.accept(node.message("target")).await.unwrap();
-    base.sql(
+    db.sql(
         "UPDATE deliveries SET status = 'retrying', retry_count = 3, error_message = 'target answered 500', \
          owner = NULL, claimed_at = NULL, lease_end = NULL",
     )
     .await;
     let told = "SELECT count(*) FROM message_status WHERE status = 'retrying' AND retry_count = 3 \
          AND error_message = 'target answered 500' AND next_attempt_at IS NOT NULL";
-    assert_eq!(base.number(told).await, 1);
-    node.end().await;
+    assert_eq!(db.query_i64(told).await, 1);
+    node.stop().await;
     let commented = "SELECT count(*) FROM pg_description d JOIN pg_attribute a ON (a.attrelid, a.attnum) = (d.objoid, d.objsubid) \
          WHERE d.objoid = 'messages'::regclass AND a.attname IN ('status', 'retry_count', 'error_message')";
-    assert_eq!(base.number(commented).await, 3);
+    assert_eq!(db.query_i64(commented).await, 3);
     // The next start restores the view if it was removed, or if an older version had none.
-    base.sql("DROP VIEW message_status").await;
-    prepare(&base.secret(), deadline()).await.unwrap();
-    assert_eq!(base.number("SELECT count(*) FROM message_status").await, 1);
+    db.sql("DROP VIEW message_status").await;
+    prepare(&db.secret(), deadline()).await.unwrap();
+    assert_eq!(db.query_i64("SELECT count(*) FROM message_status").await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_newer_hub_migrated_is_left_alone() {
-    let base = Base::migrated().await;
-    base.sql(
+    let db = TestDatabase::migrated().await;
+    db.sql(
         "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time) \
          VALUES (9000, 'of the future', true, '', 0)",
     )
     .await;
-    let error = prepare(&base.secret(), deadline()).await.unwrap_err();
-    assert!(matches!(error, SetupError::Newer { found: 9_000, .. }), "{error}");
-    assert!(error.is_final());
+    let error = prepare(&db.secret(), deadline()).await.unwrap_err();
+    assert!(matches!(error, SetupError::SchemaTooNew { found: 9_000, .. }), "{error}");
+    assert!(error.is_permanent());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_address_or_login_is_told_apart() {
-    let base = Base::empty().await;
-    let (server, name) = base.url.rsplit_once('/').unwrap();
+    let db = TestDatabase::empty().await;
+    let (server, name) = db.url.rsplit_once('/').unwrap();
     let missing = SecretString::from(format!("{server}/{name}_missing"));
     let error = prepare(&missing, deadline()).await.unwrap_err();
-    assert!(matches!(error, SetupError::Login { .. }) && error.is_final(), "{error}");
+    assert!(matches!(error, SetupError::Login { .. }) && error.is_permanent(), "{error}");
     let place = server.rsplit_once('@').unwrap().1;
     let stranger = SecretString::from(format!("postgres://stranger:nonsense@{place}/{name}"));
     let error = prepare(&stranger, deadline()).await.unwrap_err();
@@ -77,102 +77,102 @@ async fn a_wrong_address_or_login_is_told_apart() {
     assert!(!error.to_string().contains("nonsense"), "{error}");
     let nobody = SecretString::from("postgres://hub:secret@127.0.0.1:1/hub");
     let error = prepare(&nobody, deadline()).await.unwrap_err();
-    assert!(matches!(error, SetupError::Unreachable { .. }) && !error.is_final(), "{error}");
+    assert!(matches!(error, SetupError::Unreachable { .. }) && !error.is_permanent(), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missing_right_is_named() {
-    let base = Base::empty().await;
-    let (server, name) = base.url.rsplit_once('/').unwrap();
+    let db = TestDatabase::empty().await;
+    let (server, name) = db.url.rsplit_once('/').unwrap();
     let role = format!("{name}_poor");
-    base.sql(&format!(
-        "CREATE ROLE {role} LOGIN PASSWORD 'poor'; REVOKE CREATE ON SCHEMA public FROM PUBLIC"
-    ))
-    .await;
+    db.sql(&format!("CREATE ROLE {role} LOGIN PASSWORD 'poor'; REVOKE CREATE ON SCHEMA public FROM PUBLIC"))
+        .await;
     let place = server.rsplit_once('@').unwrap().1;
     let poor = SecretString::from(format!("postgres://{role}:poor@{place}/{name}"));
     let error = prepare(&poor, deadline()).await.unwrap_err();
-    assert!(matches!(error, SetupError::Denied(_)) && error.is_final(), "{error}");
+    assert!(matches!(error, SetupError::Denied(_)) && error.is_permanent(), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_that_cannot_hold_every_character_is_refused() {
-    let base = Base::empty().await;
-    let (server, name) = base.url.rsplit_once('/').unwrap();
-    base.sql(&format!("CREATE DATABASE {name}_latin ENCODING 'LATIN1' TEMPLATE template0 LOCALE 'C'")).await;
+    let db = TestDatabase::empty().await;
+    let (server, name) = db.url.rsplit_once('/').unwrap();
+    db.sql(&format!("CREATE DATABASE {name}_latin ENCODING 'LATIN1' TEMPLATE template0 LOCALE 'C'")).await;
     let latin = SecretString::from(format!("{server}/{name}_latin"));
     let error = prepare(&latin, deadline()).await.unwrap_err();
     assert!(matches!(&error, SetupError::Encoding { found } if found == "LATIN1"), "{error}");
-    assert!(error.is_final());
+    assert!(error.is_permanent());
     let error = probe(&latin, deadline()).await.unwrap_err();
     assert!(matches!(error, SetupError::Encoding { .. }), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_that_an_earlier_version_took_opens_whatever_its_encoding() {
-    let base = Base::migrated().await;
+    let db = TestDatabase::migrated().await;
     let latin =
         "UPDATE pg_database SET encoding = pg_char_to_encoding('LATIN1') WHERE datname = current_database()";
-    base.sql(latin).await;
-    let url = SecretString::from(base.url.clone());
+    db.sql(latin).await;
+    let url = SecretString::from(db.url.clone());
     let error = probe(&url, deadline()).await.unwrap_err();
     assert!(matches!(error, SetupError::Encoding { .. }), "{error}");
     prepare(&url, deadline()).await.unwrap();
 }
 
 /// A user that may read and write the rows of the owner's tables, and no more.
-async fn clerk(base: &Base) -> Base {
-    let (server, name) = base.url.rsplit_once('/').unwrap();
+async fn unprivileged_user(db: &TestDatabase) -> TestDatabase {
+    let (server, name) = db.url.rsplit_once('/').unwrap();
     let role = format!("{name}_clerk");
-    base.sql(&format!(
+    db.sql(&format!(
         "CREATE ROLE {role} LOGIN PASSWORD 'clerk'; REVOKE CREATE ON SCHEMA public FROM PUBLIC; \
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {role}"
     ))
     .await;
     let place = server.rsplit_once('@').unwrap().1;
-    Base { url: format!("postgres://{role}:clerk@{place}/{name}") }
+    TestDatabase { url: format!("postgres://{role}:clerk@{place}/{name}") }
 }
 
-const AHEAD: &str = "SELECT count(*) FROM pg_inherits WHERE inhparent = 'messages'::regclass";
+const COUNT_UPCOMING_PARTITIONS: &str =
+    "SELECT count(*) FROM pg_inherits WHERE inhparent = 'messages'::regclass";
 /// Drops all partitions, as if a week had passed.
-const TIME_PASSES: &str = "DO $$ DECLARE one regclass; BEGIN FOR one IN SELECT inhrelid FROM pg_inherits \
+const DROP_ALL_PARTITIONS: &str = "DO $$ DECLARE one regclass; BEGIN FOR one IN SELECT inhrelid FROM pg_inherits \
      WHERE inhparent IN ('messages'::regclass, 'attempts'::regclass) LOOP EXECUTE format('DROP TABLE %s', one); END LOOP; END $$";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_without_the_right_to_create_tables_is_sufficient() {
-    let base = Base::migrated().await;
-    let clerk = clerk(&base).await;
-    base.sql(TIME_PASSES).await;
-    assert_eq!(base.number(AHEAD).await, 0);
-    prepare(&clerk.secret(), deadline()).await.unwrap();
-    assert_eq!(base.number(AHEAD).await, 8, "today and a week");
-    let node = Node::start(&clerk.url, 1);
+    let db = TestDatabase::migrated().await;
+    let unprivileged = unprivileged_user(&db).await;
+    db.sql(DROP_ALL_PARTITIONS).await;
+    assert_eq!(db.query_i64(COUNT_UPCOMING_PARTITIONS).await, 0);
+    prepare(&unprivileged.secret(), deadline()).await.unwrap();
+    assert_eq!(db.query_i64(COUNT_UPCOMING_PARTITIONS).await, 8, "today and a week");
+    let node = Node::start(&unprivileged.url, 1);
     node.accept(node.message("target")).await.unwrap();
-    let report = probe(&clerk.secret(), deadline()).await.unwrap();
-    assert!(report.may_make && report.trouble.is_none(), "{report:?}");
+    let report = probe(&unprivileged.secret(), deadline()).await.unwrap();
+    assert!(report.can_create_partitions && report.write_problem.is_none(), "{report:?}");
     assert_eq!(node.store.warning(), None);
-    node.end().await;
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_that_cannot_create_partitions_causes_a_warning_at_once() {
-    let base = Base::migrated().await;
+    let db = TestDatabase::migrated().await;
     // As an older version left it.
-    base.sql(
+    db.sql(
         "ALTER FUNCTION hub_make_partitions SECURITY INVOKER; ALTER FUNCTION hub_make_partitions RESET ALL; \
          ALTER FUNCTION hub_drop_partitions SECURITY INVOKER",
     )
     .await;
-    let clerk = clerk(&base).await;
-    prepare(&clerk.secret(), deadline()).await.unwrap();
-    assert!(!probe(&clerk.secret(), deadline()).await.unwrap().may_make);
-    let node = Node::start(&clerk.url, 1);
+    let unprivileged = unprivileged_user(&db).await;
+    prepare(&unprivileged.secret(), deadline()).await.unwrap();
+    assert!(!probe(&unprivileged.secret(), deadline()).await.unwrap().can_create_partitions);
+    let node = Node::start(&unprivileged.url, 1);
     node.accept(node.message("target")).await.unwrap();
-    until("it is told", || async { node.store.warning().is_some_and(|why| why.contains("migrate")) }).await;
-    node.end().await;
+    wait_until("it is told", || async { node.store.warning().is_some_and(|why| why.contains("migrate")) })
+        .await;
+    node.stop().await;
     // The remedy that the warning names.
-    prepare(&base.secret(), deadline()).await.unwrap();
-    assert!(probe(&clerk.secret(), deadline()).await.unwrap().may_make);
+    prepare(&db.secret(), deadline()).await.unwrap();
+    assert!(probe(&unprivileged.secret(), deadline()).await.unwrap().can_create_partitions);
 }
 
 /// Two authorities, and a certificate that the first one signed.

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::{PemError, explain, is_unspoken};
+use crate::{PemError, explain, is_silent_close};
 
 /// An authority that issues certificates into a folder.
 struct Authority(Issuer<'static, KeyPair>, String);
@@ -46,12 +46,12 @@ impl Authority {
 
     fn node(&self, mode: Mode) -> Tls {
         let folder = tempfile::tempdir().unwrap();
-        Tls::open(mode, Purpose::Peers, self.issue(folder.path())).unwrap()
+        Tls::open(mode, PortKind::Peers, self.issue(folder.path())).unwrap()
     }
 }
 
 /// Opens one connection, sends a byte each way, and returns both ends.
-async fn meet(caller: &Tls, called: &Tls) -> (io::Result<Stream>, io::Result<Stream>) {
+async fn connect_pair(caller: &Tls, called: &Tls) -> (io::Result<Stream>, io::Result<Stream>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let calls = async {
@@ -74,22 +74,22 @@ async fn meet(caller: &Tls, called: &Tls) -> (io::Result<Stream>, io::Result<Str
 #[tokio::test]
 async fn nodes_of_one_authority_meet_under_any_name() {
     let authority = Authority::new();
-    let (called, answered) = meet(&authority.node(Mode::Require), &authority.node(Mode::Allow)).await;
+    let (called, answered) = connect_pair(&authority.node(Mode::Require), &authority.node(Mode::Allow)).await;
     let called = called.unwrap();
     let answered = answered.unwrap();
-    assert_eq!((called.spoken(), answered.spoken()), (Spoken::Tls, Spoken::Tls));
-    let binding = called.binding().unwrap();
-    assert!(binding.len() == 32 && binding == answered.binding().unwrap());
+    assert_eq!((called.protocol(), answered.protocol()), (WireProtocol::Tls, WireProtocol::Tls));
+    let binding = called.channel_binding().unwrap();
+    assert!(binding.len() == 32 && binding == answered.channel_binding().unwrap());
 }
 
 #[tokio::test]
 async fn another_authority_is_refused_and_both_sides_say_why() {
     let ours = Authority::new().node(Mode::Allow);
     let theirs = Authority::new().node(Mode::Allow);
-    let (called, answered) = meet(&ours, &theirs).await;
+    let (called, answered) = connect_pair(&ours, &theirs).await;
     let called = called.unwrap_err();
     let answered = answered.unwrap_err();
-    assert!(!is_unspoken(&called), "{called:?}");
+    assert!(!is_silent_close(&called), "{called:?}");
     assert!(explain(&called).unwrap().contains("was not issued by"), "{called:?}");
     assert!(explain(&answered).unwrap().contains("was not issued by"), "{answered:?}");
 }
@@ -102,7 +102,7 @@ async fn plain_text_is_told_from_tls_on_one_port() {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(text.as_bytes()).await.unwrap();
         let mut stream = port.accept(listener.accept().await.unwrap().0).await.unwrap();
-        assert_eq!(stream.spoken(), Spoken::Plain);
+        assert_eq!(stream.protocol(), WireProtocol::Plain);
         let mut begin = vec![0; text.len()];
         stream.read_exact(&mut begin).await.unwrap();
         assert_eq!(begin, text.as_bytes(), "no byte is consumed");
@@ -120,7 +120,7 @@ async fn one_that_speaks_no_tls_ends_the_connection_without_a_word() {
     let node = Authority::new().node(Mode::Allow);
     let calls = async { node.connect(TcpStream::connect(address).await.unwrap()).await.unwrap_err() };
     let (error, ()) = tokio::join!(calls, older);
-    assert!(is_unspoken(&error), "{error:?}");
+    assert!(is_silent_close(&error), "{error:?}");
 }
 
 #[tokio::test]
@@ -129,25 +129,25 @@ async fn new_files_are_used_and_unfit_ones_are_told_once() {
     let authority = Authority::new();
     let other = Authority::new();
     let files = authority.issue(folder.path());
-    let node = Tls::open(Mode::Require, Purpose::Peers, files.clone()).unwrap();
-    assert!(node.refresh().is_none());
+    let node = Tls::open(Mode::Require, PortKind::Peers, files.clone()).unwrap();
+    assert!(node.reload().is_none());
 
     std::fs::write(&files.key, KeyPair::generate().unwrap().serialize_pem()).unwrap();
-    assert!(node.refresh().is_none(), "the certificate may follow");
-    let refused = node.refresh().unwrap().unwrap_err();
+    assert!(node.reload().is_none(), "the certificate may follow");
+    let refused = node.reload().unwrap().unwrap_err();
     assert_eq!(refused.setting, "key_file");
     assert!(refused.to_string().contains("does not belong to the certificate"), "{refused}");
-    assert!(node.refresh().is_none());
+    assert!(node.reload().is_none());
     std::fs::remove_file(&files.certificate).unwrap();
-    assert!(node.refresh().is_none());
-    assert_eq!(node.refresh().unwrap().unwrap_err().setting, "cert_file");
+    assert!(node.reload().is_none());
+    assert_eq!(node.reload().unwrap().unwrap_err().setting, "cert_file");
     // Nodes with certificates of the old authority still connect.
-    meet(&node, &authority.node(Mode::Require)).await.0.unwrap();
+    connect_pair(&node, &authority.node(Mode::Require)).await.0.unwrap();
 
     other.issue(folder.path());
-    node.refresh().unwrap().unwrap();
-    meet(&node, &other.node(Mode::Require)).await.0.unwrap();
-    meet(&node, &authority.node(Mode::Require)).await.0.unwrap_err();
+    node.reload().unwrap().unwrap();
+    connect_pair(&node, &other.node(Mode::Require)).await.0.unwrap();
+    connect_pair(&node, &authority.node(Mode::Require)).await.0.unwrap_err();
 }
 
 #[test]
@@ -158,36 +158,36 @@ fn a_certificate_that_others_refuse_does_not_replace_a_good_one() {
         (|params| params.not_before = rcgen::date_time_ymd(4000, 1, 1), "is not valid yet"),
         (|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth], "is not valid for"),
     ];
-    for purpose in [Purpose::Peers, Purpose::Clients] {
+    for kind in [PortKind::Peers, PortKind::Clients] {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new();
-        let port = Tls::open(Mode::Require, purpose, authority.issue(folder.path())).unwrap();
-        assert!(port.refusal().is_none());
+        let port = Tls::open(Mode::Require, kind, authority.issue(folder.path())).unwrap();
+        assert!(port.certificate_error().is_none());
         for (change, reason) in cases {
             let files = authority.issue_with(folder.path(), change);
-            assert!(port.refresh().is_none(), "{reason}");
-            let refused = port.refresh().unwrap().unwrap_err();
+            assert!(port.reload().is_none(), "{reason}");
+            let refused = port.reload().unwrap().unwrap_err();
             assert!(refused.setting == "cert_file" && refused.to_string().contains(reason), "{refused}");
-            assert!(port.refresh().is_none() && port.refusal().is_none(), "the good one stays");
+            assert!(port.reload().is_none() && port.certificate_error().is_none(), "the good one stays");
             // A node that starts with it serves those who accept it.
-            let started = Tls::open(Mode::Require, purpose, files).unwrap();
-            assert!(started.refusal().unwrap().to_string().contains(reason));
+            let started = Tls::open(Mode::Require, kind, files).unwrap();
+            assert!(started.certificate_error().unwrap().to_string().contains(reason));
         }
         authority.issue(folder.path());
-        port.refresh().unwrap().unwrap();
+        port.reload().unwrap().unwrap();
     }
 }
 
 #[test]
 fn a_certificate_that_expires_while_it_is_in_use_is_refused_from_then_on() {
     let year = |year: u64| UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
-    for purpose in [Purpose::Peers, Purpose::Clients] {
+    for kind in [PortKind::Peers, PortKind::Clients] {
         let folder = tempfile::tempdir().unwrap();
         let files = Authority::new()
             .issue_with(folder.path(), |params| params.not_after = rcgen::date_time_ymd(3000, 1, 1));
-        let port = Tls::open(Mode::Require, purpose, files).unwrap();
-        assert!(port.refusal_at(year(2990)).is_none());
-        assert!(port.refusal_at(year(3010)).unwrap().to_string().ends_with("it has expired"));
+        let port = Tls::open(Mode::Require, kind, files).unwrap();
+        assert!(port.certificate_error_at(year(2990)).is_none());
+        assert!(port.certificate_error_at(year(3010)).unwrap().to_string().ends_with("it has expired"));
     }
 }
 
@@ -198,18 +198,18 @@ fn a_certificate_without_its_key_is_not_in_use_until_the_key_follows() {
     let authority = Authority::new();
     let files = authority.issue(folder.path());
     let renewed = authority.issue(elsewhere.path());
-    let port = Tls::open(Mode::Require, Purpose::Peers, files.clone()).unwrap();
+    let port = Tls::open(Mode::Require, PortKind::Peers, files.clone()).unwrap();
     let old = port.chain();
     std::fs::copy(&renewed.certificate, &files.certificate).unwrap();
-    assert!(port.refresh().is_none() && port.unused_files().is_none(), "the key may be on its way");
+    assert!(port.reload().is_none() && port.reload_error().is_none(), "the key may be on its way");
     for _ in 0..3 {
-        port.refresh();
-        assert!(port.unused_files().unwrap().starts_with("key_file: "));
+        port.reload();
+        assert!(port.reload_error().unwrap().starts_with("key_file: "));
         assert_eq!(port.chain(), old);
     }
     std::fs::copy(&renewed.key, &files.key).unwrap();
-    port.refresh().unwrap().unwrap();
-    assert!(port.unused_files().is_none() && port.chain() != old);
+    port.reload().unwrap().unwrap();
+    assert!(port.reload_error().is_none() && port.chain() != old);
 }
 
 #[test]
@@ -217,11 +217,11 @@ fn a_certificate_of_another_authority_does_not_replace_a_good_one() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let files = authority.issue(folder.path());
-    let node = Tls::open(Mode::Require, Purpose::Peers, files.clone()).unwrap();
+    let node = Tls::open(Mode::Require, PortKind::Peers, files.clone()).unwrap();
     Authority::new().issue(folder.path());
     std::fs::write(files.authorities.unwrap(), &authority.1).unwrap();
-    assert!(node.refresh().is_none());
-    let refused = node.refresh().unwrap().unwrap_err().to_string();
+    assert!(node.reload().is_none());
+    let refused = node.reload().unwrap().unwrap_err().to_string();
     assert!(refused.contains("was not issued by an authority that this node trusts"), "{refused}");
 }
 
@@ -229,7 +229,7 @@ fn a_certificate_of_another_authority_does_not_replace_a_good_one() {
 fn each_unfit_file_is_named_at_the_start() {
     let folder = tempfile::tempdir().unwrap();
     let files = Authority::new().issue(folder.path());
-    let open = |files: Files| Tls::open(Mode::Allow, Purpose::Peers, files).unwrap_err();
+    let open = |files: Files| Tls::open(Mode::Allow, PortKind::Peers, files).unwrap_err();
     let swapped = open(Files { certificate: files.key.clone(), ..files.clone() });
     assert!(matches!(swapped.cause, crate::Cause::Pem(PemError::NoCertificate)), "{swapped}");
     let swapped = open(Files { authorities: Some(files.key.clone()), ..files.clone() });

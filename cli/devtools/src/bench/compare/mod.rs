@@ -1,6 +1,6 @@
 //! Compares programs: makes the same measurements with each in turn, for several rounds.
 
-mod figure;
+mod metric;
 mod table;
 mod trial;
 
@@ -8,21 +8,21 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hub_storage::postgres::Scratch;
+use hub_storage::postgres::ScratchDatabase;
 use message_hub_client::source;
 use secrecy::SecretString;
 
-use self::figure::{Figure, Measured};
-use self::trial::{Store, Trial, Work};
-use super::place::TempPlace;
+use self::metric::{Measurement, Metric};
+use self::trial::{Store, Trial, Workload};
+use super::data_dir::TempDataDir;
 use super::{
-    Error, Stage, StageOptions, etcd, run, run_backlog, run_failover, run_isolation, run_transactions,
+    Error, Harness, HarnessOptions, etcd, run, run_backlog, run_failover, run_isolation, run_transactions,
 };
 
 pub use table::CompareReport;
 
 /// How long a new node gets to finish its start before it counts as idle.
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Keeps the queues of a measurement apart from those of a cluster on the same broker.
 const QUEUE_PREFIX: &str = "message-hub-bench";
 
@@ -56,12 +56,12 @@ pub struct Comparison {
     options: CompareOptions,
     trials: Vec<Trial>,
     /// New for each measurement, so that no program finds the tables or the rows of another.
-    database: Option<Scratch>,
+    database: Option<ScratchDatabase>,
 }
 
 /// The results of one trial, with one entry for each round.
 struct Rounds {
-    programs: Vec<Vec<Measured>>,
+    programs: Vec<Vec<Measurement>>,
     puts: Vec<f64>,
 }
 
@@ -71,9 +71,9 @@ impl Comparison {
     /// # Errors
     /// When the options choose none, or the URL of the database is not valid.
     pub fn new(options: CompareOptions) -> Result<Self, Error> {
-        let trials = trial::chosen(&options)?;
+        let trials = trial::select(&options)?;
         let id = source::request_key().map_err(message_hub_client::Error::from)?;
-        let database = options.database.as_ref().map(|url| Scratch::new(url, &id)).transpose()?;
+        let database = options.database.as_ref().map(|url| ScratchDatabase::new(url, &id)).transpose()?;
         Ok(Self { options, trials, database })
     }
 
@@ -81,18 +81,18 @@ impl Comparison {
     ///
     /// # Errors
     /// When one of them cannot be made.
-    pub async fn run(&self, say: &dyn Fn(&str)) -> Result<CompareReport, Error> {
+    pub async fn run(&self, progress: &dyn Fn(&str)) -> Result<CompareReport, Error> {
         let CompareOptions { programs, rounds, duration, data, .. } = &self.options;
         // A server that cannot be used should not end the comparison after minutes.
         if let Some(database) = &self.database {
-            database.renew().await?;
+            database.recreate().await?;
         }
         let empty = || Rounds { programs: programs.iter().map(|_| Vec::new()).collect(), puts: Vec::new() };
         let mut found: Vec<Rounds> = self.trials.iter().map(|_| empty()).collect();
         for round in 1..=*rounds {
             for (trial, found) in self.trials.iter().zip(&mut found) {
                 let tell = |program: &Path| {
-                    say(&format!("round {round} of {rounds}: {}, {}", trial.name, program.display()));
+                    progress(&format!("round {round} of {rounds}: {}, {}", trial.name, program.display()));
                 };
                 // Whoever goes first follows another kind of load, so the programs take turns.
                 let mut turns: Vec<_> = programs.iter().zip(&mut found.programs).collect();
@@ -103,8 +103,8 @@ impl Comparison {
                 }
                 if let (Some(program), Some(clients)) = (&self.options.etcd, trial.etcd_clients) {
                     tell(program);
-                    self.calm_disk()?;
-                    found.puts.push(etcd::puts(program, data.as_deref(), clients, *duration).await?);
+                    self.sync_disk()?;
+                    found.puts.push(etcd::put_rate(program, data.as_deref(), clients, *duration).await?);
                 }
             }
         }
@@ -123,22 +123,22 @@ impl Comparison {
     }
 
     /// Writes what earlier measurements left in memory. Otherwise, the kernel would do so during a later one.
-    fn calm_disk(&self) -> Result<(), Error> {
-        TempPlace::new(self.options.data.as_deref())?.sync_file_system()
+    fn sync_disk(&self) -> Result<(), Error> {
+        TempDataDir::new(self.options.data.as_deref())?.sync_file_system()
     }
 
-    async fn measure(&self, program: &Path, trial: &Trial) -> Result<Measured, Error> {
+    async fn measure(&self, program: &Path, trial: &Trial) -> Result<Measurement, Error> {
         let database = self.database.as_ref().filter(|_| trial.store != Store::BuiltIn);
         let mut servers = Vec::new();
         if let Some(database) = database {
-            database.renew().await?;
+            database.recreate().await?;
             servers.push(("DATABASE_URL", database.url()));
         }
         if let Some(url) = self.options.rabbitmq.as_ref().filter(|_| trial.store == Store::RabbitMq) {
             servers.extend([("RABBITMQ_URL", url.clone()), ("QUEUE_PREFIX", QUEUE_PREFIX.into())]);
         }
-        let (targets, deliver) = trial.work.targets();
-        let stage = StageOptions {
+        let (targets, deliver) = trial.workload.targets();
+        let harness = HarnessOptions {
             urls: Vec::new(),
             token: None,
             program: program.to_owned(),
@@ -151,15 +151,15 @@ impl Comparison {
             targets,
             deliver,
         };
-        self.calm_disk()?;
-        let mut stage = Stage::build(&stage).await?;
-        stage.open().await?;
+        self.sync_disk()?;
+        let mut harness = Harness::build(&harness).await?;
+        harness.open().await?;
         let _snapshot = match database.filter(|_| trial.store == Store::OldSnapshot) {
             Some(database) => Some(database.hold_snapshot().await?),
             None => None,
         };
-        let measured = work(&mut stage, &trial.work).await?;
-        stage.close().await?;
+        let measured = run_workload(&mut harness, &trial.workload).await?;
+        harness.close().await?;
         Ok(measured)
     }
 
@@ -167,15 +167,15 @@ impl Comparison {
         let CompareOptions { programs, etcd, rounds, .. } = &self.options;
         let mut lines = Vec::new();
         for (trial, found) in self.trials.iter().zip(found) {
-            for figure in trial.figures {
+            for figure in trial.metrics {
                 let values =
-                    |rounds: &Vec<Measured>| rounds.iter().filter_map(|one| figure.of(one)).collect();
+                    |rounds: &Vec<Measurement>| rounds.iter().filter_map(|one| figure.value(one)).collect();
                 let mut columns: Vec<Vec<f64>> = found.programs.iter().map(values).collect();
                 if etcd.is_some() {
-                    columns.push(if *figure == Figure::Rate { found.puts.clone() } else { Vec::new() });
+                    columns.push(if *figure == Metric::Rate { found.puts.clone() } else { Vec::new() });
                 }
-                let (words, unit) = figure.words();
-                lines.push(table::Line::new(format!("{}{words}", trial.name), unit, columns));
+                let (words, unit) = figure.label();
+                lines.push(table::Row::new(format!("{}{words}", trial.name), unit, columns));
             }
         }
         CompareReport {
@@ -183,25 +183,27 @@ impl Comparison {
             programs: programs.iter().chain(etcd).map(|program| program.display().to_string()).collect(),
             rounds: *rounds,
             lines,
-            lost: found.iter().flat_map(|found| &found.programs).flatten().map(Measured::lost).sum(),
+            lost: found.iter().flat_map(|found| &found.programs).flatten().map(Measurement::lost).sum(),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
         }
     }
 }
 
-async fn work(stage: &mut Stage, work: &Work) -> Result<Measured, Error> {
+async fn run_workload(harness: &mut Harness, work: &Workload) -> Result<Measurement, Error> {
     let silent = |_: &str| ();
     Ok(match work {
-        Work::Steady(work) => Measured::Steady(run(stage, work, &silent).await?),
-        Work::Transactions(work) => Measured::Transactions(run_transactions(stage, work, &silent).await?),
-        Work::Failover(work) => Measured::Failover(run_failover(stage, work, &silent).await?),
-        Work::Backlog(work) => Measured::Backlog(run_backlog(stage, work, &silent).await?),
-        Work::Isolation(work) => Measured::Isolation(run_isolation(stage, work, &silent).await?),
-        Work::Idle(duration) => {
-            tokio::time::sleep(SETTLE).await;
-            let before = stage.usage();
+        Workload::Steady(work) => Measurement::Steady(run(harness, work, &silent).await?),
+        Workload::Transactions(work) => {
+            Measurement::Transactions(run_transactions(harness, work, &silent).await?)
+        }
+        Workload::Failover(work) => Measurement::Failover(run_failover(harness, work, &silent).await?),
+        Workload::Backlog(work) => Measurement::Backlog(run_backlog(harness, work, &silent).await?),
+        Workload::Isolation(work) => Measurement::Isolation(run_isolation(harness, work, &silent).await?),
+        Workload::Idle(duration) => {
+            tokio::time::sleep(SETTLE_TIME).await;
+            let before = harness.usage();
             tokio::time::sleep(*duration).await;
-            Measured::Idle(stage.used_since(&before).await, *duration)
+            Measurement::Idle(harness.used_since(&before).await, *duration)
         }
     })
 }

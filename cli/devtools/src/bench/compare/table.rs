@@ -6,7 +6,7 @@ use crate::bench::histogram::median;
 
 /// One figure of all programs.
 #[derive(Clone, Debug, Serialize)]
-pub struct Line {
+pub struct Row {
     /// What was measured.
     pub figure: String,
     /// Its unit.
@@ -17,7 +17,7 @@ pub struct Line {
     pub rounds: Vec<Vec<f64>>,
 }
 
-impl Line {
+impl Row {
     pub(super) fn new(figure: String, unit: &'static str, mut rounds: Vec<Vec<f64>>) -> Self {
         for values in &mut rounds {
             values.sort_by(f64::total_cmp);
@@ -47,7 +47,7 @@ pub struct CompareReport {
     /// How often each was measured.
     pub rounds: usize,
     /// The figures.
-    pub lines: Vec<Line>,
+    pub lines: Vec<Row>,
     /// Accepted messages that never arrived, and transactions that were lost or half done.
     pub lost: u64,
     /// Processors of this machine.
@@ -57,14 +57,14 @@ pub struct CompareReport {
 impl CompareReport {
     /// The heads of the table's columns.
     #[must_use]
-    pub fn heads(&self) -> Vec<String> {
+    pub fn headers(&self) -> Vec<String> {
         std::iter::once("figure".to_owned()).chain(self.programs.iter().cloned()).collect()
     }
 
     /// The rows of the table.
     #[must_use]
     pub fn rows(&self) -> Vec<Vec<String>> {
-        let row = |line: &Line| {
+        let row = |line: &Row| {
             let cells = line.values.iter().zip(&line.rounds).map(|(median, all)| line.cell(*median, all));
             std::iter::once(line.figure.clone()).chain(cells).collect()
         };
@@ -78,13 +78,13 @@ mod tests {
 
     #[test]
     fn the_middle_one_counts() {
-        let line = Line::new(String::new(), "/s", vec![vec![3.0, 1.0, 200.0], vec![4.0, 1.0], Vec::new()]);
+        let line = Row::new(String::new(), "/s", vec![vec![3.0, 1.0, 200.0], vec![4.0, 1.0], Vec::new()]);
         assert_eq!(line.values, [Some(3.0), Some(2.5), None]);
     }
 
     #[test]
     fn a_figure_that_a_program_does_not_have_stays_empty() {
-        let line = |figure: &str, rounds| Line::new(figure.to_owned(), "/s", rounds);
+        let line = |figure: &str, rounds| Row::new(figure.to_owned(), "/s", rounds);
         let report = CompareReport {
             subject: "compare",
             programs: vec!["new".to_owned(), "old".to_owned()],
@@ -96,13 +96,13 @@ mod tests {
             lost: 0,
             processors: 2,
         };
-        assert_eq!(report.heads(), ["figure", "new", "old"]);
+        assert_eq!(report.headers(), ["figure", "new", "old"]);
         assert_eq!(report.rows(), [["messages", "5123 /s", ""], ["slow", "1.2 /s", "2.0 /s"]]);
     }
 
     #[test]
     fn several_rounds_show_their_spread() {
-        let line = Line::new(String::new(), "ms", vec![vec![120.0, 98.6, 300.0]]);
+        let line = Row::new(String::new(), "ms", vec![vec![120.0, 98.6, 300.0]]);
         assert_eq!(line.cell(line.values[0], &line.rounds[0]), "120 ms (99 to 300)");
     }
 }

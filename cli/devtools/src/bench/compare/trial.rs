@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use super::CompareOptions;
-use super::figure::Figure;
+use super::metric::Metric;
 use crate::bench::{
-    BacklogOptions, Error, FailoverOptions, IsolationOptions, Subject, SubjectOptions, TransactionsOptions,
+    BacklogOptions, Error, FailoverOptions, IsolationOptions, Operation, SteadyOptions, TransactionsOptions,
 };
 
 const CLIENTS: usize = 64;
 const CONTENT_BYTES: usize = 256;
 const WARM_UP: Duration = Duration::from_secs(1);
 /// How long to wait for further deliveries after the last one. Longer than a circuit breaker stays open.
-const QUIET: Duration = Duration::from_secs(150);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(150);
 /// Leaders that fail in each round.
 const KILLS: usize = 4;
 
@@ -21,8 +21,8 @@ pub(super) struct Trial {
     pub(super) name: &'static str,
     pub(super) nodes: usize,
     pub(super) store: Store,
-    pub(super) work: Work,
-    pub(super) figures: &'static [Figure],
+    pub(super) workload: Workload,
+    pub(super) metrics: &'static [Metric],
     /// With how many clients etcd is measured beside it, if at all.
     pub(super) etcd_clients: Option<usize>,
 }
@@ -38,8 +38,8 @@ pub(super) enum Store {
     RabbitMq,
 }
 
-pub(super) enum Work {
-    Steady(SubjectOptions),
+pub(super) enum Workload {
+    Steady(SteadyOptions),
     Transactions(TransactionsOptions),
     Failover(FailoverOptions),
     Backlog(BacklogOptions),
@@ -47,7 +47,7 @@ pub(super) enum Work {
     Idle(Duration),
 }
 
-impl Work {
+impl Workload {
     /// How many targets it needs, and whether they get deliveries from the start.
     pub(super) const fn targets(&self) -> (usize, bool) {
         match self {
@@ -61,22 +61,22 @@ impl Work {
 }
 
 impl Trial {
-    const fn new(name: &'static str, nodes: usize, work: Work, figures: &'static [Figure]) -> Self {
-        Self { name, nodes, store: Store::BuiltIn, work, figures, etcd_clients: None }
+    const fn new(name: &'static str, nodes: usize, workload: Workload, metrics: &'static [Metric]) -> Self {
+        Self { name, nodes, store: Store::BuiltIn, workload, metrics, etcd_clients: None }
     }
 }
 
 /// The trials that the options ask for, and have the servers for.
-pub(super) fn chosen(options: &CompareOptions) -> Result<Vec<Trial>, Error> {
-    let messages = SubjectOptions {
-        subject: Subject::Messages,
+pub(super) fn select(options: &CompareOptions) -> Result<Vec<Trial>, Error> {
+    let messages = SteadyOptions {
+        operation: Operation::Messages,
         clients: CLIENTS,
         duration: options.duration,
         warm_up: WARM_UP,
         rate: None,
         content_bytes: CONTENT_BYTES,
         deliver: true,
-        quiet: QUIET,
+        idle_timeout: IDLE_TIMEOUT,
         lose_one: false,
     };
     let mut trials: Vec<Trial> = [one_node(messages, options), three_nodes(messages), faults(options)]
@@ -98,53 +98,48 @@ pub(super) fn chosen(options: &CompareOptions) -> Result<Vec<Trial>, Error> {
     Ok(trials)
 }
 
-fn one_node(messages: SubjectOptions, options: &CompareOptions) -> Vec<Trial> {
-    use Figure::{Bytes, Delivered, Memory, PageP95, Processor, Rate, RateKept};
-    let steady = |name, work, figures| Trial::new(name, 1, Work::Steady(work), figures);
-    let of = |subject| SubjectOptions { subject, ..messages };
+fn one_node(messages: SteadyOptions, options: &CompareOptions) -> Vec<Trial> {
+    use Metric::{Bytes, Delivered, Memory, PageP95, Processor, Rate, RateKept};
+    let steady = |name, work, figures| Trial::new(name, 1, Workload::Steady(work), figures);
+    let of = |operation| SteadyOptions { operation, ..messages };
     let backlog = BacklogOptions {
         up_to: options.backlog,
         step: options.backlog,
         probe: options.duration,
         clients: CLIENTS,
         content_bytes: CONTENT_BYTES,
-        quiet: QUIET,
+        idle_timeout: IDLE_TIMEOUT,
     };
-    let batches = of(Subject::Batch(100));
+    let batches = of(Operation::Batch(100));
     vec![
         steady("one node, messages", messages, &[Delivered, Bytes]),
-        steady("one node, 200 messages a second", SubjectOptions { rate: Some(200.0), ..messages }, &[Bytes]),
+        steady("one node, 200 messages a second", SteadyOptions { rate: Some(200.0), ..messages }, &[Bytes]),
         steady("one node, messages in batches of 100", batches, &[Rate, Delivered]),
-        steady("one node, batches without deliveries", SubjectOptions { deliver: false, ..batches }, &[Rate]),
-        steady("one node, each message read back", of(Subject::ReadBack), &[Rate]),
-        Trial::new("one node, a backlog", 1, Work::Backlog(backlog), &[RateKept, PageP95, Delivered]),
-        Trial::new("one node, idle", 1, Work::Idle(options.duration), &[Memory, Processor]),
+        steady("one node, batches without deliveries", SteadyOptions { deliver: false, ..batches }, &[Rate]),
+        steady("one node, each message read back", of(Operation::ReadBack), &[Rate]),
+        Trial::new("one node, a backlog", 1, Workload::Backlog(backlog), &[RateKept, PageP95, Delivered]),
+        Trial::new("one node, idle", 1, Workload::Idle(options.duration), &[Memory, Processor]),
     ]
 }
 
-fn three_nodes(messages: SubjectOptions) -> Vec<Trial> {
-    use Figure::{AcceptP99, Delivered, DeliveryP95, Rate};
-    let steady = |name, work, figures| Trial::new(name, 3, Work::Steady(work), figures);
-    let beside_etcd = |name, work: SubjectOptions| Trial {
-        etcd_clients: Some(work.clients),
-        ..steady(name, work, &[Rate])
-    };
-    let control = |clients| SubjectOptions { subject: Subject::Control, clients, ..messages };
-    let calm = SubjectOptions { rate: Some(200.0), ..messages };
-    let reads = SubjectOptions { subject: Subject::Reads { stale: false }, ..messages };
-    let transactions = Work::Transactions(TransactionsOptions {
+fn three_nodes(messages: SteadyOptions) -> Vec<Trial> {
+    use Metric::{AcceptP99, Delivered, DeliveryP95, Rate};
+    let steady = |name, work, figures| Trial::new(name, 3, Workload::Steady(work), figures);
+    let beside_etcd =
+        |name, work: SteadyOptions| Trial { etcd_clients: Some(work.clients), ..steady(name, work, &[Rate]) };
+    let control = |clients| SteadyOptions { operation: Operation::Control, clients, ..messages };
+    let calm = SteadyOptions { rate: Some(200.0), ..messages };
+    let reads = SteadyOptions { operation: Operation::Reads { stale: false }, ..messages };
+    let transactions = Workload::Transactions(TransactionsOptions {
         clients: CLIENTS,
         duration: messages.duration,
         warm_up: WARM_UP,
         rate: None,
-        quiet: QUIET,
+        idle_timeout: IDLE_TIMEOUT,
         lose_one: false,
     });
     vec![
-        beside_etcd(
-            "three nodes, messages without deliveries",
-            SubjectOptions { deliver: false, ..messages },
-        ),
+        beside_etcd("three nodes, messages without deliveries", SteadyOptions { deliver: false, ..messages }),
         steady("three nodes, messages", messages, &[Delivered]),
         steady("three nodes, 200 messages a second", calm, &[AcceptP99, DeliveryP95]),
         beside_etcd("three nodes, registrations by one client", control(1)),
@@ -156,18 +151,25 @@ fn three_nodes(messages: SubjectOptions) -> Vec<Trial> {
 }
 
 fn faults(options: &CompareOptions) -> Vec<Trial> {
-    use Figure::{GapMax, GapP50, OthersBefore, OthersDuring};
-    let pause = Duration::from_millis(500);
-    let failover =
-        |freeze| Work::Failover(FailoverOptions { kills: KILLS, control: true, freeze, pause, quiet: QUIET });
-    let isolation = Work::Isolation(IsolationOptions {
+    use Metric::{GapMax, GapP50, OthersBefore, OthersDuring};
+    let kill_interval = Duration::from_millis(500);
+    let failover = |freeze| {
+        Workload::Failover(FailoverOptions {
+            kills: KILLS,
+            control: true,
+            freeze,
+            kill_interval,
+            idle_timeout: IDLE_TIMEOUT,
+        })
+    };
+    let isolation = Workload::Isolation(IsolationOptions {
         clients: 40,
         rate: 500.0,
         rounds: 3,
         round: options.duration,
         content_bytes: CONTENT_BYTES,
         receiver: options.receiver,
-        quiet: QUIET,
+        idle_timeout: IDLE_TIMEOUT,
     });
     vec![
         Trial::new("no writes after the leader's process dies", 3, failover(false), &[GapP50, GapMax]),
@@ -176,11 +178,12 @@ fn faults(options: &CompareOptions) -> Vec<Trial> {
     ]
 }
 
-fn on_servers(messages: SubjectOptions) -> Vec<Trial> {
-    use Figure::{AcceptP99, Delivered, DeliveryP95, Rate};
-    let on = |store, name, work, figures| Trial { store, ..Trial::new(name, 1, Work::Steady(work), figures) };
-    let calm = SubjectOptions { rate: Some(200.0), ..messages };
-    let batches = SubjectOptions { subject: Subject::Batch(100), ..messages };
+fn on_servers(messages: SteadyOptions) -> Vec<Trial> {
+    use Metric::{AcceptP99, Delivered, DeliveryP95, Rate};
+    let on =
+        |store, name, work, figures| Trial { store, ..Trial::new(name, 1, Workload::Steady(work), figures) };
+    let calm = SteadyOptions { rate: Some(200.0), ..messages };
+    let batches = SteadyOptions { operation: Operation::Batch(100), ..messages };
     vec![
         on(Store::Postgres, "PostgreSQL, messages", messages, &[Delivered]),
         on(Store::OldSnapshot, "PostgreSQL, messages beside an old snapshot", messages, &[Delivered]),
@@ -210,7 +213,7 @@ mod tests {
     }
 
     fn stores(options: &CompareOptions) -> Vec<Store> {
-        let mut stores: Vec<Store> = chosen(options).unwrap().iter().map(|trial| trial.store).collect();
+        let mut stores: Vec<Store> = select(options).unwrap().iter().map(|trial| trial.store).collect();
         stores.dedup();
         stores
     }
@@ -226,14 +229,14 @@ mod tests {
 
     #[test]
     fn trials_are_chosen_by_a_part_of_their_name() {
-        let trials = chosen(&options(&[" Idle", "backlog"])).unwrap();
+        let trials = select(&options(&[" Idle", "backlog"])).unwrap();
         let names: Vec<&str> = trials.iter().map(|trial| trial.name).collect();
         assert_eq!(names, ["one node, a backlog", "one node, idle"]);
     }
 
     #[test]
     fn a_name_that_matches_nothing_is_refused_with_those_that_do() {
-        let error = chosen(&options(&["idle", "bakclog"])).err().unwrap().to_string();
+        let error = select(&options(&["idle", "bakclog"])).err().unwrap().to_string();
         assert!(error.contains("\"bakclog\"") && error.contains("one node, a backlog"), "{error}");
     }
 }

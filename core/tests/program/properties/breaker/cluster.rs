@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use hub_core::breaker::{
-    Call, Config, Context, Gate, Local, Outcome, Pass, Record, Report, Reporting, Started, State,
+    CallPermit, CallSample, CallTicket, Config, Context, Gate, LocalBreaker, NextReport, ProbeOutcome,
+    Record, Report, State,
 };
 use hub_core::delivery::Evidence;
 use hub_core::id::{NodeId, ServiceName};
@@ -31,7 +32,7 @@ enum Proposal {
     Report(Report),
     Advance(u64),
     Ask(u64),
-    Done(u64, Outcome),
+    Done(u64, ProbeOutcome),
 }
 
 struct Node {
@@ -39,10 +40,10 @@ struct Node {
     period: Option<i64>,
     latency: i64,
     offset: i64,
-    local: Local,
+    local: LocalBreaker,
     seen: Record,
     next_call: i64,
-    under_way: Vec<(i64, Started)>,
+    under_way: Vec<(i64, CallTicket)>,
     calls: u32,
 }
 
@@ -73,7 +74,7 @@ impl World {
             period: *period,
             latency: *latency,
             offset: *offset,
-            local: Local::default(),
+            local: LocalBreaker::default(),
             seen: Record::default(),
             next_call: T + i64::try_from(number).unwrap(),
             under_way: Vec::new(),
@@ -111,14 +112,14 @@ impl World {
             for at in 0..self.nodes.len() {
                 let clock = self.clock(at);
                 let node = &mut self.nodes[at];
-                node.local.follow(Some(&seen), clock);
+                node.local.sync(Some(&seen), clock);
                 node.seen = seen.clone();
             }
         }
         for at in 0..self.nodes.len() {
             self.end_calls(at);
             self.begin_calls(at);
-            self.tell(at);
+            self.report(at);
         }
         // The leader's timer, on the leader's own state: fires once for each due time.
         let due = self.record.due_at().map(|due| (self.record.epoch, due.as_millis()));
@@ -150,11 +151,11 @@ impl World {
                 Proposal::Report(report) => drop(self.record.report(&cx, node, &report)),
                 Proposal::Advance(epoch) => drop(self.record.advance(&cx, epoch)),
                 Proposal::Ask(epoch) => {
-                    if let Err(refused) = self.record.ask_probe(&cx, node, epoch) {
-                        self.nodes[from].local.refused(&refused);
+                    if let Err(refused) = self.record.request_probe(&cx, node, epoch) {
+                        self.nodes[from].local.on_probe_rejected(&refused);
                     }
                 }
-                Proposal::Done(epoch, outcome) => drop(self.record.probe_done(&cx, node, epoch, outcome)),
+                Proposal::Done(epoch, outcome) => drop(self.record.complete_probe(&cx, node, epoch, outcome)),
             }
             invariant::breaker_step(&before, &self.record, cx.clock).unwrap();
             invariant::breaker(&self.record, cx.clock).unwrap();
@@ -171,12 +172,12 @@ impl World {
         node.under_way = going;
         for (_, started) in ended {
             let evidence = if broken { Evidence::Failure } else { Evidence::Success };
-            let call = Call { evidence, took: Duration::from_millis(1), retry_after: None };
+            let call = CallSample { evidence, took: Duration::from_millis(1), retry_after: None };
             if broken {
                 self.first_bad = self.first_bad.or(Some(now));
             }
             let finished = node.local.finish(started, &call, &self.config, clock);
-            if let Some((epoch, outcome)) = finished.probed {
+            if let Some((epoch, outcome)) = finished.probe_outcome {
                 self.log.push((now + node.latency, at, Proposal::Done(epoch, outcome)));
             }
         }
@@ -187,27 +188,27 @@ impl World {
         let node = &mut self.nodes[at];
         let Some(period) = node.period.filter(|_| node.next_call <= self.now) else { return };
         match node.local.gate(Some(&node.seen), node.id, true, &self.config, clock) {
-            Gate::Go(pass) => {
+            Gate::Allow(pass) => {
                 let started = node.local.begin(pass, &self.config, clock);
                 node.under_way.push((self.now + self.setup.call, started));
                 node.calls += 1;
-                self.probes += u32::from(matches!(pass, Pass::Probe { .. }));
+                self.probes += u32::from(matches!(pass, CallPermit::Probe { .. }));
                 node.next_call = self.now + period;
             }
-            Gate::Ask { epoch } => {
-                node.local.asked(epoch, clock);
+            Gate::RequestProbe { epoch } => {
+                node.local.on_probe_requested(epoch, clock);
                 self.log.push((self.now + node.latency, at, Proposal::Ask(epoch)));
             }
-            Gate::ParkedUntil(_) => node.next_call = self.now + period,
+            Gate::BlockedUntil(_) => node.next_call = self.now + period,
         }
     }
 
-    fn tell(&mut self, at: usize) {
+    fn report(&mut self, at: usize) {
         let clock = self.clock(at);
         let node = &mut self.nodes[at];
         let said = node.local.report(&self.service, Some(&node.seen), node.id, &self.config, clock);
-        if let Reporting::Due(report) = said {
-            node.local.reported(clock);
+        if let NextReport::Due(report) = said {
+            node.local.on_reported(clock);
             self.log.push((self.now + node.latency, at, Proposal::Report(report)));
         }
     }
@@ -216,7 +217,8 @@ impl World {
         for _ in 0..millis {
             self.step();
             let probing = self.nodes.iter().flat_map(|node| &node.under_way);
-            let probing = probing.filter(|(_, started)| matches!(started.pass, Pass::Probe { .. })).count();
+            let probing =
+                probing.filter(|(_, started)| matches!(started.permit, CallPermit::Probe { .. })).count();
             assert!(probing <= 1, "{probing} probes at a time");
         }
     }
@@ -315,7 +317,7 @@ proptest! {
             world.run(1);
             prop_assert_eq!(world.record.state(), State::Closed);
         }
-        prop_assert!(world.nodes[bad].local.latch().is_some());
+        prop_assert!(world.nodes[bad].local.unhealthy().is_some());
         for (node, before) in world.nodes.iter().zip(&calls) {
             let sent = node.calls - before;
             match node.period {
@@ -327,7 +329,7 @@ proptest! {
         // It recovers by itself, and withdraws its accusation.
         world.broken[bad] = false;
         world.run(3_500);
-        prop_assert!(world.nodes[bad].local.latch().is_none());
+        prop_assert!(world.nodes[bad].local.unhealthy().is_none());
         prop_assert!(world.nodes[bad].seen.due_at().is_none());
         prop_assert!(!world.record.has_vote_of(world.nodes[bad].id));
     }

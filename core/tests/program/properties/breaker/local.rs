@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use hub_core::breaker::{
-    Call, Cause, Closed, Config, Context, Counts, Gate, Local, Mode, Order, Outcome, Pass, Phase, Probe,
-    Record, Refused, Report, Reporting, Stand, Started, Vote, Why,
+    BreakerOverride, BreakerVote, CallPermit, CallSample, CallTicket, Cause, Closed, Config, Context, Counts,
+    Gate, LocalBreaker, Mode, NextReport, Phase, Probe, ProbeOutcome, Record, Refused, Report,
+    TransitionReason, Vote,
 };
 use hub_core::delivery::Evidence;
 use hub_core::id::{NodeId, ServiceName};
@@ -37,36 +38,36 @@ fn cx<'a>(service: &'a ServiceName, defaults: &'a Config, millis: i64) -> Contex
     Context { service, clock: at(millis), nodes: 5, delivery_timeout, defaults, discounts_ambiguous: true }
 }
 
-fn order() -> Order {
-    Order { actor: "ops".into(), reason: Some("test".into()), if_epoch: None }
+fn breaker_override() -> BreakerOverride {
+    BreakerOverride { actor: "ops".into(), reason: Some("test".into()), if_epoch: None }
 }
 
-fn call(evidence: Evidence) -> Call {
-    Call { evidence, took: Duration::ZERO, retry_after: None }
+fn call(evidence: Evidence) -> CallSample {
+    CallSample { evidence, took: Duration::ZERO, retry_after: None }
 }
 
-fn calls(local: &mut Local, evidence: Evidence, count: usize, millis: i64) {
+fn calls(local: &mut LocalBreaker, evidence: Evidence, count: usize, millis: i64) {
     for _ in 0..count {
-        let started = local.begin(Pass::Plain, &CONFIG, at(millis));
+        let started = local.begin(CallPermit::Normal, &CONFIG, at(millis));
         local.finish(started, &call(evidence), &CONFIG, at(millis));
     }
 }
 
-fn says(local: &Local, record: &Record, millis: i64) -> Reporting {
+fn next_report(local: &LocalBreaker, record: &Record, millis: i64) -> NextReport {
     local.report(&service(), Some(record), ME, &CONFIG, at(millis))
 }
 
-fn gate(local: &Local, record: &Record, quorum: bool, millis: i64) -> Gate {
+fn gate(local: &LocalBreaker, record: &Record, quorum: bool, millis: i64) -> Gate {
     local.gate(Some(record), ME, quorum, &CONFIG, at(millis))
 }
 
 /// A closed record with accusations. Each names its node, when it was made, and since when the node has seen failures.
 /// `decide_at` is when the votes are counted.
-fn accused(votes: &[(u64, i64, i64)], decide_at: Option<i64>) -> Record {
+fn with_failure_reports(votes: &[(u64, i64, i64)], decide_at: Option<i64>) -> Record {
     let counts = Counts { calls: 3, failures: 3, slow: 0, consecutive: 3 };
     let vote = |said: i64, since: i64| Vote {
         at: at(said),
-        stand: Stand::Unhealthy { cause: Cause::Consecutive, since: at(since) },
+        stand: BreakerVote::Unhealthy { cause: Cause::Consecutive, since: at(since) },
         counts,
         asked_until: None,
     };
@@ -75,143 +76,143 @@ fn accused(votes: &[(u64, i64, i64)], decide_at: Option<i64>) -> Record {
     Record { epoch: 9, phase: Phase::Closed(closed), ..Record::default() }
 }
 
-fn latched() -> Local {
-    let mut local = Local::default();
+fn unhealthy() -> LocalBreaker {
+    let mut local = LocalBreaker::default();
     calls(&mut local, Evidence::Failure, 3, 0);
-    assert!(local.latch().is_some());
+    assert!(local.unhealthy().is_some());
     local
 }
 
 #[test]
 fn a_verdict_of_older_settings_is_judged_by_the_new_ones() {
-    let local = latched();
+    let local = unhealthy();
     let lenient = Config { failure_threshold: 100, ..CONFIG };
     let record = Record { config: Some(lenient), ..Record::default() };
     // If it were reported, it would be refused for lack of evidence, once a second.
-    assert_eq!(says(&local, &record, 1), Reporting::Nothing);
-    assert_eq!(gate(&local, &record, true, 1), Gate::Go(Pass::Plain));
+    assert_eq!(next_report(&local, &record, 1), NextReport::Nothing);
+    assert_eq!(gate(&local, &record, true, 1), Gate::Allow(CallPermit::Normal));
 }
 
 #[test]
 fn a_target_that_fails_too_often_among_successes_is_unhealthy_by_rate() {
-    let mut local = Local::default();
+    let mut local = LocalBreaker::default();
     // There are never three failures in a row, which would be enough for a verdict.
     for number in 0..20 {
-        assert_eq!(local.latch(), None, "after {number} calls");
+        assert_eq!(local.unhealthy(), None, "after {number} calls");
         let evidence = if number % 3 == 2 { Evidence::Success } else { Evidence::Failure };
         calls(&mut local, evidence, 1, number);
     }
-    let cause = |local: &Local| local.latch().map(|latch| latch.cause);
+    let cause = |local: &LocalBreaker| local.unhealthy().map(|latch| latch.cause);
     assert_eq!(cause(&local), Some(Cause::FailureRate));
     let mut record = Record::default();
-    assert!(matches!(gate(&local, &record, true, 20), Gate::ParkedUntil(_)));
-    let Reporting::Due(report) = says(&local, &record, 20) else { panic!("it reports nothing") };
+    assert!(matches!(gate(&local, &record, true, 20), Gate::BlockedUntil(_)));
+    let NextReport::Due(report) = next_report(&local, &record, 20) else { panic!("it reports nothing") };
     assert_eq!(record.report(&cx(&service(), &CONFIG, 20), ME, &report), Ok(true));
     // One of many deliveries under way.
     calls(&mut local, Evidence::Success, 1, 21);
     assert_eq!(cause(&local), Some(Cause::FailureRate), "one success does not correct a rate");
-    let started = local.begin(Pass::Trial, &CONFIG, at(11_000));
+    let started = local.begin(CallPermit::Trial, &CONFIG, at(11_000));
     let finished = local.finish(started, &call(Evidence::Success), &CONFIG, at(11_001));
-    assert_eq!((finished.turned, cause(&local)), (Some(false), None));
+    assert_eq!((finished.verdict_change, cause(&local)), (Some(false), None));
 }
 
 #[test]
 fn a_target_that_is_too_slow_is_unhealthy_until_it_is_quick() {
     let config = Config { slow_ms: Some(100), ..CONFIG };
-    let mut local = Local::default();
+    let mut local = LocalBreaker::default();
     let mut succeeds = |pass, took, millis| {
-        let call = Call { took: Duration::from_millis(took), ..call(Evidence::Success) };
+        let call = CallSample { took: Duration::from_millis(took), ..call(Evidence::Success) };
         let started = local.begin(pass, &config, at(millis));
-        let turned = local.finish(started, &call, &config, at(millis)).turned;
-        (turned, local.latch().map(|latch| latch.cause))
+        let turned = local.finish(started, &call, &config, at(millis)).verdict_change;
+        (turned, local.unhealthy().map(|latch| latch.cause))
     };
     for number in 0..19 {
-        assert_eq!(succeeds(Pass::Plain, 101, number), (None, None));
+        assert_eq!(succeeds(CallPermit::Normal, 101, number), (None, None));
     }
     let slow = Some(Cause::SlowRate);
-    assert_eq!(succeeds(Pass::Plain, 101, 19), (Some(true), slow));
+    assert_eq!(succeeds(CallPermit::Normal, 101, 19), (Some(true), slow));
     // The window is empty by then, and would not support a verdict.
-    assert_eq!(succeeds(Pass::Trial, 101, 60_000), (None, slow), "a slow success does not help");
-    assert_eq!(succeeds(Pass::Trial, 100, 70_000), (Some(false), None));
+    assert_eq!(succeeds(CallPermit::Trial, 101, 60_000), (None, slow), "a slow success does not help");
+    assert_eq!(succeeds(CallPermit::Trial, 100, 70_000), (Some(false), None));
 }
 
 #[test]
 fn a_name_that_is_taken_again_starts_with_nothing_known() {
     let closed = |closed_epoch| Record { epoch: closed_epoch, closed_epoch, ..Record::default() };
-    let mut local = Local::default();
-    local.follow(Some(&closed(700)), at(0));
+    let mut local = LocalBreaker::default();
+    local.sync(Some(&closed(700)), at(0));
     calls(&mut local, Evidence::Failure, 3, 0);
-    assert!(local.latch().is_some());
+    assert!(local.unhealthy().is_some());
     for next in [None, Some(&closed(900))] {
         let mut local = local.clone();
         let blank = Record::default();
         let record = next.unwrap_or(&blank);
         // This holds even before the node has followed the record.
-        assert_eq!(gate(&local, record, true, 1), Gate::Go(Pass::Plain));
-        assert_eq!(says(&local, record, 1), Reporting::Nothing);
-        local.follow(next, at(1));
-        assert_eq!((local.latch(), local.limit()), (None, Some(1)));
+        assert_eq!(gate(&local, record, true, 1), Gate::Allow(CallPermit::Normal));
+        assert_eq!(next_report(&local, record, 1), NextReport::Nothing);
+        local.sync(next, at(1));
+        assert_eq!((local.unhealthy(), local.limit()), (None, Some(1)));
     }
 }
 
 /// Others objected, and have had no traffic since, so their successes lapse just like the accusation.
 #[test]
 fn a_lapsed_report_is_repeated_only_after_new_failures() {
-    let mut local = Local::default();
+    let mut local = LocalBreaker::default();
     calls(&mut local, Evidence::Failure, 3, 0);
     let record = Record::default();
-    assert!(matches!(says(&local, &record, 1), Reporting::Due(_)));
-    local.reported(at(1));
-    assert_eq!(says(&local, &record, 40_000), Reporting::Nothing);
-    assert!(matches!(gate(&local, &record, true, 9_000), Gate::ParkedUntil(_)), "it still stops by itself");
+    assert!(matches!(next_report(&local, &record, 1), NextReport::Due(_)));
+    local.on_reported(at(1));
+    assert_eq!(next_report(&local, &record, 40_000), NextReport::Nothing);
+    assert!(matches!(gate(&local, &record, true, 9_000), Gate::BlockedUntil(_)), "it still stops by itself");
     calls(&mut local, Evidence::Failure, 1, 41_000);
-    assert!(matches!(says(&local, &record, 41_001), Reporting::Due(_)));
+    assert!(matches!(next_report(&local, &record, 41_001), NextReport::Due(_)));
 }
 
 #[test]
 fn a_delivery_that_began_before_the_breaker_closed_says_nothing_after() {
-    let mut local = Local::default();
-    let old: Vec<Started> = (0..3).map(|_| local.begin(Pass::Plain, &CONFIG, at(0))).collect();
-    local.follow(Some(&Record { epoch: 5, closed_epoch: 5, ..Record::default() }), at(1));
+    let mut local = LocalBreaker::default();
+    let old: Vec<CallTicket> = (0..3).map(|_| local.begin(CallPermit::Normal, &CONFIG, at(0))).collect();
+    local.sync(Some(&Record { epoch: 5, closed_epoch: 5, ..Record::default() }), at(1));
     for started in old {
         let finished = local.finish(started, &call(Evidence::Failure), &CONFIG, at(2));
-        assert_eq!(finished.turned, None);
+        assert_eq!(finished.verdict_change, None);
     }
-    assert_eq!(local.latch(), None);
-    assert_eq!(local.window().sight(&CONFIG, at(2)).counts, Counts::default());
+    assert_eq!(local.unhealthy(), None);
+    assert_eq!(local.window().snapshot(&CONFIG, at(2)).counts, Counts::default());
 }
 
 #[test]
 fn an_objection_answers_each_accusation_and_is_not_spaced() {
-    let mut local = Local::default();
+    let mut local = LocalBreaker::default();
     calls(&mut local, Evidence::Success, 3, 90);
-    let record = accused(&[(2, 100, 50)], Some(350));
-    local.follow(Some(&record), at(100));
-    assert!(matches!(says(&local, &record, 230), Reporting::Due(_)));
-    local.reported(at(230));
+    let record = with_failure_reports(&[(2, 100, 50)], Some(350));
+    local.sync(Some(&record), at(100));
+    assert!(matches!(next_report(&local, &record, 230), NextReport::Due(_)));
+    local.on_reported(at(230));
     // The objection is on its way, so it is not repeated.
-    assert!(matches!(says(&local, &record, 240), Reporting::At(_)));
-    let record = accused(&[(2, 100, 50), (3, 300, 240)], Some(550));
-    local.follow(Some(&record), at(300));
+    assert!(matches!(next_report(&local, &record, 240), NextReport::At(_)));
+    let record = with_failure_reports(&[(2, 100, 50), (3, 300, 240)], Some(550));
+    local.sync(Some(&record), at(300));
     calls(&mut local, Evidence::Success, 1, 310);
-    assert!(matches!(says(&local, &record, 430), Reporting::Due(_)));
+    assert!(matches!(next_report(&local, &record, 430), NextReport::Due(_)));
 }
 
 #[test]
 fn an_objection_rests_on_a_success_of_the_window() {
-    let mut local = Local::default();
+    let mut local = LocalBreaker::default();
     calls(&mut local, Evidence::Success, 3, 0);
     // A streak that began long ago, on a target with little traffic.
-    let record = accused(&[(2, 40_000, -60_000)], Some(40_250));
-    local.follow(Some(&record), at(40_000));
-    assert_eq!(says(&local, &record, 40_200), Reporting::Nothing);
+    let record = with_failure_reports(&[(2, 40_000, -60_000)], Some(40_250));
+    local.sync(Some(&record), at(40_000));
+    assert_eq!(next_report(&local, &record, 40_200), NextReport::Nothing);
     let mut record = record;
     let (service, report) = (
         service(),
         Report {
             service: service(),
             epoch: 9,
-            stand: Stand::Healthy { success: Some(40_100) },
+            stand: BreakerVote::Healthy { success: Some(40_100) },
             counts: Counts { calls: 3, ..Counts::default() },
             success_age_ms: Some(40_100),
             failure_age_ms: None,
@@ -224,18 +225,18 @@ fn an_objection_rests_on_a_success_of_the_window() {
 #[test]
 fn a_clock_that_is_off_does_not_silence_an_objection() {
     for offset in [-4_000, 4_000] {
-        let mut local = Local::default();
+        let mut local = LocalBreaker::default();
         let here = |millis: i64| millis + offset;
-        let record = accused(&[(2, 100, 50)], Some(350));
+        let record = with_failure_reports(&[(2, 100, 50)], Some(350));
         // Its success came 20 ms after the failures began.
         calls(&mut local, Evidence::Success, 3, here(70));
-        local.follow(Some(&record), at(here(105)));
-        assert!(matches!(says(&local, &record, here(235)), Reporting::Due(_)), "{offset}");
+        local.sync(Some(&record), at(here(105)));
+        assert!(matches!(next_report(&local, &record, here(235)), NextReport::Due(_)), "{offset}");
         // One that came before does not count.
-        let mut local = Local::default();
+        let mut local = LocalBreaker::default();
         calls(&mut local, Evidence::Success, 3, here(40));
-        local.follow(Some(&record), at(here(105)));
-        assert_eq!(says(&local, &record, here(235)), Reporting::Nothing, "{offset}");
+        local.sync(Some(&record), at(here(105)));
+        assert_eq!(next_report(&local, &record, here(235)), NextReport::Nothing, "{offset}");
     }
 }
 
@@ -244,31 +245,32 @@ fn a_probe_ends_before_a_clock_that_is_ahead_can_end_its_lease() {
     let service = service();
     let phase = Phase::Open { opened_at: at(-1), retry_at: at(0), asked_until: None };
     let mut record = Record { epoch: 4, phase, ..Record::default() };
-    record.ask_probe(&cx(&service, &CONFIG, 0), ME, 4).unwrap();
+    record.request_probe(&cx(&service, &CONFIG, 0), ME, 4).unwrap();
     let Phase::HalfOpen { probe: Probe { begin_before, lease_until, .. }, .. } = record.phase else {
         panic!("not half-open")
     };
-    let Gate::Go(Pass::Probe { end_by, .. }) = gate(&Local::default(), &record, true, 0) else {
+    let Gate::Allow(CallPermit::Probe { deadline, .. }) = gate(&LocalBreaker::default(), &record, true, 0)
+    else {
         panic!("no probe")
     };
-    assert_eq!(lease_until, end_by.plus(LeaderClock::TOLERANCE));
-    assert!(begin_before.plus(Duration::from_secs(2)) <= end_by);
+    assert_eq!(lease_until, deadline.plus(LeaderClock::TOLERANCE));
+    assert!(begin_before.plus(Duration::from_secs(2)) <= deadline);
 }
 
 #[test]
 fn a_probe_that_was_given_back_goes_to_another_message_and_its_outcome_is_kept() {
     let mut record = leased(4);
-    let mut local = Local::default();
-    let Gate::Go(pass) = gate(&local, &record, true, 1) else { panic!("no probe") };
+    let mut local = LocalBreaker::default();
+    let Gate::Allow(pass) = gate(&local, &record, true, 1) else { panic!("no probe") };
     let started = local.begin(pass, &CONFIG, at(1));
-    assert!(matches!(gate(&local, &record, true, 1), Gate::ParkedUntil(_)));
-    local.give_back(started);
-    assert_eq!(gate(&local, &record, true, 2), Gate::Go(pass));
+    assert!(matches!(gate(&local, &record, true, 1), Gate::BlockedUntil(_)));
+    local.cancel(started);
+    assert_eq!(gate(&local, &record, true, 2), Gate::Allow(pass));
     let started = local.begin(pass, &CONFIG, at(2));
     local.finish(started, &call(Evidence::Success), &CONFIG, at(3));
-    assert_eq!(local.untold(Some(&record)), Some((4, Outcome::Succeeded)));
+    assert_eq!(local.unreported_outcome(Some(&record)), Some((4, ProbeOutcome::Succeeded)));
     record.epoch = 5;
-    assert_eq!(local.untold(Some(&record)), None);
+    assert_eq!(local.unreported_outcome(Some(&record)), None);
 }
 
 /// A record under a lease of this node that a delivery must use within 3 s.
@@ -281,27 +283,27 @@ fn leased(epoch: u64) -> Record {
 fn a_lease_that_nobody_uses_goes_to_the_next_who_asks() {
     let service = service();
     let mut record = leased(4);
-    let mut local = Local::default();
+    let mut local = LocalBreaker::default();
     local.granted(4);
     assert_eq!(local.return_lease(&record, ME, at(2_999)), Some(at(3_000)), "there is still time");
-    assert_eq!(local.untold(Some(&record)), None);
+    assert_eq!(local.unreported_outcome(Some(&record)), None);
     assert_eq!(local.return_lease(&record, ME, at(3_000)), Some(at(3_000)));
-    assert_eq!(local.untold(Some(&record)), Some((4, Outcome::Unused)));
+    assert_eq!(local.unreported_outcome(Some(&record)), Some((4, ProbeOutcome::Unused)));
     assert_eq!(local.return_lease(&record, ME, at(3_001)), None, "each lease is given back once");
     assert_eq!(
         gate(&local, &record, true, 2_000),
-        Gate::ParkedUntil(at(10_000)),
+        Gate::BlockedUntil(at(10_000)),
         "also if the clock is set back"
     );
-    let refused = record.probe_done(&cx(&service, &CONFIG, 3_010), NodeId(2), 4, Outcome::Unused);
+    let refused = record.complete_probe(&cx(&service, &CONFIG, 3_010), NodeId(2), 4, ProbeOutcome::Unused);
     assert_eq!(refused, Err(Refused::NotHolder));
-    record.probe_done(&cx(&service, &CONFIG, 3_010), ME, 4, Outcome::Unused).unwrap();
+    record.complete_probe(&cx(&service, &CONFIG, 3_010), ME, 4, ProbeOutcome::Unused).unwrap();
     assert_eq!((record.epoch, record.trip_count, record.retry_at()), (5, 0, Some(at(3_010))));
     // Another node may ask for the next lease at once; this one lets the others ask first.
-    assert_eq!(gate(&Local::default(), &record, true, 3_010), Gate::Ask { epoch: 5 });
-    assert_eq!(gate(&local, &record, true, 3_010), Gate::ParkedUntil(at(4_000)));
-    assert_eq!(gate(&local, &record, true, 4_000), Gate::Ask { epoch: 5 });
-    record.ask_probe(&cx(&service, &CONFIG, 3_020), NodeId(2), 5).unwrap();
+    assert_eq!(gate(&LocalBreaker::default(), &record, true, 3_010), Gate::RequestProbe { epoch: 5 });
+    assert_eq!(gate(&local, &record, true, 3_010), Gate::BlockedUntil(at(4_000)));
+    assert_eq!(gate(&local, &record, true, 4_000), Gate::RequestProbe { epoch: 5 });
+    record.request_probe(&cx(&service, &CONFIG, 3_020), NodeId(2), 5).unwrap();
     assert_eq!(local.return_lease(&record, ME, at(9_000)), None, "it is another node's");
 }
 
@@ -309,13 +311,13 @@ fn a_lease_that_nobody_uses_goes_to_the_next_who_asks() {
 fn a_lease_runs_out_by_itself_if_the_target_may_be_busy_with_its_probe() {
     let record = leased(4);
     let late = at(3_000);
-    let mut restarted = Local::default();
+    let mut restarted = LocalBreaker::default();
     assert_eq!(restarted.return_lease(&record, ME, late), None, "an earlier process may have used it");
     let begin = || {
-        let mut local = Local::default();
-        local.asked(3, at(0));
+        let mut local = LocalBreaker::default();
+        local.on_probe_requested(3, at(0));
         local.granted(4);
-        let Gate::Go(pass) = gate(&local, &record, true, 1) else { panic!("no probe") };
+        let Gate::Allow(pass) = gate(&local, &record, true, 1) else { panic!("no probe") };
         let started = local.begin(pass, &CONFIG, at(1));
         (local, started)
     };
@@ -324,10 +326,10 @@ fn a_lease_runs_out_by_itself_if_the_target_may_be_busy_with_its_probe() {
     local.finish(started, &call(Evidence::NotCounted), &CONFIG, late);
     assert_eq!(local.return_lease(&record, ME, late), Some(late), "it has ended without evidence");
     let (mut local, started) = begin();
-    local.give_back(started);
+    local.cancel(started);
     local.granted(4);
     assert_eq!(local.return_lease(&record, ME, late), None, "it was cut off");
-    local.asked(5, at(10_000));
+    local.on_probe_requested(5, at(10_000));
     assert_eq!(local.return_lease(&leased(6), ME, late), Some(late), "the next lease can be returned");
 }
 
@@ -335,40 +337,40 @@ fn a_lease_runs_out_by_itself_if_the_target_may_be_busy_with_its_probe() {
 fn a_node_that_was_refused_the_probe_waits_before_it_asks_again() {
     let phase = Phase::Open { opened_at: at(0), retry_at: at(1_000), asked_until: None };
     let record = Record { epoch: 4, phase, ..Record::default() };
-    let mut local = Local::default();
-    assert_eq!(gate(&local, &record, true, 1_000), Gate::Ask { epoch: 4 });
-    local.asked(4, at(1_000));
-    local.refused(&Refused::NotDue { retry_at: at(3_000) });
-    assert_eq!(gate(&local, &record, true, 2_500), Gate::ParkedUntil(at(3_000)));
+    let mut local = LocalBreaker::default();
+    assert_eq!(gate(&local, &record, true, 1_000), Gate::RequestProbe { epoch: 4 });
+    local.on_probe_requested(4, at(1_000));
+    local.on_probe_rejected(&Refused::NotDue { retry_at: at(3_000) });
+    assert_eq!(gate(&local, &record, true, 2_500), Gate::BlockedUntil(at(3_000)));
     let held = Refused::ProbeTaken { node: NodeId(2), until: at(9_000) };
-    local.refused(&held);
-    assert_eq!(gate(&local, &record, true, 4_000), Gate::ParkedUntil(at(9_000)));
+    local.on_probe_rejected(&held);
+    assert_eq!(gate(&local, &record, true, 4_000), Gate::BlockedUntil(at(9_000)));
     // The other node's probe has failed in the meantime: its refusal says nothing about the next probe.
     let record = Record { epoch: 6, ..record };
-    assert_eq!(gate(&local, &record, true, 4_000), Gate::Ask { epoch: 6 });
+    assert_eq!(gate(&local, &record, true, 4_000), Gate::RequestProbe { epoch: 6 });
 }
 
 #[test]
 fn without_quorum_a_trial_that_went_well_does_not_open_the_way() {
     let phase = Phase::Open { opened_at: at(0), retry_at: at(0), asked_until: None };
     let record = Record { epoch: 4, phase, ..Record::default() };
-    let mut local = latched();
-    assert_eq!(gate(&local, &record, false, 10_000), Gate::Go(Pass::Trial));
-    let started = local.begin(Pass::Trial, &CONFIG, at(10_000));
+    let mut local = unhealthy();
+    assert_eq!(gate(&local, &record, false, 10_000), Gate::Allow(CallPermit::Trial));
+    let started = local.begin(CallPermit::Trial, &CONFIG, at(10_000));
     let finished = local.finish(started, &call(Evidence::Success), &CONFIG, at(10_010));
-    assert_eq!(finished.turned, Some(false));
-    assert_eq!(gate(&local, &record, false, 10_020), Gate::ParkedUntil(at(20_000)));
+    assert_eq!(finished.verdict_change, Some(false));
+    assert_eq!(gate(&local, &record, false, 10_020), Gate::BlockedUntil(at(20_000)));
     // A trial that was given back is available at once.
-    let started = local.begin(Pass::Trial, &CONFIG, at(20_000));
-    local.give_back(started);
-    assert_eq!(gate(&local, &record, false, 20_001), Gate::Go(Pass::Trial));
+    let started = local.begin(CallPermit::Trial, &CONFIG, at(20_000));
+    local.cancel(started);
+    assert_eq!(gate(&local, &record, false, 20_001), Gate::Allow(CallPermit::Trial));
 }
 
 #[test]
 fn trips_are_forgotten_with_time_whatever_lapses_or_ends() {
     let service = service();
     // An accusation that lapsed at 30 s, checked 20 s later.
-    let record = Record { trip_count: 5, ..accused(&[(2, 0, 0)], None) };
+    let record = Record { trip_count: 5, ..with_failure_reports(&[(2, 0, 0)], None) };
     assert_eq!(record.trips_at(&CONFIG, at(50_000)), 3);
     // A mode that ends after two of the trips were forgotten.
     let closed = Closed { healthy_since: Some(at(0)), ..Closed::default() };
@@ -383,8 +385,8 @@ fn trips_are_forgotten_with_time_whatever_lapses_or_ends() {
     assert_eq!(record.trip_count, 3);
     assert_eq!(record.trips_at(&CONFIG, at(30_000)), 2);
     // New settings while it was accused.
-    let mut record = Record { trip_count: 5, ..accused(&[(2, 0, 0)], None) };
-    record.configure(&cx(&service, &CONFIG, 1_000), &order(), Some(CONFIG)).unwrap();
+    let mut record = Record { trip_count: 5, ..with_failure_reports(&[(2, 0, 0)], None) };
+    record.configure(&cx(&service, &CONFIG, 1_000), &breaker_override(), Some(CONFIG)).unwrap();
     assert_eq!(record.trips_at(&CONFIG, at(21_000)), 3);
 }
 
@@ -393,19 +395,19 @@ fn watching_a_closed_breaker_does_not_slow_its_target_down() {
     let service = service();
     let mut record = Record { epoch: 7, closed_epoch: 3, ..Record::default() };
     let cx = cx(&service, &CONFIG, 0);
-    record.set_mode(&cx, &order(), Mode::Observe, None).unwrap();
-    record.set_mode(&cx, &order(), Mode::ForcedClosed, None).unwrap();
+    record.set_mode(&cx, &breaker_override(), Mode::Observe, None).unwrap();
+    record.set_mode(&cx, &breaker_override(), Mode::ForcedClosed, None).unwrap();
     assert_eq!((record.epoch, record.closed_epoch), (9, 3));
-    record.set_mode(&cx, &order(), Mode::Auto, None).unwrap();
+    record.set_mode(&cx, &breaker_override(), Mode::Auto, None).unwrap();
     let before = record.clone();
-    record.set_mode(&cx, &order(), Mode::Auto, None).unwrap();
+    record.set_mode(&cx, &breaker_override(), Mode::Auto, None).unwrap();
     assert_eq!(record, before, "setting auto in auto changes nothing");
 }
 
 #[test]
 fn words_of_operators_have_no_control_characters() {
     let bad = |actor: &str, reason: &str| {
-        let order = Order { actor: actor.into(), reason: Some(reason.into()), if_epoch: None };
+        let order = BreakerOverride { actor: actor.into(), reason: Some(reason.into()), if_epoch: None };
         order.check_mode(Mode::Observe, None, at(0)).map(|error| error.pointer)
     };
     assert_eq!(bad("ops", "because"), None);
@@ -420,18 +422,18 @@ fn the_checks_catch_a_stolen_probe_a_closing_without_deliveries_and_a_breaker_th
     let phase = Phase::Open { opened_at: at(-1), retry_at: at(0), asked_until: None };
     let open = Record { epoch: 4, phase, ..Record::default() };
     let mut leased = open.clone();
-    leased.ask_probe(&cx, ME, 4).unwrap();
+    leased.request_probe(&cx, ME, 4).unwrap();
     assert_eq!(invariant::breaker_step(&open, &leased, at(0)), Ok(()));
     let Phase::HalfOpen { opened_at, probe } = leased.phase else { panic!("not half-open") };
     let stolen = Phase::HalfOpen { opened_at, probe: Probe { node: NodeId(2), ..probe } };
     let stolen = Record { phase: stolen, epoch: leased.epoch + 1, ..leased.clone() };
     assert!(invariant::breaker_step(&leased, &stolen, at(1)).is_err());
     let mut closed = leased.clone();
-    closed.probe_done(&cx, ME, leased.epoch, Outcome::Succeeded).unwrap();
-    closed.probe_done(&cx, ME, leased.epoch + 1, Outcome::Succeeded).unwrap();
+    closed.complete_probe(&cx, ME, leased.epoch, ProbeOutcome::Succeeded).unwrap();
+    closed.complete_probe(&cx, ME, leased.epoch + 1, ProbeOutcome::Succeeded).unwrap();
     assert_eq!(invariant::breaker_step(&leased, &closed, at(1)), Ok(()));
     if let Some(last) = closed.transitions.back_mut() {
-        last.why = Why::LeaseEnded;
+        last.why = TransitionReason::LeaseEnded;
     }
     assert!(invariant::breaker_step(&leased, &closed, at(1)).is_err());
     let retry_at = at(0).plus(Duration::from_secs(2 * 86_400));
@@ -441,10 +443,10 @@ fn the_checks_catch_a_stolen_probe_a_closing_without_deliveries_and_a_breaker_th
 
 #[test]
 fn failures_make_no_verdict_while_another_instance_works() {
-    let mut local = Local::default();
+    let mut local = LocalBreaker::default();
     let mut fails = |any_works, millis| {
-        let started = local.begin(Pass::Plain, &CONFIG, at(millis));
-        local.finish_among(started, &call(Evidence::Failure), &CONFIG, at(millis), any_works).turned
+        let started = local.begin(CallPermit::Normal, &CONFIG, at(millis));
+        local.finish_among(started, &call(Evidence::Failure), &CONFIG, at(millis), any_works).verdict_change
     };
     for number in 0..50 {
         assert_eq!(fails(true, number), None);

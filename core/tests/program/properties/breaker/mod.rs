@@ -3,7 +3,7 @@
 
 mod cluster;
 mod local;
-mod plain;
+mod model;
 mod record;
 mod streak;
 mod window;

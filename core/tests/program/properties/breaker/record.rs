@@ -1,7 +1,8 @@
 //! Compares the breakers of the control machine with the plain model, command by command.
 
 use hub_core::breaker::{
-    Cause, Config, Counts, Mode, Order, Outcome, Phase, Record, Report, Stand, State as BreakerState,
+    BreakerOverride, BreakerVote, Cause, Config, Counts, Mode, Phase, ProbeOutcome, Record, Report,
+    State as BreakerState,
 };
 use hub_core::control::{BreakerChange, BreakerCommand, Command, HealthChange, Machine, Registration, Reply};
 use hub_core::id::{NodeId, RequestId, ServiceName};
@@ -13,7 +14,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::super::registration;
-use super::plain::{Is, Mode as PlainMode, Numbers, Plain, Say, Settings, Vote, verdict};
+use super::model::{Mode as PlainMode, Model, ModelPhase, Numbers, Opinion, Settings, Vote, verdict};
 
 const T: i64 = 1_800_000_000_000;
 
@@ -33,7 +34,7 @@ enum Step {
     Report {
         node: u64,
         epoch: Epoch,
-        say: Say,
+        say: Opinion,
         fit: bool,
         numbers: Numbers,
         failure: Option<i64>,
@@ -102,8 +103,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let wait = || prop_oneof![4 => Just(None), 1 => (0_i64..100_000).prop_map(Some)];
     let age = || prop_oneof![0_i64..400, 0_i64..40_000];
     let say = prop_oneof![
-        3 => (any::<bool>(), age()).prop_map(|(by_rate, since)| Say::Bad { by_rate, since }),
-        2 => prop::option::weighted(0.8, age()).prop_map(Say::Good),
+        3 => (any::<bool>(), age()).prop_map(|(by_rate, since)| Opinion::Bad { by_rate, since }),
+        2 => prop::option::weighted(0.8, age()).prop_map(Opinion::Good),
     ];
     let numbers =
         (0_u32..12, 0_u32..12, 0_u32..5).prop_map(|(calls, failures, row)| (calls, failures.min(calls), row));
@@ -141,9 +142,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 /// The machine and the model side by side. Index and time are those of the entry.
-struct Pair {
+struct Harness {
     machine: Machine,
-    plain: Plain,
+    plain: Model,
     members: Vec<u64>,
     index: u64,
     /// The epoch at which the record began: the model begins at 0.
@@ -155,11 +156,11 @@ struct Pair {
     tamper: fn(&mut BreakerCommand, &Record),
 }
 
-impl Pair {
+impl Harness {
     fn new(tamper: fn(&mut BreakerCommand, &Record)) -> Self {
-        let mut pair = Self {
+        let mut harness = Self {
             machine: Machine::default(),
-            plain: Plain::new(),
+            plain: Model::new(),
             members: vec![1, 2, 3],
             index: 0,
             base: None,
@@ -169,7 +170,7 @@ impl Pair {
             tamper,
         };
         for number in 1..4 {
-            pair.apply(Command::Admit {
+            harness.apply(Command::Admit {
                 node: None,
                 incarnation: number,
                 raft_addr: "n:1".into(),
@@ -177,9 +178,9 @@ impl Pair {
                 version: "1".into(),
             });
         }
-        pair.register();
-        pair.apply(Command::Breaker(BreakerCommand::Defaults(config(settings(0)))));
-        pair
+        harness.register();
+        harness.apply(Command::Breaker(BreakerCommand::Defaults(config(settings(0)))));
+        harness
     }
 
     fn register(&mut self) {
@@ -227,9 +228,9 @@ impl Pair {
 
     fn due(&self) -> Option<i64> {
         let own = match &self.plain.is {
-            Is::Closed { decide, .. } => *decide,
-            Is::Open { retry, .. } => Some(retry.0),
-            Is::Half { until, .. } => Some(*until),
+            ModelPhase::Closed { decide, .. } => *decide,
+            ModelPhase::Open { retry, .. } => Some(retry.0),
+            ModelPhase::Half { until, .. } => Some(*until),
         };
         own.into_iter().chain(self.plain.until).filter(|due| *due > self.now).min()
     }
@@ -248,25 +249,25 @@ impl Pair {
             Step::Advance(epoch) => {
                 let (epoch, plain) = self.epoch(epoch);
                 let reply = self.breaker(BreakerCommand::Advance(vec![(service(), epoch)]));
-                return (reply == Reply::Changed(1), self.plain.advances(defaults, now, plain));
+                return (reply == Reply::Changed(1), self.plain.advance(defaults, now, plain));
             }
             Step::Ask(node, epoch) => {
                 let (epoch, plain) = self.epoch(epoch);
                 let ask = BreakerCommand::AskProbe { service: service(), node: NodeId(node), epoch };
                 let granted = matches!(self.breaker(ask), Reply::Breaker(_));
                 let member = self.members.contains(&node);
-                return (granted, member && self.plain.asked(defaults, now, node, plain));
+                return (granted, member && self.plain.request_probe(defaults, now, node, plain));
             }
             Step::Done { node, holder, epoch, well, throttled, wait } => {
-                return self.done(node, holder, epoch, (well, throttled), wait);
+                return self.complete_probe(node, holder, epoch, (well, throttled), wait);
             }
             Step::Unused(node, epoch) => {
                 let (epoch, plain) = self.epoch(epoch);
                 let service = service();
-                let outcome = Outcome::Unused;
+                let outcome = ProbeOutcome::Unused;
                 let done = BreakerCommand::ProbeDone { service, node: NodeId(node), epoch, outcome };
                 let took = matches!(self.breaker(done), Reply::Breaker(_));
-                return (took, self.plain.unused((defaults, now), node, plain));
+                return (took, self.plain.return_lease((defaults, now), node, plain));
             }
             Step::Order { epoch, mode, lasts } => {
                 let (epoch, plain) = epoch.map(|epoch| self.epoch(epoch)).unzip();
@@ -275,13 +276,16 @@ impl Pair {
                     mode: real_mode(mode),
                     until,
                 });
-                return (self.order(epoch, change), self.plain.ordered((defaults, now), plain, mode, lasts));
+                return (
+                    self.apply_override(epoch, change),
+                    self.plain.set_mode((defaults, now), plain, mode, lasts),
+                );
             }
             Step::Configure(epoch, kind) => {
                 let (epoch, plain) = epoch.map(|epoch| self.epoch(epoch)).unzip();
                 let own = kind.map(settings);
-                let took = self.order(epoch, BreakerChange::Configure(own.map(config)));
-                return (took, self.plain.configured((defaults, now), plain, own));
+                let took = self.apply_override(epoch, BreakerChange::Configure(own.map(config)));
+                return (took, self.plain.configure((defaults, now), plain, own));
             }
             Step::Defaults(kind) => {
                 self.defaults = settings(kind);
@@ -289,16 +293,16 @@ impl Pair {
             }
             Step::Again => {
                 self.apply(Command::Deregister { service: service(), force: false });
-                (self.plain, self.base) = (Plain::new(), None);
+                (self.plain, self.base) = (Model::new(), None);
                 self.register();
             }
-            Step::Green => self.green(),
+            Step::Green => self.mark_healthy(),
             Step::Remove(node) => self.remove(node),
         }
         (true, true)
     }
 
-    fn done(
+    fn complete_probe(
         &mut self,
         node: u64,
         holder: bool,
@@ -307,41 +311,41 @@ impl Pair {
         wait: Option<i64>,
     ) -> (bool, bool) {
         let node = match self.plain.is {
-            Is::Half { node, .. } if holder => node,
+            ModelPhase::Half { node, .. } if holder => node,
             _ => node,
         };
         let (epoch, plain) = self.epoch(epoch);
         let retry_after_ms = wait.map(|wait| u64::try_from(wait).unwrap());
         let outcome = match (well, throttled) {
-            (true, _) => Outcome::Succeeded,
-            (false, true) => Outcome::Throttled { retry_after_ms },
-            (false, false) => Outcome::Failed { retry_after_ms },
+            (true, _) => ProbeOutcome::Succeeded,
+            (false, true) => ProbeOutcome::Throttled { retry_after_ms },
+            (false, false) => ProbeOutcome::Failed { retry_after_ms },
         };
         let done = BreakerCommand::ProbeDone { service: service(), node: NodeId(node), epoch, outcome };
         let took = matches!(self.breaker(done), Reply::Breaker(_));
-        (took, self.plain.probed((self.defaults, self.now), node, plain, well, wait))
+        (took, self.plain.complete_probe((self.defaults, self.now), node, plain, well, wait))
     }
 
-    fn green(&mut self) {
+    fn mark_healthy(&mut self) {
         for health in [Health::Critical, Health::Passing] {
             let service = service();
             let instance = "i0".parse().unwrap();
             let url = "http://10.0.0.1:9000".into();
             self.apply(Command::SetHealth(vec![HealthChange { service, instance, url, health }]));
         }
-        self.plain.turned_green(self.now, self.moved);
+        self.plain.expedite_probe(self.now, self.moved);
     }
 
     fn remove(&mut self, node: u64) {
         if self.members.len() > 2 && self.members.contains(&node) {
             self.members.retain(|member| *member != node);
             self.apply(Command::Remove { node: NodeId(node) });
-            self.plain.lost(node, self.now);
+            self.plain.remove_vote(node, self.now);
         }
     }
 
-    fn order(&mut self, if_epoch: Option<u64>, change: BreakerChange) -> bool {
-        let order = Order { actor: "ops".into(), reason: Some("test".into()), if_epoch };
+    fn apply_override(&mut self, if_epoch: Option<u64>, change: BreakerChange) -> bool {
+        let order = BreakerOverride { actor: "ops".into(), reason: Some("test".into()), if_epoch };
         matches!(self.breaker(BreakerCommand::Order { service: service(), order, change }), Reply::Breaker(_))
     }
 
@@ -350,7 +354,7 @@ impl Pair {
         &mut self,
         node: u64,
         epoch: Epoch,
-        say: Say,
+        say: Opinion,
         fit: bool,
         numbers: Numbers,
         failure: Option<i64>,
@@ -360,16 +364,16 @@ impl Pair {
         let now = self.now;
         let set = self.plain.own.unwrap_or(defaults);
         let say = match (say, verdict(numbers, set)) {
-            (Say::Bad { since, .. }, Some(by_rate)) if fit => Say::Bad { by_rate, since },
+            (Opinion::Bad { since, .. }, Some(by_rate)) if fit => Opinion::Bad { by_rate, since },
             (say, _) => say,
         };
         let age = |age: i64| u64::try_from(age).unwrap();
         let (stand, success) = match say {
-            Say::Bad { by_rate, since } => {
+            Opinion::Bad { by_rate, since } => {
                 let cause = if by_rate { Cause::FailureRate } else { Cause::Consecutive };
-                (Stand::Unhealthy { cause, since: age(since) }, None)
+                (BreakerVote::Unhealthy { cause, since: age(since) }, None)
             }
-            Say::Good(success) => (Stand::Healthy { success: success.map(age) }, success),
+            Opinion::Good(success) => (BreakerVote::Healthy { success: success.map(age) }, success),
         };
         let (calls, failures, consecutive) = numbers;
         let (epoch, plain) = self.epoch(epoch);
@@ -386,14 +390,16 @@ impl Pair {
         let heard = (say, numbers, (success, failure), wait);
         let nodes = self.members.len();
         let expected =
-            self.members.contains(&node) && self.plain.hears((defaults, now, nodes), node, plain, heard);
+            self.members.contains(&node) && self.plain.report((defaults, now, nodes), node, plain, heard);
         (reply == Reply::Changed(1), expected)
     }
 
     /// Adopts the machine's choice of `retry_at` if it is within bounds, and compares everything.
     fn compare(&mut self) -> Result<(), String> {
         let record = self.record();
-        if let (Is::Open { retry, .. }, Phase::Open { retry_at, .. }) = (&mut self.plain.is, &record.phase) {
+        if let (ModelPhase::Open { retry, .. }, Phase::Open { retry_at, .. }) =
+            (&mut self.plain.is, &record.phase)
+        {
             let chosen = retry_at.as_millis();
             if !(retry.0..=retry.1).contains(&chosen) {
                 return Err(format!("retry at {chosen}, expected {retry:?}"));
@@ -420,7 +426,7 @@ fn real_mode(mode: PlainMode) -> Mode {
     }
 }
 
-fn plain(record: &Record, base: u64) -> Plain {
+fn plain(record: &Record, base: u64) -> Model {
     let millis = |moment: Option<Timestamp>| moment.map(Timestamp::as_millis);
     let mode = match record.mode {
         Mode::Auto => PlainMode::Auto,
@@ -428,14 +434,14 @@ fn plain(record: &Record, base: u64) -> Plain {
         Mode::ForcedClosed => PlainMode::Closed,
         Mode::Observe => PlainMode::Observe,
     };
-    let say = |stand: Stand<Timestamp>| match stand {
-        Stand::Unhealthy { cause, since } => {
-            Say::Bad { by_rate: cause == Cause::FailureRate, since: since.as_millis() }
+    let say = |stand: BreakerVote<Timestamp>| match stand {
+        BreakerVote::Unhealthy { cause, since } => {
+            Opinion::Bad { by_rate: cause == Cause::FailureRate, since: since.as_millis() }
         }
-        Stand::Healthy { success } => Say::Good(millis(success)),
+        BreakerVote::Healthy { success } => Opinion::Good(millis(success)),
     };
     let is = match &record.phase {
-        Phase::Closed(closed) => Is::Closed {
+        Phase::Closed(closed) => ModelPhase::Closed {
             votes: closed
                 .votes
                 .iter()
@@ -451,9 +457,13 @@ fn plain(record: &Record, base: u64) -> Plain {
         },
         Phase::Open { opened_at, retry_at, asked_until } => {
             let retry = retry_at.as_millis();
-            Is::Open { opened: opened_at.as_millis(), retry: (retry, retry), asked: millis(*asked_until) }
+            ModelPhase::Open {
+                opened: opened_at.as_millis(),
+                retry: (retry, retry),
+                asked: millis(*asked_until),
+            }
         }
-        Phase::HalfOpen { opened_at, probe } => Is::Half {
+        Phase::HalfOpen { opened_at, probe } => ModelPhase::Half {
             opened: opened_at.as_millis(),
             node: probe.node.0,
             begin: probe.begin_before.as_millis(),
@@ -469,7 +479,7 @@ fn plain(record: &Record, base: u64) -> Plain {
         success: config.success_threshold,
         max_open: i64::from(config.max_open_s) * 1_000,
     });
-    Plain {
+    Model {
         epoch: record.epoch - base,
         is,
         mode,
@@ -485,21 +495,21 @@ fn plain(record: &Record, base: u64) -> Plain {
 }
 
 fn run(steps: &[Step], tamper: fn(&mut BreakerCommand, &Record)) -> Result<(), String> {
-    let mut pair = Pair::new(tamper);
+    let mut harness = Harness::new(tamper);
     for step in steps {
-        let before = pair.record();
-        let logged = pair.plain.log.last().copied();
-        let (did, expected) = pair.step(step);
-        if pair.plain.log.last().copied() != logged {
-            pair.moved = pair.now;
+        let before = harness.record();
+        let logged = harness.plain.log.last().copied();
+        let (did, expected) = harness.step(step);
+        if harness.plain.log.last().copied() != logged {
+            harness.moved = harness.now;
         }
         let fail = |problem: String| format!("{step:?} on {before:?}: {problem}");
         if did != expected {
             return Err(fail(format!("took effect: {did}, expected {expected}")));
         }
-        pair.compare().map_err(fail)?;
+        harness.compare().map_err(fail)?;
         if !matches!(step, Step::Again) {
-            invariant::breaker_step(&before, &pair.record(), Timestamp::from_millis(pair.now))
+            invariant::breaker_step(&before, &harness.record(), Timestamp::from_millis(harness.now))
                 .map_err(fail)?;
         }
     }
@@ -516,7 +526,7 @@ proptest! {
 }
 
 fn fails(node: u64) -> Step {
-    let say = Say::Bad { by_rate: false, since: 100 };
+    let say = Opinion::Bad { by_rate: false, since: 100 };
     let numbers = (3, 3, 3);
     Step::Report { node, epoch: Epoch::Now, say, fit: true, numbers, failure: Some(0), wait: None }
 }
@@ -525,7 +535,7 @@ fn fails(node: u64) -> Step {
 fn an_outage_runs_through_every_state() {
     let done =
         |well| Step::Done { node: 1, holder: true, epoch: Epoch::Now, well, throttled: false, wait: None };
-    let mut pair = Pair::new(|_, _| {});
+    let mut harness = Harness::new(|_, _| {});
     let mut states = Vec::new();
     let half = || [Step::WaitDue, Step::Ask(2, Epoch::Now)];
     let steps = [fails(1), Step::WaitDue, Step::Advance(Epoch::Now)]
@@ -535,14 +545,17 @@ fn an_outage_runs_through_every_state() {
         .chain(half())
         .chain([done(true), done(true)]);
     for step in steps {
-        assert_eq!(pair.step(&step), (true, true), "{step:?}");
-        pair.compare().unwrap();
-        states.push(pair.record().state());
+        assert_eq!(harness.step(&step), (true, true), "{step:?}");
+        harness.compare().unwrap();
+        states.push(harness.record().state());
     }
     states.dedup();
     use BreakerState::{Closed, HalfOpen, Open};
     assert_eq!(states, [Closed, Open, HalfOpen, Open, HalfOpen, Closed]);
-    assert_eq!(pair.record().trips_at(&config(settings(0)), Timestamp::from_millis(pair.now + 10_000)), 1);
+    assert_eq!(
+        harness.record().trips_at(&config(settings(0)), Timestamp::from_millis(harness.now + 10_000)),
+        1
+    );
 }
 
 #[test]
@@ -550,7 +563,7 @@ fn the_model_catches_a_machine_that_ignores_epochs() {
     let stale = Step::Report {
         node: 1,
         epoch: Epoch::Old,
-        say: Say::Bad { by_rate: false, since: 100 },
+        say: Opinion::Bad { by_rate: false, since: 100 },
         fit: true,
         numbers: (3, 3, 3),
         failure: None,

@@ -3,28 +3,29 @@
 use std::time::Duration;
 
 use hub_core::breaker::{
-    Call, Cause, Config, Context, Gate, Local, Outcome, Pass, Phase, Record, Reporting, State, Subject,
+    CallPermit, CallSample, CallSubject, Cause, Config, Context, Gate, LocalBreaker, NextReport, Phase,
+    ProbeOutcome, Record, State,
 };
-use hub_core::delivery::{self, Evidence, Reaction, RetryPolicy, TargetAnswer, TransportError};
+use hub_core::delivery::{self, AttemptResult, Evidence, RetryPolicy, TargetResponse, TransportError};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
 use uuid::Uuid;
 
 const ME: NodeId = NodeId(1);
-const TIMEOUT: TargetAnswer = TargetAnswer::Failed(TransportError::Timeout);
-const NO_CONNECTION: TargetAnswer = TargetAnswer::Failed(TransportError::Connect);
+const TIMEOUT: TargetResponse = TargetResponse::Failed(TransportError::Timeout);
+const NO_CONNECTION: TargetResponse = TargetResponse::Failed(TransportError::Connect);
 
-const fn status(status: u16) -> TargetAnswer {
-    TargetAnswer::Http { status, retry_after: None }
+const fn status(status: u16) -> TargetResponse {
+    TargetResponse::Http { status, retry_after: None }
 }
 
 /// A message.
-struct Message(Subject);
+struct Message(CallSubject);
 
 /// A node with default settings, and the record of a cluster of its own. Each call takes a millisecond.
 struct Node {
-    local: Local,
+    local: LocalBreaker,
     record: Record,
     now: Timestamp,
     messages: u128,
@@ -37,12 +38,12 @@ fn service() -> ServiceName {
 impl Node {
     fn new() -> Self {
         let now = Timestamp::from_millis(1_800_000_000_000);
-        Self { local: Local::default(), record: Record::default(), now, messages: 0 }
+        Self { local: LocalBreaker::default(), record: Record::default(), now, messages: 0 }
     }
 
     fn message(&mut self) -> Message {
         self.messages += 1;
-        Message(Subject { id: Uuid::from_u128(self.messages), created_at: self.now, is_repeat: false })
+        Message(CallSubject { id: Uuid::from_u128(self.messages), created_at: self.now, is_repeat: false })
     }
 
     fn gate(&self) -> Gate {
@@ -50,24 +51,25 @@ impl Node {
     }
 
     /// Attempts a message that has no retry left, if the gate allows it.
-    fn attempt(&mut self, message: &mut Message, answer: &TargetAnswer) -> Reaction {
+    fn attempt(&mut self, message: &mut Message, answer: &TargetResponse) -> AttemptResult {
         let config = Config::default();
-        let Gate::Go(pass) = self.gate() else { panic!("the gate is {:?}", self.gate()) };
+        let Gate::Allow(pass) = self.gate() else { panic!("the gate is {:?}", self.gate()) };
         let started = self.local.begin(pass, &config, self.now);
-        self.pass(Duration::from_millis(1));
-        let mut reaction = Reaction::to(answer, &RetryPolicy::default(), 0, 0, self.now, |_| 0);
+        self.advance_time(Duration::from_millis(1));
+        let mut reaction =
+            AttemptResult::from_response(answer, &RetryPolicy::default(), 0, 0, self.now, |_| 0);
         if reaction.evidence == Evidence::Ambiguous {
-            reaction = reaction.given(self.local.record_ambiguous(&message.0), || self.now);
+            reaction = reaction.with_recurrence(self.local.record_ambiguous(&message.0), || self.now);
         }
         message.0.is_repeat = true;
-        let call = Call { evidence: reaction.evidence, took: Duration::ZERO, retry_after: None };
-        if let Some((epoch, outcome)) = self.local.finish(started, &call, &config, self.now).probed {
-            self.apply(|record, cx| record.probe_done(cx, ME, epoch, outcome).unwrap());
+        let call = CallSample { evidence: reaction.evidence, took: Duration::ZERO, retry_after: None };
+        if let Some((epoch, outcome)) = self.local.finish(started, &call, &config, self.now).probe_outcome {
+            self.apply(|record, cx| record.complete_probe(cx, ME, epoch, outcome).unwrap());
         }
         reaction
     }
 
-    fn attempt_new(&mut self, count: usize, answer: &TargetAnswer) -> Vec<Message> {
+    fn attempt_new(&mut self, count: usize, answer: &TargetResponse) -> Vec<Message> {
         let attempt = |_| {
             let mut message = self.message();
             self.attempt(&mut message, answer);
@@ -76,7 +78,7 @@ impl Node {
         (0..count).map(attempt).collect()
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance_time(&mut self, time: Duration) {
         self.now = self.now.plus(time);
     }
 
@@ -90,13 +92,13 @@ impl Node {
             discounts_ambiguous: true,
         };
         change(&mut self.record, &cx);
-        self.local.follow(Some(&self.record), self.now);
+        self.local.sync(Some(&self.record), self.now);
     }
 
     /// Sends the report that is due, if any. Returns whether the breaker is open then.
     fn opens(&mut self) -> bool {
         let reporting = self.local.report(&service(), Some(&self.record), ME, &Config::default(), self.now);
-        if let Reporting::Due(report) = reporting {
+        if let NextReport::Due(report) = reporting {
             self.apply(|record, cx| assert_eq!(record.report(cx, ME, &report), Ok(true)));
         }
         self.record.state() == State::Open
@@ -105,13 +107,13 @@ impl Node {
     fn wait_for_probe(&mut self) {
         let Phase::Open { retry_at, .. } = self.record.phase else { panic!("it is not open") };
         self.now = retry_at;
-        self.apply(|record, cx| record.ask_probe(cx, ME, record.epoch).unwrap());
+        self.apply(|record, cx| record.request_probe(cx, ME, record.epoch).unwrap());
     }
 }
 
 #[test]
 fn repeats_of_one_message_count_once() {
-    for answer in [status(500), status(408), TIMEOUT, TargetAnswer::Failed(TransportError::Broken)] {
+    for answer in [status(500), status(408), TIMEOUT, TargetResponse::Failed(TransportError::Broken)] {
         let mut node = Node::new();
         let mut bad = node.attempt_new(4, &answer);
         for _ in 0..50 {
@@ -143,7 +145,7 @@ fn repeats_count_if_no_message_can_cause_the_failure() {
 fn messages_that_failed_on_another_node_count_here_until_one_succeeds() {
     let mut node = Node::new();
     for _ in 0..5 {
-        let mut message = Message(Subject { is_repeat: true, ..node.message().0 });
+        let mut message = Message(CallSubject { is_repeat: true, ..node.message().0 });
         node.attempt(&mut message, &status(500));
     }
     assert!(node.opens());
@@ -158,14 +160,14 @@ fn only_failures_that_no_message_can_cause_count_towards_the_rate() {
             node.attempt_new(1, &status(200));
             node.attempt_new(3, &answer);
         }
-        assert_eq!(node.local.latch().map(|latch| latch.cause), opens.then_some(Cause::FailureRate));
+        assert_eq!(node.local.unhealthy().map(|latch| latch.cause), opens.then_some(Cause::FailureRate));
         assert_eq!(node.opens(), opens, "{answer:?}");
     }
 }
 
 #[test]
 fn a_target_that_throttles_never_opens_its_breaker_and_closes_an_open_one() {
-    let busy = TargetAnswer::Http { status: 429, retry_after: Some(Duration::from_secs(1)) };
+    let busy = TargetResponse::Http { status: 429, retry_after: Some(Duration::from_secs(1)) };
     let mut node = Node::new();
     node.attempt_new(100, &busy);
     assert!(!node.opens());
@@ -182,13 +184,13 @@ fn a_good_trial_keeps_the_breaker_closed_after_a_burst_of_bad_messages() {
     let mut node = Node::new();
     node.attempt_new(1, &status(200));
     node.attempt_new(5, &status(500));
-    assert_eq!(node.gate(), Gate::Go(Pass::Trial));
+    assert_eq!(node.gate(), Gate::Allow(CallPermit::Trial));
     node.attempt_new(1, &status(500));
-    assert!(matches!(node.gate(), Gate::ParkedUntil(_)) && !node.opens());
-    node.pass(Duration::from_secs(1));
+    assert!(matches!(node.gate(), Gate::BlockedUntil(_)) && !node.opens());
+    node.advance_time(Duration::from_secs(1));
     node.attempt_new(1, &status(200));
-    assert_eq!(node.gate(), Gate::Go(Pass::Plain));
-    node.pass(Duration::from_secs(10));
+    assert_eq!(node.gate(), Gate::Allow(CallPermit::Normal));
+    node.advance_time(Duration::from_secs(10));
     assert!(!node.opens());
 }
 
@@ -200,11 +202,11 @@ fn a_target_that_begins_to_fail_every_message_gets_three_trials_before_its_break
     let turned_at = node.now;
     let mut trials = 0;
     while !node.opens() {
-        if node.gate() == Gate::Go(Pass::Trial) {
+        if node.gate() == Gate::Allow(CallPermit::Trial) {
             node.attempt_new(1, &status(500));
             trials += 1;
         } else {
-            node.pass(Duration::from_millis(1));
+            node.advance_time(Duration::from_millis(1));
         }
     }
     assert_eq!((trials, node.now.since(turned_at)), (3, Duration::from_secs(3)));
@@ -215,11 +217,11 @@ fn a_trial_that_hangs_does_not_keep_the_next_one_from_refuting_the_verdict() {
     let mut node = Node::new();
     node.attempt_new(1, &status(200));
     node.attempt_new(5, &TIMEOUT);
-    let _hanging = node.local.begin(Pass::Trial, &Config::default(), node.now);
-    assert!(matches!(node.gate(), Gate::ParkedUntil(_)));
-    node.pass(Duration::from_secs(1));
+    let _hanging = node.local.begin(CallPermit::Trial, &Config::default(), node.now);
+    assert!(matches!(node.gate(), Gate::BlockedUntil(_)));
+    node.advance_time(Duration::from_secs(1));
     node.attempt_new(1, &status(200));
-    assert_eq!(node.gate(), Gate::Go(Pass::Plain));
+    assert_eq!(node.gate(), Gate::Allow(CallPermit::Normal));
 }
 
 #[test]
@@ -245,7 +247,7 @@ fn one_good_probe_closes_the_breaker_and_the_bad_messages_do_not_open_it_again()
     node.attempt(&mut bad[1], &status(500));
     assert_eq!(node.record.state(), State::Closed);
     for _ in 0..10 {
-        node.pass(Duration::from_secs(60));
+        node.advance_time(Duration::from_secs(60));
         for message in &mut bad {
             node.attempt(message, &status(500));
         }
@@ -255,7 +257,10 @@ fn one_good_probe_closes_the_breaker_and_the_bad_messages_do_not_open_it_again()
 
 #[test]
 fn a_target_that_is_down_again_fails_the_probe_after_a_good_one() {
-    assert_eq!(Outcome::of(Evidence::Failure, true), Some(Outcome::Failed { retry_after_ms: None }));
+    assert_eq!(
+        ProbeOutcome::from_evidence(Evidence::Failure, true),
+        Some(ProbeOutcome::Failed { retry_after_ms: None })
+    );
 }
 
 #[test]
@@ -284,12 +289,12 @@ fn a_401_for_one_message_among_successes_uses_its_retries_and_leaves_the_breaker
 }
 
 /// Two of three nodes get only these answers, while the third delivers. Returns the record after the count, and the first node.
-fn two_against_one(answer: &TargetAnswer, discounts_ambiguous: bool) -> (Record, Node) {
+fn two_against_one(answer: &TargetResponse, discounts_ambiguous: bool) -> (Record, Node) {
     let config = Config::default();
     let mut nodes = [Node::new(), Node::new(), Node::new()];
     nodes[0].attempt_new(5, answer);
     nodes[1].attempt_new(5, answer);
-    nodes[2].pass(Duration::from_millis(10));
+    nodes[2].advance_time(Duration::from_millis(10));
     nodes[2].attempt_new(1, &status(200));
     let mut record = Record::default();
     let service = service();
@@ -306,9 +311,9 @@ fn two_against_one(answer: &TargetAnswer, discounts_ambiguous: bool) -> (Record,
             discounts_ambiguous,
         };
         for (id, node) in (1..).map(NodeId).zip(&mut nodes) {
-            node.local.follow(Some(&record), clock);
-            if let Reporting::Due(report) = node.local.report(&service, Some(&record), id, &config, clock) {
-                node.local.reported(clock);
+            node.local.sync(Some(&record), clock);
+            if let NextReport::Due(report) = node.local.report(&service, Some(&record), id, &config, clock) {
+                node.local.on_reported(clock);
                 record.report(&cx, id, &report).unwrap();
             }
         }
@@ -322,7 +327,7 @@ fn two_against_one(answer: &TargetAnswer, discounts_ambiguous: bool) -> (Record,
 fn a_success_on_one_node_outweighs_ambiguous_failures_on_all_others() {
     let (record, accuser) = two_against_one(&status(500), true);
     assert_eq!(record.state(), State::Closed);
-    assert_eq!(accuser.local.latch(), None, "it delivers again");
+    assert_eq!(accuser.local.unhealthy(), None, "it delivers again");
     assert_eq!(two_against_one(&status(502), true).0.state(), State::Open);
     assert_eq!(two_against_one(&status(500), false).0.state(), State::Open, "before the upgrade is finished");
 }
@@ -337,11 +342,11 @@ proptest! {
         let mut bad = Vec::new();
         for (new, retries, pause_ms) in rounds {
             bad.extend(node.attempt_new(new, &status(500)));
-            node.pass(Duration::from_millis(pause_ms));
+            node.advance_time(Duration::from_millis(pause_ms));
             for message in bad.iter_mut().rev().take(retries) {
                 node.attempt(message, &status(500));
             }
-            prop_assert_eq!(node.gate(), Gate::Go(Pass::Plain));
+            prop_assert_eq!(node.gate(), Gate::Allow(CallPermit::Normal));
             node.attempt_new(1, &status(200));
             prop_assert!(!node.opens());
         }

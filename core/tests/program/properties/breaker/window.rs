@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hub_core::breaker::{Call, Config, Window};
+use hub_core::breaker::{CallSample, Config, Window};
 use hub_core::delivery::Evidence;
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
@@ -34,10 +34,10 @@ proptest! {
         let mut seen: Vec<(i64, Evidence, u64)> = Vec::new();
         for (pause, evidence, took) in calls {
             now += pause;
-            let call = Call { evidence, took: Duration::from_millis(took), retry_after: None };
-            window.count(&call, &config, Timestamp::from_millis(now));
+            let call = CallSample { evidence, took: Duration::from_millis(took), retry_after: None };
+            window.record(&call, &config, Timestamp::from_millis(now));
             if evidence != Evidence::NotCounted { seen.push((now, evidence, took)); }
-            let sight = window.sight(&config, Timestamp::from_millis(now));
+            let sight = window.snapshot(&config, Timestamp::from_millis(now));
             let inside: Vec<_> = seen.iter().filter(|(at, ..)| now / width - at / width < 10).collect();
             let bad = |evidence: Evidence| evidence != Evidence::Success;
             prop_assert_eq!(sight.counts.calls as usize, inside.len());
@@ -62,13 +62,13 @@ proptest! {
     fn changes_lose_nothing(calls in prop::collection::vec((0_i64..900, 10_u32..60), 1..40), back in 0_i64..100_000) {
         let mut window = Window::default();
         let mut now = 1_800_000_000_000;
-        let call = Call { evidence: Evidence::Failure, took: Duration::ZERO, retry_after: None };
+        let call = CallSample { evidence: Evidence::Failure, took: Duration::ZERO, retry_after: None };
         for (_, window_s) in &calls {
-            window.count(&call, &config(*window_s), Timestamp::from_millis(now));
+            window.record(&call, &config(*window_s), Timestamp::from_millis(now));
         }
         now -= back;
         let last = calls.last().unwrap().1;
-        let sight = window.sight(&config(last), Timestamp::from_millis(now));
+        let sight = window.snapshot(&config(last), Timestamp::from_millis(now));
         prop_assert_eq!(sight.counts.calls as usize, calls.len());
         prop_assert_eq!(sight.counts.consecutive as usize, calls.len());
     }

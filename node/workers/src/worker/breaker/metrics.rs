@@ -1,6 +1,6 @@
 //! Metrics of the breakers on this node.
 
-use hub_core::breaker::Outcome;
+use hub_core::breaker::ProbeOutcome;
 use hub_core::control::State;
 use hub_core::id::ServiceName;
 use prometheus::{Histogram, HistogramOpts, IntCounterVec, Opts, Registry};
@@ -8,7 +8,7 @@ use prometheus::{Histogram, HistogramOpts, IntCounterVec, Opts, Registry};
 use crate::worker::labels::Labels;
 
 /// Maximum number of targets with a label of their own.
-const LABELS: usize = 1_000;
+const MAX_LABELS: usize = 1_000;
 
 /// The metrics of breakers.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl Metrics {
                 ),
                 &["target"],
             )?,
-            labels: Labels::new(LABELS),
+            labels: Labels::new(MAX_LABELS),
             probes: IntCounterVec::new(
                 Opts::new(
                     "hub_breaker_probes_total",
@@ -63,11 +63,11 @@ impl Metrics {
 
     /// A delivery to `target` was held back.
     pub(super) fn rejected(&self, target: &ServiceName) {
-        self.rejected.with_label_values(&[self.labels.of(target)]).inc();
+        self.rejected.with_label_values(&[self.labels.label(target)]).inc();
     }
 
     /// Removes the labels of services that are gone.
-    pub(super) fn follow(&self, state: &State) {
+    pub(super) fn remove_stale_labels(&self, state: &State) {
         for gone in self.labels.retain(|target| state.services.contains_key(target)) {
             // It got its label before it was counted, so there may be nothing to remove.
             self.rejected.remove_label_values(&[gone.as_str()]).unwrap_or_default();
@@ -75,12 +75,12 @@ impl Metrics {
     }
 
     /// A probe ended with evidence, or none began in time.
-    pub(super) fn probed(&self, outcome: Outcome) {
+    pub(super) fn probed(&self, outcome: ProbeOutcome) {
         let word = match outcome {
-            Outcome::Succeeded => "succeeded",
-            Outcome::Failed { .. } => "failed",
-            Outcome::Throttled { .. } => "throttled",
-            Outcome::Unused => "unused",
+            ProbeOutcome::Succeeded => "succeeded",
+            ProbeOutcome::Failed { .. } => "failed",
+            ProbeOutcome::Throttled { .. } => "throttled",
+            ProbeOutcome::Unused => "unused",
         };
         self.probes.with_label_values(&[word]).inc();
     }
@@ -109,10 +109,10 @@ mod tests {
             state.services.insert(service.name.clone(), Arc::new(service));
         }
         let text = || prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
-        metrics.follow(&state);
+        metrics.remove_stale_labels(&state);
         assert!(text().contains("hub_breaker_rejected_total{target=\"goes\"} 1"), "{}", text());
         state.services.remove(&"goes".parse::<ServiceName>().unwrap());
-        metrics.follow(&state);
+        metrics.remove_stale_labels(&state);
         assert!(!text().contains("goes"), "{}", text());
         assert!(text().contains("hub_breaker_rejected_total{target=\"stays\"} 1"), "{}", text());
     }
@@ -121,7 +121,7 @@ mod tests {
     fn only_so_many_targets_have_labels() {
         let registry = Registry::new();
         let metrics = Metrics::register(&registry).unwrap();
-        for number in 0..LABELS + 5 {
+        for number in 0..MAX_LABELS + 5 {
             metrics.rejected(&format!("target-{number}").parse().unwrap());
         }
         let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap();

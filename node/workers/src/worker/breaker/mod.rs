@@ -5,9 +5,9 @@
 //! through, and chooses the instance that gets it; `worker` reports to the cluster, `timer` finds what is due, `metrics`
 //! counts.
 
-mod begun;
 mod metrics;
 mod options;
+mod permit;
 mod table;
 mod timer;
 mod worker;
@@ -15,7 +15,7 @@ mod worker;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use begun::Begun;
 pub use options::{Options, Ports};
-pub use table::{Handle, Room};
-pub use worker::Worker;
+pub use permit::CallGuard;
+pub use table::{ConcurrencyLimit, Handle};
+pub use worker::BreakerWorker;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::metrics::Metrics;
 use super::table::Handle;
-use super::worker::Worker;
+use super::worker::BreakerWorker;
 use crate::worker::Registry;
 
 /// Settings of breakers.
@@ -43,7 +43,7 @@ impl Options {
     ///
     /// # Errors
     /// The metrics are registered already.
-    pub fn build(self, ports: Ports) -> Result<(Worker, Handle), prometheus::Error> {
+    pub fn build(self, ports: Ports) -> Result<(BreakerWorker, Handle), prometheus::Error> {
         let metrics = Metrics::register(&ports.metrics)?;
         let handle = Handle::new(
             ports.node,
@@ -52,7 +52,7 @@ impl Options {
             Arc::clone(&ports.clock),
             metrics,
         );
-        let worker = Worker::new(self.defaults, ports, handle.shared());
+        let worker = BreakerWorker::new(self.defaults, ports, handle.shared());
         Ok((worker, handle))
     }
 }

@@ -7,27 +7,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hub_core::breaker::{
-    Call, Config, Gate, Local, Outcome, Pass, Phase, Record, Refused, Report, Reporting,
+    CallPermit, CallSample, Config, Gate, LocalBreaker, NextReport, Phase, ProbeOutcome, Record, Refused,
+    Report,
 };
 use hub_core::control::{Formats, State};
 use hub_core::delivery::Evidence;
-use hub_core::fairness::{Concurrency, RetryBudget};
+use hub_core::fairness::{AdaptiveConcurrency, RetryBudget};
 use hub_core::id::{NodeId, ServiceName};
-use hub_core::outlier::{Outliers, Visit};
+use hub_core::outlier::{InstanceCall, OutlierDetector};
 use hub_core::port::{BreakerView, Clock, LiveBreaker};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::begun::{self, Begun, Ended, Open};
 use super::metrics::Metrics;
+use super::permit::{self, CallGuard, Completion, InFlight};
 use crate::worker::Registry;
 
 /// While votes are collected, a node without failures checks this often whether it can object.
-const WATCH: Duration = Duration::from_millis(20);
+const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of reports in one command.
-const REPORTS: usize = 1_000;
+const MAX_REPORTS: usize = 1_000;
 
 /// The interface of the breakers for deliveries. Cheap to clone.
 #[derive(Clone)]
@@ -35,20 +36,20 @@ pub struct Handle(Arc<Shared>);
 
 /// Whether a target may be called, and with how many deliveries at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct ConcurrencyLimit {
     /// Whether it may be called.
     pub gate: Gate,
     /// Maximum number of deliveries in progress.
-    pub most: u16,
+    pub max: u16,
 }
 
 /// What to report to the cluster.
 #[derive(Debug, Default)]
-pub(super) struct Tell {
+pub(super) struct PendingReports {
     pub(super) reports: Vec<Report>,
-    pub(super) outcomes: Vec<(ServiceName, u64, Outcome)>,
+    pub(super) outcomes: Vec<(ServiceName, u64, ProbeOutcome)>,
     /// When to check again if nothing happens.
-    pub(super) next: Option<Timestamp>,
+    pub(super) next_check: Option<Timestamp>,
 }
 
 /// The state behind every [`Handle`].
@@ -64,84 +65,84 @@ pub(super) struct Shared {
     table: Mutex<Table>,
     pub(super) metrics: Metrics,
     /// Wakes the worker, because there may be something to report.
-    pub(super) news: Notify,
+    pub(super) wake_worker: Notify,
     /// Wakes the dispatcher, because a target that was held back may be called.
-    freed: Notify,
+    unblocked: Notify,
 }
 
 #[derive(Default)]
 struct Table {
     targets: HashMap<ServiceName, Target>,
-    asks: Vec<(ServiceName, u64)>,
+    probe_requests: Vec<(ServiceName, u64)>,
 }
 
 pub(super) struct Target {
     /// When the service was registered. A later service of the same name is a different one.
-    born: Timestamp,
-    pub(super) local: Local,
+    registered_at: Timestamp,
+    pub(super) local: LocalBreaker,
     /// The state of its instances.
-    pub(super) outliers: Outliers,
+    pub(super) outliers: OutlierDetector,
     /// Whether it had several instances.
-    is_several: bool,
+    has_multiple_instances: bool,
     /// The last epoch of the record that was applied, and the epoch of the latest order to resume deliveries.
     epoch: u64,
-    let_go: u64,
-    concurrency: Concurrency,
+    resumed_epoch: u64,
+    concurrency: AdaptiveConcurrency,
     budget: RetryBudget,
-    under_way: u32,
+    in_flight: u32,
     /// When this node's verdict changed, until the breaker is open.
-    turned: Option<Instant>,
+    vote_changed_at: Option<Instant>,
 }
 
 impl Target {
     /// Starts afresh if the name now belongs to another service.
-    fn is_of(&mut self, service: &Service, nanos: u64) {
-        if self.born != service.created_at {
+    fn reset_if_replaced(&mut self, service: &Service, nanos: u64) {
+        if self.registered_at != service.created_at {
             let fresh = Self::new(service.created_at, service.delivery.max_concurrency, nanos);
-            *self = Self { under_way: self.under_way, ..fresh };
+            *self = Self { in_flight: self.in_flight, ..fresh };
         }
     }
 
-    fn new(born: Timestamp, ceiling: u16, nanos: u64) -> Self {
+    fn new(registered_at: Timestamp, ceiling: u16, nanos: u64) -> Self {
         let budget = RetryBudget::new(1, nanos);
-        let local = Local::default();
-        let concurrency = Concurrency::new(ceiling);
-        let outliers = Outliers::default();
+        let local = LocalBreaker::default();
+        let concurrency = AdaptiveConcurrency::new(ceiling);
+        let outliers = OutlierDetector::default();
         Self {
-            born,
+            registered_at,
             local,
             outliers,
-            is_several: false,
+            has_multiple_instances: false,
             epoch: 0,
-            let_go: 0,
+            resumed_epoch: 0,
             concurrency,
             budget,
-            under_way: 0,
-            turned: None,
+            in_flight: 0,
+            vote_changed_at: None,
         }
     }
 
     /// Applies the current record and the service's current instances.
-    fn follow(&mut self, record: Option<&Record>, service: Option<&Service>, now: Timestamp) {
-        if self.local.follow(record, now) {
-            self.outliers.hurry(now);
+    fn sync(&mut self, record: Option<&Record>, service: Option<&Service>, now: Timestamp) {
+        if self.local.sync(record, now) {
+            self.outliers.expedite_trials(now);
         }
         if let Some(record) = record.filter(|record| record.epoch != self.epoch) {
             self.epoch = record.epoch;
-            let let_go = record.let_go_at();
-            if self.let_go != let_go {
-                self.let_go = let_go;
+            let resumed_epoch = record.manual_close_epoch();
+            if self.resumed_epoch != resumed_epoch {
+                self.resumed_epoch = resumed_epoch;
                 self.outliers.end_cooldowns();
             }
         }
         let Some(service) = service else { return };
-        self.outliers.follow(service);
+        self.outliers.sync(service);
         let is_several = service.instances.len() > 1;
-        if self.is_several && !is_several {
+        if self.has_multiple_instances && !is_several {
             // The remaining instance must not suffer for the failures of the others.
-            self.local.forget_calls();
+            self.local.reset_window();
         }
-        self.is_several = is_several;
+        self.has_multiple_instances = is_several;
     }
 }
 
@@ -162,8 +163,8 @@ impl Handle {
             quorum: AtomicBool::new(true),
             table: Mutex::default(),
             metrics,
-            news: Notify::new(),
-            freed: Notify::new(),
+            wake_worker: Notify::new(),
+            unblocked: Notify::new(),
         }))
     }
 
@@ -173,66 +174,71 @@ impl Handle {
 
     /// Returns whether this target may be called now.
     #[must_use]
-    pub fn room(&self, service: &Service) -> Room {
-        self.0.with(service, Shared::room)
+    pub fn limit(&self, service: &Service) -> ConcurrencyLimit {
+        self.0.with(service, Shared::limit)
     }
 
     /// Begins a delivery if its target may be called. `retry`: whether the message was attempted before.
     #[must_use]
-    pub fn begin(&self, service: &Service, retry: bool) -> Option<Begun> {
-        let open = self.0.with(service, |shared, target, seen| {
-            let Gate::Go(pass) = shared.room(target, seen).gate else { return None };
-            target.under_way += 1;
-            if !retry {
+    pub fn try_acquire(&self, service: &Service, is_retry: bool) -> Option<CallGuard> {
+        let in_flight = self.0.with(service, |shared, target, context| {
+            let Gate::Allow(pass) = shared.limit(target, context).gate else { return None };
+            target.in_flight += 1;
+            if !is_retry {
                 target.budget.first_attempt(shared.nanos());
             }
-            let started = target.local.begin(pass, &seen.config, seen.now);
-            Some(Open { born: target.born, started, mark: target.concurrency.begin(), retry })
+            let started = target.local.begin(pass, &context.config, context.now);
+            Some(InFlight {
+                registered_at: target.registered_at,
+                started,
+                mark: target.concurrency.begin(),
+                is_retry,
+            })
         });
-        if open.is_none() {
-            self.held_back(&service.name);
+        if in_flight.is_none() {
+            self.record_rejected(&service.name);
         }
-        open.map(|open| Begun::new(self.shared(), service.name.clone(), open))
+        in_flight.map(|in_flight| CallGuard::new(self.shared(), service.name.clone(), in_flight))
     }
 
     /// How many calls at a time the target may get right after its breaker has closed; `None` if that was longer ago than the
     /// breaker's `reset_timeout`. Messages can wait, so their slow start lasts until enough of them have arrived.
     #[must_use]
     pub fn slow_start(&self, service: &Service) -> Option<u16> {
-        self.0.with(service, |_, target, seen| {
-            let moved_at = seen.record.and_then(|record| record.transitions.back()).map(|last| last.at);
-            let is_recent = moved_at.is_some_and(|at| seen.now.since(at) < seen.config.reset_timeout());
+        self.0.with(service, |_, target, context| {
+            let moved_at = context.record.and_then(|record| record.transitions.back()).map(|last| last.at);
+            let is_recent = moved_at.is_some_and(|at| context.now.since(at) < context.config.reset_timeout());
             target.local.limit().filter(|_| is_recent)
         })
     }
 
     /// Books a retry. Returns how long it has to wait at least, because of the target's other retries.
     #[must_use]
-    pub fn book_retry(&self, service: &Service) -> Duration {
+    pub fn reserve_retry(&self, service: &Service) -> Duration {
         let nodes = if self.0.all_deliver { self.0.registry.borrow().members.len() } else { 1 };
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
         let wait = self.0.with(service, |shared, target, _| {
-            target.budget.share(nodes, shared.nanos());
-            target.budget.book(shared.nanos())
+            target.budget.set_node_count(nodes, shared.nanos());
+            target.budget.reserve(shared.nanos())
         });
         Duration::from_nanos(wait)
     }
 
     /// Records that a due message was held back.
-    pub fn held_back(&self, target: &ServiceName) {
+    pub fn record_rejected(&self, target: &ServiceName) {
         self.0.metrics.rejected(target);
     }
 
     /// Requests a probe, because this node holds a due message for the target.
-    pub fn ask(&self, service: &Service, epoch: u64) {
-        self.0.with(service, |_, target, seen| target.local.asked(epoch, seen.now));
-        self.0.table().asks.push((service.name.clone(), epoch));
-        self.0.news.notify_one();
+    pub fn request_probe(&self, service: &Service, epoch: u64) {
+        self.0.with(service, |_, target, context| target.local.on_probe_requested(epoch, context.now));
+        self.0.table().probe_requests.push((service.name.clone(), epoch));
+        self.0.wake_worker.notify_one();
     }
 
     /// Waits until a target that was held back may be called, as far as this node can tell.
-    pub async fn freed(&self) {
-        self.0.freed.notified().await;
+    pub async fn unblocked(&self) {
+        self.0.unblocked.notified().await;
     }
 }
 
@@ -249,28 +255,28 @@ impl BreakerView for Handle {
             record,
             self.0.me,
             self.0.has_quorum(),
-            state.breaker_base(service),
+            state.base_breaker_config(service),
             self.0.clock.now(),
         ) {
-            Gate::ParkedUntil(at) => Some(at),
-            Gate::Go(_) | Gate::Ask { .. } => None,
+            Gate::BlockedUntil(at) => Some(at),
+            Gate::Allow(_) | Gate::RequestProbe { .. } => None,
         }
     }
 
     fn live(&self, service: &ServiceName) -> Option<LiveBreaker> {
         let state = self.0.registry.borrow();
         let record = state.breakers.get(service).map(|record| &**record);
-        let base = state.breaker_base(service);
+        let base = state.base_breaker_config(service);
         let config = record.map_or(*base, |record| record.settings(base));
         let table = self.0.table();
         let target = table.targets.get(service)?;
-        let latch = target.local.latch();
+        let latch = target.local.unhealthy();
         let now = self.0.clock.now();
         let registered = state.services.get(service);
         Some(LiveBreaker {
             verdict: latch.map(|latch| latch.cause),
             since: latch.map(|latch| latch.since),
-            sight: target.local.window().summary(&config, now),
+            window: target.local.window().summary(&config, now),
             limit: most(target),
             cooldowns: target.outliers.cooldowns(now).map(|(id, cooldown)| (id.clone(), cooldown)).collect(),
             cooldown: registered.and_then(|service| target.outliers.cooldown(service, now)),
@@ -279,7 +285,7 @@ impl BreakerView for Handle {
 }
 
 /// What is known of a target besides the observations of this node.
-pub(super) struct Seen<'a> {
+pub(super) struct TargetContext<'a> {
     record: Option<&'a Record>,
     defaults: &'a Config,
     pub(super) config: Config,
@@ -296,7 +302,7 @@ impl Shared {
     }
 
     /// Whether anything is known of its instances. A quick check before a closer look.
-    pub(super) fn remembers_instances(&self, service: &ServiceName) -> bool {
+    pub(super) fn has_instance_state(&self, service: &ServiceName) -> bool {
         self.table().targets.get(service).is_some_and(|target| !target.outliers.is_empty())
     }
 
@@ -313,7 +319,7 @@ impl Shared {
     /// Records whether proposals can succeed now.
     pub(super) fn set_quorum(&self, quorum: bool) {
         if self.quorum.swap(quorum, Ordering::AcqRel) != quorum {
-            self.freed.notify_one();
+            self.unblocked.notify_one();
         }
     }
 
@@ -321,136 +327,140 @@ impl Shared {
     pub(super) fn with<T>(
         &self,
         service: &Service,
-        look: impl FnOnce(&Self, &mut Target, &Seen<'_>) -> T,
+        inspect: impl FnOnce(&Self, &mut Target, &TargetContext<'_>) -> T,
     ) -> T {
         let state = self.registry.borrow();
         let ceiling = service.delivery.max_concurrency;
         let mut table = self.table();
-        let seen = self.seen(&state, &service.name);
+        let context = self.context(&state, &service.name);
         let target = table.targets.entry(service.name.clone());
         let target = target.or_insert_with(|| Target::new(service.created_at, ceiling, self.nanos()));
-        target.is_of(service, self.nanos());
+        target.reset_if_replaced(service, self.nanos());
         target.concurrency.set_ceiling(ceiling);
-        target.follow(seen.record, Some(service), seen.now);
-        look(self, target, &seen)
+        target.sync(context.record, Some(service), context.now);
+        inspect(self, target, &context)
     }
 
-    fn seen<'a>(&self, state: &'a State, service: &ServiceName) -> Seen<'a> {
+    fn context<'a>(&self, state: &'a State, service: &ServiceName) -> TargetContext<'a> {
         let record = state.breakers.get(service).map(|record| &**record);
-        let defaults = state.breaker_base(service);
+        let defaults = state.base_breaker_config(service);
         let config = record.map_or(*defaults, |record| record.settings(defaults));
-        Seen { record, defaults, config, now: self.clock.now() }
+        TargetContext { record, defaults, config, now: self.clock.now() }
     }
 
-    fn room(&self, target: &mut Target, seen: &Seen<'_>) -> Room {
-        let gate = target.local.gate(seen.record, self.me, self.has_quorum(), seen.defaults, seen.now);
-        let most = if matches!(gate, Gate::Go(Pass::Plain)) { most(target) } else { 1 };
-        Room { gate, most }
+    fn limit(&self, target: &mut Target, context: &TargetContext<'_>) -> ConcurrencyLimit {
+        let gate =
+            target.local.gate(context.record, self.me, self.has_quorum(), context.defaults, context.now);
+        let max = if matches!(gate, Gate::Allow(CallPermit::Normal)) { most(target) } else { 1 };
+        ConcurrencyLimit { gate, max }
     }
 
     /// Records the end of a delivery. `visit`: the instance, if one was chosen, and what the result says about it.
     pub(super) fn finish(
         &self,
         service: &ServiceName,
-        open: &Open,
-        visit: Option<(&Visit, Evidence)>,
-        call: &Call,
+        in_flight: &InFlight,
+        visit: Option<(&InstanceCall, Evidence)>,
+        call: &CallSample,
     ) -> Option<Timestamp> {
         let state = self.registry.borrow();
-        let seen = self.seen(&state, service);
+        let context = self.context(&state, service);
         let registered = state.services.get(service).map(|service| &**service);
         let mut table = self.table();
         let target = table.targets.get_mut(service)?;
-        if target.born != open.born {
-            target.under_way = target.under_way.saturating_sub(1);
+        if target.registered_at != in_flight.registered_at {
+            target.in_flight = target.in_flight.saturating_sub(1);
             return None;
         }
-        target.follow(seen.record, registered, seen.now);
-        let Ended { any_works, sign, turn } = begun::finish(target, registered.zip(visit), call, &seen);
+        target.sync(context.record, registered, context.now);
+        let Completion { any_works, sign, transition } =
+            permit::finish(target, registered.zip(visit), call, &context);
         // While another instance works, the service does not wait for the one that asked for a pause.
-        let call = &Call { retry_after: call.retry_after.filter(|_| !any_works), ..*call };
-        target.concurrency.finish(open.mark, target.under_way, sign);
-        target.under_way = target.under_way.saturating_sub(1);
-        let finished = target.local.finish_among(open.started, call, &seen.config, seen.now, any_works);
-        match finished.turned {
-            Some(true) => target.turned = Some(self.clock.instant()),
-            Some(false) => target.turned = None,
+        let call = &CallSample { retry_after: call.retry_after.filter(|_| !any_works), ..*call };
+        target.concurrency.finish(in_flight.mark, target.in_flight, sign);
+        target.in_flight = target.in_flight.saturating_sub(1);
+        let finished =
+            target.local.finish_among(in_flight.started, call, &context.config, context.now, any_works);
+        match finished.verdict_change {
+            Some(true) => target.vote_changed_at = Some(self.clock.instant()),
+            Some(false) => target.vote_changed_at = None,
             None => {}
         }
-        let pass = open.started.pass;
-        let whose = (service, seen.record);
-        let others_first = target.local.others_first(pass, call, whose, seen.defaults, seen.now);
+        let pass = in_flight.started.permit;
+        let whose = (service, context.record);
+        let others_first =
+            target.local.failed_probe_retry_at(pass, call, whose, context.defaults, context.now);
         drop((table, state));
-        begun::tell(service, visit.map(|(visit, _)| visit), turn);
-        if let Some((_, outcome)) = finished.probed {
+        permit::log_transition(service, visit.map(|(visit, _)| visit), transition);
+        if let Some((_, outcome)) = finished.probe_outcome {
             self.metrics.probed(outcome);
         }
         // A probe that said nothing about the target may leave a lease to give back.
-        if finished.turned.is_some() || pass != Pass::Plain {
-            self.news.notify_one();
+        if finished.verdict_change.is_some() || pass != CallPermit::Normal {
+            self.wake_worker.notify_one();
         }
         // A delivery that was already in progress may have corrected the verdict. Waiting messages then need no trial.
-        if pass != Pass::Plain || finished.turned == Some(false) {
-            self.freed.notify_one();
+        if pass != CallPermit::Normal || finished.verdict_change == Some(false) {
+            self.unblocked.notify_one();
         }
         others_first
     }
 
-    pub(super) fn give_back(&self, service: &ServiceName, open: &Open, visit: Option<&Visit>) {
+    pub(super) fn release(&self, service: &ServiceName, in_flight: &InFlight, visit: Option<&InstanceCall>) {
         let mut table = self.table();
         let Some(target) = table.targets.get_mut(service) else { return };
-        target.under_way = target.under_way.saturating_sub(1);
-        if target.born == open.born {
-            target.local.give_back(open.started);
+        target.in_flight = target.in_flight.saturating_sub(1);
+        if target.registered_at == in_flight.registered_at {
+            target.local.cancel(in_flight.started);
             if let Some(visit) = visit {
-                target.outliers.give_back(visit);
+                target.outliers.cancel(visit);
             }
         }
         drop(table);
-        if open.started.pass != Pass::Plain {
-            self.freed.notify_one();
+        if in_flight.started.permit != CallPermit::Normal {
+            self.unblocked.notify_one();
         }
     }
 
     /// Takes the requested probes.
-    pub(super) fn take_asks(&self) -> Vec<(ServiceName, u64)> {
-        std::mem::take(&mut self.table().asks)
+    pub(super) fn take_probe_requests(&self) -> Vec<(ServiceName, u64)> {
+        std::mem::take(&mut self.table().probe_requests)
     }
 
     /// Records that the cluster granted a probe to this process.
-    pub(super) fn granted(&self, service: &ServiceName, record: &Record) {
+    pub(super) fn on_probe_granted(&self, service: &ServiceName, record: &Record) {
         if let Some(target) = self.table().targets.get_mut(service) {
             target.local.granted(record.epoch);
         }
     }
 
     /// Records that the cluster did not grant a probe.
-    pub(super) fn refused(&self, service: &ServiceName, refused: &Refused) {
+    pub(super) fn on_probe_denied(&self, service: &ServiceName, refused: &Refused) {
         if let Some(target) = self.table().targets.get_mut(service) {
-            target.local.refused(refused);
+            target.local.on_probe_rejected(refused);
         }
     }
 
     /// Collects what to report, given the current state. Without `report`, leaves reports out, because others are on their way.
-    pub(super) fn tell(&self, state: &State, report: bool) -> Tell {
+    pub(super) fn collect_reports(&self, state: &State, report: bool) -> PendingReports {
         let now = self.clock.now();
         let instant = self.clock.instant();
-        let mut tell = Tell::default();
+        let mut pending = PendingReports::default();
         let mut table = self.table();
-        table.targets.retain(|service, target| state.services.contains_key(service) || target.under_way > 0);
-        self.metrics.follow(state);
+        table.targets.retain(|service, target| state.services.contains_key(service) || target.in_flight > 0);
+        self.metrics.remove_stale_labels(state);
         for (service, target) in &mut table.targets {
             let record = state.breakers.get(service).map(|record| &**record);
             let registered = state.services.get(service).map(|service| &**service);
             if let Some(service) = registered {
-                target.is_of(service, self.nanos());
+                target.reset_if_replaced(service, self.nanos());
             }
-            target.follow(record, registered, now);
-            if record.is_none() && target.local.latch().is_none() {
+            target.sync(record, registered, now);
+            if record.is_none() && target.local.unhealthy().is_none() {
                 continue;
             }
             if record.is_some_and(|record| matches!(record.phase, Phase::Open { .. }))
-                && let Some(turned) = target.turned.take()
+                && let Some(turned) = target.vote_changed_at.take()
             {
                 self.metrics.decision.observe(instant.saturating_duration_since(turned).as_secs_f64());
             }
@@ -459,42 +469,45 @@ impl Shared {
                 && state.formats >= Formats::V0_2
             {
                 match target.local.return_lease(record, self.me, now) {
-                    Some(at) if at > now => tell.look_at(at),
-                    Some(_) => self.metrics.probed(Outcome::Unused),
+                    Some(at) if at > now => pending.check_at(at),
+                    Some(_) => self.metrics.probed(ProbeOutcome::Unused),
                     None => {}
                 }
             }
-            tell.outcomes
-                .extend(target.local.untold(record).map(|(epoch, what)| (service.clone(), epoch, what)));
+            pending.outcomes.extend(
+                target.local.unreported_outcome(record).map(|(epoch, what)| (service.clone(), epoch, what)),
+            );
             // A service that no longer exists accepts no reports.
             if registered.is_none() {
                 continue;
             }
-            match target.local.report(service, record, self.me, state.breaker_base(service), now) {
-                Reporting::Due(due) if report && tell.reports.len() < REPORTS => {
-                    target.local.reported(now);
-                    tell.reports.push(due);
+            match target.local.report(service, record, self.me, state.base_breaker_config(service), now) {
+                NextReport::Due(due) if report && pending.reports.len() < MAX_REPORTS => {
+                    target.local.on_reported(now);
+                    pending.reports.push(due);
                 }
                 // The worker wakes up when those on their way have arrived.
-                Reporting::Due(_) => {}
-                Reporting::At(at) => tell.look_at(at),
-                Reporting::Nothing if self.is_gathering(record) => tell.look_at(now.plus(WATCH)),
-                Reporting::Nothing => {}
+                NextReport::Due(_) => {}
+                NextReport::At(at) => pending.check_at(at),
+                NextReport::Nothing if self.is_collecting_votes(record) => {
+                    pending.check_at(now.plus(VOTE_POLL_INTERVAL))
+                }
+                NextReport::Nothing => {}
             }
         }
-        tell
+        pending
     }
 
     /// Whether votes are being collected, so that nodes may object.
-    fn is_gathering(&self, record: Option<&Record>) -> bool {
+    fn is_collecting_votes(&self, record: Option<&Record>) -> bool {
         let gathers =
             |record: &Record| matches!(&record.phase, Phase::Closed(closed) if closed.decide_at.is_some());
         self.has_quorum() && record.is_some_and(gathers)
     }
 }
 
-impl Tell {
-    fn look_at(&mut self, at: Timestamp) {
-        self.next = Some(self.next.map_or(at, |next| next.min(at)));
+impl PendingReports {
+    fn check_at(&mut self, at: Timestamp) {
+        self.next_check = Some(self.next_check.map_or(at, |next| next.min(at)));
     }
 }

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::breaker::{Call, Config, Gate, Outcome, Pass, Phase, Probe, Record};
+use hub_core::breaker::{CallPermit, CallSample, Config, Gate, Phase, Probe, ProbeOutcome, Record};
 use hub_core::control::{Formats, State};
 use hub_core::delivery::Evidence;
 use hub_core::id::NodeId;
-use hub_core::outlier::Load;
+use hub_core::outlier::InstanceLoad;
 use hub_core::port::{BreakerView, Clock};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use tokio::sync::watch;
 
-use super::begun::Begun;
 use super::metrics::Metrics;
+use super::permit::CallGuard;
 use super::table::Handle;
-use super::worker::is_news;
+use super::worker::needs_processing;
 use crate::clock::HubClock;
 use crate::worker::Registry;
 use crate::worker::delivery::tests::service;
@@ -27,12 +27,12 @@ pub(crate) fn handle(registry: Registry, clock: Arc<dyn Clock>) -> Handle {
     Handle::new(NodeId(7), false, registry, clock, metrics)
 }
 
-const fn call(evidence: Evidence) -> Call {
-    Call { evidence, took: Duration::ZERO, retry_after: None }
+const fn call(evidence: Evidence) -> CallSample {
+    CallSample { evidence, took: Duration::ZERO, retry_after: None }
 }
 
-fn begin(handle: &Handle, service: &Service) -> Begun {
-    handle.begin(service, false).expect("it may be called")
+fn begin(handle: &Handle, service: &Service) -> CallGuard {
+    handle.try_acquire(service, false).expect("it may be called")
 }
 
 fn fail(handle: &Handle, service: &Service) {
@@ -50,15 +50,22 @@ fn a_message_that_fails_again_and_again_goes_to_an_instance_that_works() {
     let (_state, registry) = watch::channel(state);
     let handle = handle(registry, Arc::new(HubClock::default()));
     let choose = |retries, chance: u64| {
-        let begun = begin(&handle, &service);
+        let permit = begin(&handle, &service);
         let below = |bound| bound * chance / 4;
-        let instance = handle.choose(&service, Some(&begun), None, retries, |_| Load::default(), below);
-        (begun, instance.unwrap().url.clone())
+        let instance = handle.choose_instance(
+            &service,
+            Some(&permit),
+            None,
+            retries,
+            |_| InstanceLoad::default(),
+            below,
+        );
+        (permit, instance.unwrap().url.clone())
     };
     for (chance, url) in (0..).zip(&urls[..3]) {
-        let (begun, chosen) = choose(0, chance);
+        let (permit, chosen) = choose(0, chance);
         assert_eq!(*chosen, **url);
-        begun.finish(&call(Evidence::Failure));
+        permit.finish(&call(Evidence::Failure));
     }
     for chance in 0..4 {
         assert_eq!(*choose(1, chance).1, *urls[usize::try_from(chance).unwrap()], "any");
@@ -68,7 +75,7 @@ fn a_message_that_fails_again_and_again_goes_to_an_instance_that_works() {
 
 /// The pause that this node reports to the cluster with its accusation, in milliseconds.
 pub(crate) fn reported_pause(breakers: &Handle, state: &State) -> Option<u64> {
-    let tell = breakers.shared().tell(state, true);
+    let tell = breakers.shared().collect_reports(state, true);
     assert_eq!(tell.reports.len(), 1, "it accuses one service");
     tell.reports[0].retry_after_ms
 }
@@ -82,13 +89,15 @@ fn the_service_waits_for_an_instance_that_asked_for_a_pause_only_if_no_other_wor
         state.services.insert(service.name.clone(), Arc::new(service.clone()));
         let (_state, registry) = watch::channel(state.clone());
         let handle = handle(registry, Arc::new(HubClock::default()));
-        let visit = |call: &Call| {
-            let begun = begin(&handle, &service);
+        let visit = |call: &CallSample| {
+            let permit = begin(&handle, &service);
             let below = |bound| bound / 2;
-            handle.choose(&service, Some(&begun), None, 0, |_| Load::default(), below).unwrap();
-            begun.finish(call);
+            handle
+                .choose_instance(&service, Some(&permit), None, 0, |_| InstanceLoad::default(), below)
+                .unwrap();
+            permit.finish(call);
         };
-        visit(&Call { retry_after: Some(pause), ..call(Evidence::Throttle) });
+        visit(&CallSample { retry_after: Some(pause), ..call(Evidence::Throttle) });
         let mut failures = 0;
         while handle.live(&service.name).unwrap().verdict.is_none() {
             visit(&call(Evidence::Failure));
@@ -106,10 +115,10 @@ async fn a_success_already_under_way_unparks_the_target() {
     let target = service("combat", &["http://10.0.0.1"]);
     let under_way = begin(&handle, &target);
     fail(&handle, &target);
-    assert!(matches!(handle.room(&target).gate, Gate::ParkedUntil(_)));
+    assert!(matches!(handle.limit(&target).gate, Gate::BlockedUntil(_)));
     under_way.finish(&call(Evidence::Success));
-    tokio::time::timeout(Duration::from_secs(60), handle.freed()).await.expect("the dispatcher is told");
-    assert_eq!(handle.room(&target).gate, Gate::Go(Pass::Plain));
+    tokio::time::timeout(Duration::from_secs(60), handle.unblocked()).await.expect("the dispatcher is told");
+    assert_eq!(handle.limit(&target).gate, Gate::Allow(CallPermit::Normal));
 }
 
 #[tokio::test]
@@ -120,13 +129,13 @@ async fn a_new_service_with_an_old_name_starts_with_a_clean_breaker() {
     let late = begin(&handle, &old);
     let later = begin(&handle, &old);
     fail(&handle, &old);
-    assert!(matches!(handle.room(&old).gate, Gate::ParkedUntil(_)));
+    assert!(matches!(handle.limit(&old).gate, Gate::BlockedUntil(_)));
     let new = Service { created_at: old.created_at.plus(Duration::from_secs(1)), ..old };
-    assert_eq!(handle.room(&new).gate, Gate::Go(Pass::Plain));
+    assert_eq!(handle.limit(&new).gate, Gate::Allow(CallPermit::Normal));
     late.finish(&call(Evidence::Failure));
     drop(later);
     let live = handle.live(&new.name).expect("its window");
-    assert_eq!((live.verdict, live.sight.counts.calls), (None, 0));
+    assert_eq!((live.verdict, live.window.counts.calls), (None, 0));
     assert!(new.created_at > Timestamp::EPOCH);
 }
 
@@ -143,15 +152,15 @@ fn a_service_that_is_gone_is_forgotten_once_nothing_is_under_way() {
         });
     };
     let breakers = handle(seen, Arc::new(HubClock::default()));
-    let tell = || drop(breakers.shared().tell(&registry.borrow().clone(), true));
+    let tell = || drop(breakers.shared().collect_reports(&registry.borrow().clone(), true));
     with(true);
-    let begun = breakers.begin(&service, false).unwrap();
+    let permit = breakers.try_acquire(&service, false).unwrap();
     tell();
     assert!(breakers.live(&service.name).is_some());
     with(false);
     tell();
     assert!(breakers.live(&service.name).is_some(), "its delivery is under way");
-    begun.finish(&call(Evidence::Success));
+    permit.finish(&call(Evidence::Success));
     tell();
     assert!(breakers.live(&service.name).is_none());
 }
@@ -169,12 +178,12 @@ fn a_lease_that_was_not_used_goes_back_once_every_node_can_read_that() {
     state.breakers.insert(service.name.clone(), Arc::new(record.clone()));
     let (_state, registry) = watch::channel(state.clone());
     let breakers = handle(registry, clock);
-    assert_eq!(breakers.room(&service).gate, Gate::ParkedUntil(lease_until));
-    breakers.shared().granted(&service.name, &record);
-    let unused = (service.name, 4, Outcome::Unused);
+    assert_eq!(breakers.limit(&service).gate, Gate::BlockedUntil(lease_until));
+    breakers.shared().on_probe_granted(&service.name, &record);
+    let unused = (service.name, 4, ProbeOutcome::Unused);
     for (formats, outcomes) in [(Formats::V0_1, vec![]), (Formats::V0_2, vec![unused])] {
         state.formats = formats;
-        assert_eq!(breakers.shared().tell(&state, true).outcomes, outcomes, "{formats:?}");
+        assert_eq!(breakers.shared().collect_reports(&state, true).outcomes, outcomes, "{formats:?}");
     }
 }
 
@@ -190,8 +199,8 @@ fn a_service_is_judged_by_what_it_registered_with() {
     let (_registry, seen) = watch::channel(state);
     let breakers = handle(seen, Arc::new(HubClock::default()));
     for service in [&strict, &plain] {
-        let begun = breakers.begin(service, false).unwrap();
-        begun.finish(&call(Evidence::Failure));
+        let permit = breakers.try_acquire(service, false).unwrap();
+        permit.finish(&call(Evidence::Failure));
     }
     let verdict = |service: &Service| breakers.live(&service.name).unwrap().verdict.is_some();
     assert_eq!((verdict(&strict), verdict(&plain)), (true, false));
@@ -204,15 +213,18 @@ fn a_change_that_concerns_only_transactions_gives_no_work() {
     seen.services.insert(service.name.clone(), Arc::new(service.clone()));
     seen.breakers.insert(service.name.clone(), Arc::new(Record::default()));
     let later = State { revision: 9, clock: seen.clock.plus(Duration::from_secs(1)), ..seen.clone() };
-    assert!(!is_news(&seen, &later, 0));
-    assert!(!is_news(&seen, &later, 5) && is_news(&seen, &later, 9), "the leader waits for its own command");
-    assert!(!is_news(&seen, &later, 10), "which is not there yet");
+    assert!(!needs_processing(&seen, &later, 0));
+    assert!(
+        !needs_processing(&seen, &later, 5) && needs_processing(&seen, &later, 9),
+        "the leader waits for its own command"
+    );
+    assert!(!needs_processing(&seen, &later, 10), "which is not there yet");
     let mut tripped = later.clone();
     tripped.breakers.insert(service.name.clone(), Arc::new(Record { epoch: 9, ..Record::default() }));
     let mut changed = later.clone();
     changed.services.insert(service.name.clone(), Arc::new(service));
     let upgraded = State { formats: Formats::V0_2, ..later };
     for state in [tripped, changed, upgraded] {
-        assert!(is_news(&seen, &state, 0));
+        assert!(needs_processing(&seen, &state, 0));
     }
 }

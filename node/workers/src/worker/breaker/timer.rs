@@ -5,7 +5,7 @@ use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
 
 /// Maximum breakers in one command.
-const DUE: usize = 1_000;
+const MAX_BATCH_SIZE: usize = 1_000;
 
 /// The breakers that are due, each at its epoch, and when the next one will be.
 pub(super) fn due(state: &State, now: Timestamp) -> (Vec<(ServiceName, u64)>, Option<Timestamp>) {
@@ -15,7 +15,7 @@ pub(super) fn due(state: &State, now: Timestamp) -> (Vec<(ServiceName, u64)>, Op
         let Some(at) = record.due_at() else { continue };
         if at > now {
             next = Some(next.map_or(at, |first| first.min(at)));
-        } else if due.len() < DUE {
+        } else if due.len() < MAX_BATCH_SIZE {
             due.push((service.clone(), record.epoch));
         }
     }

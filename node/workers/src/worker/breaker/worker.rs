@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
-use hub_core::breaker::{Config, Outcome, Report};
+use hub_core::breaker::{Config, ProbeOutcome, Report};
 use hub_core::control::{BreakerCommand, Command, Refusal, Reply, State};
 use hub_core::id::ServiceName;
 use hub_core::port::{Committed, ProposeError, Submitted};
@@ -17,54 +17,54 @@ use hub_core::time::Timestamp;
 use tokio::sync::watch;
 
 use super::options::Ports;
-use super::table::{Shared, Tell};
+use super::table::{PendingReports, Shared};
 use super::timer;
-use crate::lifecycle::{Tokens, Work};
+use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Time limit for a report to the cluster: later, it would be outdated.
-const TELL: Duration = Duration::from_secs(2);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failed report.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// The pause before the same outcome of a probe is reported again.
-const AGAIN: Duration = Duration::from_secs(1);
+const OUTCOME_RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long there must be no leader before this node decides on its own: an election is shorter.
-const LEADERLESS: Duration = Duration::from_secs(2);
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The wait when nothing is due.
-const LONG: Duration = Duration::from_secs(3_600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-type Answer = Result<Committed<Reply>, ProposeError>;
+type ProposalResult = Result<Committed<Reply>, ProposeError>;
 
 /// A proposal that has ended.
-enum Done {
+enum Completion {
     Reported,
-    Asked(ServiceName, Answer),
-    Told,
-    Advanced(Answer),
-    Set((u64, Config), Answer),
+    ProbeRequested(ServiceName, ProposalResult),
+    OutcomeReported,
+    Advanced(ProposalResult),
+    DefaultsSet((u64, Config), ProposalResult),
 }
 
 /// Reports to the cluster until it is dropped.
-pub struct Worker {
+pub struct BreakerWorker {
     defaults: watch::Receiver<Config>,
     ports: Ports,
     shared: Arc<Shared>,
-    calls: FuturesUnordered<BoxFuture<'static, Done>>,
+    calls: FuturesUnordered<BoxFuture<'static, Completion>>,
     /// Reports are on their way: the next ones include what gathers meanwhile.
     reporting: bool,
-    asking: HashSet<ServiceName>,
+    probes_requested: HashSet<ServiceName>,
     /// Since when no leader is known.
-    leaderless: Option<Instant>,
+    leaderless_since: Option<Instant>,
     /// Outcomes of probes that were reported, and when they may be reported again.
-    told: HashMap<(ServiceName, u64), Instant>,
+    reported_outcomes: HashMap<(ServiceName, u64), Instant>,
     /// The timer's last command is on its way, or was applied at this index and is not visible here yet.
     advancing: bool,
     advanced: u64,
     /// The defaults are on their way, or these were set in this term.
-    setting: bool,
-    set_in: Option<(u64, Config)>,
+    setting_defaults: bool,
+    defaults_set_in: Option<(u64, Config)>,
 }
 
-impl Worker {
+impl BreakerWorker {
     pub(super) fn new(defaults: watch::Receiver<Config>, ports: Ports, shared: Arc<Shared>) -> Self {
         Self {
             defaults,
@@ -72,56 +72,58 @@ impl Worker {
             shared,
             calls: FuturesUnordered::new(),
             reporting: false,
-            asking: HashSet::new(),
-            leaderless: None,
-            told: HashMap::new(),
+            probes_requested: HashSet::new(),
+            leaderless_since: None,
+            reported_outcomes: HashMap::new(),
             advancing: false,
             advanced: 0,
-            setting: false,
-            set_in: None,
+            setting_defaults: false,
+            defaults_set_in: None,
         }
     }
 
     /// Starts the calls that are needed. Returns how long to sleep if nothing happens, and the state that it has seen.
-    fn pump(&mut self) -> (Duration, State) {
-        let alone = self.look_for_leader();
+    fn start_due_work(&mut self) -> (Duration, State) {
+        let alone = self.check_quorum();
         let state = self.ports.registry.borrow().clone();
-        let Tell { reports, outcomes, next } = self.shared.tell(&state, !self.reporting);
+        let PendingReports { reports, outcomes, next_check } =
+            self.shared.collect_reports(&state, !self.reporting);
         if !reports.is_empty() {
             self.report(reports);
         }
-        self.told.retain(|(service, epoch), _| {
+        self.reported_outcomes.retain(|(service, epoch), _| {
             outcomes.iter().any(|(name, at, _)| (name, at) == (service, epoch))
         });
         let mut again = None;
         for (service, epoch, outcome) in outcomes {
-            let at = self.tell_outcome(service, epoch, outcome);
+            let at = self.report_outcome(service, epoch, outcome);
             again = Some(again.map_or(at, |first: Instant| first.min(at)));
         }
-        for (service, epoch) in self.shared.take_asks() {
-            self.ask(service, epoch);
+        for (service, epoch) in self.shared.take_probe_requests() {
+            self.request_probe(service, epoch);
         }
         let due = self.lead(&state);
         let now = self.ports.clock.now();
-        let until = |at: Option<Timestamp>| at.map_or(LONG, |at| at.since(now).max(Duration::from_millis(1)));
+        let until =
+            |at: Option<Timestamp>| at.map_or(IDLE_TIMEOUT, |at| at.since(now).max(Duration::from_millis(1)));
         let instant = self.ports.clock.instant();
-        let again = again.map_or(LONG, |at| at.saturating_duration_since(instant));
-        (until(next).min(until(due)).min(again).min(alone), state)
+        let again = again.map_or(IDLE_TIMEOUT, |at| at.saturating_duration_since(instant));
+        (until(next_check).min(until(due)).min(again).min(alone), state)
     }
 
     /// Notes whether proposals can succeed. Returns when to check again.
-    fn look_for_leader(&mut self) -> Duration {
+    fn check_quorum(&mut self) -> Duration {
         if self.ports.control.leadership().leader.is_some() {
-            self.leaderless = None;
+            self.leaderless_since = None;
             self.shared.set_quorum(true);
-            return LONG;
+            return IDLE_TIMEOUT;
         }
         let now = self.ports.clock.instant();
-        let since = *self.leaderless.get_or_insert(now);
-        let left = LEADERLESS.saturating_sub(now.saturating_duration_since(since));
+        let since = *self.leaderless_since.get_or_insert(now);
+        let left = LEADERLESS_TIMEOUT.saturating_sub(now.saturating_duration_since(since));
         if left.is_zero() {
             self.shared.set_quorum(false);
-            return LONG;
+            return IDLE_TIMEOUT;
         }
         left
     }
@@ -136,17 +138,24 @@ impl Worker {
         let wanted = (leadership.term, defaults);
         if state.breaker_defaults != defaults
             && state.cluster.is_some()
-            && !self.setting
-            && self.set_in != Some(wanted)
+            && !self.setting_defaults
+            && self.defaults_set_in != Some(wanted)
         {
-            self.setting = true;
+            self.setting_defaults = true;
             let command = BreakerCommand::Defaults(defaults);
-            self.propose(command, Some(leadership.term), "defaults", move |answer| Done::Set(wanted, answer));
+            self.propose(command, Some(leadership.term), "defaults", move |result| {
+                Completion::DefaultsSet(wanted, result)
+            });
         }
         let (due, next) = timer::due(state, self.ports.clock.now().max(state.clock));
         if !due.is_empty() && !self.advancing && state.revision >= self.advanced {
             self.advancing = true;
-            self.propose(BreakerCommand::Advance(due), Some(leadership.term), "advance", Done::Advanced);
+            self.propose(
+                BreakerCommand::Advance(due),
+                Some(leadership.term),
+                "advance",
+                Completion::Advanced,
+            );
         }
         next
     }
@@ -154,27 +163,29 @@ impl Worker {
     fn report(&mut self, reports: Vec<Report>) {
         self.reporting = true;
         let command = BreakerCommand::Reports { node: self.ports.node, reports };
-        self.propose(command, None, "reports", |_| Done::Reported);
+        self.propose(command, None, "reports", |_| Completion::Reported);
     }
 
-    fn ask(&mut self, service: ServiceName, epoch: u64) {
-        if self.asking.insert(service.clone()) {
+    fn request_probe(&mut self, service: ServiceName, epoch: u64) {
+        if self.probes_requested.insert(service.clone()) {
             let command = BreakerCommand::AskProbe { service: service.clone(), node: self.ports.node, epoch };
-            self.propose(command, None, "ask_probe", move |answer| Done::Asked(service, answer));
+            self.propose(command, None, "ask_probe", move |result| {
+                Completion::ProbeRequested(service, result)
+            });
         }
     }
 
     /// Reports the outcome of a probe, unless it was reported just now. Returns when it may be reported again.
-    fn tell_outcome(&mut self, service: ServiceName, epoch: u64, outcome: Outcome) -> Instant {
+    fn report_outcome(&mut self, service: ServiceName, epoch: u64, outcome: ProbeOutcome) -> Instant {
         let now = self.ports.clock.instant();
         let key = (service.clone(), epoch);
-        if let Some(again) = self.told.get(&key).filter(|again| **again > now) {
+        if let Some(again) = self.reported_outcomes.get(&key).filter(|again| **again > now) {
             return *again;
         }
-        self.told.insert(key, now + AGAIN);
+        self.reported_outcomes.insert(key, now + OUTCOME_RESEND_INTERVAL);
         let command = BreakerCommand::ProbeDone { service, node: self.ports.node, epoch, outcome };
-        self.propose(command, None, "probe_done", |_| Done::Told);
-        now + AGAIN
+        self.propose(command, None, "probe_done", |_| Completion::OutcomeReported);
+        now + OUTCOME_RESEND_INTERVAL
     }
 
     /// Proposes a command; if a term is given, only on the leader of that term.
@@ -183,14 +194,14 @@ impl Worker {
         command: BreakerCommand,
         term: Option<u64>,
         kind: &'static str,
-        done: impl FnOnce(Answer) -> Done + Send + 'static,
+        done: impl FnOnce(ProposalResult) -> Completion + Send + 'static,
     ) {
         let control = Arc::clone(&self.ports.control);
         let shared = Arc::clone(&self.shared);
-        let deadline = self.ports.clock.instant() + TELL;
+        let deadline = self.ports.clock.instant() + PROPOSE_TIMEOUT;
         let proposal = Submitted { request: self.ports.ids.request_id(), command: Command::Breaker(command) };
         let call = async move {
-            let answer = match term {
+            let result = match term {
                 None => control.propose(proposal, deadline).await,
                 Some(term) => {
                     let answers = control.propose_in_term(term, vec![proposal], deadline).await;
@@ -199,52 +210,52 @@ impl Worker {
                     })
                 }
             };
-            match &answer {
+            match &result {
                 Ok(Committed { reply: Reply::Changed(0) | Reply::Refused(_), .. }) => {
                     shared.metrics.written(kind);
                     // It had no effect: the same command may be needed a moment later.
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
                 Ok(_) => shared.metrics.written(kind),
                 Err(error) => {
                     tracing::debug!(kind, %error, "breakers could not be reported to the cluster");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
             }
-            done(answer)
+            done(result)
         };
         self.calls.push(call.boxed());
     }
 
-    fn done(&mut self, done: Done) {
+    fn on_completion(&mut self, done: Completion) {
         match done {
-            Done::Reported => self.reporting = false,
-            Done::Told => {}
-            Done::Asked(service, answer) => {
-                self.asking.remove(&service);
-                match answer {
+            Completion::Reported => self.reporting = false,
+            Completion::OutcomeReported => {}
+            Completion::ProbeRequested(service, result) => {
+                self.probes_requested.remove(&service);
+                match result {
                     Ok(Committed { reply: Reply::Breaker(record), .. }) => {
-                        self.shared.granted(&service, &record);
+                        self.shared.on_probe_granted(&service, &record);
                     }
                     Ok(Committed { reply: Reply::Refused(Refusal::Breaker(refused)), .. }) => {
-                        self.shared.refused(&service, &refused);
+                        self.shared.on_probe_denied(&service, &refused);
                     }
                     _ => {}
                 }
             }
-            Done::Advanced(answer) => {
+            Completion::Advanced(result) => {
                 self.advancing = false;
-                self.advanced = answer.map_or(self.advanced, |committed| committed.index);
+                self.advanced = result.map_or(self.advanced, |committed| committed.index);
             }
-            Done::Set(wanted, answer) => {
-                self.setting = false;
-                match answer {
+            Completion::DefaultsSet(wanted, result) => {
+                self.setting_defaults = false;
+                match result {
                     Ok(Committed { reply: Reply::Refused(refusal), .. }) => {
-                        self.set_in = Some(wanted);
+                        self.defaults_set_in = Some(wanted);
                         tracing::warn!(%refusal, "the defaults of circuit breakers were refused");
                     }
                     Ok(_) => {
-                        self.set_in = Some(wanted);
+                        self.defaults_set_in = Some(wanted);
                         tracing::info!("the cluster's breakers now have this node's defaults");
                     }
                     Err(_) => {}
@@ -255,9 +266,9 @@ impl Worker {
 }
 
 #[async_trait]
-impl Work for Worker {
+impl Worker for BreakerWorker {
     /// Runs until it is dropped: its knowledge is in memory only, and other nodes repeat what was on its way.
-    async fn run(mut self, _: Tokens) {
+    async fn run(mut self, _: ShutdownTokens) {
         let control = Arc::clone(&self.ports.control);
         let first = control.leadership();
         let leaders = stream::unfold((control, first), |(control, seen)| async move {
@@ -269,13 +280,14 @@ impl Work for Worker {
         let mut defaults = self.defaults.clone();
         let shared = Arc::clone(&self.shared);
         loop {
-            let (wait, seen) = self.pump();
+            let (wait, seen) = self.start_due_work();
             let advanced = self.advanced;
-            let is_over = async { registry.wait_for(|now| is_news(&seen, now, advanced)).await.is_err() };
+            let is_over =
+                async { registry.wait_for(|now| needs_processing(&seen, now, advanced)).await.is_err() };
             tokio::select! {
-                Some(done) = self.calls.next(), if !self.calls.is_empty() => self.done(done),
+                Some(done) = self.calls.next(), if !self.calls.is_empty() => self.on_completion(done),
                 Some(()) = leaders.next() => {}
-                () = shared.news.notified() => {}
+                () = shared.wake_worker.notified() => {}
                 Ok(()) = defaults.changed() => {}
                 is_over = is_over => if is_over {
                     return;
@@ -289,7 +301,7 @@ impl Work for Worker {
 /// Whether the worker has to process the state `now` after it has processed `seen`. The more services there are, the longer this
 /// takes and holds up deliveries, but most changes concern only transactions. `advanced`: the index of the timer's last command,
 /// whose effect has to be visible before the next one.
-pub(super) fn is_news(seen: &State, now: &State, advanced: u64) -> bool {
+pub(super) fn needs_processing(seen: &State, now: &State, advanced: u64) -> bool {
     let is_same = seen.breakers.ptr_eq(&now.breakers)
         && seen.services.ptr_eq(&now.services)
         && seen.breaker_defaults == now.breaker_defaults

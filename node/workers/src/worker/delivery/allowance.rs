@@ -1,6 +1,6 @@
 //! Decides what the dispatcher may claim for a target, from what its breaker lets through and the slots that are free.
 
-use hub_core::breaker::Pass;
+use hub_core::breaker::CallPermit;
 use hub_core::registry::Service;
 
 use super::shared::Shared;
@@ -22,11 +22,11 @@ impl Allowance {
     const NONE: Self = Self::InOrder(0);
 
     /// The allowance of a service whose breaker lets `limit` deliveries through with this pass.
-    pub(super) fn of(
+    pub(super) fn for_service(
         shared: &Shared,
         table: &mut SlotTable,
         service: &Service,
-        pass: Pass,
+        pass: CallPermit,
         limit: u16,
     ) -> Self {
         let target = &service.name;
@@ -34,7 +34,7 @@ impl Allowance {
         table.reclaim(target, now);
         let max_concurrency = service.delivery.max_concurrency;
         match pass {
-            Pass::Plain => {
+            CallPermit::Normal => {
                 let limit = table.limit(service, limit, now);
                 let free = table.free(target, limit);
                 if free > 0
@@ -47,10 +47,12 @@ impl Allowance {
                 let limit = limit.saturating_add(EXTRA_WHILE_STALLED).min(max_concurrency);
                 Self::probe(table.free(target, limit))
             }
-            Pass::Trial if table.is_stalled(target, now) => Self::probe(table.free(target, max_concurrency)),
+            CallPermit::Trial if table.is_stalled(target, now) => {
+                Self::probe(table.free(target, max_concurrency))
+            }
             // Otherwise, a probe or trial must be the only delivery in progress.
-            Pass::Trial | Pass::Probe { .. } if table.holds_any(target) => Self::NONE,
-            Pass::Trial | Pass::Probe { .. } => Self::probe(table.free(target, limit)),
+            CallPermit::Trial | CallPermit::Probe { .. } if table.holds_any(target) => Self::NONE,
+            CallPermit::Trial | CallPermit::Probe { .. } => Self::probe(table.free(target, limit)),
         }
     }
 

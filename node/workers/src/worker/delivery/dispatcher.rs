@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
-use super::attempt::{Attempter, Failures};
+use super::attempt::{AttemptRunner, FailedInstances};
 use super::engine::Engine;
 use super::gone::Pauser;
 use super::helpers::unless_panicked;
@@ -14,8 +14,8 @@ use super::metrics::Metrics;
 use super::settler::Settler;
 use super::shared::Shared;
 use super::{Options, Ports};
-use crate::lifecycle::{Tokens, Work};
-use crate::worker::dead_letters;
+use crate::lifecycle::{ShutdownTokens, Worker};
+use crate::worker::dead_letter_log;
 
 /// Delivers messages until told to stop.
 pub struct Dispatcher {
@@ -32,10 +32,10 @@ impl Dispatcher {
 }
 
 #[async_trait]
-impl Work for Dispatcher {
+impl Worker for Dispatcher {
     /// Runs until `tokens.soft` is cancelled and everything is settled. `tokens.hard` cancels running attempts.
-    async fn run(self, tokens: Tokens) {
-        let Tokens { soft: drain, hard: abort } = tokens;
+    async fn run(self, tokens: ShutdownTokens) {
+        let ShutdownTokens { soft: drain, hard: abort } = tokens;
         let (settle, ends) = mpsc::unbounded_channel();
         let settler = Settler {
             queue: Arc::clone(&self.ports.queue),
@@ -43,8 +43,8 @@ impl Work for Dispatcher {
             ids: Arc::clone(&self.ports.ids),
             metrics: Arc::clone(&self.metrics),
             abort: abort.clone(),
-            batch: self.options.settle_batch,
-            in_flight: self.options.settles_in_flight,
+            max_batch_size: self.options.settle_batch,
+            max_in_flight: self.options.settles_in_flight,
             interval: self.options.settle_interval,
         };
         let pauser = Pauser {
@@ -53,9 +53,9 @@ impl Work for Dispatcher {
             ids: Arc::clone(&self.ports.ids),
             abort: abort.clone(),
         };
-        let (gone, news) = Pauser::channel();
+        let (gone, gone_rx) = Pauser::channel();
         let (dead, given_up) = mpsc::unbounded_channel();
-        let attempter = Arc::new(Attempter {
+        let runner = Arc::new(AttemptRunner {
             shared: Arc::clone(&self.shared),
             outbound: self.ports.outbound,
             ids: self.ports.ids,
@@ -67,15 +67,15 @@ impl Work for Dispatcher {
             settle,
             gone,
             dead,
-            failures: Failures::default(),
+            failed_instances: FailedInstances::default(),
         });
         let tasks = TaskTracker::new();
         let helpers = [
             tasks.spawn(settler.run(ends)),
-            tasks.spawn(pauser.run(news)),
-            tasks.spawn(dead_letters::log(given_up, drain.clone())),
+            tasks.spawn(pauser.run(gone_rx)),
+            tasks.spawn(dead_letter_log::log(given_up, drain.clone())),
         ];
-        let engine = Engine::new(self.ports.queue, self.ports.permits, attempter, tasks.clone());
+        let engine = Engine::new(self.ports.queue, self.ports.permits, runner, tasks.clone());
         unless_panicked(helpers, engine.run(&drain, &abort)).await;
         // After the last attempt, the settler writes what is left and ends.
         tasks.close();

@@ -7,43 +7,43 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
-use hub_core::breaker::{Gate, Pass};
+use hub_core::breaker::{CallPermit, Gate};
 use hub_core::delivery::Admission;
 use hub_core::id::ServiceName;
-use hub_core::limit::{Ask, Ruling};
-use hub_core::port::{CacheError, Claimed, DeliveryQueue, QueueSignal, SharedCache, StoreError, Want};
+use hub_core::limit::{DemandResult, LimitRequest};
+use hub_core::port::{CacheError, Claimed, DeliveryQueue, FreeSlots, QueueSignal, SharedCache, StoreError};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::allowance::Allowance;
-use super::attempt::Attempter;
-use super::pace::{self, Pay};
+use super::attempt::AttemptRunner;
 use super::parked::{Parked, earlier};
-use super::shared::{Held, Shared};
+use super::permits::{self, PermitDecision};
+use super::shared::{Shared, SlotGuard};
 
 /// Time limit for a call to the queue.
-const CALL: Duration = Duration::from_secs(5);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed call.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// Minimum interval between searches for due messages.
-const DUE_SPACING: Duration = Duration::from_millis(20);
+const MIN_DUE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// If the queue reported due messages for a target but granted none, it is asked again after this time.
-const AGAIN: Duration = Duration::from_secs(1);
+const EMPTY_CLAIM_BACKOFF: Duration = Duration::from_secs(1);
 /// Minimum interval between requests for the same probe.
-const PROBE_SPACING: Duration = Duration::from_secs(1);
+const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a target that has no free slot is checked for attempts that have stalled.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of messages in one claim.
-const CLAIM_AT_MOST: u32 = 1_000;
+const MAX_CLAIM_SIZE: u32 = 1_000;
 
 /// The result of a call to the queue or the cache.
-enum Done {
-    Claimed { slots: Vec<Held>, result: Result<Vec<Claimed>, StoreError> },
-    ClaimedOne { slot: Held, result: Result<Vec<Claimed>, StoreError> },
+enum Completion {
+    Claimed { slots: Vec<SlotGuard>, result: Result<Vec<Claimed>, StoreError> },
+    ClaimedOne { slot: SlotGuard, result: Result<Vec<Claimed>, StoreError> },
     Due(Result<(Vec<ServiceName>, Option<Timestamp>), StoreError>),
-    Bought { target: ServiceName, permits: u32, ruling: Result<Ruling, CacheError> },
+    PermitsFetched { target: ServiceName, permits: u32, ruling: Result<DemandResult, CacheError> },
 }
 
 /// See the module.
@@ -51,19 +51,19 @@ pub(super) struct Engine {
     queue: Arc<dyn DeliveryQueue>,
     permits: Arc<dyn SharedCache>,
     shared: Arc<Shared>,
-    attempter: Arc<Attempter>,
+    runner: Arc<AttemptRunner>,
     attempts: TaskTracker,
-    calls: FuturesUnordered<BoxFuture<'static, Done>>,
+    calls: FuturesUnordered<BoxFuture<'static, Completion>>,
     /// Whether the queue lets this node deliver.
-    leads: bool,
+    is_leader: bool,
     /// A claim is in progress. The next one takes everything that becomes due meanwhile.
     claiming: bool,
     /// The queue is being asked for due messages.
-    asking: bool,
+    polling: bool,
     /// When the queue was last asked.
-    asked_at: Timestamp,
+    polled_at: Timestamp,
     /// Targets with due messages, as the queue reported them. It has not reported when their next message becomes due.
-    named: HashSet<ServiceName>,
+    due_targets: HashSet<ServiceName>,
     /// The target that was served last. The next round over the waiting targets starts after it.
     last_served: Option<ServiceName>,
     parked: Parked,
@@ -73,21 +73,21 @@ impl Engine {
     pub(super) fn new(
         queue: Arc<dyn DeliveryQueue>,
         permits: Arc<dyn SharedCache>,
-        attempter: Arc<Attempter>,
+        runner: Arc<AttemptRunner>,
         attempts: TaskTracker,
     ) -> Self {
         Self {
             queue,
             permits,
-            shared: Arc::clone(&attempter.shared),
-            attempter,
+            shared: Arc::clone(&runner.shared),
+            runner,
             attempts,
             calls: FuturesUnordered::new(),
-            leads: false,
+            is_leader: false,
             claiming: false,
-            asking: false,
-            asked_at: Timestamp::EPOCH,
-            named: HashSet::new(),
+            polling: false,
+            polled_at: Timestamp::EPOCH,
+            due_targets: HashSet::new(),
             last_served: None,
             parked: Parked::default(),
         }
@@ -101,12 +101,12 @@ impl Engine {
         let mut registry = self.shared.registry();
         let shared = Arc::clone(&self.shared);
         let services = registry.borrow().services.len();
-        shared.table().share_among(services);
+        shared.table().set_service_count(services);
         loop {
             let draining = drain.is_cancelled();
-            self.shared.set_delivering(self.leads && !draining);
-            let wait = self.pump();
-            self.attempter.metrics.slots_used.set(i64::from(self.shared.table().used()));
+            self.shared.set_delivering(self.is_leader && !draining);
+            let wait = self.start_due_work();
+            self.runner.metrics.slots_used.set(i64::from(self.shared.table().used()));
             if draining && self.is_idle() {
                 return;
             }
@@ -114,18 +114,18 @@ impl Engine {
                 biased;
                 () = abort.cancelled() => break,
                 () = drain.cancelled(), if !draining => {}
-                Some(done) = self.calls.next(), if !self.calls.is_empty() => self.on_done(done),
+                Some(completion) = self.calls.next(), if !self.calls.is_empty() => self.on_completion(completion),
                 Some(signal) = signals.next() => self.on_signal(signal),
                 () = shared.wake.notified() => {}
                 Ok(()) = registry.changed() => {
                     let state = registry.borrow_and_update().clone();
-                    self.shared.pace.follow(&state);
-                    self.shared.table().share_among(state.services.len());
-                    if self.parked.follow(state) {
+                    self.shared.limiter.retain_limited(&state);
+                    self.shared.table().set_service_count(state.services.len());
+                    if self.parked.on_state_change(state) {
                         self.unpark();
                     }
                 }
-                () = shared.breakers.freed() => self.unpark(),
+                () = shared.breakers.unblocked() => self.unpark(),
                 () = tokio::time::sleep(wait) => {}
             }
         }
@@ -139,57 +139,62 @@ impl Engine {
     fn on_signal(&mut self, signal: QueueSignal) {
         match signal {
             QueueSignal::Claimed(list) => {
-                self.attempter.metrics.claimed_at_accept(list.len());
+                self.runner.metrics.claimed_at_accept(list.len());
                 for claimed in list {
                     let target = claimed.message.target.clone();
-                    self.shared.table().arrive(&target);
-                    let held = Held::new(Arc::clone(&self.shared), target, 1);
+                    self.shared.table().start_reserved(&target);
+                    let held = SlotGuard::new(Arc::clone(&self.shared), target, 1);
                     self.start(claimed, held);
                 }
             }
             QueueSignal::Due(target) => self.shared.table().set_waiting(target),
             QueueSignal::Later(at) => self.shared.due_at(at),
             QueueSignal::Started => {
-                self.leads = true;
+                self.is_leader = true;
                 self.shared.due_at(Timestamp::EPOCH);
             }
             QueueSignal::Stopped => {
-                self.leads = false;
+                self.is_leader = false;
                 // Other nodes can then take what was prefetched for this one.
-                self.shared.registry().borrow().services.keys().for_each(|target| self.queue.leave(target));
+                self.shared
+                    .registry()
+                    .borrow()
+                    .services
+                    .keys()
+                    .for_each(|target| self.queue.release_prefetched(target));
                 self.shared.set_delivering(false);
                 self.shared.table().clear_all_waiting();
-                self.named.clear();
-                self.shared.forget_due();
+                self.due_targets.clear();
+                self.shared.reset_next_due();
             }
         }
     }
 
     /// Starts an attempt, or releases the claim if this node no longer delivers.
-    fn start(&self, claimed: Claimed, held: Held) {
+    fn start(&self, claimed: Claimed, held: SlotGuard) {
         if self.shared.is_delivering() {
-            self.attempts.spawn(Arc::clone(&self.attempter).run(claimed, held));
+            self.attempts.spawn(Arc::clone(&self.runner).run(claimed, held));
         } else {
-            self.attempter.release(claimed);
+            self.runner.release(claimed);
         }
     }
 
-    fn on_done(&mut self, done: Done) {
-        match done {
-            Done::Claimed { slots, result } => {
+    fn on_completion(&mut self, completion: Completion) {
+        match completion {
+            Completion::Claimed { slots, result } => {
                 self.claiming = false;
                 self.on_claimed(slots, result);
             }
-            Done::ClaimedOne { slot, result } => self.on_claimed(vec![slot], result),
-            Done::Bought { target, permits, ruling } => {
-                self.shared.pace.bought(&target, permits, ruling, self.shared.clock.now());
+            Completion::ClaimedOne { slot, result } => self.on_claimed(vec![slot], result),
+            Completion::PermitsFetched { target, permits, ruling } => {
+                self.shared.limiter.on_fetched(&target, permits, ruling, self.shared.clock.now());
             }
-            Done::Due(result) => {
-                self.asking = false;
+            Completion::Due(result) => {
+                self.polling = false;
                 match result {
-                    Ok((targets, next)) if self.leads => {
+                    Ok((targets, next)) if self.is_leader => {
                         targets.iter().for_each(|target| self.mark_waiting(target));
-                        self.named.extend(targets);
+                        self.due_targets.extend(targets);
                         if let Some(next) = next {
                             self.shared.due_at(next);
                         }
@@ -205,38 +210,39 @@ impl Engine {
     }
 
     /// Starts attempts for the claimed messages. `slots` are those taken for the request.
-    fn on_claimed(&mut self, mut slots: Vec<Held>, result: Result<Vec<Claimed>, StoreError>) {
+    fn on_claimed(&mut self, mut slots: Vec<SlotGuard>, result: Result<Vec<Claimed>, StoreError>) {
         match result {
             Ok(list) => {
-                self.attempter.metrics.claimed(list.len());
-                self.shared.unwritten.granted(list.len(), self.shared.clock.now());
+                self.runner.metrics.claimed(list.len());
+                self.shared.pending_results.on_granted(list.len(), self.shared.clock.now());
                 let served: HashSet<_> = list.iter().map(|claimed| claimed.message.target.clone()).collect();
                 for claimed in list {
                     let slot = slots
                         .iter_mut()
                         .find(|held| held.target() == &claimed.message.target)
-                        .and_then(Held::split)
+                        .and_then(SlotGuard::split)
                         .unwrap_or_else(|| self.extra_slot(&claimed));
                     self.start(claimed, slot);
                 }
                 for held in &slots {
-                    self.shared.pace.put_back(held.target(), held.count());
+                    self.shared.limiter.release(held.target(), held.count());
                     if held.count() == 0 {
                         // The queue granted everything that was requested, so there may be more.
                         self.mark_waiting(held.target());
-                    } else if self.named.remove(held.target()) {
+                    } else if self.due_targets.remove(held.target()) {
                         // No due message is left: ask when the next one becomes due. If none was granted at all, another node may
                         // be taking them, so ask later.
                         let now = self.shared.clock.now();
-                        let ask_at = if served.contains(held.target()) { now } else { now.plus(AGAIN) };
-                        self.shared.due_at(ask_at);
+                        let poll_at =
+                            if served.contains(held.target()) { now } else { now.plus(EMPTY_CLAIM_BACKOFF) };
+                        self.shared.due_at(poll_at);
                     }
                 }
             }
             Err(error) => {
                 tracing::debug!(%error, "nothing was claimed");
                 for held in &slots {
-                    self.shared.pace.put_back(held.target(), held.count());
+                    self.shared.limiter.release(held.target(), held.count());
                     self.mark_waiting(held.target());
                 }
             }
@@ -244,41 +250,41 @@ impl Engine {
     }
 
     fn mark_waiting(&self, target: &ServiceName) {
-        if self.leads {
+        if self.is_leader {
             self.shared.table().set_waiting(target.clone());
         }
     }
 
     /// Takes a slot for a claim that was not requested: the claim exists, so it is used.
-    fn extra_slot(&self, claimed: &Claimed) -> Held {
+    fn extra_slot(&self, claimed: &Claimed) -> SlotGuard {
         let target = claimed.message.target.clone();
         self.shared.table().take(&target, 1);
-        Held::new(Arc::clone(&self.shared), target, 1)
+        SlotGuard::new(Arc::clone(&self.shared), target, 1)
     }
 
     /// Starts the calls that are needed. Returns how long to sleep if nothing happens.
-    fn pump(&mut self) -> Duration {
-        const LONG: Duration = Duration::from_secs(3600);
+    fn start_due_work(&mut self) -> Duration {
+        const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
         if !self.shared.is_delivering() {
-            return LONG;
+            return IDLE_TIMEOUT;
         }
         let now = self.shared.clock.now();
-        if let Some(wait) = self.shared.unwritten.wait(now) {
+        if let Some(wait) = self.shared.pending_results.claim_delay(now) {
             return wait;
         }
         if self.parked.is_due(now) {
             self.unpark();
         }
-        let wait = self.ask_for_due(now).min(self.parked.left(now));
+        let wait = self.poll_due(now).min(self.parked.remaining(now));
         if self.claiming || !self.shared.table().any_waiting() {
-            return wait.min(LONG);
+            return wait.min(IDLE_TIMEOUT);
         }
         let (wants, slots, retry_at) = self.choose_claims(now);
         if !wants.is_empty() {
             self.claim(wants, slots);
         }
-        let wait = wait.min(self.parked.left(now));
-        wait.min(retry_at.map_or(LONG, |until| until.since(now)).max(Duration::from_millis(1)))
+        let wait = wait.min(self.parked.remaining(now));
+        wait.min(retry_at.map_or(IDLE_TIMEOUT, |until| until.since(now)).max(Duration::from_millis(1)))
     }
 
     /// Stops claiming messages for a target until its breaker may let them through.
@@ -295,53 +301,53 @@ impl Engine {
     }
 
     /// Asks the queue for due messages if any are expected. Otherwise, returns how long to wait.
-    fn ask_for_due(&mut self, now: Timestamp) -> Duration {
-        if self.asking {
+    fn poll_due(&mut self, now: Timestamp) -> Duration {
+        if self.polling {
             return Duration::MAX;
         }
-        let next = self.shared.next_due().max(self.asked_at.plus(DUE_SPACING));
+        let next = self.shared.next_due().max(self.polled_at.plus(MIN_DUE_POLL_INTERVAL));
         if next > now {
             return next.since(now);
         }
-        self.asking = true;
-        self.asked_at = now;
-        self.shared.forget_due();
+        self.polling = true;
+        self.polled_at = now;
+        self.shared.reset_next_due();
         let queue = Arc::clone(&self.queue);
         self.calls.push(
             async move {
-                let result = tokio::time::timeout(CALL, queue.due()).await.unwrap_or_else(|_| {
+                let result = tokio::time::timeout(QUEUE_TIMEOUT, queue.due()).await.unwrap_or_else(|_| {
                     Err(StoreError::Unavailable { reason: "timed out".to_owned(), retryable: true })
                 });
                 if result.is_err() {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Done::Due(result)
+                Completion::Due(result)
             }
             .boxed(),
         );
         Duration::MAX
     }
 
-    fn claim(&mut self, wants: Vec<Want>, slots: Vec<Held>) {
+    fn claim(&mut self, wants: Vec<FreeSlots>, slots: Vec<SlotGuard>) {
         self.claiming = true;
         let queue = Arc::clone(&self.queue);
-        let deadline = self.shared.clock.instant() + CALL;
+        let deadline = self.shared.clock.instant() + QUEUE_TIMEOUT;
         self.calls.push(
             async move {
                 let result = queue.claim(wants, deadline).await;
                 if result.is_err() {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Done::Claimed { slots, result }
+                Completion::Claimed { slots, result }
             }
             .boxed(),
         );
     }
 
     /// Claims one message that has not failed yet or, if there is none, the next in order.
-    fn claim_probe(&self, want: Want, slot: Held) {
+    fn claim_probe(&self, want: FreeSlots, slot: SlotGuard) {
         let queue = Arc::clone(&self.queue);
-        let deadline = self.shared.clock.instant() + CALL;
+        let deadline = self.shared.clock.instant() + QUEUE_TIMEOUT;
         self.calls.push(
             async move {
                 let result = match queue.claim_untried(&want.target, want.lease, deadline).await {
@@ -350,32 +356,32 @@ impl Engine {
                     Err(error) => Err(error),
                 };
                 if result.is_err() {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Done::ClaimedOne { slot, result }
+                Completion::ClaimedOne { slot, result }
             }
             .boxed(),
         );
     }
 
     /// Requests permits for a target with a rate limit.
-    fn buy(&self, target: ServiceName, ask: Ask) {
+    fn fetch_permits(&self, target: ServiceName, ask: LimitRequest) {
         let cache = Arc::clone(&self.permits);
-        let bought = async move {
-            let (permits, ruling) = pace::buy(&*cache, &ask).await;
-            Done::Bought { target, permits, ruling }
+        let fetched = async move {
+            let (permits, ruling) = permits::fetch(&*cache, &ask).await;
+            Completion::PermitsFetched { target, permits, ruling }
         };
-        self.calls.push(bought.boxed());
+        self.calls.push(fetched.boxed());
     }
 
     /// How many of `count` deliveries the rate limit allows. If none, also when to try again, if that is known.
-    fn paced(&self, service: &Service, count: u32, now: Timestamp) -> (u32, Option<Timestamp>) {
-        match self.shared.pace.spend(service, count, now) {
-            Pay::Go(count) => (count, None),
-            Pay::At(at) => (0, Some(at)),
-            Pay::Soon => (0, None),
-            Pay::Buy(ask) => {
-                self.buy(service.name.clone(), ask);
+    fn apply_rate_limit(&self, service: &Service, count: u32, now: Timestamp) -> (u32, Option<Timestamp>) {
+        match self.shared.limiter.acquire(service, count, now) {
+            PermitDecision::Granted(count) => (count, None),
+            PermitDecision::NotBefore(at) => (0, Some(at)),
+            PermitDecision::Pending => (0, None),
+            PermitDecision::Fetch(ask) => {
+                self.fetch_permits(service.name.clone(), ask);
                 (0, None)
             }
         }
@@ -383,11 +389,11 @@ impl Engine {
 
     /// Chooses the claims to request, and takes slots for them. Requests those for probes itself. Also returns when to try again
     /// with the targets left out.
-    fn choose_claims(&mut self, now: Timestamp) -> (Vec<Want>, Vec<Held>, Option<Timestamp>) {
+    fn choose_claims(&mut self, now: Timestamp) -> (Vec<FreeSlots>, Vec<SlotGuard>, Option<Timestamp>) {
         let mut wants = Vec::new();
         let mut slots = Vec::new();
         let mut retry_at = None::<Timestamp>;
-        let mut room = CLAIM_AT_MOST;
+        let mut room = MAX_CLAIM_SIZE;
         let waiting = self.shared.table().waiting_after(self.last_served.as_ref());
         for target in waiting {
             if room == 0 || self.shared.table().is_full(self.shared.clock.instant()) {
@@ -395,25 +401,25 @@ impl Engine {
             }
             let Some(service) = self.shared.service(&target) else { continue };
             match self.shared.may_call(&service) {
-                Admission::Yes => {}
-                Admission::SlowedUntil(until) => {
+                Admission::Allowed => {}
+                Admission::ThrottledUntil(until) => {
                     retry_at = earlier(retry_at, until);
                     continue;
                 }
-                Admission::Standstill | Admission::NoTarget | Admission::Paused | Admission::NoInstance => {
+                Admission::RestoreHold | Admission::NoTarget | Admission::Paused | Admission::NoInstance => {
                     continue;
                 }
             }
-            let Some((pass, limit)) = self.let_through(&service, now) else { continue };
+            let Some((pass, limit)) = self.check_breaker(&service, now) else { continue };
             let mut table = self.shared.table();
-            let allowance = Allowance::of(&self.shared, &mut table, &service, pass, limit);
+            let allowance = Allowance::for_service(&self.shared, &mut table, &service, pass, limit);
             let count = allowance.count().min(room);
             if count == 0 {
                 // When attempts stall or an instance goes quiet, slots become available without a notification.
                 retry_at = earlier(retry_at, now.plus(STALL_POLL_INTERVAL));
                 continue;
             }
-            let (count, later) = self.paced(&service, count, now);
+            let (count, later) = self.apply_rate_limit(&service, count, now);
             if let Some(until) = later {
                 retry_at = earlier(retry_at, until);
             }
@@ -424,8 +430,8 @@ impl Engine {
             table.clear_waiting(&target);
             drop(table);
             room -= count;
-            let held = Held::new(Arc::clone(&self.shared), target.clone(), count);
-            let want = Want { target: target.clone(), count, lease: Shared::lease(&service) };
+            let held = SlotGuard::new(Arc::clone(&self.shared), target.clone(), count);
+            let want = FreeSlots { target: target.clone(), count, lease: Shared::lease(&service) };
             if allowance == Allowance::Probe {
                 self.claim_probe(want, held);
             } else {
@@ -438,26 +444,26 @@ impl Engine {
     }
 
     /// Whether none of the target's messages is in progress here, and a slot is free.
-    fn has_room_alone(&self, target: &ServiceName) -> bool {
+    fn is_idle_with_free_slot(&self, target: &ServiceName) -> bool {
         let mut table = self.shared.table();
         table.reclaim(target, self.shared.clock.instant());
         !table.holds_any(target) && table.free(target, 1) > 0
     }
 
     /// Returns what the target's breaker lets through, and how many deliveries at a time. Requests a probe if one is due.
-    fn let_through(&mut self, service: &Service, now: Timestamp) -> Option<(Pass, u16)> {
-        let room = self.shared.breakers.room(service);
+    fn check_breaker(&mut self, service: &Service, now: Timestamp) -> Option<(CallPermit, u16)> {
+        let room = self.shared.breakers.limit(service);
         match room.gate {
-            Gate::Go(pass) => Some((pass, room.most)),
+            Gate::Allow(pass) => Some((pass, room.max)),
             // If this node cannot start the probe now, another one should.
-            Gate::Ask { .. } if !self.has_room_alone(&service.name) => None,
-            Gate::Ask { epoch } => {
-                self.shared.breakers.ask(service, epoch);
-                self.park(&service.name, now.plus(PROBE_SPACING));
+            Gate::RequestProbe { .. } if !self.is_idle_with_free_slot(&service.name) => None,
+            Gate::RequestProbe { epoch } => {
+                self.shared.breakers.request_probe(service, epoch);
+                self.park(&service.name, now.plus(MIN_PROBE_INTERVAL));
                 None
             }
-            Gate::ParkedUntil(until) => {
-                self.queue.leave(&service.name);
+            Gate::BlockedUntil(until) => {
+                self.queue.release_prefetched(&service.name);
                 self.park(&service.name, until);
                 None
             }

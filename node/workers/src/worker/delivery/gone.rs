@@ -15,11 +15,11 @@ use tokio_util::sync::CancellationToken;
 use super::shared::Shared;
 
 /// Time limit for telling the cluster.
-const TELL: Duration = Duration::from_secs(5);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What an answer 410 is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum GoneScope {
     /// The service takes no more messages.
     Service,
     /// Only this message: since it was resumed, the service has taken others.
@@ -28,9 +28,9 @@ pub(super) enum Verdict {
     Undecided { until: Timestamp },
 }
 
-impl Verdict {
+impl GoneScope {
     /// Judges the answer to a message that was accepted at `created_at`. `is_repeat`: its previous attempt got 410, too.
-    pub(super) fn of(
+    pub(super) fn classify(
         service: &Service,
         created_at: Timestamp,
         is_repeat: bool,
@@ -52,9 +52,9 @@ impl Verdict {
 }
 
 /// Takes reports of services that are gone.
-pub(super) struct Teller(UnboundedSender<(Gone, MessageId)>);
+pub(super) struct GoneReporter(UnboundedSender<(Gone, MessageId)>);
 
-impl Teller {
+impl GoneReporter {
     /// Pauses the service soon. Returns `false` while the cluster has older nodes that do not know this command.
     pub(super) fn pause(
         &self,
@@ -88,29 +88,29 @@ pub(super) struct Pauser {
 
 impl Pauser {
     /// Creates the channel between attempts and the pauser.
-    pub(super) fn channel() -> (Teller, UnboundedReceiver<(Gone, MessageId)>) {
+    pub(super) fn channel() -> (GoneReporter, UnboundedReceiver<(Gone, MessageId)>) {
         let (sender, receiver) = unbounded_channel();
-        (Teller(sender), receiver)
+        (GoneReporter(sender), receiver)
     }
 
     /// Runs until the last attempt has ended.
-    pub(super) async fn run(self, mut news: UnboundedReceiver<(Gone, MessageId)>) {
+    pub(super) async fn run(self, mut reports: UnboundedReceiver<(Gone, MessageId)>) {
         let abort = self.abort.clone();
         let tell = async {
-            while let Some((gone, message)) = news.recv().await {
-                self.tell(gone, message).await;
+            while let Some((gone, message)) = reports.recv().await {
+                self.propose_pause(gone, message).await;
             }
         };
         abort.run_until_cancelled(tell).await;
     }
 
-    async fn tell(&self, gone: Gone, message: MessageId) {
+    async fn propose_pause(&self, gone: Gone, message: MessageId) {
         // Many attempts may get this answer at the same time.
-        let is_news = self
+        let is_new = self
             .shared
             .service(&gone.service)
             .is_some_and(|service| !service.paused && service.updated_at == gone.as_of);
-        if !is_news {
+        if !is_new {
             return;
         }
         let service = gone.service.clone();
@@ -118,7 +118,7 @@ impl Pauser {
         let can_name = self.shared.registry().borrow().formats >= Formats::V0_3;
         let command = if can_name { Command::GoneForMessage(gone, message) } else { Command::Gone(gone) };
         let proposal = Submitted { request: self.ids.request_id(), command };
-        let deadline = self.shared.clock.instant() + TELL;
+        let deadline = self.shared.clock.instant() + PROPOSE_TIMEOUT;
         match self.control.propose(proposal, deadline).await {
             Ok(Committed { reply: Reply::Changed(1), .. }) => tracing::warn!(
                 %service, %instance, message_id = %message,
@@ -141,17 +141,17 @@ mod tests {
     fn a_message_is_blamed_only_if_others_succeeded_after_a_resume() {
         let at = |second: i64| Timestamp::from_millis(second * 1_000);
         let resumed = Service { updated_at: at(100), ..service("shop", &["http://10.0.0.1"]) };
-        let undecided = Verdict::Undecided { until: at(120) };
+        let undecided = GoneScope::Undecided { until: at(120) };
         for (created, is_repeat, success, now, verdict) in [
-            (50, false, Some(101), 102, Verdict::Service),
-            (50, true, Some(101), 102, Verdict::Message),
+            (50, false, Some(101), 102, GoneScope::Service),
+            (50, true, Some(101), 102, GoneScope::Message),
             (50, true, Some(99), 102, undecided),
             (50, true, None, 119, undecided),
-            (50, true, None, 120, Verdict::Service),
+            (50, true, None, 120, GoneScope::Service),
             // The pause has not taken effect yet.
-            (110, true, Some(111), 112, Verdict::Service),
+            (110, true, Some(111), 112, GoneScope::Service),
         ] {
-            let found = Verdict::of(&resumed, at(created), is_repeat, success.map(at), at(now));
+            let found = GoneScope::classify(&resumed, at(created), is_repeat, success.map(at), at(now));
             assert_eq!(found, verdict, "{created} {is_repeat} {success:?} {now}");
         }
     }

@@ -11,7 +11,7 @@ use prometheus::{
 use crate::worker::labels::Labels;
 
 /// Upper bounds, in seconds, of the time from acceptance to delivery: from a healthy service to one that was down for a day.
-const DELIVERED: &[f64] =
+const DELIVERY_LATENCY_BUCKETS: &[f64] =
     &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 600.0, 3_600.0, 86_400.0];
 
 /// The metrics of delivery.
@@ -54,7 +54,7 @@ impl Metrics {
                     "hub_service_delivery_seconds",
                     "Time from accepting a message until its service confirmed it, in seconds, by service",
                 )
-                .buckets(DELIVERED.to_vec()),
+                .buckets(DELIVERY_LATENCY_BUCKETS.to_vec()),
                 &["service"],
             )?,
             seconds: Histogram::with_opts(
@@ -101,7 +101,7 @@ impl Metrics {
 
     /// Records the end of an attempt.
     pub(super) fn attempted(&self, target: &ServiceName, outcome: AttemptOutcome, took: Duration) {
-        let labels = [self.labels.of(target), outcome.as_str()];
+        let labels = [self.labels.label(target), outcome.as_str()];
         self.deliveries.with_label_values(&labels).inc();
         self.attempts.with_label_values(&labels).inc();
         self.seconds.observe(took.as_secs_f64());
@@ -109,7 +109,7 @@ impl Metrics {
 
     /// Records that a target confirmed a message, which was accepted this long ago.
     pub(super) fn delivered(&self, target: &ServiceName, after: Duration) {
-        self.delivered.with_label_values(&[self.labels.of(target)]).observe(after.as_secs_f64());
+        self.delivered.with_label_values(&[self.labels.label(target)]).observe(after.as_secs_f64());
     }
 
     /// Records messages that the store handed over with a claim.

@@ -17,18 +17,18 @@ mod helpers;
 mod instances;
 mod metrics;
 mod options;
-mod pace;
 mod parked;
+mod pending_results;
+mod permits;
 mod settler;
 mod shared;
 mod slots;
 mod stalls;
-mod unwritten;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use direct::Direct;
+pub use direct::DirectSender;
 pub use dispatcher::Dispatcher;
 pub use options::{BuildError, Options, Ports};
 pub use shared::Handle;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::control::{Command, Reply};
-use hub_core::current::Current;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, DeliveryQueue, IdSource, Replicator, SharedCache, Tracer};
+use hub_core::reloadable::Reloadable;
 use hub_outbound::Outbound;
 
 use super::dispatcher::Dispatcher;
@@ -22,7 +22,7 @@ pub struct Options {
     /// [`Handle::resize`] changes it later.
     pub slots: u32,
     /// Retries after the first attempt, unless the message or the service says otherwise; default 12.
-    pub max_retries: Current<u8>,
+    pub max_retries: Reloadable<u8>,
     /// Maximum number of results written in one step; default 500.
     pub settle_batch: usize,
     /// Maximum number of such steps in progress; default 4.

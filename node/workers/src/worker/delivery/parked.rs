@@ -15,7 +15,7 @@ pub(super) struct Parked {
     /// When the first breaker may let its target through again. The queue is then asked for its messages.
     until: Option<Timestamp>,
     /// The control state at the last look.
-    followed: State,
+    last_state: State,
 }
 
 impl Parked {
@@ -35,17 +35,17 @@ impl Parked {
     }
 
     /// How long the first one stays parked.
-    pub(super) fn left(&self, now: Timestamp) -> Duration {
+    pub(super) fn remaining(&self, now: Timestamp) -> Duration {
         self.until.map_or(Duration::MAX, |until| until.since(now).max(Duration::from_millis(1)))
     }
 
     /// Whether a new control state may let a target through. Transactions and jobs change the state all the time, but concern no
     /// breaker.
-    pub(super) fn follow(&mut self, state: State) -> bool {
-        let is_same = state.breakers.ptr_eq(&self.followed.breakers)
-            && state.services.ptr_eq(&self.followed.services)
-            && state.breaker_defaults == self.followed.breaker_defaults;
-        self.followed = state;
+    pub(super) fn on_state_change(&mut self, state: State) -> bool {
+        let is_same = state.breakers.ptr_eq(&self.last_state.breakers)
+            && state.services.ptr_eq(&self.last_state.services)
+            && state.breaker_defaults == self.last_state.breaker_defaults;
+        self.last_state = state;
         !is_same
     }
 }

@@ -14,13 +14,13 @@ use super::metrics::Metrics;
 use super::shared::Shared;
 
 /// Time limit for one try.
-const TRY: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the only try once the node stops waiting.
-const LAST_TRY: Duration = Duration::from_secs(2);
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A batch that fails for this long is reported. An election or a new connection takes less time.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
 /// The longest pause between tries.
-const LONGEST_PAUSE_MS: u64 = 1_000;
+const MAX_BACKOFF_MS: u64 = 1_000;
 
 /// Writes results until the last attempt has ended and everything is written.
 pub(super) struct Settler {
@@ -29,25 +29,25 @@ pub(super) struct Settler {
     pub(super) ids: Arc<dyn IdSource>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) abort: CancellationToken,
-    pub(super) batch: usize,
-    pub(super) in_flight: usize,
+    pub(super) max_batch_size: usize,
+    pub(super) max_in_flight: usize,
     pub(super) interval: Duration,
 }
 
 /// A batch that has failed and is being written again, until this is dropped.
-struct Failing<'a>(&'a Shared);
+struct RetryGuard<'a>(&'a Shared);
 
-impl<'a> Failing<'a> {
+impl<'a> RetryGuard<'a> {
     fn start(shared: &'a Shared) -> Self {
-        shared.unwritten.failed();
+        shared.pending_results.on_batch_failed();
         Self(shared)
     }
 }
 
-impl Drop for Failing<'_> {
+impl Drop for RetryGuard<'_> {
     fn drop(&mut self) {
         // Claims may have waited only because of this batch.
-        if self.0.unwritten.ended() {
+        if self.0.pending_results.on_retry_ended() {
             self.0.wake.notify_one();
         }
     }
@@ -55,7 +55,7 @@ impl Drop for Failing<'_> {
 
 impl Settler {
     pub(super) async fn run(self, mut ends: UnboundedReceiver<Settlement>) {
-        let batch = self.batch.max(1);
+        let batch = self.max_batch_size.max(1);
         let mut writing = FuturesUnordered::new();
         let mut gathered = Vec::new();
         let mut next = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
@@ -63,7 +63,7 @@ impl Settler {
             // A few large writes have a higher throughput than many small ones.
             let is_awaited = writing.is_empty() && self.queue.waits_for_results();
             let is_time = next.is_elapsed() || gathered.len() * 2 >= batch || is_awaited;
-            if is_time && !gathered.is_empty() && writing.len() < self.in_flight.max(1) {
+            if is_time && !gathered.is_empty() && writing.len() < self.max_in_flight.max(1) {
                 writing.push(self.settle(std::mem::take(&mut gathered)));
                 next.set(tokio::time::sleep(self.interval));
             }
@@ -97,9 +97,10 @@ impl Settler {
         let mut failing = None;
         loop {
             let last = self.abort.is_cancelled();
-            let deadline = self.shared.clock.instant() + if last { LAST_TRY } else { TRY };
+            let deadline =
+                self.shared.clock.instant() + if last { FINAL_WRITE_TIMEOUT } else { WRITE_TIMEOUT };
             let error = match self.queue.settle(batch.clone(), deadline).await {
-                Ok(results) => return self.settled(&batch, &results, repeated),
+                Ok(results) => return self.on_settled(&batch, &results, repeated),
                 Err(error) => error,
             };
             let is_too_large = matches!(error, StoreError::TooLarge { .. });
@@ -111,23 +112,24 @@ impl Settler {
             }
             let is_final = is_too_large || matches!(error, StoreError::Corrupt(_));
             let is_lasting = self.shared.clock.instant().saturating_duration_since(started) >= REPORT_AFTER;
-            let is_one_of_few = (is_final || is_refused || is_lasting) && self.record_refusal(&batch, &error);
+            let is_one_of_few =
+                (is_final || is_refused || is_lasting) && self.record_rejection(&batch, &error);
             // If the store refuses the results of many messages, claims must wait, or all of them would arrive again and again.
             if last || is_final || (is_refused && is_one_of_few) {
-                return self.lost(&batch, &error);
+                return self.on_lost(&batch, &error);
             }
             if is_lasting && !std::mem::replace(&mut reported, true) {
                 tracing::warn!(count = batch.len(), %error, "results of attempts cannot be written; this node keeps trying");
             }
             repeated |= matches!(error, StoreError::Unknown(_));
-            failing.get_or_insert_with(|| Failing::start(&self.shared));
-            self.pause(pause_ms).await;
-            pause_ms = (pause_ms * 2).min(LONGEST_PAUSE_MS);
+            failing.get_or_insert_with(|| RetryGuard::start(&self.shared));
+            self.back_off(pause_ms).await;
+            pause_ms = (pause_ms * 2).min(MAX_BACKOFF_MS);
             // The store grants claims, but does not take these results. It has ended their claims meanwhile.
-            let lapsed = self.shared.unwritten.lapsed();
+            let lapsed = self.shared.pending_results.expired_through();
             let (void, rest) = batch.into_iter().partition(|result| result.claim.lease_end <= lapsed);
             batch = rest;
-            self.lost(&void, &error);
+            self.on_lost(&void, &error);
             if batch.is_empty() {
                 return;
             }
@@ -136,22 +138,24 @@ impl Settler {
 
     /// Shows the error under the first message of the batch. Returns whether the store refuses the results of only a few
     /// messages.
-    fn record_refusal(&self, batch: &[Settlement], error: &StoreError) -> bool {
+    fn record_rejection(&self, batch: &[Settlement], error: &StoreError) -> bool {
         let now = self.shared.clock.now();
-        batch.first().is_some_and(|first| self.shared.unwritten.refused(&first.claim, error, now))
+        batch
+            .first()
+            .is_some_and(|first| self.shared.pending_results.record_rejection(&first.claim, error, now))
     }
 
-    async fn pause(&self, ms: u64) {
-        let pause = Duration::from_millis(ms / 2 + self.ids.below(ms / 2 + 1));
+    async fn back_off(&self, ms: u64) {
+        let pause = Duration::from_millis(ms / 2 + self.ids.random_below(ms / 2 + 1));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = self.abort.cancelled() => {}
         }
     }
 
-    fn settled(&self, batch: &[Settlement], results: &[bool], repeated: bool) {
-        self.shared.written(batch);
-        self.shared.unwritten.taken(batch);
+    fn on_settled(&self, batch: &[Settlement], results: &[bool], repeated: bool) {
+        self.shared.on_written(batch);
+        self.shared.pending_results.on_accepted(batch);
         for (settlement, took_effect) in batch.iter().zip(results) {
             if !took_effect {
                 // After an unknown outcome, "no effect" may mean that the first try had one.
@@ -168,9 +172,9 @@ impl Settler {
         }
     }
 
-    fn lost(&self, results: &[Settlement], error: &StoreError) {
+    fn on_lost(&self, results: &[Settlement], error: &StoreError) {
         let Some(first) = results.first() else { return };
-        self.shared.written(results);
+        self.shared.on_written(results);
         let count = results.len();
         self.metrics.lost_settles.inc_by(count as u64);
         let id = first.claim.message;

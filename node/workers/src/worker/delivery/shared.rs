@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use hub_core::breaker::{Gate, Pass};
+use hub_core::breaker::{CallPermit, Gate};
 use hub_core::delivery::{Admission, Settlement, may_call};
 use hub_core::id::{InstanceId, ServiceName};
-use hub_core::port::{Clock, Slots};
+use hub_core::port::{Clock, DeliverySlots};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::pace::Pace;
-use super::slots::{Response, SlotTable};
-use super::unwritten::Unwritten;
+use super::pending_results::PendingResults;
+use super::permits::RateLimiter;
+use super::slots::{ResponseSummary, SlotTable};
 use crate::worker::{Registry, breaker};
 
 /// A claim's lease is longer than the time limit of an attempt by this much.
@@ -34,8 +34,8 @@ impl Handle {
     ) -> Self {
         Self(Arc::new(Shared {
             table: Mutex::new(SlotTable::new(slots)),
-            pace: Pace::default(),
-            unwritten: Unwritten::default(),
+            limiter: RateLimiter::default(),
+            pending_results: PendingResults::default(),
             registry,
             clock,
             breakers,
@@ -63,8 +63,8 @@ impl Handle {
 
     /// Whether results of attempts wait for the store, so that nothing may end expired leases yet.
     #[must_use]
-    pub fn owes_results(&self) -> bool {
-        self.0.unwritten.wait(self.0.clock.now()).is_some()
+    pub fn has_pending_results(&self) -> bool {
+        self.0.pending_results.claim_delay(self.0.clock.now()).is_some()
     }
 
     /// Whether this node delivers: it leads the queue and is not draining.
@@ -74,14 +74,14 @@ impl Handle {
     }
 }
 
-impl Slots for Handle {
+impl DeliverySlots for Handle {
     fn try_reserve(&self, target: &ServiceName) -> Option<Duration> {
         self.0.try_reserve(target)
     }
 
-    fn give_back(&self, target: &ServiceName) {
-        self.0.table().give_back(target);
-        self.0.pace.put_back(target, 1);
+    fn release(&self, target: &ServiceName) {
+        self.0.table().cancel_reservation(target);
+        self.0.limiter.release(target, 1);
         self.0.slot_freed();
     }
 }
@@ -90,9 +90,9 @@ impl Slots for Handle {
 pub(super) struct Shared {
     table: Mutex<SlotTable>,
     /// The targets' rate limits.
-    pub(super) pace: Pace,
+    pub(super) limiter: RateLimiter,
     /// The results that the store has not taken yet.
-    pub(super) unwritten: Unwritten,
+    pub(super) pending_results: PendingResults,
     registry: Registry,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) breakers: breaker::Handle,
@@ -145,28 +145,28 @@ impl Shared {
     }
 
     fn try_reserve(&self, target: &ServiceName) -> Option<Duration> {
-        if !self.is_delivering() || self.unwritten.is_full() {
+        if !self.is_delivering() || self.pending_results.is_full() {
             return None;
         }
         let service = self.service(target)?;
         let instant = self.clock.instant();
-        if self.may_call(&service) != Admission::Yes {
+        if self.may_call(&service) != Admission::Allowed {
             return None;
         }
-        let room = self.breakers.room(&service);
-        if room.gate != Gate::Go(Pass::Plain) {
-            self.breakers.held_back(target);
+        let allowed = self.breakers.limit(&service);
+        if allowed.gate != Gate::Allow(CallPermit::Normal) {
+            self.breakers.record_rejected(target);
             return None;
         }
         let lease = Self::lease(&service);
         let mut table = self.table();
-        let limit = table.limit(&service, room.most, instant);
+        let limit = table.limit(&service, allowed.max, instant);
         if !table.reserve(target, limit, instant, lease) {
             return None;
         }
         drop(table);
-        if !self.pace.spend_one(&service, self.clock.now()) {
-            self.table().give_back(target);
+        if !self.limiter.try_acquire_one(&service, self.clock.now()) {
+            self.table().cancel_reservation(target);
             return None;
         }
         Some(lease)
@@ -182,8 +182,8 @@ impl Shared {
     }
 
     /// Records that these results were written, or given up. Wakes the dispatcher if its claims wait for them.
-    pub(super) fn written(&self, results: &[Settlement]) {
-        if self.unwritten.remove(results.iter().map(|result| result.claim.lease_end)) {
+    pub(super) fn on_written(&self, results: &[Settlement]) {
+        if self.pending_results.remove(results.iter().map(|result| result.claim.lease_end)) {
             self.wake.notify_one();
         }
     }
@@ -201,20 +201,20 @@ impl Shared {
     }
 
     /// Forgets that time. Call this before you ask the queue for it, so that a change during the call is not lost.
-    pub(super) fn forget_due(&self) {
+    pub(super) fn reset_next_due(&self) {
         self.next_due.store(Timestamp::MAX.as_millis(), Ordering::Release);
     }
 }
 
 /// Slots for claims or attempts of one target, freed on drop.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct SlotGuard {
     shared: Arc<Shared>,
     target: ServiceName,
     count: u32,
 }
 
-impl Held {
+impl SlotGuard {
     /// Takes over slots that are already counted as running.
     pub(super) const fn new(shared: Arc<Shared>, target: ServiceName, count: u32) -> Self {
         Self { shared, target, count }
@@ -236,7 +236,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for SlotGuard {
     fn drop(&mut self) {
         if self.count > 0 {
             self.shared.table().finish(&self.target, self.count);
@@ -247,38 +247,38 @@ impl Drop for Held {
 
 /// An attempt in progress at one instance, until this is dropped.
 #[derive(Debug)]
-pub(super) struct AtInstance<'a> {
-    held: &'a Held,
+pub(super) struct InstanceGuard<'a> {
+    slot: &'a SlotGuard,
     instance: InstanceId,
     started: Instant,
-    response: Option<Response>,
+    response: Option<ResponseSummary>,
 }
 
-impl<'a> AtInstance<'a> {
-    pub(super) fn start(held: &'a Held, instance: InstanceId) -> Self {
-        let started = held.shared.clock.instant();
-        held.shared.table().start_at(&held.target, &instance, started);
-        Self { held, instance, started, response: None }
+impl<'a> InstanceGuard<'a> {
+    pub(super) fn start(slot: &'a SlotGuard, instance: InstanceId) -> Self {
+        let started = slot.shared.clock.instant();
+        slot.shared.table().start_at(&slot.target, &instance, started);
+        Self { slot, instance, started, response: None }
     }
 
     /// Whether the instance has stopped answering while another one still answers.
-    pub(super) fn is_lost(&self, service: &Service) -> bool {
-        let now = self.held.shared.clock.instant();
-        let table = self.held.shared.table();
-        table.target(&self.held.target).is_some_and(|target| {
-            target.instances.is_lost(&self.instance, service.deliverable().count(), now)
+    pub(super) fn is_unresponsive(&self, service: &Service) -> bool {
+        let now = self.slot.shared.clock.instant();
+        let table = self.slot.shared.table();
+        table.target(&self.slot.target).is_some_and(|target| {
+            target.instances.is_unresponsive(&self.instance, service.deliverable().count(), now)
         })
     }
 
     /// Records that the instance has answered, whatever the answer.
-    pub(super) const fn answered(&mut self, response: Response) {
+    pub(super) const fn set_response(&mut self, response: ResponseSummary) {
         self.response = Some(response);
     }
 }
 
-impl Drop for AtInstance<'_> {
+impl Drop for InstanceGuard<'_> {
     fn drop(&mut self) {
-        let Held { shared, target, .. } = self.held;
+        let SlotGuard { shared, target, .. } = self.slot;
         shared.table().end_at(target, &self.instance, self.started, shared.clock.instant(), self.response);
     }
 }

@@ -9,29 +9,29 @@ use std::time::{Duration, Instant};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::Service;
 
-use super::instances::Instances;
-use super::stalls::Stalls;
+use super::instances::InstanceTracker;
+use super::stalls::StallTracker;
 
 /// The slots in use for one target.
 #[derive(Debug, Default)]
-pub(super) struct Target {
+pub(super) struct TargetSlots {
     /// When each reservation expires, oldest first. It lasts as long as the lease of its claim. If it was neither used nor
     /// returned by then, it was lost, and its slot is free.
     reserved: VecDeque<Instant>,
     /// Slots for claims and attempts in progress.
     running: u32,
     /// Attempts in progress at each instance.
-    pub(super) instances: Instances,
-    stalls: Stalls,
+    pub(super) instances: InstanceTracker,
+    stalls: StallTracker,
 }
 
-impl Target {
-    fn held(&self) -> u32 {
+impl TargetSlots {
+    fn used(&self) -> u32 {
         self.running.saturating_add(u32::try_from(self.reserved.len()).unwrap_or(u32::MAX))
     }
 
     fn is_idle(&self) -> bool {
-        self.held() == 0
+        self.used() == 0
     }
 
     /// Removes expired reservations, and returns how many.
@@ -47,7 +47,7 @@ impl Target {
 
 /// The response that ended an attempt.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Response {
+pub(super) struct ResponseSummary {
     pub(super) took: Duration,
     /// Whether its status is 2xx.
     pub(super) is_success: bool,
@@ -60,7 +60,7 @@ pub(super) struct SlotTable {
     /// The number of registered services.
     services: u32,
     used: u32,
-    targets: HashMap<ServiceName, Target>,
+    targets: HashMap<ServiceName, TargetSlots>,
     waiting: BTreeSet<ServiceName>,
 }
 
@@ -81,7 +81,7 @@ impl SlotTable {
     }
 
     /// Changes the number of services that share the slots.
-    pub(super) fn share_among(&mut self, services: usize) {
+    pub(super) fn set_service_count(&mut self, services: usize) {
         self.services = u32::try_from(services).unwrap_or(u32::MAX).max(1);
     }
 
@@ -101,7 +101,7 @@ impl SlotTable {
     /// half of all, go only to targets that hold fewer than their guarantee.
     pub(super) fn free(&self, target: &ServiceName, limit: u16) -> u32 {
         let limit = u32::from(limit).min(self.capacity / 4).max(1);
-        let held = self.targets.get(target).map_or(0, Target::held);
+        let held = self.targets.get(target).map_or(0, TargetSlots::used);
         let left = self.capacity.saturating_sub(self.used);
         let share = (left.saturating_sub(held) / 2).max(u32::from(held == 0));
         let set_aside = self.guaranteed().saturating_mul(self.services).min(self.capacity / 2);
@@ -112,7 +112,7 @@ impl SlotTable {
     /// Whether the target holds slots, and all of them for attempts that take far longer than usual.
     pub(super) fn is_stalled(&self, target: &ServiceName, now: Instant) -> bool {
         self.targets.get(target).is_some_and(|held| {
-            held.held() > 0 && held.stalls.stalled(held.instances.patience(), now) == held.held()
+            held.used() > 0 && held.stalls.stalled(held.instances.quiet_threshold(), now) == held.used()
         })
     }
 
@@ -145,16 +145,16 @@ impl SlotTable {
     }
 
     /// Returns a reservation. Does nothing if it has expired.
-    pub(super) fn give_back(&mut self, target: &ServiceName) {
+    pub(super) fn cancel_reservation(&mut self, target: &ServiceName) {
         if self.targets.get_mut(target).is_some_and(|held| held.reserved.pop_front().is_some()) {
             self.used -= 1;
-            self.forget_if_idle(target);
+            self.remove_if_idle(target);
         }
     }
 
     /// Turns the reservation of a message into an attempt. If the reservation has expired, takes a slot anyway, even above the
     /// limit, because the claim exists.
-    pub(super) fn arrive(&mut self, target: &ServiceName) {
+    pub(super) fn start_reserved(&mut self, target: &ServiceName) {
         let held = self.entry(target);
         let reserved = held.reserved.pop_front().is_some();
         held.running += 1;
@@ -176,7 +176,7 @@ impl SlotTable {
             let count = count.min(held.running);
             held.running -= count;
             self.used -= count;
-            self.forget_if_idle(target);
+            self.remove_if_idle(target);
         }
     }
 
@@ -189,11 +189,11 @@ impl SlotTable {
 
     /// Whether any slot is in use for the target.
     pub(super) fn holds_any(&self, target: &ServiceName) -> bool {
-        self.targets.get(target).is_some_and(|held| held.held() > 0)
+        self.targets.get(target).is_some_and(|held| held.used() > 0)
     }
 
     /// The target's state, for choosing an instance.
-    pub(super) fn target(&self, target: &ServiceName) -> Option<&Target> {
+    pub(super) fn target(&self, target: &ServiceName) -> Option<&TargetSlots> {
         self.targets.get(target)
     }
 
@@ -211,7 +211,7 @@ impl SlotTable {
         instance: &InstanceId,
         started: Instant,
         now: Instant,
-        response: Option<Response>,
+        response: Option<ResponseSummary>,
     ) {
         if let Some(held) = self.targets.get_mut(target) {
             held.instances.end(instance, now, response.map(|response| response.took));
@@ -225,8 +225,8 @@ impl SlotTable {
     pub(super) fn limit(&self, service: &Service, capacity: u16, now: Instant) -> u16 {
         let configured = service.delivery.max_concurrency;
         let lost = self.targets.get(&service.name).map_or(0, |target| {
-            let overtaken = target.stalls.overtaken(target.instances.patience(), now);
-            target.instances.lost(service.deliverable().count(), now).max(overtaken)
+            let overtaken = target.stalls.overtaken(target.instances.quiet_threshold(), now);
+            target.instances.stuck_attempts(service.deliverable().count(), now).max(overtaken)
         });
         capacity.saturating_add(u16::try_from(lost).unwrap_or(u16::MAX)).min(configured)
     }
@@ -260,12 +260,12 @@ impl SlotTable {
         after.chain(before).cloned().collect()
     }
 
-    fn entry(&mut self, target: &ServiceName) -> &mut Target {
+    fn entry(&mut self, target: &ServiceName) -> &mut TargetSlots {
         self.targets.entry(target.clone()).or_default()
     }
 
-    fn forget_if_idle(&mut self, target: &ServiceName) {
-        if self.targets.get(target).is_some_and(Target::is_idle) {
+    fn remove_if_idle(&mut self, target: &ServiceName) {
+        if self.targets.get(target).is_some_and(TargetSlots::is_idle) {
             self.targets.remove(target);
         }
     }
@@ -358,13 +358,13 @@ mod tests {
                         }
                     }
                     Op::GiveBack => {
-                        table.give_back(name);
+                        table.cancel_reservation(name);
                         if !model.reserved.is_empty() {
                             model.reserved.remove(0);
                         }
                     }
                     Op::Arrive => {
-                        table.arrive(name);
+                        table.start_reserved(name);
                         if !model.reserved.is_empty() {
                             model.reserved.remove(0);
                         }
@@ -399,7 +399,7 @@ mod tests {
             for (name, model) in names.iter().zip(&models) {
                 table.finish(name, model.running);
                 for _ in &model.reserved {
-                    table.give_back(name);
+                    table.cancel_reservation(name);
                 }
             }
             prop_assert_eq!(table.used(), 0);
@@ -435,7 +435,7 @@ mod tests {
     fn every_service_gets_its_guaranteed_slots_however_many_others_hang() {
         for (services, guaranteed) in [(16, 16), (121, 2), (500, 1)] {
             let mut table = SlotTable::new(1_024);
-            table.share_among(services);
+            table.set_service_count(services);
             for number in (1..services).chain(1..services) {
                 let hanging = format!("hanging-{number}").parse().unwrap();
                 table.take(&hanging, table.free(&hanging, 200));

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 /// The attempts in progress at one target. One that has run for longer than a threshold is *stalled*.
 #[derive(Debug, Default)]
-pub(super) struct Stalls {
+pub(super) struct StallTracker {
     /// When each began, oldest first.
     started: VecDeque<Instant>,
     /// The latest start of an attempt that has delivered its message.
     last_delivered: Option<Instant>,
 }
 
-impl Stalls {
+impl StallTracker {
     pub(super) fn start(&mut self, started: Instant) {
         let position = self.started.partition_point(|other| *other <= started);
         self.started.insert(position, started);
@@ -56,7 +56,7 @@ mod tests {
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
         let begin = Instant::now();
         let at = |millis| begin + Duration::from_millis(millis);
-        let mut stalls = Stalls::default();
+        let mut stalls = StallTracker::default();
         for millis in [0, 10, 10, 20, 30] {
             stalls.start(at(millis));
         }

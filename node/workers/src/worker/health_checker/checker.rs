@@ -9,42 +9,41 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hub_core::control::{Command, HealthChange, Refusal, Reply, State};
-use hub_core::current::Current;
 use hub_core::id::NodeId;
 use hub_core::port::{
-    CheckResult, Clock, ClusterControl, Committed, HealthNeighbours, IdSource, ProposeError, Replicator,
-    Submitted,
+    CheckResult, Clock, ClusterControl, Committed, HealthPeers, IdSource, ProposeError, Replicator, Submitted,
 };
 use hub_core::registry::checkers_of;
+use hub_core::reloadable::Reloadable;
 use hub_outbound::Outbound;
 use prometheus::{Histogram, HistogramOpts, IntCounterVec, IntGauge, Opts};
 use tokio::task::JoinSet;
 
 use super::handle::{Handle, Key};
-use super::opinion::{Opinion, ask};
-use super::probe::{Seen, probe};
+use super::opinion::{Opinion, second_opinion};
+use super::probe::{ProbeOutcome, probe};
 use super::protection::Protection;
-use super::schedule::{Due, Schedule};
-use crate::lifecycle::{Tokens, Work};
+use super::schedule::{DueCheck, Schedule};
+use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::leases;
 use crate::worker::{Registry, services_changed};
 
 /// How often to determine which nodes are live; this also happens after each change of the registry.
-const LOOK: Duration = Duration::from_secs(2);
+const REASSIGN_INTERVAL: Duration = Duration::from_secs(2);
 /// Changes of the registry that follow each other faster than this are handled together.
-const SETTLE: Duration = Duration::from_millis(250);
+const DEBOUNCE: Duration = Duration::from_millis(250);
 /// Time limit for a report to the cluster.
-const TELL: Duration = Duration::from_secs(5);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed report.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum changes in one command.
-const CHANGES: usize = 1_000;
+const MAX_BATCH_SIZE: usize = 1_000;
 
 /// Settings of health checks.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Maximum checks under way on this node; default 64.
-    pub concurrency: Current<usize>,
+    pub concurrency: Reloadable<usize>,
 }
 
 impl Default for Options {
@@ -62,7 +61,7 @@ pub struct Ports {
     /// Which nodes are live, and which of them is this one.
     pub cluster: Arc<dyn ClusterControl>,
     /// The other nodes, for second opinions.
-    pub neighbours: Arc<dyn HealthNeighbours>,
+    pub neighbours: Arc<dyn HealthPeers>,
     /// The state of instances that send heartbeats.
     pub leases: leases::Handle,
     /// Calls the instances.
@@ -80,18 +79,18 @@ impl Options {
     ///
     /// # Errors
     /// Its metrics are registered already.
-    pub fn build(self, ports: Ports) -> Result<(Checker, Handle), prometheus::Error> {
+    pub fn build(self, ports: Ports) -> Result<(HealthChecker, Handle), prometheus::Error> {
         let metrics = Metrics::register(&ports.metrics)?;
         let handle = Handle::new(ports.registry.clone(), ports.leases.clone());
         let protection = Protection::register(&ports.metrics)?;
-        let checker = Checker {
+        let checker = HealthChecker {
             concurrency: self.concurrency,
             handle: handle.clone(),
             schedule: Schedule::default(),
             assigned: State::default(),
             running: JoinSet::new(),
-            asking: JoinSet::new(),
-            telling: None,
+            opinion_requests: JoinSet::new(),
+            reporting: None,
             protection,
             ports,
             metrics,
@@ -140,37 +139,37 @@ impl Metrics {
 
 /// Why the cluster does not know of a change.
 #[derive(Debug, thiserror::Error)]
-enum Untold {
+enum ReportError {
     /// The change may not be in the log.
     #[error(transparent)]
     Proposal(#[from] ProposeError),
     /// It is in the log, but had no effect.
     #[error("changes of health were refused: {0}")]
-    Refused(Refusal),
+    Rejected(Refusal),
 }
 
-type Telling = BoxFuture<'static, Result<Vec<HealthChange>, Untold>>;
-type Checked = (Key, u64, Seen, Duration);
-type Asked = (Key, u64, Opinion);
+type ReportFuture = BoxFuture<'static, Result<Vec<HealthChange>, ReportError>>;
+type FinishedCheck = (Key, u64, ProbeOutcome, Duration);
+type FinishedOpinion = (Key, u64, Opinion);
 
 /// Checks instances until told to stop.
-pub struct Checker {
-    concurrency: Current<usize>,
+pub struct HealthChecker {
+    concurrency: Reloadable<usize>,
     handle: Handle,
     schedule: Schedule,
     /// The services, and the standstill if there is one, that the schedule follows.
     assigned: State,
-    running: JoinSet<Checked>,
-    asking: JoinSet<Asked>,
-    telling: Option<Telling>,
+    running: JoinSet<FinishedCheck>,
+    opinion_requests: JoinSet<FinishedOpinion>,
+    reporting: Option<ReportFuture>,
     protection: Protection,
     ports: Ports,
     metrics: Metrics,
 }
 
-impl Checker {
+impl HealthChecker {
     /// Maximum checks under way, and maximum questions to other nodes.
-    fn places(&self) -> usize {
+    fn max_concurrency(&self) -> usize {
         (*self.concurrency.get()).max(1)
     }
 
@@ -184,10 +183,10 @@ impl Checker {
         if state.standstill.is_some() {
             state.services.clear();
         }
-        self.protection.look(&state);
+        self.protection.update(&state);
         let now = self.ports.clock.instant();
-        self.schedule.assign(&state, &live, me, now, |bound| self.ports.ids.below(bound));
-        self.handle.assigned(&live, |key| self.schedule.is_mine(key));
+        self.schedule.assign(&state, &live, me, now, |bound| self.ports.ids.random_below(bound));
+        self.handle.set_assignment(&live, |key| self.schedule.is_mine(key));
         self.metrics.instances.set(i64::try_from(self.schedule.len()).unwrap_or(i64::MAX));
     }
 
@@ -199,40 +198,42 @@ impl Checker {
     fn start_due(&mut self) {
         let now = self.ports.clock.instant();
         loop {
-            let left = self.places().saturating_sub(self.running.len());
+            let left = self.max_concurrency().saturating_sub(self.running.len());
             if left == 0 {
                 return;
             }
             let Some(due) = self.schedule.pop(now, left) else { return };
-            let Due { key, url, check, round } = due;
+            let DueCheck { key, url, check, round } = due;
             let outbound = self.ports.outbound.clone();
             let clock = Arc::clone(&self.ports.clock);
             self.running.spawn(async move {
-                let begun = clock.instant();
+                let permit = clock.instant();
                 // Without a result, the instance would never be checked again.
-                let seen = AssertUnwindSafe(probe(&outbound, &url, &check)).catch_unwind().await;
-                let seen = seen
-                    .unwrap_or_else(|_| Seen { health: None, detail: "not checked: the hub failed".into() });
-                (key, round, seen, clock.instant().saturating_duration_since(begun))
+                let outcome = AssertUnwindSafe(probe(&outbound, &url, &check)).catch_unwind().await;
+                let outcome = outcome.unwrap_or_else(|_| ProbeOutcome {
+                    health: None,
+                    detail: "not checked: the hub failed".into(),
+                });
+                (key, round, outcome, clock.instant().saturating_duration_since(permit))
             });
         }
     }
 
     fn until_next(&mut self) -> Duration {
-        if self.running.len() >= self.places() {
-            return LOOK;
+        if self.running.len() >= self.max_concurrency() {
+            return REASSIGN_INTERVAL;
         }
         let now = self.ports.clock.instant();
-        self.schedule.next().map_or(LOOK, |at| at.saturating_duration_since(now))
+        self.schedule.next_due().map_or(REASSIGN_INTERVAL, |at| at.saturating_duration_since(now))
     }
 
-    fn checked(&mut self, (key, round, seen, took): Checked) {
+    fn on_checked(&mut self, (key, round, outcome, took): FinishedCheck) {
         let now = self.ports.clock.instant();
-        let below = |bound| self.ports.ids.below(bound);
-        if !self.schedule.done(&key, round, seen.health, now, below) {
+        let below = |bound| self.ports.ids.random_below(bound);
+        if !self.schedule.record_result(&key, round, outcome.health, now, below) {
             return;
         }
-        let result = match seen.health {
+        let result = match outcome.health {
             Some(hub_core::registry::Health::Passing) => "passing",
             Some(hub_core::registry::Health::Warning) => "warning",
             Some(hub_core::registry::Health::Critical) => "critical",
@@ -243,39 +244,39 @@ impl Checker {
         let result = CheckResult {
             at: self.ports.clock.now(),
             took_ms: u32::try_from(took.as_millis()).unwrap_or(u32::MAX),
-            seen: seen.health,
-            detail: seen.detail,
+            observed: outcome.health,
+            detail: outcome.detail,
         };
         self.handle.record(key, result);
     }
 
     /// Whether the cluster has a known leader.
-    fn is_led(&self) -> bool {
+    fn has_leader(&self) -> bool {
         self.ports.control.leadership().leader.is_some()
     }
 
     /// Asks other nodes about instances that seem critical from here.
-    fn ask_others(&mut self) {
-        let places = self.places().saturating_sub(self.asking.len());
-        let doubts = self.schedule.doubts(places);
-        if doubts.is_empty() {
+    fn request_opinions(&mut self) {
+        let max_concurrency = self.max_concurrency().saturating_sub(self.opinion_requests.len());
+        let suspects = self.schedule.take_suspects(max_concurrency);
+        if suspects.is_empty() {
             return;
         }
         let me = self.ports.cluster.node_id();
         let mut live = self.live();
         live.remove(&me);
-        let led = self.is_led();
-        for doubt in doubts {
-            let others = checkers_of(&doubt.key.0, &doubt.key.1, &live);
+        let has_leader = self.has_leader();
+        for suspect in suspects {
+            let others = checkers_of(&suspect.key.0, &suspect.key.1, &live);
             let neighbours = Arc::clone(&self.ports.neighbours);
-            self.asking.spawn(async move {
-                let opinion = ask(&*neighbours, &others, led, &doubt).await;
-                (doubt.key, doubt.round, opinion)
+            self.opinion_requests.spawn(async move {
+                let opinion = second_opinion(&*neighbours, &others, has_leader, &suspect).await;
+                (suspect.key, suspect.round, opinion)
             });
         }
     }
 
-    fn asked(&mut self, (key, round, opinion): Asked) {
+    fn on_opinion(&mut self, (key, round, opinion): FinishedOpinion) {
         self.metrics.opinions.with_label_values(&[opinion.as_str()]).inc();
         if opinion != Opinion::Agreed {
             tracing::info!(
@@ -283,39 +284,39 @@ impl Checker {
                 "an instance seems critical from here, but no other node agrees: nothing changes"
             );
         }
-        self.schedule.answered(&key, round, opinion == Opinion::Agreed);
+        self.schedule.record_opinion(&key, round, opinion == Opinion::Agreed);
     }
 
     /// Reports changes to the cluster, with one command at a time; the next one includes what gathers meanwhile.
-    fn tell(&mut self) {
+    fn report(&mut self) {
         // A proposal that waits for a leader would report old observations.
-        if self.telling.is_some() || !self.is_led() {
+        if self.reporting.is_some() || !self.has_leader() {
             return;
         }
-        let changes = self.schedule.changes(CHANGES);
+        let changes = self.schedule.changes(MAX_BATCH_SIZE);
         if changes.is_empty() {
             return;
         }
         let control = Arc::clone(&self.ports.control);
-        let deadline = self.ports.clock.instant() + TELL;
+        let deadline = self.ports.clock.instant() + PROPOSE_TIMEOUT;
         let proposal =
             Submitted { request: self.ports.ids.request_id(), command: Command::SetHealth(changes.clone()) };
-        self.telling = Some(
+        self.reporting = Some(
             async move {
-                let untold = match control.propose(proposal, deadline).await {
-                    Ok(Committed { reply: Reply::Refused(refusal), .. }) => Untold::Refused(refusal),
+                let failure = match control.propose(proposal, deadline).await {
+                    Ok(Committed { reply: Reply::Refused(refusal), .. }) => ReportError::Rejected(refusal),
                     Ok(_) => return Ok(changes),
                     Err(error) => error.into(),
                 };
-                tokio::time::sleep(PAUSE).await;
-                Err(untold)
+                tokio::time::sleep(RETRY_BACKOFF).await;
+                Err(failure)
             }
             .boxed(),
         );
     }
 
-    fn told(&mut self, told: Result<Vec<HealthChange>, Untold>) {
-        match told {
+    fn on_reported(&mut self, reported: Result<Vec<HealthChange>, ReportError>) {
+        match reported {
             Ok(changes) => {
                 for change in &changes {
                     tracing::info!(
@@ -323,7 +324,7 @@ impl Checker {
                         "health changed"
                     );
                 }
-                self.schedule.told(&changes);
+                self.schedule.mark_reported(&changes);
             }
             Err(error) => tracing::warn!(%error, "changes of health could not be reported; trying again"),
         }
@@ -331,24 +332,24 @@ impl Checker {
 }
 
 #[async_trait]
-impl Work for Checker {
+impl Worker for HealthChecker {
     /// Runs until `tokens.soft` is cancelled. Checks under way are then dropped: another node takes them over.
-    async fn run(mut self, tokens: Tokens) {
+    async fn run(mut self, tokens: ShutdownTokens) {
         let mut registry = self.ports.registry.clone();
-        let mut look = tokio::time::interval(LOOK);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut reassign = tokio::time::interval(REASSIGN_INTERVAL);
+        reassign.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut changed = None;
         loop {
             self.start_due();
-            self.ask_others();
-            self.tell();
+            self.request_opinions();
+            self.report();
             let wait = self.until_next();
-            let is_news = |now: &State| services_changed(&self.assigned, now);
+            let has_changed = |now: &State| services_changed(&self.assigned, now);
             tokio::select! {
                 () = tokens.soft.cancelled() => return,
-                _ = look.tick() => self.assign(),
-                true = async { registry.wait_for(is_news).await.is_ok() }, if changed.is_none() => {
-                    changed = Some(Box::pin(tokio::time::sleep(SETTLE)));
+                _ = reassign.tick() => self.assign(),
+                true = async { registry.wait_for(has_changed).await.is_ok() }, if changed.is_none() => {
+                    changed = Some(Box::pin(tokio::time::sleep(DEBOUNCE)));
                 }
                 () = pending_or(&mut changed) => {
                     changed = None;
@@ -356,17 +357,17 @@ impl Work for Checker {
                 }
                 Some(done) = self.running.join_next() => {
                     if let Ok(checked) = done {
-                        self.checked(checked);
+                        self.on_checked(checked);
                     }
                 }
-                Some(done) = self.asking.join_next() => {
+                Some(done) = self.opinion_requests.join_next() => {
                     if let Ok(asked) = done {
-                        self.asked(asked);
+                        self.on_opinion(asked);
                     }
                 }
-                told = pending_or(&mut self.telling) => {
-                    self.telling = None;
-                    self.told(told);
+                reported = pending_or(&mut self.reporting) => {
+                    self.reporting = None;
+                    self.on_reported(reported);
                 }
                 () = tokio::time::sleep(wait) => {}
             }

@@ -21,31 +21,31 @@ pub struct Handle(Arc<Shared>);
 struct Shared {
     registry: Registry,
     leases: leases::Handle,
-    seen: Mutex<Seen>,
+    latest: Mutex<Latest>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct Latest {
     live: BTreeSet<NodeId>,
     results: HashMap<Key, CheckResult>,
 }
 
 impl Handle {
     pub(super) fn new(registry: Registry, leases: leases::Handle) -> Self {
-        Self(Arc::new(Shared { registry, leases, seen: Mutex::default() }))
+        Self(Arc::new(Shared { registry, leases, latest: Mutex::default() }))
     }
 
     pub(super) fn record(&self, key: Key, result: CheckResult) {
-        self.0.seen.lock().results.insert(key, result);
+        self.0.latest.lock().results.insert(key, result);
     }
 
     /// Sets which nodes share the checks, and which checks are this node's. Other results are forgotten.
-    pub(super) fn assigned(&self, live: &BTreeSet<NodeId>, is_mine: impl Fn(&Key) -> bool) {
-        let mut seen = self.0.seen.lock();
-        if seen.live != *live {
-            seen.live.clone_from(live);
+    pub(super) fn set_assignment(&self, live: &BTreeSet<NodeId>, is_mine: impl Fn(&Key) -> bool) {
+        let mut latest = self.0.latest.lock();
+        if latest.live != *live {
+            latest.live.clone_from(live);
         }
-        seen.results.retain(|key, _| is_mine(key));
+        latest.results.retain(|key, _| is_mine(key));
     }
 }
 
@@ -59,10 +59,10 @@ impl HealthReports for Handle {
             CheckKind::Ttl => return self.0.leases.reports(&service),
             CheckKind::Http | CheckKind::Tcp => {}
         }
-        let seen = self.0.seen.lock();
+        let latest = self.0.latest.lock();
         let report = |id: &InstanceId| CheckReport {
-            checked_by: checker_of(name, id, &seen.live),
-            last: seen.results.get(&(name.clone(), id.clone())).cloned(),
+            checked_by: checker_of(name, id, &latest.live),
+            last: latest.results.get(&(name.clone(), id.clone())).cloned(),
         };
         service.instances.keys().map(|id| (id.clone(), report(id))).collect()
     }

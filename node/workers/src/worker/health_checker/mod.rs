@@ -13,6 +13,6 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
-pub use checker::{Checker, Options, Ports};
+pub use checker::{HealthChecker, Options, Ports};
 pub use handle::Handle;
-pub use opinion::Answers;
+pub use opinion::LocalHealthResponder;

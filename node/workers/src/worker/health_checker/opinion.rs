@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_core::id::{InstanceId, NodeId, ServiceName};
-use hub_core::port::{CheckResult, HealthAnswers, HealthNeighbours, HealthReports, HeartbeatError};
+use hub_core::port::{CheckResult, HealthPeers, HealthReports, HealthResponder, HeartbeatError};
 use hub_core::registry::Health;
 use hub_outbound::Outbound;
 use tokio::sync::Semaphore;
 
 use super::handle::Handle;
 use super::probe::probe;
-use super::schedule::Doubt;
+use super::schedule::Suspect;
 use crate::worker::Registry;
 use crate::worker::leases;
 
 /// The time that a neighbour may need beyond the timeout of its own check.
-const MARGIN: Duration = Duration::from_secs(2);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 /// Maximum neighbours that are asked, one after another, until one has an opinion.
-const NEIGHBOURS: usize = 3;
+const MAX_NEIGHBOURS: usize = 3;
 /// Maximum checks for other nodes in progress.
-const CHECKS: usize = 64;
+const MAX_CONCURRENT_CHECKS: usize = 64;
 
 /// The opinion of a second node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) enum Opinion {
     /// Another node does not find it critical.
     Disagreed,
     /// No other node had an opinion.
-    Unheard,
+    Unavailable,
 }
 
 impl Opinion {
@@ -40,55 +40,55 @@ impl Opinion {
         match self {
             Self::Agreed => "agreed",
             Self::Disagreed => "disagreed",
-            Self::Unheard => "unheard",
+            Self::Unavailable => "unheard",
         }
     }
 }
 
 /// Asks `others` in order, until one has an opinion. Without others, this node's own result is enough only while it is `led`: a
 /// node that has lost all others and their leader is cut off, and its failed checks only show that.
-pub(super) async fn ask(
-    neighbours: &dyn HealthNeighbours,
+pub(super) async fn second_opinion(
+    neighbours: &dyn HealthPeers,
     others: &[NodeId],
-    led: bool,
-    doubt: &Doubt,
+    has_leader: bool,
+    suspect: &Suspect,
 ) -> Opinion {
     if others.is_empty() {
-        return if led { Opinion::Agreed } else { Opinion::Unheard };
+        return if has_leader { Opinion::Agreed } else { Opinion::Unavailable };
     }
-    let (service, instance) = &doubt.key;
-    let limit = Duration::from_secs(doubt.timeout_s.into()) + MARGIN;
-    for node in others.iter().take(NEIGHBOURS) {
-        match neighbours.check(*node, service, instance, &doubt.url, limit).await {
+    let (service, instance) = &suspect.key;
+    let limit = Duration::from_secs(suspect.timeout_s.into()) + TIMEOUT_MARGIN;
+    for node in others.iter().take(MAX_NEIGHBOURS) {
+        match neighbours.check(*node, service, instance, &suspect.url, limit).await {
             Some(Health::Critical) => return Opinion::Agreed,
             Some(_) => return Opinion::Disagreed,
             None => {}
         }
     }
-    Opinion::Unheard
+    Opinion::Unavailable
 }
 
 /// Gives opinions and the last results to other nodes, and accepts the heartbeats that they pass on.
-pub struct Answers {
+pub struct LocalHealthResponder {
     registry: Registry,
     outbound: Outbound,
     leases: leases::Handle,
     reports: Handle,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
-impl Answers {
+impl LocalHealthResponder {
     /// Answers from the checks and the leases of this node.
     #[must_use]
     pub fn new(registry: Registry, outbound: Outbound, leases: leases::Handle, reports: Handle) -> Self {
-        Self { registry, outbound, leases, reports, places: Semaphore::new(CHECKS) }
+        Self { registry, outbound, leases, reports, permits: Semaphore::new(MAX_CONCURRENT_CHECKS) }
     }
 }
 
 #[async_trait]
-impl HealthAnswers for Answers {
+impl HealthResponder for LocalHealthResponder {
     fn heartbeat(&self, service: &ServiceName, instance: &InstanceId) -> Result<(), HeartbeatError> {
-        self.leases.take(service, instance)
+        self.leases.accept(service, instance)
     }
 
     fn last_checks(&self, service: &ServiceName) -> BTreeMap<InstanceId, CheckResult> {
@@ -99,10 +99,10 @@ impl HealthAnswers for Answers {
     async fn check(&self, service: &ServiceName, instance: &InstanceId, url: &str) -> Option<Health> {
         let found = self.registry.borrow().services.get(service).cloned()?;
         let known = found.instances.get(instance).filter(|known| *known.url == *url)?;
-        if !found.health_check.is_asked() {
+        if !found.health_check.is_active() {
             return None;
         }
-        let _place = self.places.acquire().await.ok()?;
+        let _place = self.permits.acquire().await.ok()?;
         probe(&self.outbound, &known.url, &found.effective_check()).await.health
     }
 }

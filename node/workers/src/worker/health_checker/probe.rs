@@ -9,30 +9,30 @@ use hub_core::registry::{CheckKind, Health, HealthCheck};
 use hyper::header::{HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Uri};
 
-use hub_outbound::{Answer, Call, Departure, KEPT, Outbound, delivery};
+use hub_outbound::{Call, CallResponse, MAX_KEPT_BODY, Outbound, SendState, delivery};
 
 /// What one check saw; `health` is `None` when the fault was the hub's own and says nothing about the instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ProbeOutcome {
     pub(super) health: Option<Health>,
     pub(super) detail: Arc<str>,
 }
 
 /// Checks the instance at `url`: see [`Service::effective_check`](hub_core::registry::Service::effective_check).
-pub(super) async fn probe(outbound: &Outbound, url: &str, check: &HealthCheck) -> Seen {
+pub(super) async fn probe(outbound: &Outbound, url: &str, check: &HealthCheck) -> ProbeOutcome {
     let timeout = Duration::from_secs(u64::from(check.timeout_s.max(1)));
     let path = if check.kind == CheckKind::Http { &*check.path } else { "" };
     let Ok(uri) = Uri::from_maybe_shared(Bytes::from(format!("{url}{path}"))) else {
-        return Seen {
+        return ProbeOutcome {
             health: Some(Health::Critical),
             detail: "the URL and the path do not form a valid address".into(),
         };
     };
     if check.kind == CheckKind::Tcp {
-        return connected(outbound.reach(uri, timeout).await);
+        return from_connect(outbound.check_connect(uri, timeout).await);
     }
     let mut headers = HeaderMap::new();
-    delivery::add(&mut headers, check.headers.as_deref().unwrap_or_default());
+    delivery::add_service_headers(&mut headers, check.headers.as_deref().unwrap_or_default());
     headers.insert(USER_AGENT, HeaderValue::from_static(concat!("message-hub/", env!("CARGO_PKG_VERSION"))));
     let call = Call {
         method: Method::GET,
@@ -40,42 +40,45 @@ pub(super) async fn probe(outbound: &Outbound, url: &str, check: &HealthCheck) -
         headers,
         body: Bytes::new(),
         timeout,
-        keep: KEPT,
-        departure: Departure::default(),
+        body_limit: MAX_KEPT_BODY,
+        send_state: SendState::default(),
     };
-    read(&outbound.call(call).await)
+    from_response(&outbound.call(call).await)
 }
 
-fn read(answer: &Result<Answer, TransportError>) -> Seen {
-    match answer {
-        Ok(answer) => {
-            let health = match answer.status {
+fn from_response(response: &Result<CallResponse, TransportError>) -> ProbeOutcome {
+    match response {
+        Ok(response) => {
+            let health = match response.status {
                 200..=299 => Health::Passing,
                 429 => Health::Warning,
                 _ => Health::Critical,
             };
-            Seen { health: Some(health), detail: format!("answered {}", answer.status).into() }
+            ProbeOutcome { health: Some(health), detail: format!("answered {}", response.status).into() }
         }
-        Err(error) => failed(*error, "no answer"),
+        Err(error) => from_error(*error, "no answer"),
     }
 }
 
-fn connected(result: Result<(), TransportError>) -> Seen {
+fn from_connect(result: Result<(), TransportError>) -> ProbeOutcome {
     match result {
-        Ok(()) => Seen { health: Some(Health::Passing), detail: "connected".into() },
-        Err(error) => failed(error, "no connection"),
+        Ok(()) => ProbeOutcome { health: Some(Health::Passing), detail: "connected".into() },
+        Err(error) => from_error(error, "no connection"),
     }
 }
 
-fn failed(error: TransportError, what: &str) -> Seen {
+fn from_error(error: TransportError, what: &str) -> ProbeOutcome {
     match error {
-        TransportError::Guarded | TransportError::Local => {
-            Seen { health: None, detail: format!("not checked: {}", error.as_str()).into() }
+        TransportError::Blocked | TransportError::Local => {
+            ProbeOutcome { health: None, detail: format!("not checked: {}", error.as_str()).into() }
         }
         TransportError::Certificate(_) => {
-            Seen { health: Some(Health::Critical), detail: error.describe().into() }
+            ProbeOutcome { health: Some(Health::Critical), detail: error.describe().into() }
         }
-        _ => Seen { health: Some(Health::Critical), detail: format!("{what}: {}", error.as_str()).into() },
+        _ => ProbeOutcome {
+            health: Some(Health::Critical),
+            detail: format!("{what}: {}", error.as_str()).into(),
+        },
     }
 }
 
@@ -117,16 +120,22 @@ mod tests {
 
     #[test]
     fn reads_answers_as_the_table_says() {
-        let answer = |status| {
-            read(&Ok(Answer { status, retry_after: None, deferred: false, body: Bytes::new() })).health
+        let response = |status| {
+            from_response(&Ok(CallResponse {
+                status,
+                retry_after: None,
+                deferred: false,
+                body: Bytes::new(),
+            }))
+            .health
         };
-        assert_eq!(answer(204), Some(Health::Passing));
-        assert_eq!(answer(429), Some(Health::Warning));
+        assert_eq!(response(204), Some(Health::Passing));
+        assert_eq!(response(429), Some(Health::Warning));
         for status in [302, 404, 500, 503] {
-            assert_eq!(answer(status), Some(Health::Critical));
+            assert_eq!(response(status), Some(Health::Critical));
         }
-        assert_eq!(read(&Err(TransportError::Timeout)).health, Some(Health::Critical));
-        assert_eq!(read(&Err(TransportError::Guarded)).health, None);
-        assert_eq!(read(&Err(TransportError::Local)).health, None);
+        assert_eq!(from_response(&Err(TransportError::Timeout)).health, Some(Health::Critical));
+        assert_eq!(from_response(&Err(TransportError::Blocked)).health, None);
+        assert_eq!(from_response(&Err(TransportError::Local)).health, None);
     }
 }

@@ -24,7 +24,7 @@ impl Protection {
     }
 
     /// Checks all services again.
-    pub(super) fn look(&mut self, state: &State) {
+    pub(super) fn update(&mut self, state: &State) {
         let found = state.services.values().filter(|service| service.is_protected());
         let now: BTreeSet<ServiceName> = found.map(|service| service.name.clone()).collect();
         for service in now.difference(&self.services) {
@@ -63,7 +63,7 @@ mod tests {
             }
             let mut state = State::default();
             state.services.insert(name.clone(), Arc::new(service.clone()));
-            protection.look(&state);
+            protection.update(&state);
             counts.push((protection.count.get(), service.deliverable().count()));
         }
         // With one of four left, or none, all four are used.

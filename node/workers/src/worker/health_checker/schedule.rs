@@ -22,25 +22,25 @@ struct Task {
     /// This node's opinion, kept until the cluster knows it.
     wanted: Option<Health>,
     /// Whether a second node agrees that it is critical.
-    second: Second,
+    second_opinion: SecondOpinion,
     /// Distinguishes this task from earlier ones, because an instance may change while it is being checked.
     round: u64,
 }
 
 /// The state of the second opinion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Second {
+enum SecondOpinion {
     /// Another node must be asked before the instance is called critical.
-    Unasked,
+    Needed,
     /// It is being asked.
-    Asked,
+    Requested,
     /// It agrees.
-    Agrees,
+    Confirmed,
 }
 
 /// An instance that seems critical, and needs a second opinion.
 #[derive(Debug)]
-pub(super) struct Doubt {
+pub(super) struct Suspect {
     pub(super) key: Key,
     pub(super) url: Arc<str>,
     pub(super) timeout_s: u32,
@@ -49,7 +49,7 @@ pub(super) struct Doubt {
 
 /// A check to make now.
 #[derive(Debug)]
-pub(super) struct Due {
+pub(super) struct DueCheck {
     pub(super) key: Key,
     pub(super) url: Arc<str>,
     pub(super) check: HealthCheck,
@@ -57,21 +57,21 @@ pub(super) struct Due {
 }
 
 /// When a check is due, and its round.
-type Turn = (Instant, Key, u64);
+type QueueEntry = (Instant, Key, u64);
 
 /// The checks of one service that are under way, and due ones that wait for them.
 #[derive(Debug, Default)]
-struct Busy {
+struct ServiceQueue {
     running: usize,
-    waiting: VecDeque<Turn>,
+    waiting: VecDeque<QueueEntry>,
 }
 
 /// The checks of this node.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     tasks: HashMap<Key, Task>,
-    due: BinaryHeap<Reverse<Turn>>,
-    busy: HashMap<ServiceName, Busy>,
+    due: BinaryHeap<Reverse<QueueEntry>>,
+    queues: HashMap<ServiceName, ServiceQueue>,
     rounds: u64,
 }
 
@@ -87,7 +87,7 @@ impl Schedule {
         below: impl Fn(u64) -> u64,
     ) {
         let mut mine = HashMap::with_capacity(self.tasks.len());
-        for service in state.services.values().filter(|service| service.health_check.is_asked()) {
+        for service in state.services.values().filter(|service| service.health_check.is_active()) {
             let check = service.effective_check();
             for instance in service.instances.values() {
                 if checker_of(&service.name, &instance.id, live) != Some(me) {
@@ -98,7 +98,7 @@ impl Schedule {
                     self.tasks.remove(&key).filter(|task| task.url == instance.url && task.check == check);
                 let task = match kept {
                     Some(mut task) => {
-                        task.follow(instance.health);
+                        task.sync(instance.health);
                         task
                     }
                     None => {
@@ -112,7 +112,7 @@ impl Schedule {
                             tracker: HealthTracker::new(instance.health),
                             replicated: instance.health,
                             wanted: None,
-                            second: Second::Unasked,
+                            second_opinion: SecondOpinion::Needed,
                             round: self.rounds,
                         }
                     }
@@ -122,8 +122,8 @@ impl Schedule {
         }
         self.tasks = mine;
         // There may be more room for them now.
-        self.due.extend(self.busy.values_mut().flat_map(|busy| busy.waiting.drain(..)).map(Reverse));
-        self.busy.retain(|_, busy| busy.running > 0);
+        self.due.extend(self.queues.values_mut().flat_map(|queue| queue.waiting.drain(..)).map(Reverse));
+        self.queues.retain(|_, queue| queue.running > 0);
     }
 
     /// Whether this instance is checked here.
@@ -137,7 +137,7 @@ impl Schedule {
     }
 
     /// When the next check is due.
-    pub(super) fn next(&mut self) -> Option<Instant> {
+    pub(super) fn next_due(&mut self) -> Option<Instant> {
         while let Some(Reverse((at, key, round))) = self.due.peek() {
             if self.tasks.get(key).is_some_and(|task| task.round == *round) {
                 return Some(*at);
@@ -147,54 +147,54 @@ impl Schedule {
         None
     }
 
-    /// The next check, if it is due. [`Self::done`] puts it back. `left`: how many more checks may begin. The checks of one
+    /// The next check, if it is due. [`Self::record_result`] puts it back. `left`: how many more checks may begin. The checks of one
     /// service never take more places than they leave free. Otherwise, instances that do not answer would delay the checks of all
     /// others.
-    pub(super) fn pop(&mut self, now: Instant, left: usize) -> Option<Due> {
-        while self.next()? <= now {
+    pub(super) fn pop(&mut self, now: Instant, left: usize) -> Option<DueCheck> {
+        while self.next_due()? <= now {
             let Reverse((at, key, round)) = self.due.pop()?;
-            let busy = self.busy.entry(key.0.clone()).or_default();
-            if busy.running >= left.max(1) {
-                busy.waiting.push_back((at, key, round));
+            let queue = self.queues.entry(key.0.clone()).or_default();
+            if queue.running >= left.max(1) {
+                queue.waiting.push_back((at, key, round));
                 continue;
             }
             let task = self.tasks.get(&key)?;
-            busy.running += 1;
-            return Some(Due { url: Arc::clone(&task.url), check: task.check.clone(), key, round });
+            queue.running += 1;
+            return Some(DueCheck { url: Arc::clone(&task.url), check: task.check.clone(), key, round });
         }
         None
     }
 
     /// Records that a check of this service has ended. The next one that waited for it is then due.
-    fn ended(&mut self, service: &ServiceName) {
-        let Some(busy) = self.busy.get_mut(service) else { return };
-        busy.running = busy.running.saturating_sub(1);
-        while let Some((at, key, round)) = busy.waiting.pop_front() {
+    fn release(&mut self, service: &ServiceName) {
+        let Some(queue) = self.queues.get_mut(service) else { return };
+        queue.running = queue.running.saturating_sub(1);
+        while let Some((at, key, round)) = queue.waiting.pop_front() {
             if self.tasks.get(&key).is_some_and(|task| task.round == round) {
                 self.due.push(Reverse((at, key, round)));
                 return;
             }
         }
-        if busy.running == 0 {
-            self.busy.remove(service);
+        if queue.running == 0 {
+            self.queues.remove(service);
         }
     }
 
     /// Counts the result of a check, and plans the next one. Returns `false` if the instance has changed, or belongs to another
     /// node, since the check began.
-    pub(super) fn done(
+    pub(super) fn record_result(
         &mut self,
         key: &Key,
         round: u64,
-        seen: Option<Health>,
+        observed: Option<Health>,
         now: Instant,
         below: impl Fn(u64) -> u64,
     ) -> bool {
-        self.ended(&key.0);
+        self.release(&key.0);
         let Some(task) = self.tasks.get_mut(key).filter(|task| task.round == round) else { return false };
-        if let Some(changed) = seen.and_then(|health| task.tracker.observe(health, &task.check)) {
+        if let Some(changed) = observed.and_then(|health| task.tracker.observe(health, &task.check)) {
             task.wanted = (changed != task.replicated).then_some(changed);
-            task.second = Second::Unasked;
+            task.second_opinion = SecondOpinion::Needed;
         }
         let interval = u64::from(task.check.interval_s.max(1)) * 1000;
         // Within 5 % of the interval, so that checks that begin together drift apart.
@@ -204,33 +204,35 @@ impl Schedule {
     }
 
     /// Instances about which another node must now be asked; at most `limit`.
-    pub(super) fn doubts(&mut self, limit: usize) -> Vec<Doubt> {
-        let doubtful = |task: &Task| task.wanted == Some(Health::Critical) && task.second == Second::Unasked;
-        let doubts = self.tasks.iter_mut().filter(|(_, task)| doubtful(task)).take(limit);
-        let doubt = |(key, task): (&Key, &mut Task)| {
-            task.second = Second::Asked;
-            Doubt {
+    pub(super) fn take_suspects(&mut self, limit: usize) -> Vec<Suspect> {
+        let suspected = |task: &Task| {
+            task.wanted == Some(Health::Critical) && task.second_opinion == SecondOpinion::Needed
+        };
+        let suspects = self.tasks.iter_mut().filter(|(_, task)| suspected(task)).take(limit);
+        let suspect = |(key, task): (&Key, &mut Task)| {
+            task.second_opinion = SecondOpinion::Requested;
+            Suspect {
                 key: key.clone(),
                 url: Arc::clone(&task.url),
                 timeout_s: task.check.timeout_s,
                 round: task.round,
             }
         };
-        doubts.map(doubt).collect()
+        suspects.map(suspect).collect()
     }
 
     /// Records the answer of another node. If it does not agree, nothing changes, and the next failed check asks again.
-    pub(super) fn answered(&mut self, key: &Key, round: u64, agrees: bool) {
+    pub(super) fn record_opinion(&mut self, key: &Key, round: u64, agrees: bool) {
         let Some(task) = self.tasks.get_mut(key).filter(|task| task.round == round) else { return };
-        if task.wanted != Some(Health::Critical) || task.second != Second::Asked {
+        if task.wanted != Some(Health::Critical) || task.second_opinion != SecondOpinion::Requested {
             return;
         }
         if agrees {
-            task.second = Second::Agrees;
+            task.second_opinion = SecondOpinion::Confirmed;
         } else {
-            task.second = Second::Unasked;
+            task.second_opinion = SecondOpinion::Needed;
             task.wanted = None;
-            task.tracker.hold(task.replicated, &task.check);
+            task.tracker.revert(task.replicated, &task.check);
         }
     }
 
@@ -239,7 +241,9 @@ impl Schedule {
         self.tasks
             .iter()
             .filter_map(|(key, task)| {
-                let agreed = |health: &Health| *health != Health::Critical || task.second == Second::Agrees;
+                let agreed = |health: &Health| {
+                    *health != Health::Critical || task.second_opinion == SecondOpinion::Confirmed
+                };
                 let health = task.wanted.filter(agreed)?;
                 let (service, instance) = key.clone();
                 Some(HealthChange { service, instance, url: Arc::clone(&task.url), health })
@@ -249,7 +253,7 @@ impl Schedule {
     }
 
     /// Records that the cluster knows these changes.
-    pub(super) fn told(&mut self, changes: &[HealthChange]) {
+    pub(super) fn mark_reported(&mut self, changes: &[HealthChange]) {
         for change in changes {
             let key = (change.service.clone(), change.instance.clone());
             if let Some(task) = self.tasks.get_mut(&key)
@@ -262,7 +266,7 @@ impl Schedule {
                 // The instance changed back while the report was on its way.
                 if task.wanted.is_none() && task.tracker.current() != task.replicated {
                     task.wanted = Some(task.tracker.current());
-                    task.second = Second::Unasked;
+                    task.second_opinion = SecondOpinion::Needed;
                 }
             }
         }
@@ -271,7 +275,7 @@ impl Schedule {
 
 impl Task {
     /// If the cluster's opinion has changed for another reason than this node's report, counts results from there.
-    fn follow(&mut self, replicated: Health) {
+    fn sync(&mut self, replicated: Health) {
         if self.replicated == replicated {
             return;
         }

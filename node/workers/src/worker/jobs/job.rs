@@ -6,29 +6,29 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::{Command, JobCommand};
 use hub_core::id::{MessageId, RequestId};
-use hub_core::job::{Job, JobId, Place, Tally, Turn, find};
+use hub_core::job::{Job, JobCounts, JobCursor, JobId, JobProgress, scan};
 use hub_core::port::{Consistency, StoreError, Submitted};
 use uuid::Uuid;
 
 use super::Ports;
 use super::next_page::{NextPage, PageReader};
-use super::page::{Pace, Page};
+use super::page::{Pacer, Page};
 
 /// How long after a page was noted its messages may be worked on. Most pages take a second.
-const LEASE: Duration = Duration::from_secs(3);
-/// How long a new leader leaves a page alone that an earlier one has noted: longer than [`LEASE`].
-const GRACE: Duration = Duration::from_secs(4);
+const PAGE_LEASE: Duration = Duration::from_secs(3);
+/// How long a new leader leaves a page alone that an earlier one has noted: longer than [`PAGE_LEASE`].
+const TAKEOVER_DELAY: Duration = Duration::from_secs(4);
 /// Time limit for reads of the store, and for a report to the cluster.
-pub(super) const CALL: Duration = Duration::from_secs(10);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failure.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// How often to check whether a backlog has room again.
-const LOOK: Duration = Duration::from_millis(500);
+const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum messages in a page. The log contains their ids.
-pub(super) const PAGE: u32 = 1_000;
+pub(super) const MAX_PAGE_SIZE: u32 = 1_000;
 
 /// Works on a job until it has ended.
-pub(super) struct Worker<'a> {
+pub(super) struct JobRunner<'a> {
     ports: &'a Ports,
     term: u64,
     id: JobId,
@@ -37,13 +37,13 @@ pub(super) struct Worker<'a> {
 
 /// This worker's knowledge of the noted page.
 #[derive(Clone, Copy)]
-struct Noted {
+struct PageLease {
     /// When the worker noted it; `None` if an earlier leader did.
     at: Option<Instant>,
-    is_doubtful: bool,
+    is_indeterminate: bool,
 }
 
-impl<'a> Worker<'a> {
+impl<'a> JobRunner<'a> {
     pub(super) fn new(ports: &'a Ports, term: u64, job: &Job) -> Self {
         Self { ports, term, id: job.id, per_second: job.order.per_second }
     }
@@ -53,35 +53,35 @@ impl<'a> Worker<'a> {
             && let Err(error) = self.catch_up().await
         {
             tracing::debug!(job = %self.id, %error, "a job cannot go on yet");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
-        let mut noted = Noted { at: None, is_doubtful: true };
-        let mut pace = Pace::new(self.per_second, self.ports.clock.instant());
+        let mut lease = PageLease { at: None, is_indeterminate: true };
+        let mut pacer = Pacer::new(self.per_second, self.ports.clock.instant());
         let mut reader = PageReader::new(self.ports);
         if self.job().is_some_and(|job| !job.page.is_empty()) {
-            tokio::time::sleep(GRACE).await;
+            tokio::time::sleep(TAKEOVER_DELAY).await;
         }
         while let Some(job) = self.job() {
-            match self.turn(&job, noted, &mut pace, &mut reader).await {
-                Ok(Some(turn)) => {
-                    let is_doubtful = !turn.left.is_empty();
+            match self.step(&job, lease, &mut pacer, &mut reader).await {
+                Ok(Some(progress)) => {
+                    let is_indeterminate = !progress.left.is_empty();
                     // A page that was only taken over has not failed.
-                    let has_failed = is_doubtful && noted.at.is_some();
-                    noted = Noted { at: Some(self.ports.clock.instant()), is_doubtful };
-                    self.tell(turn).await;
+                    let has_failed = is_indeterminate && lease.at.is_some();
+                    lease = PageLease { at: Some(self.ports.clock.instant()), is_indeterminate };
+                    self.report(progress).await;
                     if has_failed {
-                        tokio::time::sleep(PAUSE).await;
+                        tokio::time::sleep(RETRY_BACKOFF).await;
                     }
                 }
-                Ok(None) => tokio::time::sleep(LOOK).await,
+                Ok(None) => tokio::time::sleep(BACKLOG_POLL_INTERVAL).await,
                 Err(error) => {
                     tracing::debug!(job = %self.id, %error, "a job cannot go on yet");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
             }
         }
         if let Some(job) = self.ports.state.borrow().jobs.get(self.id) {
-            let Tally { done, skipped, failed } = job.tally;
+            let JobCounts { done, skipped, failed } = job.tally;
             let action = job.order.action.as_str();
             let status = job.status().as_str();
             tracing::info!(job = %self.id, action, status, done, skipped, failed, "a job has ended");
@@ -95,19 +95,19 @@ impl<'a> Worker<'a> {
     }
 
     /// Does the next step. Returns the report; `None` if nothing has changed.
-    async fn turn(
+    async fn step(
         &self,
         job: &Job,
-        noted: Noted,
-        pace: &mut Pace,
+        lease: PageLease,
+        pacer: &mut Pacer,
         reader: &mut PageReader<'_>,
-    ) -> Result<Option<Turn>, StoreError> {
-        let blank = Turn {
+    ) -> Result<Option<JobProgress>, StoreError> {
+        let blank = JobProgress {
             job: job.id,
             turn: job.turn,
             at: self.ports.clock.now(),
             matched: None,
-            tally: Tally::default(),
+            tally: JobCounts::default(),
             left: Vec::new(),
             next: Vec::new(),
             place: job.place,
@@ -116,27 +116,32 @@ impl<'a> Worker<'a> {
         };
         if job.page.is_empty() {
             if job.matched.is_none() {
-                return Ok(Some(Turn { matched: Some(self.count(job).await?), ..blank }));
+                return Ok(Some(JobProgress { matched: Some(self.count(job).await?), ..blank }));
             }
-            let NextPage { items: next, place, deferred, waits_for } = reader.read(job).await?;
-            let turn = Turn { next, place, deferred, waits_for, ..blank.clone() };
-            return Ok((turn != blank).then_some(turn));
+            let NextPage { items: next, cursor, deferred, waits_for } = reader.read(job).await?;
+            let progress = JobProgress { next, place: cursor, deferred, waits_for, ..blank.clone() };
+            return Ok((progress != blank).then_some(progress));
         }
-        let Some(at) = noted.at else {
+        let Some(at) = lease.at else {
             // Noting it again proves that this node still leads.
-            return Ok(Some(Turn { left: job.page.to_vec(), ..blank }));
+            return Ok(Some(JobProgress { left: job.page.to_vec(), ..blank }));
         };
-        let page = Page { ports: self.ports, job, is_doubtful: noted.is_doubtful, until: at + LEASE };
-        let (tally, left) = page.work(pace).await;
+        let page = Page {
+            ports: self.ports,
+            job,
+            is_indeterminate: lease.is_indeterminate,
+            deadline: at + PAGE_LEASE,
+        };
+        let (tally, left) = page.process(pacer).await;
         let at = self.ports.clock.now();
-        let worked = Turn { at, tally, left, ..blank };
+        let worked = JobProgress { at, tally, left, ..blank };
         if !worked.left.is_empty() {
             return Ok(Some(worked));
         }
         // If the next page cannot be read now, the result of this one is still reported.
         Ok(Some(match reader.read(job).await {
-            Ok(NextPage { items: next, place, deferred, waits_for }) => {
-                Turn { next, place, deferred, waits_for, ..worked }
+            Ok(NextPage { items: next, cursor, deferred, waits_for }) => {
+                JobProgress { next, place: cursor, deferred, waits_for, ..worked }
             }
             Err(_) => worked,
         }))
@@ -145,35 +150,35 @@ impl<'a> Worker<'a> {
     /// Makes this node catch up with the store, so that its lists hold everything that existed when the job began. Any fresh read
     /// does that.
     async fn catch_up(&self) -> Result<(), StoreError> {
-        let deadline = self.ports.clock.instant() + CALL;
+        let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
         self.ports.store.get(MessageId(Uuid::nil()), Consistency::Linearizable, deadline).await.map(drop)
     }
 
     /// Counts the messages.
     async fn count(&self, job: &Job) -> Result<u64, StoreError> {
         let mut matched = 0_u64;
-        let mut place = Some(Place::default());
-        while let Some(at) = place.filter(|_| self.job().is_some()) {
-            let deadline = self.ports.clock.instant() + CALL;
-            let found = find(&*self.ports.store, &job.order, at, PAGE, deadline).await?;
+        let mut cursor = Some(JobCursor::default());
+        while let Some(at) = cursor.filter(|_| self.job().is_some()) {
+            let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
+            let found = scan(&*self.ports.store, &job.order, at, MAX_PAGE_SIZE, deadline).await?;
             matched = matched.saturating_add(found.records.len() as u64);
-            place = found.next;
+            cursor = found.next;
         }
         Ok(matched)
     }
 
     /// Reports to the cluster until the report has arrived. A repeated report has no effect.
-    async fn tell(&self, turn: Turn) {
-        let number = turn.turn;
-        let command = Command::Job(JobCommand::Turn(Box::new(turn)));
+    async fn report(&self, progress: JobProgress) {
+        let number = progress.turn;
+        let command = Command::Job(JobCommand::Turn(Box::new(progress)));
         loop {
             let proposal = Submitted { request: RequestId(Uuid::nil()), command: command.clone() };
-            let deadline = self.ports.clock.instant() + CALL;
+            let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
             match self.ports.control.propose_in_term(self.term, vec![proposal], deadline).await {
                 Ok(_) => break,
                 Err(error) => {
                     tracing::debug!(job = %self.id, %error, "progress of a job could not be reported yet");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
             }
         }

@@ -4,10 +4,10 @@
 //! `page` works on them, and `room` says how many more messages fit into a target's backlog. The control state says how far each
 //! job has come: see [`hub_core::job`].
 
+mod budget;
 mod job;
 mod next_page;
 mod page;
-mod room;
 #[cfg(test)]
 mod tests;
 
@@ -19,28 +19,28 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hub_core::control::{Command, Reply, State};
-use hub_core::current::Current;
 use hub_core::port::{BacklogLimits, Clock, IdSource, MessageStore, Replicator};
+use hub_core::reloadable::Reloadable;
 use tokio::sync::watch;
 
-use self::job::Worker;
-use crate::control_port::Seen;
-use crate::lifecycle::{Tokens, Work};
+use self::job::JobRunner;
+use crate::control_port::LeaderView;
+use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// What jobs need.
 pub struct Ports {
     /// The control state.
     pub state: watch::Receiver<State>,
     /// The leader of the group.
-    pub leadership: watch::Receiver<Seen>,
+    pub leadership: watch::Receiver<LeaderView>,
     /// Proposes commands.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// The messages.
     pub store: Arc<dyn MessageStore>,
     /// The bounds of each target's backlog.
-    pub backlog: Current<BacklogLimits>,
+    pub backlog: Reloadable<BacklogLimits>,
     /// How long a message that is sent again may stay open.
-    pub max_age: Current<Duration>,
+    pub max_age: Reloadable<Duration>,
     /// Time.
     pub clock: Arc<dyn Clock>,
     /// Ids of messages that are sent again.
@@ -48,23 +48,23 @@ pub struct Ports {
 }
 
 /// Carries out jobs while this node leads.
-pub struct Jobs {
+pub struct JobScheduler {
     ports: Ports,
 }
 
-impl Jobs {
+impl JobScheduler {
     /// Creates it without any job in progress.
     #[must_use]
     pub const fn new(ports: Ports) -> Self {
         Self { ports }
     }
 
-    async fn follow(&self) {
+    async fn run_loop(&self) {
         let mut leadership = self.ports.leadership.clone();
         loop {
             let now = leadership.borrow_and_update().leadership;
             if now.ready {
-                let over = async { leadership.wait_for(|seen| seen.leadership != now).await.is_err() };
+                let over = async { leadership.wait_for(|view| view.leadership != now).await.is_err() };
                 tokio::select! {
                     () = self.lead(now.term) => return,
                     has_ended = over => if has_ended {
@@ -88,9 +88,9 @@ impl Jobs {
             for job in now.jobs.running().filter(|_| now.standstill.is_none()) {
                 let id = job.id;
                 if busy.insert(id) {
-                    let worker = Worker::new(&self.ports, term, job);
+                    let runner = JobRunner::new(&self.ports, term, job);
                     work.push(async move {
-                        worker.run().await;
+                        runner.run().await;
                         id
                     });
                 }
@@ -108,9 +108,9 @@ impl Jobs {
 }
 
 #[async_trait]
-impl Work for Jobs {
+impl Worker for JobScheduler {
     /// Runs until `tokens.soft` is cancelled. The next leader continues with the page that is noted.
-    async fn run(self, tokens: Tokens) {
-        tokens.soft.run_until_cancelled(self.follow()).await;
+    async fn run(self, tokens: ShutdownTokens) {
+        tokens.soft.run_until_cancelled(self.run_loop()).await;
     }
 }

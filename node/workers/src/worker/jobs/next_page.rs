@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::Formats;
 use hub_core::id::ServiceName;
-use hub_core::job::{Action, Deferred, Item, Job, Place, find};
+use hub_core::job::{Action, DeferredTargets, Job, JobCursor, JobItem, scan};
 use hub_core::message::Message;
 use hub_core::port::{Scheduled, StoreError};
 
 use super::Ports;
-use super::job::{CALL, PAGE};
-use super::room::Room;
+use super::budget::BacklogBudget;
+use super::job::{CALL_TIMEOUT, MAX_PAGE_SIZE};
 
 /// Minimum messages to read at once.
-const READ: u32 = 100;
+const MIN_READ_SIZE: u32 = 100;
 /// How many parts without a match are read before the job reports its position.
-const PARTS: usize = 20;
+const MAX_EMPTY_READS: usize = 20;
 /// How long a count of scheduled messages is reused, because counting reads all of them.
 const SCHEDULED_TTL: Duration = Duration::from_secs(5);
 
 /// The next page, and what follows.
 pub(super) struct NextPage {
-    pub(super) items: Vec<Item>,
-    pub(super) place: Option<Place>,
-    pub(super) deferred: Deferred,
+    pub(super) items: Vec<JobItem>,
+    pub(super) cursor: Option<JobCursor>,
+    pub(super) deferred: DeferredTargets,
     /// A target without room, if nothing else is left to do.
     pub(super) waits_for: Option<ServiceName>,
 }
@@ -40,13 +40,13 @@ pub(super) struct PageReader<'a> {
 }
 
 /// A page that is being filled.
-struct Draft<'a> {
+struct PageBuilder<'a> {
     job: &'a Job,
     capacity: usize,
-    items: Vec<Item>,
-    deferred: Deferred,
+    items: Vec<JobItem>,
+    deferred: DeferredTargets,
     /// The room that the page has left in the backlogs.
-    rooms: HashMap<ServiceName, Room>,
+    budgets: HashMap<ServiceName, BacklogBudget>,
     /// How long the targets' messages have been waiting, if the store may refuse the job's messages for that.
     waits: Vec<(ServiceName, Duration)>,
     /// The targets that had no room.
@@ -64,14 +64,14 @@ impl<'a> PageReader<'a> {
     pub(super) async fn read(&mut self, job: &Job) -> Result<NextPage, StoreError> {
         let now = self.ports.clock.instant();
         self.scheduled.retain(|_, (_, until)| *until > now);
-        let mut draft = Draft {
+        let mut builder = PageBuilder {
             job,
-            capacity: job.order.per_second.min(PAGE) as usize,
+            capacity: job.order.per_second.min(MAX_PAGE_SIZE) as usize,
             items: Vec::new(),
             deferred: job.deferred.clone(),
-            rooms: HashMap::new(),
+            budgets: HashMap::new(),
             waits: if job.order.action == Action::Resend {
-                self.ports.store.waits().await?
+                self.ports.store.head_wait_times().await?
             } else {
                 Vec::new()
             },
@@ -79,95 +79,103 @@ impl<'a> PageReader<'a> {
             has_more: false,
         };
         // A place that has reached its end is not read again: messages that the job sent again may still match the order.
-        let own = job.deferred.iter().filter_map(|(target, place)| Some((Some(target), (*place)?)));
-        let mut places: Vec<_> = own.chain(job.place.map(|place| (None, place))).collect();
+        let own = job.deferred.iter().filter_map(|(target, cursor)| Some((Some(target), (*cursor)?)));
+        let mut cursors: Vec<_> = own.chain(job.place.map(|cursor| (None, cursor))).collect();
         // Each place in turn fills the page first.
-        let first = job.turn.checked_rem(places.len() as u64).and_then(|first| usize::try_from(first).ok());
-        places.rotate_left(first.unwrap_or(0));
+        let first = job.turn.checked_rem(cursors.len() as u64).and_then(|first| usize::try_from(first).ok());
+        cursors.rotate_left(first.unwrap_or(0));
         let mut common = job.place;
-        for (target, place) in places {
-            if draft.items.len() >= draft.capacity {
+        for (target, cursor) in cursors {
+            if builder.items.len() >= builder.capacity {
                 break;
             }
             match target {
-                None => common = self.read_from(place, None, &mut draft).await?,
-                Some(target) if self.room(target, &mut draft).await?.is_used_up() => {
-                    draft.blocked.insert(target.clone());
+                None => common = self.read_from(cursor, None, &mut builder).await?,
+                Some(target) if self.budget(target, &mut builder).await?.is_exhausted() => {
+                    builder.blocked.insert(target.clone());
                 }
                 Some(target) => {
-                    let next = self.read_from(place, Some(target), &mut draft).await?;
-                    draft.deferred.insert(target.clone(), next);
+                    let next = self.read_from(cursor, Some(target), &mut builder).await?;
+                    builder.deferred.insert(target.clone(), next);
                 }
             }
         }
-        let waits_for = draft.blocked.pop_first().filter(|_| draft.items.is_empty() && !draft.has_more);
-        Ok(NextPage { items: draft.items, place: common, deferred: draft.deferred, waits_for })
+        let waits_for = builder.blocked.pop_first().filter(|_| builder.items.is_empty() && !builder.has_more);
+        Ok(NextPage { items: builder.items, cursor: common, deferred: builder.deferred, waits_for })
     }
 
     /// Adds messages from `place` on: those of one deferred `target`, or else those of all targets that are not deferred. Returns
     /// where to continue; `None` at the end.
     async fn read_from(
         &mut self,
-        mut place: Place,
+        mut cursor: JobCursor,
         target: Option<&ServiceName>,
-        draft: &mut Draft<'_>,
-    ) -> Result<Option<Place>, StoreError> {
-        let mut order = draft.job.order.clone();
+        builder: &mut PageBuilder<'_>,
+    ) -> Result<Option<JobCursor>, StoreError> {
+        let mut order = builder.job.order.clone();
         order.choice.target = target.cloned().or(order.choice.target);
         let may_defer = order.choice.target.is_none() && self.ports.state.borrow().formats >= Formats::V0_3;
-        let limit = order.per_second.clamp(READ, PAGE);
-        let items_before = draft.items.len();
-        for _ in 0..PARTS {
-            let deadline = self.ports.clock.instant() + CALL;
-            let found = find(&*self.ports.store, &order, place, limit, deadline).await?;
+        let limit = order.per_second.clamp(MIN_READ_SIZE, MAX_PAGE_SIZE);
+        let items_before = builder.items.len();
+        for _ in 0..MAX_EMPTY_READS {
+            let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
+            let found = scan(&*self.ports.store, &order, cursor, limit, deadline).await?;
             for record in &found.records {
                 let message = &record.message;
-                if target.is_some() || !draft.deferred.contains_key(&message.target) {
-                    if draft.items.len() >= draft.capacity {
-                        return Ok(Some(place));
+                if target.is_some() || !builder.deferred.contains_key(&message.target) {
+                    if builder.items.len() >= builder.capacity {
+                        return Ok(Some(cursor));
                     }
-                    if self.take_room(message, draft).await? {
-                        draft.items.push(Item::of(&order, record));
+                    if self.reserve(message, builder).await? {
+                        builder.items.push(JobItem::new(&order, record));
                     } else {
-                        draft.blocked.insert(message.target.clone());
+                        builder.blocked.insert(message.target.clone());
                         if !may_defer {
-                            return Ok(Some(place));
+                            return Ok(Some(cursor));
                         }
-                        draft.deferred.insert(message.target.clone(), Some(place));
+                        builder.deferred.insert(message.target.clone(), Some(cursor));
                     }
                 }
-                place.after = Some(message.id);
+                cursor.after = Some(message.id);
             }
             let Some(next) = found.next else { return Ok(None) };
-            place = next;
-            if draft.items.len() > items_before {
+            cursor = next;
+            if builder.items.len() > items_before {
                 break;
             }
         }
-        draft.has_more = true;
-        Ok(Some(place))
+        builder.has_more = true;
+        Ok(Some(cursor))
     }
 
     /// Takes room for a message; `false` if its target has none.
-    async fn take_room(&mut self, message: &Message, draft: &mut Draft<'_>) -> Result<bool, StoreError> {
-        let action = draft.job.order.action;
+    async fn reserve(
+        &mut self,
+        message: &Message,
+        builder: &mut PageBuilder<'_>,
+    ) -> Result<bool, StoreError> {
+        let action = builder.job.order.action;
         if !action.fills_backlog() {
             return Ok(true);
         }
         let bytes = (message.content.len() + message.metadata.as_deref().map_or(0, str::len)) as u64;
-        let mut room = self.room(&message.target, draft).await?;
+        let mut budget = self.budget(&message.target, builder).await?;
         // The store applies its limits to new messages, and one that it refuses would hold up the whole page.
         let waited =
-            draft.waits.iter().find(|(target, _)| *target == message.target).map(|(_, waited)| *waited);
-        let is_refused = action == Action::Resend && room.is_refused_by_store(bytes, waited);
-        let is_taken = !is_refused && room.take(bytes);
-        draft.rooms.insert(message.target.clone(), room);
+            builder.waits.iter().find(|(target, _)| *target == message.target).map(|(_, waited)| *waited);
+        let is_refused = action == Action::Resend && budget.store_would_reject(bytes, waited);
+        let is_taken = !is_refused && budget.try_reserve(bytes);
+        builder.budgets.insert(message.target.clone(), budget);
         Ok(is_taken)
     }
 
-    async fn room(&mut self, target: &ServiceName, draft: &mut Draft<'_>) -> Result<Room, StoreError> {
-        if let Some(room) = draft.rooms.get(target) {
-            return Ok(*room);
+    async fn budget(
+        &mut self,
+        target: &ServiceName,
+        builder: &mut PageBuilder<'_>,
+    ) -> Result<BacklogBudget, StoreError> {
+        if let Some(budget) = builder.budgets.get(target) {
+            return Ok(*budget);
         }
         let backlog = self.ports.store.backlog(target).await?;
         let scheduled = match self.scheduled.get(target) {
@@ -179,8 +187,8 @@ impl<'a> PageReader<'a> {
                 scheduled
             }
         };
-        let room = Room::of(&backlog, scheduled, *self.ports.backlog.get());
-        draft.rooms.insert(target.clone(), room);
-        Ok(room)
+        let budget = BacklogBudget::new(&backlog, scheduled, *self.ports.backlog.get());
+        builder.budgets.insert(target.clone(), budget);
+        Ok(budget)
     }
 }

@@ -4,30 +4,30 @@ use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
 use hub_core::id::MessageId;
-use hub_core::job::{Action, Item, Job, Tally, Verdict, again, settled};
+use hub_core::job::{Action, ItemOutcome, Job, JobCounts, JobItem, prior_outcome, resend_message};
 use hub_core::message::Status;
 use hub_core::port::{AcceptMode, AcceptRefusal, CancelOutcome, Consistency, DeadLetterOutcome, StoreError};
 
 use super::Ports;
 
 /// Messages that are worked on at the same time. The stores write them together.
-const AT_ONCE: usize = 256;
+const CONCURRENCY: usize = 256;
 /// How much of a delay may be caught up.
-const CATCH_UP: Duration = Duration::from_secs(1);
+const MAX_CATCH_UP: Duration = Duration::from_secs(1);
 
 /// When the next message may begin.
-pub(super) struct Pace {
+pub(super) struct Pacer {
     step: Duration,
     next: Instant,
 }
 
-impl Pace {
+impl Pacer {
     pub(super) fn new(per_second: u32, now: Instant) -> Self {
         Self { step: Duration::from_secs(1) / per_second.max(1), next: now }
     }
 
-    fn take(&mut self, now: Instant) -> Instant {
-        let at = now.checked_sub(CATCH_UP).map_or(self.next, |earliest| self.next.max(earliest));
+    fn next_slot(&mut self, now: Instant) -> Instant {
+        let at = now.checked_sub(MAX_CATCH_UP).map_or(self.next, |earliest| self.next.max(earliest));
         self.next = at + self.step;
         at
     }
@@ -38,29 +38,29 @@ pub(super) struct Page<'a> {
     pub(super) ports: &'a Ports,
     pub(super) job: &'a Job,
     /// Whether some of its messages may have been dealt with before.
-    pub(super) is_doubtful: bool,
+    pub(super) is_indeterminate: bool,
     /// No message is tried after this time: another leader may be at work by then.
-    pub(super) until: Instant,
+    pub(super) deadline: Instant,
 }
 
 impl Page<'_> {
     /// Works on all messages. Returns how they ended, and those that have to be tried again.
-    pub(super) async fn work(&self, pace: &mut Pace) -> (Tally, Vec<Item>) {
+    pub(super) async fn process(&self, pacer: &mut Pacer) -> (JobCounts, Vec<JobItem>) {
         let now = self.ports.clock.instant();
-        let slots: Vec<_> = self.job.page.iter().map(|item| (*item, pace.take(now))).collect();
+        let slots: Vec<_> = self.job.page.iter().map(|item| (*item, pacer.next_slot(now))).collect();
         let mut ended = stream::iter(slots)
             .map(|(item, at)| async move {
-                tokio::time::sleep_until(at.min(self.until).into()).await;
-                (item, self.one(item).await)
+                tokio::time::sleep_until(at.min(self.deadline).into()).await;
+                (item, self.process_item(item).await)
             })
-            .buffer_unordered(AT_ONCE);
-        let mut tally = Tally::default();
+            .buffer_unordered(CONCURRENCY);
+        let mut tally = JobCounts::default();
         let mut left = Vec::new();
-        while let Some((item, verdict)) = ended.next().await {
-            match verdict {
-                Some(Verdict::Done) => tally.done += 1,
-                Some(Verdict::Skipped) => tally.skipped += 1,
-                Some(Verdict::Failed) => tally.failed += 1,
+        while let Some((item, outcome)) = ended.next().await {
+            match outcome {
+                Some(ItemOutcome::Done) => tally.done += 1,
+                Some(ItemOutcome::Skipped) => tally.skipped += 1,
+                Some(ItemOutcome::Failed) => tally.failed += 1,
                 None => left.push(item),
             }
         }
@@ -68,15 +68,15 @@ impl Page<'_> {
     }
 
     /// `None` if it has to be tried again.
-    async fn one(&self, item: Item) -> Option<Verdict> {
-        if self.ports.clock.instant() >= self.until {
+    async fn process_item(&self, item: JobItem) -> Option<ItemOutcome> {
+        if self.ports.clock.instant() >= self.deadline {
             return None;
         }
-        match self.act(item).await {
-            Ok(verdict) => Some(verdict),
+        match self.apply_action(item).await {
+            Ok(outcome) => Some(outcome),
             Err(error @ (StoreError::TooLarge { .. } | StoreError::Corrupt(_))) => {
                 tracing::warn!(job = %self.job.id, message = %item.id, %error, "a job left out a message");
-                Some(Verdict::Failed)
+                Some(ItemOutcome::Failed)
             }
             Err(error) => {
                 tracing::debug!(job = %self.job.id, message = %item.id, %error, "a job tries a message again");
@@ -85,14 +85,14 @@ impl Page<'_> {
         }
     }
 
-    async fn act(&self, item: Item) -> Result<Verdict, StoreError> {
+    async fn apply_action(&self, item: JobItem) -> Result<ItemOutcome, StoreError> {
         let store = &self.ports.store;
         let action = self.job.order.action;
-        let until = self.until;
-        if self.is_doubtful {
+        let until = self.deadline;
+        if self.is_indeterminate {
             let now = store.get(item.id, Consistency::Linearizable, until).await?;
-            if let Some(verdict) = settled(action, item, now.as_ref()) {
-                return Ok(verdict);
+            if let Some(outcome) = prior_outcome(action, item, now.as_ref()) {
+                return Ok(outcome);
             }
         }
         let is_done = match action {
@@ -103,15 +103,15 @@ impl Page<'_> {
             Action::Cancel => matches!(store.cancel(item.id, until).await?, CancelOutcome::Cancelled { .. }),
             Action::Resend => return self.resend(item.id).await,
         };
-        Ok(if is_done { Verdict::Done } else { Verdict::Skipped })
+        Ok(if is_done { ItemOutcome::Done } else { ItemOutcome::Skipped })
     }
 
     /// Sends a message again as a new one. The store accepts it only once for each job.
-    async fn resend(&self, id: MessageId) -> Result<Verdict, StoreError> {
+    async fn resend(&self, id: MessageId) -> Result<ItemOutcome, StoreError> {
         let ports = self.ports;
-        let old = ports.store.get(id, Consistency::Stale, self.until).await?;
+        let old = ports.store.get(id, Consistency::Stale, self.deadline).await?;
         let Some(old) = old.filter(|old| old.status.is_final() && old.status != Status::DeadLetter) else {
-            return Ok(Verdict::Skipped);
+            return Ok(ItemOutcome::Skipped);
         };
         let now = ports.clock.now();
         let max_age = ports.state.borrow().services.get(&old.message.target).and_then(|target| {
@@ -119,18 +119,18 @@ impl Page<'_> {
             Some(Duration::from_secs(seconds.into()))
         });
         let max_age = max_age.unwrap_or_else(|| *ports.max_age.get());
-        let new = match again(self.job, &old, (ports.ids.message_id(now), now, max_age)) {
+        let new = match resend_message(self.job, &old, (ports.ids.message_id(now), now, max_age)) {
             Ok(new) => new,
             Err(errors) => {
                 tracing::warn!(job = %self.job.id, message = %id, ?errors, "a job could not send a message again");
-                return Ok(Verdict::Failed);
+                return Ok(ItemOutcome::Failed);
             }
         };
-        match ports.store.accept(vec![new], AcceptMode::Each, self.until).await?.pop() {
-            Some(Ok(_)) => Ok(Verdict::Done),
+        match ports.store.accept(vec![new], AcceptMode::Each, self.deadline).await?.pop() {
+            Some(Ok(_)) => Ok(ItemOutcome::Done),
             Some(Err(AcceptRefusal::BacklogFull { .. })) => Err(StoreError::Overloaded),
-            Some(Err(AcceptRefusal::KeyReused | AcceptRefusal::BatchRefused | AcceptRefusal::Unfit)) => {
-                Ok(Verdict::Failed)
+            Some(Err(AcceptRefusal::KeyReused | AcceptRefusal::BatchRefused | AcceptRefusal::Unstorable)) => {
+                Ok(ItemOutcome::Failed)
             }
             None => Err(StoreError::Unknown("the store gave no result".into())),
         }

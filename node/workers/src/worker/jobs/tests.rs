@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::control::{Command, Formats, JobCommand, Reply};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::job::{Action, Choice, Job, JobId, Order, Status as JobStatus, Tally};
+use hub_core::job::{Action, Job, JobCounts, JobId, JobSpec, Selector, Status as JobStatus};
 use hub_core::message::{
     Cursor, DeadGroups, Filter, IdempotencyKey, Message, NewMessage, Page, Priority, Record, Status,
 };
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock as _, Consistency,
-    DeadLetterOutcome, MessageStore, Retries, Scheduled, StoreError, Surplus, SweepReport,
+    DeadLetterOutcome, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
 };
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
@@ -23,17 +23,17 @@ use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::next_page::PageReader;
-use super::{Jobs, Ports};
+use super::{JobScheduler, Ports};
 use crate::clock::HubClock;
-use crate::control_port::Seen;
+use crate::control_port::LeaderView;
 use crate::ids::Ids;
-use crate::worker::control_double::Control;
+use crate::worker::fake_control::FakeControl;
 
-const LETTERS: u32 = 12;
+const DEAD_LETTERS: u32 = 12;
 
 /// Dead letters that die again as soon as they are sent.
 #[derive(Default)]
-struct Letters {
+struct FakeStore {
     records: Mutex<BTreeMap<MessageId, Record>>,
     /// How often each was sent.
     sent: Mutex<BTreeMap<MessageId, u32>>,
@@ -47,11 +47,11 @@ struct Letters {
     died: Notify,
 }
 
-impl Letters {
+impl FakeStore {
     fn new(fatal: u32) -> Arc<Self> {
         let store = Self { fatal, ..Self::default() };
-        for number in 1..=LETTERS {
-            let record = letter(MessageId(Uuid::from_u128(number.into())));
+        for number in 1..=DEAD_LETTERS {
+            let record = dead_letter(MessageId(Uuid::from_u128(number.into())));
             store.records.lock().insert(record.message.id, record);
         }
         Arc::new(store)
@@ -70,7 +70,7 @@ fn stock() -> ServiceName {
     "stock".parse().unwrap()
 }
 
-fn letter(id: MessageId) -> Record {
+fn dead_letter(id: MessageId) -> Record {
     Record {
         message: Message {
             id,
@@ -98,7 +98,7 @@ fn letter(id: MessageId) -> Record {
 }
 
 #[async_trait]
-impl MessageStore for Letters {
+impl MessageStore for FakeStore {
     async fn accept(
         &self,
         _: Vec<NewMessage>,
@@ -108,7 +108,7 @@ impl MessageStore for Letters {
         panic!("nothing new is sent")
     }
 
-    async fn repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
+    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
         panic!("nothing new is sent")
     }
 
@@ -156,7 +156,13 @@ impl MessageStore for Letters {
         panic!("nothing is discarded")
     }
 
-    async fn hasten(&self, _: &ServiceName, _: Retries, _: u32, _: Instant) -> Result<u32, StoreError> {
+    async fn expedite_retries(
+        &self,
+        _: &ServiceName,
+        _: RetryScope,
+        _: u32,
+        _: Instant,
+    ) -> Result<u32, StoreError> {
         panic!("nothing is made due")
     }
 
@@ -173,7 +179,7 @@ impl MessageStore for Letters {
         Ok(Vec::new())
     }
 
-    async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
+    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
         Ok(self.waited.lock().map(|waited| (stock(), waited)).into_iter().collect())
     }
 
@@ -188,7 +194,7 @@ impl MessageStore for Letters {
 
     async fn drop_dead_letters(
         &self,
-        _: Surplus,
+        _: RetentionCutoff,
         _: u32,
         _: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
@@ -206,13 +212,13 @@ impl MessageStore for Letters {
     }
 }
 
-struct Stage {
-    store: Arc<Letters>,
-    control: Arc<Control>,
+struct Harness {
+    store: Arc<FakeStore>,
+    control: Arc<FakeControl>,
     clock: Arc<HubClock>,
 }
 
-impl Stage {
+impl Harness {
     /// A job that sends five letters a second.
     fn new(fatal: u32) -> Self {
         Self::of(Action::Replay, Formats::V0_2, fatal)
@@ -220,19 +226,19 @@ impl Stage {
 
     fn of(action: Action, formats: Formats, fatal: u32) -> Self {
         let clock = Arc::new(HubClock::default());
-        let control = Control::new(NodeId(1), &clock);
+        let control = FakeControl::new(NodeId(1), &clock);
         control.apply(Command::FinishUpgrade(formats));
-        let order = Order {
+        let order = JobSpec {
             action,
-            choice: Choice { sender: Some("shop".parse().unwrap()), ..Choice::default() },
+            choice: Selector { sender: Some("shop".parse().unwrap()), ..Selector::default() },
             per_second: 5,
             by: "ops".into(),
             reason: None,
             given_at: clock.now(),
         };
-        let begun = control.apply(Command::Job(JobCommand::Begin(Box::new(order)))).reply;
-        assert!(matches!(begun, Reply::Job(_)), "{begun:?}");
-        Self { store: Letters::new(fatal), control, clock }
+        let permit = control.apply(Command::Job(JobCommand::Begin(Box::new(order)))).reply;
+        assert!(matches!(permit, Reply::Job(_)), "{permit:?}");
+        Self { store: FakeStore::new(fatal), control, clock }
     }
 
     /// Gives every third letter to `billing`, whose backlog is empty. The newest stays with `stock`.
@@ -245,9 +251,9 @@ impl Stage {
 
     /// Leads in the current term, until dropped.
     async fn lead(&self) {
-        let seen = Seen { leadership: *self.control.leadership.borrow(), leaderless: None };
+        let seen = LeaderView { leadership: *self.control.leadership.borrow(), leaderless_since: None };
         let (_leads, leadership) = watch::channel(seen);
-        Jobs::new(self.ports(leadership)).follow().await;
+        JobScheduler::new(self.ports(leadership)).run_loop().await;
     }
 
     /// Leads until the job has this status.
@@ -258,7 +264,7 @@ impl Stage {
         }
     }
 
-    fn ports(&self, leadership: watch::Receiver<Seen>) -> Ports {
+    fn ports(&self, leadership: watch::Receiver<LeaderView>) -> Ports {
         Ports {
             state: self.control.state.subscribe(),
             leadership,
@@ -281,116 +287,116 @@ impl Stage {
 
 /// Kills the leader at a step, and lets the next one finish the job.
 async fn dies_at(fatal: u32) {
-    let stage = Stage::new(fatal);
+    let harness = Harness::new(fatal);
     tokio::select! {
-        () = stage.lead() => panic!("ended by itself"),
-        () = stage.store.died.notified() => {}
-        job = stage.reaches(JobStatus::Finished) => panic!("did not die at step {fatal}: {job:?}"),
+        () = harness.lead() => panic!("ended by itself"),
+        () = harness.store.died.notified() => {}
+        job = harness.reaches(JobStatus::Finished) => panic!("did not die at step {fatal}: {job:?}"),
     }
-    stage.control.leadership.send_modify(|leadership| leadership.term += 1);
+    harness.control.leadership.send_modify(|leadership| leadership.term += 1);
     let job = tokio::select! {
-        () = stage.lead() => panic!("ended by itself"),
-        job = stage.reaches(JobStatus::Finished) => job,
+        () = harness.lead() => panic!("ended by itself"),
+        job = harness.reaches(JobStatus::Finished) => job,
     };
-    let sent = stage.store.sent.lock().clone();
-    assert_eq!(sent.len(), LETTERS as usize, "at step {fatal}");
+    let sent = harness.store.sent.lock().clone();
+    assert_eq!(sent.len(), DEAD_LETTERS as usize, "at step {fatal}");
     assert!(sent.values().all(|times| *times == 1), "at step {fatal}: {sent:?}");
-    let done = Tally { done: u64::from(LETTERS), ..Tally::default() };
-    assert_eq!((job.tally, job.matched), (done, Some(u64::from(LETTERS))), "at step {fatal}");
+    let done = JobCounts { done: u64::from(DEAD_LETTERS), ..JobCounts::default() };
+    assert_eq!((job.tally, job.matched), (done, Some(u64::from(DEAD_LETTERS))), "at step {fatal}");
 }
 
 #[tokio::test]
 async fn wherever_the_leader_dies_each_letter_is_sent_once() {
-    let undisturbed = Stage::new(0);
+    let undisturbed = Harness::new(0);
     tokio::select! {
         () = undisturbed.lead() => panic!("ended by itself"),
         _ = undisturbed.reaches(JobStatus::Finished) => {}
     }
     let steps = undisturbed.store.steps.load(Ordering::SeqCst);
-    assert!(steps > 2 * LETTERS, "only {steps} steps");
+    assert!(steps > 2 * DEAD_LETTERS, "only {steps} steps");
     // All at once: each new leader first gives the old one time to end.
     futures::future::join_all((1..=steps).map(dies_at)).await;
 }
 
 #[tokio::test]
 async fn a_job_waits_while_the_backlog_is_half_full() {
-    let stage = Stage::new(0);
-    stage.store.depth.store(6, Ordering::SeqCst);
+    let harness = Harness::new(0);
+    harness.store.depth.store(6, Ordering::SeqCst);
     let told = async {
-        let job = stage.reaches(JobStatus::Waiting).await;
+        let job = harness.reaches(JobStatus::Waiting).await;
         assert_eq!((job.waits_for.clone(), job.tally.total()), (Some("stock".parse().unwrap()), 0));
-        stage.store.depth.store(0, Ordering::SeqCst);
-        stage.reaches(JobStatus::Finished).await
+        harness.store.depth.store(0, Ordering::SeqCst);
+        harness.reaches(JobStatus::Finished).await
     };
     tokio::select! {
-        () = stage.lead() => panic!("ended by itself"),
-        job = told => assert_eq!(job.tally.done, u64::from(LETTERS)),
+        () = harness.lead() => panic!("ended by itself"),
+        job = told => assert_eq!(job.tally.done, u64::from(DEAD_LETTERS)),
     }
 }
 
 #[tokio::test]
 async fn a_job_that_is_stopped_leaves_the_rest() {
-    let stage = Stage::new(0);
+    let harness = Harness::new(0);
     let told = async {
-        let mut state = stage.control.state.subscribe();
+        let mut state = harness.control.state.subscribe();
         let has_begun =
             |state: &hub_core::control::State| state.jobs.get(JobId(1)).is_some_and(|job| job.tally.done > 0);
         drop(state.wait_for(has_begun).await.unwrap());
         let by = "ops".into();
-        let at = stage.clock.now();
-        stage.control.apply(Command::Job(JobCommand::Stop { job: JobId(1), by, at }));
-        stage.reaches(JobStatus::Stopped).await
+        let at = harness.clock.now();
+        harness.control.apply(Command::Job(JobCommand::Stop { job: JobId(1), by, at }));
+        harness.reaches(JobStatus::Stopped).await
     };
     tokio::select! {
-        () = stage.lead() => panic!("ended by itself"),
+        () = harness.lead() => panic!("ended by itself"),
         job = told => {
-            let sent = stage.store.sent.lock().len() as u64;
-            assert_eq!((job.tally.done, job.remaining()), (sent, Some(u64::from(LETTERS) - sent)));
-            assert!(sent < u64::from(LETTERS), "all were sent");
+            let sent = harness.store.sent.lock().len() as u64;
+            assert_eq!((job.tally.done, job.remaining()), (sent, Some(u64::from(DEAD_LETTERS) - sent)));
+            assert!(sent < u64::from(DEAD_LETTERS), "all were sent");
         }
     }
 }
 
 #[tokio::test]
 async fn a_target_without_room_holds_up_no_other_and_the_next_leader_returns_to_it() {
-    let stage = Stage::of(Action::Replay, Formats::V0_3, 0).with_billing();
-    stage.store.depth.store(6, Ordering::SeqCst);
-    let job = stage.lead_until(JobStatus::Waiting).await;
+    let harness = Harness::of(Action::Replay, Formats::V0_3, 0).with_billing();
+    harness.store.depth.store(6, Ordering::SeqCst);
+    let job = harness.lead_until(JobStatus::Waiting).await;
     assert_eq!((job.waits_for.clone(), job.tally.done, job.remaining()), (Some(stock()), 4, Some(8)));
-    let sent: Vec<u128> = stage.store.sent.lock().keys().map(|id| id.0.as_u128()).collect();
+    let sent: Vec<u128> = harness.store.sent.lock().keys().map(|id| id.0.as_u128()).collect();
     assert_eq!(sent, [1, 4, 7, 10], "those of billing");
 
-    stage.control.leadership.send_modify(|leadership| leadership.term += 1);
-    stage.store.depth.store(0, Ordering::SeqCst);
-    let job = stage.lead_until(JobStatus::Finished).await;
-    assert_eq!(job.tally, Tally { done: u64::from(LETTERS), ..Tally::default() });
-    let sent = stage.store.sent.lock().clone();
-    assert!(sent.len() == LETTERS as usize && sent.values().all(|times| *times == 1), "{sent:?}");
+    harness.control.leadership.send_modify(|leadership| leadership.term += 1);
+    harness.store.depth.store(0, Ordering::SeqCst);
+    let job = harness.lead_until(JobStatus::Finished).await;
+    assert_eq!(job.tally, JobCounts { done: u64::from(DEAD_LETTERS), ..JobCounts::default() });
+    let sent = harness.store.sent.lock().clone();
+    assert!(sent.len() == DEAD_LETTERS as usize && sent.values().all(|times| *times == 1), "{sent:?}");
 }
 
 #[tokio::test]
 async fn before_the_upgrade_is_finished_a_job_waits_for_all_targets() {
-    let stage = Stage::new(0).with_billing();
-    stage.store.depth.store(6, Ordering::SeqCst);
-    let job = stage.lead_until(JobStatus::Waiting).await;
+    let harness = Harness::new(0).with_billing();
+    harness.store.depth.store(6, Ordering::SeqCst);
+    let job = harness.lead_until(JobStatus::Waiting).await;
     assert_eq!((job.tally.done, job.deferred.len()), (0, 0));
 }
 
 #[tokio::test]
 async fn scheduled_messages_do_not_block_a_replay() {
-    let stage = Stage::new(0);
-    stage.store.depth.store(6, Ordering::SeqCst);
-    stage.store.scheduled.store(6, Ordering::SeqCst);
-    assert_eq!(stage.lead_until(JobStatus::Finished).await.tally.done, u64::from(LETTERS));
+    let harness = Harness::new(0);
+    harness.store.depth.store(6, Ordering::SeqCst);
+    harness.store.scheduled.store(6, Ordering::SeqCst);
+    assert_eq!(harness.lead_until(JobStatus::Finished).await.tally.done, u64::from(DEAD_LETTERS));
 }
 
 /// Chooses pages for the stage's job without working on them, so that all its messages still match. `before_page` gets the number
 /// of each page. Returns the pages, until the job waits or has read everything.
-async fn pages(stage: &Stage, before_page: impl Fn(u64)) -> Vec<Vec<u128>> {
-    let seen = Seen { leadership: *stage.control.leadership.borrow(), leaderless: None };
-    let ports = stage.ports(watch::channel(seen).1);
+async fn pages(harness: &Harness, before_page: impl Fn(u64)) -> Vec<Vec<u128>> {
+    let seen = LeaderView { leadership: *harness.control.leadership.borrow(), leaderless_since: None };
+    let ports = harness.ports(watch::channel(seen).1);
     let mut reader = PageReader::new(&ports);
-    let mut job = Job::clone(stage.control.state.borrow().jobs.get(JobId(1)).unwrap());
+    let mut job = Job::clone(harness.control.state.borrow().jobs.get(JobId(1)).unwrap());
     let mut pages = Vec::new();
     while job.waits_for.is_none() && (job.place.is_some() || job.deferred.values().any(Option::is_some)) {
         before_page(job.turn);
@@ -398,7 +404,7 @@ async fn pages(stage: &Stage, before_page: impl Fn(u64)) -> Vec<Vec<u128>> {
         pages.push(next.items.iter().map(|item| item.id.0.as_u128()).collect());
         job = Job {
             turn: job.turn + 1,
-            place: next.place,
+            place: next.cursor,
             deferred: next.deferred,
             waits_for: next.waits_for,
             ..job
@@ -410,29 +416,29 @@ async fn pages(stage: &Stage, before_page: impl Fn(u64)) -> Vec<Vec<u128>> {
 #[tokio::test]
 async fn each_message_is_chosen_once_whenever_its_target_has_room() {
     for depths in 0..3_u64.pow(4) {
-        let stage = Stage::of(Action::Replay, Formats::V0_3, 0);
+        let harness = Harness::of(Action::Replay, Formats::V0_3, 0);
         // More letters of billing than fit into one page.
-        for record in stage.store.records.lock().values_mut().skip(1).take(8) {
+        for record in harness.store.records.lock().values_mut().skip(1).take(8) {
             record.message.target = "billing".parse().unwrap();
         }
         // Room for all, for one, or for two on each of the first pages.
         let depth = |page: u64| {
             [0, 5, 4][usize::try_from(depths / 3_u64.pow(page.min(4).try_into().unwrap()) % 3).unwrap()]
         };
-        let pages = pages(&stage, |page| stage.store.depth.store(depth(page), Ordering::SeqCst)).await;
+        let pages = pages(&harness, |page| harness.store.depth.store(depth(page), Ordering::SeqCst)).await;
         assert!(pages.iter().all(|page| page.len() <= 5), "{pages:?}");
         let mut chosen = pages.concat();
         chosen.sort_unstable();
-        assert!(chosen.into_iter().eq(1..=LETTERS.into()), "{depths}: {pages:?}");
+        assert!(chosen.into_iter().eq(1..=DEAD_LETTERS.into()), "{depths}: {pages:?}");
     }
 }
 
 #[tokio::test]
 async fn a_resend_passes_over_a_target_whose_store_would_refuse_new_messages() {
-    let stage = Stage::of(Action::Resend, Formats::V0_3, 0).with_billing();
-    for record in stage.store.records.lock().values_mut() {
+    let harness = Harness::of(Action::Resend, Formats::V0_3, 0).with_billing();
+    for record in harness.store.records.lock().values_mut() {
         record.status = Status::Delivered;
     }
-    *stage.store.waited.lock() = BacklogLimits::default().age;
-    assert_eq!(pages(&stage, |_| {}).await, [vec![10, 7, 4, 1], vec![]]);
+    *harness.store.waited.lock() = BacklogLimits::default().age;
+    assert_eq!(pages(&harness, |_| {}).await, [vec![10, 7, 4, 1], vec![]]);
 }

@@ -7,21 +7,19 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::control::{Command, Reply};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
-use hub_core::port::{
-    CheckReport, CheckResult, Clock, HealthNeighbours, HeartbeatError, Heartbeats, Replicator,
-};
+use hub_core::port::{CheckReport, CheckResult, Clock, HealthPeers, HeartbeatError, Heartbeats, Replicator};
 use hub_core::registry::{CheckKind, Health, Service};
 use parking_lot::{Mutex, MutexGuard};
 use prometheus::{IntCounterVec, Opts};
 use tokio::sync::Notify;
 
-use super::book::Book;
+use super::table::LeaseTable;
 use crate::worker::Registry;
 
 /// How long one attempt to reach the leader may take.
-const ATTEMPT: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before it looks for the leader again.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts heartbeats and shows them. Cheap to clone.
 #[derive(Clone)]
@@ -32,13 +30,13 @@ pub(super) struct Shared {
     node: NodeId,
     registry: Registry,
     control: Arc<dyn Replicator<Command, Reply>>,
-    neighbours: Arc<dyn HealthNeighbours>,
+    neighbours: Arc<dyn HealthPeers>,
     clock: Arc<dyn Clock>,
-    heard: IntCounterVec,
+    heartbeats: IntCounterVec,
     /// Only on the leader.
-    book: Mutex<Option<Book>>,
+    table: Mutex<Option<LeaseTable>>,
     /// Notified when something was heard that the cluster should know.
-    pub(super) news: Notify,
+    pub(super) changed: Notify,
 }
 
 impl Handle {
@@ -47,20 +45,20 @@ impl Handle {
     /// # Errors
     /// Its metrics are registered already.
     pub fn new(ports: &super::Ports) -> Result<Self, prometheus::Error> {
-        let heard = IntCounterVec::new(
+        let heartbeats = IntCounterVec::new(
             Opts::new("hub_heartbeats_total", "Heartbeats received by this node, by result"),
             &["result"],
         )?;
-        ports.metrics.register(Box::new(heard.clone()))?;
+        ports.metrics.register(Box::new(heartbeats.clone()))?;
         Ok(Self(Arc::new(Shared {
             node: ports.node,
             registry: ports.registry.clone(),
             control: Arc::clone(&ports.control),
             neighbours: Arc::clone(&ports.neighbours),
             clock: Arc::clone(&ports.clock),
-            heard,
-            book: Mutex::new(None),
-            news: Notify::new(),
+            heartbeats,
+            table: Mutex::new(None),
+            changed: Notify::new(),
         })))
     }
 
@@ -68,17 +66,17 @@ impl Handle {
         &self.0
     }
 
-    pub(super) fn book(&self) -> MutexGuard<'_, Option<Book>> {
-        self.0.book.lock()
+    pub(super) fn table(&self) -> MutexGuard<'_, Option<LeaseTable>> {
+        self.0.table.lock()
     }
 
     /// Accepts a heartbeat on the leader, which only remembers it.
     ///
     /// # Errors
     /// The instance is not known, its service is checked in another way, or this node does not lead.
-    pub fn take(&self, service: &ServiceName, instance: &InstanceId) -> Result<(), HeartbeatError> {
-        let mut book = self.book();
-        let book = book.as_mut().ok_or(HeartbeatError::NoLeader)?;
+    pub fn accept(&self, service: &ServiceName, instance: &InstanceId) -> Result<(), HeartbeatError> {
+        let mut table = self.table();
+        let table = table.as_mut().ok_or(HeartbeatError::NoLeader)?;
         let found = self.0.registry.borrow().services.get(service).cloned();
         let found = found.ok_or(HeartbeatError::Unknown)?;
         let known = found.instances.get(instance).ok_or(HeartbeatError::Unknown)?;
@@ -87,8 +85,8 @@ impl Handle {
         }
         let now = self.0.clock.instant();
         let at = self.0.clock.now();
-        if book.hear((service.clone(), instance.clone()), &found, known, now, at) {
-            self.0.news.notify_one();
+        if table.renew((service.clone(), instance.clone()), &found, known, now, at) {
+            self.0.changed.notify_one();
         }
         Ok(())
     }
@@ -97,13 +95,14 @@ impl Handle {
     #[must_use]
     pub fn reports(&self, service: &Service) -> BTreeMap<InstanceId, CheckReport> {
         let leader = self.0.control.leadership().leader;
-        let book = self.book();
+        let table = self.table();
         let report = |id: &InstanceId| {
-            let at = book.as_ref().and_then(|book| book.last_heartbeat(&(service.name.clone(), id.clone())));
+            let at =
+                table.as_ref().and_then(|table| table.last_heartbeat(&(service.name.clone(), id.clone())));
             let last = at.map(|at| CheckResult {
                 at,
                 took_ms: 0,
-                seen: Some(Health::Passing),
+                observed: Some(Health::Passing),
                 detail: "heartbeat".into(),
             });
             CheckReport { checked_by: leader, last }
@@ -111,7 +110,7 @@ impl Handle {
         service.instances.keys().map(|id| (id.clone(), report(id))).collect()
     }
 
-    async fn pass_on(
+    async fn forward(
         &self,
         service: &ServiceName,
         instance: &InstanceId,
@@ -119,13 +118,13 @@ impl Handle {
     ) -> Result<(), HeartbeatError> {
         loop {
             let seen = self.0.control.leadership();
-            let attempt = deadline.min(self.0.clock.instant() + ATTEMPT);
+            let attempt = deadline.min(self.0.clock.instant() + ATTEMPT_TIMEOUT);
             let outcome = match seen.leader {
-                Some(leader) if leader == self.0.node => self.take(service, instance),
+                Some(leader) if leader == self.0.node => self.accept(service, instance),
                 Some(leader) => self.0.neighbours.heartbeat(leader, service, instance, attempt).await,
                 None => Err(HeartbeatError::NoLeader),
             };
-            let again = self.0.clock.instant() + PAUSE;
+            let again = self.0.clock.instant() + RETRY_BACKOFF;
             if outcome != Err(HeartbeatError::NoLeader) || again >= deadline {
                 return outcome;
             }
@@ -137,20 +136,20 @@ impl Handle {
 
 #[async_trait]
 impl Heartbeats for Handle {
-    async fn heard(
+    async fn record(
         &self,
         service: &ServiceName,
         instance: &InstanceId,
         deadline: Instant,
     ) -> Result<(), HeartbeatError> {
-        let outcome = self.pass_on(service, instance, deadline).await;
+        let outcome = self.forward(service, instance, deadline).await;
         let result = match outcome {
             Ok(()) => "heard",
             Err(HeartbeatError::Unknown) => "unknown",
             Err(HeartbeatError::NotExpected) => "not_expected",
             Err(HeartbeatError::NoLeader) => "no_leader",
         };
-        self.0.heard.with_label_values(&[result]).inc();
+        self.0.heartbeats.with_label_values(&[result]).inc();
         outcome
     }
 }

@@ -4,13 +4,13 @@
 //! `book` records heartbeats and derives the changes, `outages` knows when services came back, `keeper` is the loop on the
 //! leader, and the [`Handle`] accepts heartbeats on any node.
 
-mod book;
 mod handle;
-mod keeper;
+mod manager;
 mod outages;
+mod table;
 
 #[cfg(test)]
 mod tests;
 
 pub use handle::Handle;
-pub use keeper::{Keeper, Ports};
+pub use manager::{LeaseManager, Ports};

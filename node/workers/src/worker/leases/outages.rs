@@ -11,13 +11,13 @@ use hub_core::time::Timestamp;
 
 /// What the leader last saw of a service.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
-    /// [`Service::spared_for`]: the more instances look dead, the longer it is.
+struct OutageState {
+    /// [`Service::deregister_grace`]: the more instances look dead, the longer it is.
     spared_for: Duration,
     outage_ended: Option<Timestamp>,
 }
 
-impl Seen {
+impl OutageState {
     /// A new leader has not seen the last outage. It ended no later than the last recovery of an instance.
     fn first(service: &Service) -> Self {
         let recovered = service
@@ -25,11 +25,11 @@ impl Seen {
             .values()
             .filter(|instance| instance.is_available() && instance.health_since > instance.registered_at);
         let outage_ended = recovered.map(|instance| instance.health_since).max();
-        Self { spared_for: service.spared_for(), outage_ended }
+        Self { spared_for: service.deregister_grace(), outage_ended }
     }
 
     fn next(self, service: &Service, clock: Timestamp) -> Self {
-        let spared_for = service.spared_for();
+        let spared_for = service.deregister_grace();
         let outage_ended = if spared_for < self.spared_for { Some(clock) } else { self.outage_ended };
         Self { spared_for, outage_ended }
     }
@@ -37,23 +37,26 @@ impl Seen {
 
 /// The outages of the services that have their critical instances removed.
 #[derive(Debug, Default)]
-pub(super) struct Outages(HashMap<ServiceName, Seen>);
+pub(super) struct Outages(HashMap<ServiceName, OutageState>);
 
 impl Outages {
     /// Follows the registry.
-    pub(super) fn follow(&mut self, state: &State) {
+    pub(super) fn sync(&mut self, state: &State) {
         let removing =
             state.services.values().filter(|service| service.health_check.deregister_after_s.is_some());
-        self.0 = removing.map(|service| (service.name.clone(), self.seen(service, state.clock))).collect();
+        self.0 =
+            removing.map(|service| (service.name.clone(), self.state_of(service, state.clock))).collect();
     }
 
     /// When the last outage of the service ended, or eased from all instances to most. `clock` is the time of the state that the
     /// service is from, which may be newer than the one last followed.
     pub(super) fn ended(&self, service: &Service, clock: Timestamp) -> Option<Timestamp> {
-        self.seen(service, clock).outage_ended
+        self.state_of(service, clock).outage_ended
     }
 
-    fn seen(&self, service: &Service, clock: Timestamp) -> Seen {
-        self.0.get(&service.name).map_or_else(|| Seen::first(service), |seen| seen.next(service, clock))
+    fn state_of(&self, service: &Service, clock: Timestamp) -> OutageState {
+        self.0
+            .get(&service.name)
+            .map_or_else(|| OutageState::first(service), |outage| outage.next(service, clock))
     }
 }

@@ -5,21 +5,21 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::control::{Command, HealthChange, Standstill, State};
+use hub_core::control::{Command, HealthChange, RestoreHold, State};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
-use hub_core::port::{Clock, HealthNeighbours, HeartbeatError, Heartbeats, Leadership};
+use hub_core::port::{Clock, HealthPeers, HeartbeatError, Heartbeats, Leadership};
 use hub_core::registry::{CheckKind, Health, HealthCheck, Service};
 use hub_core::time::Timestamp;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::book::{Book, Key};
+use super::table::{Key, LeaseTable};
 use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
-use crate::lifecycle::{Tokens, Work};
-use crate::worker::control_double::Control;
+use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::delivery::tests::service;
+use crate::worker::fake_control::FakeControl;
 use crate::worker::services_changed;
 
 const ME: NodeId = NodeId(1);
@@ -33,14 +33,14 @@ fn ttl(interval_s: u32, deregister_after_s: Option<u32>) -> HealthCheck {
     HealthCheck { kind, interval_s, timeout_s: 1, unhealthy: 3, deregister_after_s, ..HealthCheck::default() }
 }
 
-fn told(name: &str, instances: usize, check: HealthCheck) -> Service {
+fn service_with(name: &str, instances: usize, check: HealthCheck) -> Service {
     let urls: Vec<String> =
         (0..instances).map(|at| format!("http://10.0.{}.{}", at / 250, at % 250)).collect();
     let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
     Service { health_check: check, ..service(name, &urls) }
 }
 
-fn holding(service: Service) -> State {
+fn state_with(service: Service) -> State {
     let mut state = State::default();
     state.services.insert(service.name.clone(), Arc::new(service));
     state
@@ -50,9 +50,9 @@ fn key(state: &State, instance: &str) -> Key {
     (state.services.keys().next().unwrap().clone(), instance.parse().unwrap())
 }
 
-fn hear(book: &mut Book, state: &State, key: &Key, now: Instant) -> bool {
+fn renew(table: &mut LeaseTable, state: &State, key: &Key, now: Instant) -> bool {
     let service = &state.services[&key.0];
-    book.hear(key.clone(), service, &service.instances[&key.1], now, start())
+    table.renew(key.clone(), service, &service.instances[&key.1], now, start())
 }
 
 fn set(state: &mut State, key: &Key, health: Health, since: Timestamp) {
@@ -72,46 +72,46 @@ const fn secs(seconds: u64) -> Duration {
 
 #[test]
 fn who_is_not_heard_of_is_critical_until_it_is_heard_of_again() {
-    let mut state = holding(told("combat", 2, ttl(10, None)));
+    let mut state = state_with(service_with("combat", 2, ttl(10, None)));
     let quiet = key(&state, "i0");
     let loud = key(&state, "i1");
     let begin = some_moment();
-    let mut book = Book::new(begin);
-    book.follow(&state, begin);
-    assert!(!hear(&mut book, &state, &loud, begin + secs(29)), "it passes already");
-    assert!(book.changes(begin + secs(29), 10).is_empty());
-    assert_eq!(book.next_end(), Some(begin + secs(30)));
-    let changes = book.changes(begin + secs(30), 10);
+    let mut table = LeaseTable::new(begin);
+    table.sync(&state, begin);
+    assert!(!renew(&mut table, &state, &loud, begin + secs(29)), "it passes already");
+    assert!(table.changes(begin + secs(29), 10).is_empty());
+    assert_eq!(table.next_expiry(), Some(begin + secs(30)));
+    let changes = table.changes(begin + secs(30), 10);
     assert_eq!(changes.len(), 1);
     assert_eq!((&changes[0].instance, changes[0].health), (&quiet.1, Health::Critical));
     set(&mut state, &quiet, Health::Critical, start());
-    book.follow(&state, begin + secs(31));
-    assert!(book.changes(begin + secs(31), 10).is_empty(), "the cluster knows");
-    assert!(hear(&mut book, &state, &quiet, begin + secs(40)), "the cluster should know");
-    let changes = book.changes(begin + secs(40), 10);
+    table.sync(&state, begin + secs(31));
+    assert!(table.changes(begin + secs(31), 10).is_empty(), "the cluster knows");
+    assert!(renew(&mut table, &state, &quiet, begin + secs(40)), "the cluster should know");
+    let changes = table.changes(begin + secs(40), 10);
     assert_eq!((&changes[0].instance, changes[0].health), (&quiet.1, Health::Passing));
 }
 
 #[test]
 fn a_new_leader_restarts_all_leases_and_marks_no_instance_healthy() {
-    let mut state = holding(told("combat", 2, ttl(10, None)));
+    let mut state = state_with(service_with("combat", 2, ttl(10, None)));
     let critical = key(&state, "i0");
     set(&mut state, &critical, Health::Critical, start());
     let begin = some_moment();
-    let mut book = Book::new(begin);
-    book.follow(&state, begin);
-    assert!(book.changes(begin + secs(29), 10).is_empty());
-    assert_eq!(book.changes(begin + secs(30), 10).len(), 1, "only the one that was passing");
+    let mut table = LeaseTable::new(begin);
+    table.sync(&state, begin);
+    assert!(table.changes(begin + secs(29), 10).is_empty());
+    assert_eq!(table.changes(begin + secs(30), 10).len(), 1, "only the one that was passing");
     // It registers again: as good as a heartbeat.
     set(&mut state, &critical, Health::Passing, start());
-    book.follow(&state, begin + secs(35));
-    let changes = book.changes(begin + secs(35), 10);
+    table.sync(&state, begin + secs(35));
+    let changes = table.changes(begin + secs(35), 10);
     assert!(changes.iter().all(|change| change.instance != critical.1), "{changes:?}");
 }
 
 #[test]
 fn what_stays_critical_is_removed_unless_it_is_heard_of_or_the_leader_is_new() {
-    let mut state = holding(told("combat", 5, ttl(10, Some(60))));
+    let mut state = state_with(service_with("combat", 5, ttl(10, Some(60))));
     let begin = some_moment();
     let [gone, back, operated] = ["i0", "i1", "i2"].map(|id| key(&state, id));
     for one in [&gone, &back, &operated] {
@@ -119,14 +119,14 @@ fn what_stays_critical_is_removed_unless_it_is_heard_of_or_the_leader_is_new() {
     }
     let held = Arc::make_mut(state.services.get_mut(&operated.0).unwrap());
     held.instances.get_mut(&operated.1).unwrap().maintenance = true;
-    let mut book = Book::new(begin);
-    book.follow(&state, begin);
+    let mut table = LeaseTable::new(begin);
+    table.sync(&state, begin);
     let late = start().plus(secs(60));
-    assert!(Book::may_remove(&state));
-    assert!(book.expired(&state, begin + secs(29), late, 10).is_empty(), "too new to know");
-    hear(&mut book, &state, &back, begin + secs(29));
-    assert!(book.expired(&state, begin + secs(30), start().plus(secs(59)), 10).is_empty());
-    let expired = book.expired(&state, begin + secs(30), late, 10);
+    assert!(LeaseTable::may_remove(&state));
+    assert!(table.expired(&state, begin + secs(29), late, 10).is_empty(), "too new to know");
+    renew(&mut table, &state, &back, begin + secs(29));
+    assert!(table.expired(&state, begin + secs(30), start().plus(secs(59)), 10).is_empty());
+    let expired = table.expired(&state, begin + secs(30), late, 10);
     assert_eq!(expired.len(), 1);
     assert_eq!((&expired[0].instance, expired[0].since), (&gone.1, start()));
     // All look dead at once: the outage may be on this side.
@@ -134,24 +134,24 @@ fn what_stays_critical_is_removed_unless_it_is_heard_of_or_the_leader_is_new() {
         let one = key(&state, one);
         set(&mut state, &one, Health::Critical, start());
     }
-    book.follow(&state, begin + secs(30));
-    assert!(book.expired(&state, begin + secs(30), late, 10).is_empty() && !Book::may_remove(&state));
+    table.sync(&state, begin + secs(30));
+    assert!(table.expired(&state, begin + secs(30), late, 10).is_empty() && !LeaseTable::may_remove(&state));
     // A day later, one is well: the others are left over from past releases.
-    let days_later = start().plus(Service::SPARED);
-    assert!(book.expired(&state, begin + secs(60), days_later, 10).is_empty());
+    let days_later = start().plus(Service::DEREGISTER_GRACE);
+    assert!(table.expired(&state, begin + secs(60), days_later, 10).is_empty());
     set(&mut state, &back, Health::Passing, days_later);
     state.clock = days_later;
     assert!(
-        book.expired(&state, begin + secs(60), days_later, 10).is_empty(),
+        table.expired(&state, begin + secs(60), days_later, 10).is_empty(),
         "they may be about to recover"
     );
-    assert_eq!(book.expired(&state, begin + secs(60), days_later.plus(secs(60)), 10).len(), 3);
+    assert_eq!(table.expired(&state, begin + secs(60), days_later.plus(secs(60)), 10).len(), 3);
 }
 
 /// Two checked instances, both critical since [`start`].
 fn in_outage(interval_s: u32, deregister_after_s: u32) -> State {
     let check = HealthCheck { kind: CheckKind::Http, ..ttl(interval_s, Some(deregister_after_s)) };
-    let mut state = holding(told("combat", 2, check));
+    let mut state = state_with(service_with("combat", 2, check));
     for id in ["i0", "i1"] {
         let one = key(&state, id);
         set(&mut state, &one, Health::Critical, start());
@@ -168,8 +168,8 @@ fn report(state: &mut State, health: Health, second: u64) {
 }
 
 /// How many instances the book removes, so many seconds after [`start`].
-fn removals(book: &Book, state: &State, second: u64) -> usize {
-    book.expired(state, some_moment() + secs(3_600), start().plus(secs(second)), 10).len()
+fn removals(table: &LeaseTable, state: &State, second: u64) -> usize {
+    table.expired(state, some_moment() + secs(3_600), start().plus(secs(second)), 10).len()
 }
 
 #[test]
@@ -177,16 +177,16 @@ fn the_time_until_removal_counts_from_the_end_of_an_outage() {
     // Checks that are further apart than `deregister_after_s` still get their turn.
     for (interval_s, wait) in [(1, 10), (20, 60)] {
         let mut state = in_outage(interval_s, 10);
-        let mut book = Book::new(some_moment());
-        book.follow(&state, some_moment());
+        let mut table = LeaseTable::new(some_moment());
+        table.sync(&state, some_moment());
         report(&mut state, Health::Passing, 25);
-        assert_eq!(removals(&book, &state, 25), 0, "before the book has followed the change");
-        book.follow(&state, some_moment());
-        assert_eq!(removals(&book, &state, 25 + wait - 1), 0);
+        assert_eq!(removals(&table, &state, 25), 0, "before the book has followed the change");
+        table.sync(&state, some_moment());
+        assert_eq!(removals(&table, &state, 25 + wait - 1), 0);
         // A change that ends no outage does not restart the time.
         report(&mut state, Health::Warning, 30);
-        book.follow(&state, some_moment());
-        assert_eq!(removals(&book, &state, 25 + wait), 1);
+        table.sync(&state, some_moment());
+        assert_eq!(removals(&table, &state, 25 + wait), 1);
     }
 }
 
@@ -194,19 +194,19 @@ fn the_time_until_removal_counts_from_the_end_of_an_outage() {
 fn a_new_leader_counts_from_the_last_recovery() {
     let mut state = in_outage(1, 10);
     report(&mut state, Health::Passing, 25);
-    let mut book = Book::new(some_moment());
-    book.follow(&state, some_moment());
-    assert_eq!(removals(&book, &state, 34), 0);
-    assert_eq!(removals(&book, &state, 35), 1);
+    let mut table = LeaseTable::new(some_moment());
+    table.sync(&state, some_moment());
+    assert_eq!(removals(&table, &state, 34), 0);
+    assert_eq!(removals(&table, &state, 35), 1);
 }
 
 #[test]
 fn only_services_and_a_standstill_concern_leases() {
-    let before = holding(told("combat", 2, ttl(10, None)));
+    let before = state_with(service_with("combat", 2, ttl(10, None)));
     let mut now = before.clone();
     (now.revision, now.clock) = (before.revision + 1, start());
     assert!(!services_changed(&before, &now));
-    now.standstill = Some(Standstill { backup_at: Timestamp::EPOCH });
+    now.standstill = Some(RestoreHold { backup_at: Timestamp::EPOCH });
     assert!(services_changed(&before, &now));
     let mut now = before.clone();
     let instance = key(&now, "i0");
@@ -217,10 +217,10 @@ fn only_services_and_a_standstill_concern_leases() {
 /// Ten thousand healthy instances send heartbeats for twenty minutes, and nothing is reported.
 #[test]
 fn an_idle_cluster_writes_nothing() {
-    let state = holding(told("combat", 10_000, ttl(10, Some(60))));
+    let state = state_with(service_with("combat", 10_000, ttl(10, Some(60))));
     let begin = some_moment();
-    let mut book = Book::new(begin);
-    book.follow(&state, begin);
+    let mut table = LeaseTable::new(begin);
+    table.sync(&state, begin);
     let keys: Vec<Key> = state
         .services
         .values()
@@ -234,11 +234,11 @@ fn an_idle_cluster_writes_nothing() {
         for (at, key) in keys.iter().enumerate() {
             // Each at its own moment.
             let now = begin + secs(minute * 20) + Duration::from_millis(at as u64);
-            assert!(!hear(&mut book, &state, key, now));
+            assert!(!renew(&mut table, &state, key, now));
         }
         let now = begin + secs(minute * 20 + 10);
-        assert!(book.changes(now, 1).is_empty());
-        assert!(book.expired(&state, now, start().plus(secs(minute * 20)), 1).is_empty());
+        assert!(table.changes(now, 1).is_empty());
+        assert!(table.expired(&state, now, start().plus(secs(minute * 20)), 1).is_empty());
     }
 }
 
@@ -249,7 +249,7 @@ struct Neighbour {
 }
 
 #[async_trait]
-impl HealthNeighbours for Neighbour {
+impl HealthPeers for Neighbour {
     async fn heartbeat(
         &self,
         node: NodeId,
@@ -274,27 +274,27 @@ impl HealthNeighbours for Neighbour {
     }
 }
 
-struct Stage {
-    control: Arc<Control>,
+struct Harness {
+    control: Arc<FakeControl>,
     neighbour: Arc<Neighbour>,
     handle: Handle,
     clock: Arc<HubClock>,
     tasks: JoinSet<()>,
 }
 
-impl Stage {
+impl Harness {
     /// One instance with this check; this node leads.
     fn start(check: HealthCheck) -> Self {
-        let (mut stage, keeper) = Self::prepare(check);
-        let tokens = Tokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
-        stage.tasks.spawn(keeper.run(tokens));
-        stage
+        let (mut harness, manager) = Self::prepare(check);
+        let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
+        harness.tasks.spawn(manager.run(tokens));
+        harness
     }
 
     /// The same, with a keeper that does not run.
-    fn prepare(check: HealthCheck) -> (Self, Keeper) {
+    fn prepare(check: HealthCheck) -> (Self, LeaseManager) {
         let clock = Arc::new(HubClock::default());
-        let control = Control::new(ME, &clock);
+        let control = FakeControl::new(ME, &clock);
         control.register("combat", "http://10.0.0.1", check);
         let neighbour = Arc::new(Neighbour::default());
         let ports = Ports {
@@ -306,13 +306,13 @@ impl Stage {
             ids: Arc::new(Ids::new()),
             metrics: prometheus::Registry::new(),
         };
-        let (keeper, handle) = ports.build().unwrap();
-        (Self { control, neighbour, handle, clock, tasks: JoinSet::new() }, keeper)
+        let (manager, handle) = ports.build().unwrap();
+        (Self { control, neighbour, handle, clock, tasks: JoinSet::new() }, manager)
     }
 
     async fn heartbeat(&self, instance: &str) -> Result<(), HeartbeatError> {
         let deadline = self.clock.instant() + secs(30);
-        self.handle.heard(&"combat".parse().unwrap(), &instance.parse().unwrap(), deadline).await
+        self.handle.record(&"combat".parse().unwrap(), &instance.parse().unwrap(), deadline).await
     }
 
     async fn until(&self, fits: impl FnMut(&State) -> bool) {
@@ -328,98 +328,98 @@ impl Stage {
 
 #[tokio::test]
 async fn a_lease_that_ends_is_told_and_one_heartbeat_heals() {
-    let stage = Stage::start(ttl(1, None));
-    stage.control.fails.store(true, Ordering::SeqCst);
-    stage.until(|state| Stage::instance_is(state, Health::Critical)).await;
+    let harness = Harness::start(ttl(1, None));
+    harness.control.fails.store(true, Ordering::SeqCst);
+    harness.until(|state| Harness::instance_is(state, Health::Critical)).await;
     let beats = async {
         loop {
-            stage.heartbeat("i0").await.unwrap();
+            harness.heartbeat("i0").await.unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
     tokio::select! {
         () = beats => {}
-        () = stage.until(|state| Stage::instance_is(state, Health::Passing)) => {}
+        () = harness.until(|state| Harness::instance_is(state, Health::Passing)) => {}
     }
-    let report = stage.handle.reports(stage.control.state.borrow().services.values().next().unwrap());
+    let report = harness.handle.reports(harness.control.state.borrow().services.values().next().unwrap());
     let report = report.into_values().next().unwrap();
     assert_eq!((report.checked_by, &*report.last.unwrap().detail), (Some(ME), "heartbeat"));
-    assert_eq!(stage.heartbeat("i9").await, Err(HeartbeatError::Unknown));
+    assert_eq!(harness.heartbeat("i9").await, Err(HeartbeatError::Unknown));
 }
 
 #[tokio::test]
 async fn a_leader_that_slept_through_an_election_changes_nothing() {
-    let (stage, keeper) = Stage::prepare(ttl(10, None));
-    let begin = stage.clock.instant();
-    let mut book = Book::new(begin);
-    book.follow(&stage.control.state.borrow(), begin);
-    *stage.handle.book() = Some(book);
+    let (harness, manager) = Harness::prepare(ttl(10, None));
+    let begin = harness.clock.instant();
+    let mut table = LeaseTable::new(begin);
+    table.sync(&harness.control.state.borrow(), begin);
+    *harness.handle.table() = Some(table);
     // It wakes up when all leases have long ended, and does not know yet that another node leads.
-    stage.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
-    keeper.tell(1, begin + secs(60)).await;
-    assert!(Stage::instance_is(&stage.control.state.borrow(), Health::Passing));
-    keeper.tell(2, begin + secs(60)).await;
-    assert!(Stage::instance_is(&stage.control.state.borrow(), Health::Critical));
+    harness.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
+    manager.report(1, begin + secs(60)).await;
+    assert!(Harness::instance_is(&harness.control.state.borrow(), Health::Passing));
+    manager.report(2, begin + secs(60)).await;
+    assert!(Harness::instance_is(&harness.control.state.borrow(), Health::Critical));
 }
 
 #[tokio::test]
 async fn what_stays_critical_goes_and_has_to_register_again() {
     let check = HealthCheck { unhealthy: 1, ..ttl(1, Some(1)) };
-    let stage = Stage::start(check.clone());
-    stage.control.register_instance("combat", ("i1", "http://10.0.0.2"), check);
+    let harness = Harness::start(check.clone());
+    harness.control.register_instance("combat", ("i1", "http://10.0.0.2"), check);
     let beats = async {
         loop {
-            stage.heartbeat("i1").await.unwrap();
+            harness.heartbeat("i1").await.unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
     tokio::select! {
         () = beats => {}
-        () = stage.until(|state| state.services.values().all(|service| service.instances.len() == 1)) => {}
+        () = harness.until(|state| state.services.values().all(|service| service.instances.len() == 1)) => {}
     }
-    assert_eq!(stage.heartbeat("i0").await, Err(HeartbeatError::Unknown));
-    assert!(stage.control.proposals.load(Ordering::SeqCst) >= 2, "critical first, then gone");
+    assert_eq!(harness.heartbeat("i0").await, Err(HeartbeatError::Unknown));
+    assert!(harness.control.proposals.load(Ordering::SeqCst) >= 2, "critical first, then gone");
 }
 
 #[tokio::test]
 async fn heartbeats_follow_the_leader() {
-    let stage = Stage::start(ttl(3_600, None));
-    stage.heartbeat("i0").await.unwrap();
-    assert_eq!(stage.neighbour.heard.load(Ordering::SeqCst), 0);
-    stage.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
-    stage.heartbeat("i0").await.unwrap();
-    assert_eq!(stage.neighbour.heard.load(Ordering::SeqCst), 1);
+    let harness = Harness::start(ttl(3_600, None));
+    harness.heartbeat("i0").await.unwrap();
+    assert_eq!(harness.neighbour.heard.load(Ordering::SeqCst), 0);
+    harness.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
+    harness.heartbeat("i0").await.unwrap();
+    assert_eq!(harness.neighbour.heard.load(Ordering::SeqCst), 1);
     // There is no leader for a while, and the keeper waits for one.
-    stage.control.leadership.send_replace(Leadership { term: 3, leader: None, ready: false });
-    let heard = stage.heartbeat("i0");
+    harness.control.leadership.send_replace(Leadership { term: 3, leader: None, ready: false });
+    let heard = harness.heartbeat("i0");
     tokio::pin!(heard);
     assert!(tokio::time::timeout(Duration::from_millis(50), &mut heard).await.is_err());
-    stage.control.leadership.send_replace(Leadership { term: 3, leader: Some(ME), ready: true });
+    harness.control.leadership.send_replace(Leadership { term: 3, leader: Some(ME), ready: true });
     heard.await.unwrap();
-    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
+    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
 async fn a_heartbeat_for_what_is_checked_otherwise_is_refused() {
-    let stage = Stage::start(HealthCheck { kind: CheckKind::Tcp, ..HealthCheck::default() });
-    assert_eq!(stage.heartbeat("i0").await, Err(HeartbeatError::NotExpected));
+    let harness = Harness::start(HealthCheck { kind: CheckKind::Tcp, ..HealthCheck::default() });
+    assert_eq!(harness.heartbeat("i0").await, Err(HeartbeatError::NotExpected));
     let change = HealthChange {
         service: "combat".parse().unwrap(),
         instance: "i0".parse().unwrap(),
         url: "http://10.0.0.1".into(),
         health: Health::Critical,
     };
-    stage.control.apply(Command::SetHealth(vec![change]));
-    stage.until(|state| Stage::instance_is(state, Health::Critical)).await;
+    harness.control.apply(Command::SetHealth(vec![change]));
+    harness.until(|state| Harness::instance_is(state, Health::Critical)).await;
 }
 
 #[tokio::test]
 async fn in_a_restored_cluster_the_time_of_instances_begins_when_it_is_resumed() {
-    let stage = Stage::start(HealthCheck { unhealthy: 1, ..ttl(1, Some(1)) });
-    let standstill = Some(Standstill { backup_at: Timestamp::EPOCH });
-    stage.control.state.send_modify(|state| state.standstill = standstill);
+    let harness = Harness::start(HealthCheck { unhealthy: 1, ..ttl(1, Some(1)) });
+    let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
+    harness.control.state.send_modify(|state| state.standstill = restore_hold);
     tokio::time::sleep(Duration::from_millis(2_500)).await;
-    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0, "nobody is called critical");
-    stage.control.state.send_modify(|state| state.standstill = None);
-    stage.until(|state| Stage::instance_is(state, Health::Critical)).await;
+    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0, "nobody is called critical");
+    harness.control.state.send_modify(|state| state.standstill = None);
+    harness.until(|state| Harness::instance_is(state, Health::Critical)).await;
 }

@@ -6,50 +6,50 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hub_core::current::Current;
 use hub_core::id::ServiceName;
 use hub_core::port::{
     AuditLog, Clock, DeadLetterLimits, MessageStore, StoreError, SweepReport, TransactionStore,
 };
+use hub_core::reloadable::Reloadable;
 use hub_core::time::Timestamp;
 use prometheus::{IntCounterVec, Opts};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
-use self::dead_letters::DeadLetters;
+use self::dead_letters::DeadLetterRetention;
 use super::Registry;
-use super::dead_letters as given_up;
-use crate::control_port::Seen;
-use crate::lifecycle::{Tokens, Work};
+use super::dead_letter_log as given_up;
+use crate::control_port::LeaderView;
+use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Time limit for one sweep.
-const SWEEP: Duration = Duration::from_secs(10);
+const SWEEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause when a sweep left more to do, so that others get their turn.
-const BREATH: Duration = Duration::from_millis(20);
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// The shortest pause before the next known end.
-const SHORTEST: Duration = Duration::from_millis(100);
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a failed sweep.
-const AFTER_FAILURE: Duration = Duration::from_secs(2);
+const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
 /// How often to look for old records of what operators did, and for old transactions.
-const FORGET: Duration = Duration::from_secs(3_600);
+const PURGE_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Settings of the sweeper.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How long final messages are kept.
-    pub retention: Current<Duration>,
+    pub retention: Reloadable<Duration>,
     /// How long records of what operators did are kept; default 365 days.
-    pub audit_retention: Current<Duration>,
+    pub audit_retention: Reloadable<Duration>,
     /// How long the outcome of a transaction can be queried after its end; default 7 days.
     pub archive_retention: Duration,
     /// Which dead letters are kept; default 30 days, 4 GiB.
-    pub dead_letters: Current<DeadLetterLimits>,
+    pub dead_letters: Reloadable<DeadLetterLimits>,
     /// Maximum messages of each kind that one sweep ends; default 1,000.
     pub limit: u32,
     /// The longest pause; default 5 s. A message written since the last sweep may end earlier than that sweep knew, and is
     /// then ended late by up to this pause. (In any case, no attempt starts after the end.)
-    pub longest_pause: Duration,
+    pub max_interval: Duration,
 }
 
 impl Default for Options {
@@ -64,7 +64,7 @@ impl Default for Options {
             }
             .into(),
             limit: 1_000,
-            longest_pause: Duration::from_secs(5),
+            max_interval: Duration::from_secs(5),
         }
     }
 }
@@ -78,9 +78,9 @@ pub struct Ports {
     /// Transactions that have ended.
     pub transactions: Arc<dyn TransactionStore>,
     /// The leader of the messages, if a group stores them: a new leader sweeps at once.
-    pub leadership: Option<watch::Receiver<Seen>>,
+    pub leadership: Option<watch::Receiver<LeaderView>>,
     /// Whether results of attempts wait for the store. A sweep ends expired leases, and the store then ignores such a result.
-    pub owes_results: Arc<dyn Fn() -> bool + Send + Sync>,
+    pub has_pending_results: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The control state.
     pub registry: Registry,
     /// Time.
@@ -107,73 +107,73 @@ impl Options {
         for end in ["expired", "buried", "pruned"] {
             swept.get_metric_with_label_values(&[end])?;
         }
-        let dead_letters = DeadLetters::new(self.dead_letters.clone(), &ports.metrics)?;
-        Ok(Sweeper { sweeps: Sweeps { options: self, ports, swept }, dead_letters })
+        let dead_letters = DeadLetterRetention::new(self.dead_letters.clone(), &ports.metrics)?;
+        Ok(Sweeper { messages: MessageSweeper { options: self, ports, swept }, dead_letters })
     }
 }
 
 impl Ports {
     /// Whether this node has to sweep: any node, unless a group stores the messages.
     fn is_in_charge(&self) -> bool {
-        self.leadership.as_ref().is_none_or(|seen| seen.borrow().leadership.ready)
+        self.leadership.as_ref().is_none_or(|view| view.borrow().leadership.ready)
     }
 }
 
 /// Sweeps until told to stop.
 pub struct Sweeper {
-    sweeps: Sweeps,
-    dead_letters: DeadLetters,
+    messages: MessageSweeper,
+    dead_letters: DeadLetterRetention,
 }
 
 #[async_trait]
-impl Work for Sweeper {
+impl Worker for Sweeper {
     /// Runs until `tokens.soft` is cancelled.
-    async fn run(self, tokens: Tokens) {
-        let Self { sweeps, dead_letters } = self;
+    async fn run(self, tokens: ShutdownTokens) {
+        let Self { messages, dead_letters } = self;
         let (dead, logged) = unbounded_channel();
-        let dead_letters = dead_letters.run(&sweeps.ports, sweeps.options.limit, &tokens);
-        tokio::join!(sweeps.run(&tokens, dead), dead_letters, given_up::log(logged, tokens.soft.clone()));
+        let dead_letters = dead_letters.run(&messages.ports, messages.options.limit, &tokens);
+        tokio::join!(messages.run(&tokens, dead), dead_letters, given_up::log(logged, tokens.soft.clone()));
     }
 }
 
-struct Sweeps {
+struct MessageSweeper {
     options: Options,
     ports: Ports,
     swept: IntCounterVec,
 }
 
-impl Sweeps {
+impl MessageSweeper {
     /// Each sweep is complete in itself: dropping one half way loses nothing.
-    async fn run(&self, tokens: &Tokens, dead: UnboundedSender<given_up::DeadLetters>) {
+    async fn run(&self, tokens: &ShutdownTokens, dead: UnboundedSender<given_up::DeadLetterEvent>) {
         let mut leadership = self.ports.leadership.clone();
-        let mut pause = BREATH;
-        let mut forget_at = self.ports.clock.instant();
+        let mut delay = BATCH_DELAY;
+        let mut purge_at = self.ports.clock.instant();
         loop {
             tokio::select! {
                 () = tokens.soft.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
-                () = comes_to_lead(&mut leadership) => {}
+                () = tokio::time::sleep(delay) => {}
+                () = wait_for_leadership(&mut leadership) => {}
             }
             // Restored messages stay unchanged until an operator has checked them.
             if self.ports.registry.borrow().standstill.is_some() {
-                pause = self.options.longest_pause;
+                delay = self.options.max_interval;
                 continue;
             }
-            if (self.ports.owes_results)() {
-                pause = SHORTEST;
+            if (self.ports.has_pending_results)() {
+                delay = MIN_INTERVAL;
                 continue;
             }
             tokio::select! {
                 () = tokens.soft.cancelled() => return,
-                result = self.sweep() => pause = self.pause(result, &dead),
+                result = self.sweep() => delay = self.on_swept(result, &dead),
             }
-            if self.ports.clock.instant() >= forget_at {
+            if self.ports.clock.instant() >= purge_at {
                 tokio::select! {
                     () = tokens.soft.cancelled() => return,
-                    wait = self.forget() => {
-                        forget_at = self.ports.clock.instant() + wait;
+                    wait = self.purge() => {
+                        purge_at = self.ports.clock.instant() + wait;
                         // Otherwise more transactions could end during the pause than were deleted.
-                        pause = pause.min(wait);
+                        delay = delay.min(wait);
                     }
                 }
             }
@@ -183,69 +183,72 @@ impl Sweeps {
     async fn sweep(&self) -> Result<SweepReport, StoreError> {
         let services = self.ports.registry.borrow().services.clone();
         let registered = move |name: &ServiceName| services.contains_key(name);
-        let deadline = self.ports.clock.instant() + SWEEP;
+        let deadline = self.ports.clock.instant() + SWEEP_TIMEOUT;
         let retention = *self.options.retention.get();
         self.ports.store.sweep(&registered, retention, self.options.limit, deadline).await
     }
 
     /// Deletes some of the old records of what operators did, and some of the old transactions. Returns when to continue.
-    async fn forget(&self) -> Duration {
-        match self.forget_some().await {
-            Ok(true) => BREATH,
-            Ok(false) => FORGET,
+    async fn purge(&self) -> Duration {
+        match self.purge_batch().await {
+            Ok(true) => BATCH_DELAY,
+            Ok(false) => PURGE_INTERVAL,
             Err(error) => {
                 tracing::debug!(%error, "old records could not be deleted; trying again");
-                AFTER_FAILURE
+                RETRY_BACKOFF
             }
         }
     }
 
-    async fn forget_some(&self) -> Result<bool, StoreError> {
+    async fn purge_batch(&self) -> Result<bool, StoreError> {
         let Options { archive_retention, limit, .. } = self.options;
         let audit_retention = *self.options.audit_retention.get();
-        let deadline = self.ports.clock.instant() + SWEEP;
-        let audits = self.ports.audit.forget(audit_retention, limit, deadline).await?;
-        let ended = self.ports.transactions.forget_archived(archive_retention, limit, deadline).await?;
+        let deadline = self.ports.clock.instant() + SWEEP_TIMEOUT;
+        let audits = self.ports.audit.prune(audit_retention, limit, deadline).await?;
+        let ended = self.ports.transactions.prune_archive(archive_retention, limit, deadline).await?;
         Ok(audits || ended)
     }
 
     /// Counts and logs what a sweep did, and returns when to sweep again.
-    fn pause(
+    fn on_swept(
         &self,
         result: Result<SweepReport, StoreError>,
-        dead: &UnboundedSender<given_up::DeadLetters>,
+        dead: &UnboundedSender<given_up::DeadLetterEvent>,
     ) -> Duration {
         match result {
             Ok(mut report) => {
                 for (service, reason, count) in report.dead.drain(..) {
                     // The receiver outlives every sweep.
-                    let _ = dead.send(given_up::DeadLetters { service, reason, count, error: None });
+                    let _ = dead.send(given_up::DeadLetterEvent { service, reason, count, error: None });
                 }
                 for (end, count) in
-                    [("expired", report.expired), ("buried", report.buried), ("pruned", report.pruned)]
+                    [("expired", report.expired), ("buried", report.dead_lettered), ("pruned", report.pruned)]
                 {
                     self.swept.with_label_values(&[end]).inc_by(count);
                 }
-                until_next(&report, self.ports.clock.now(), self.options.longest_pause)
+                until_next(&report, self.ports.clock.now(), self.options.max_interval)
             }
             Err(error) => {
                 tracing::debug!(%error, "sweep failed");
-                AFTER_FAILURE
+                RETRY_BACKOFF
             }
         }
     }
 }
 
 /// How long to wait after a successful sweep.
-fn until_next(report: &SweepReport, now: Timestamp, longest: Duration) -> Duration {
+fn until_next(report: &SweepReport, now: Timestamp, max_interval: Duration) -> Duration {
     if report.more {
-        return BREATH;
+        return BATCH_DELAY;
     }
-    report.next.map_or(longest, |next| next.since(now)).clamp(SHORTEST.min(longest), longest)
+    report
+        .next
+        .map_or(max_interval, |next| next.since(now))
+        .clamp(MIN_INTERVAL.min(max_interval), max_interval)
 }
 
 /// Waits until this node becomes the leader.
-async fn comes_to_lead(leadership: &mut Option<watch::Receiver<Seen>>) {
+async fn wait_for_leadership(leadership: &mut Option<watch::Receiver<LeaderView>>) {
     let Some(leadership) = leadership else { return std::future::pending().await };
     while leadership.changed().await.is_ok() {
         if leadership.borrow_and_update().leadership.ready {

@@ -6,20 +6,20 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::audit;
-use hub_core::control::{Standstill, State};
+use hub_core::control::{RestoreHold, State};
 use hub_core::delivery::DeadReason;
 use hub_core::id::MessageId;
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, Leadership,
-    Retries, Scheduled, Surplus,
+    RetentionCutoff, RetryScope, Scheduled,
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::clock::HubClock;
-use crate::worker::delivery::tests::lines::Log;
+use crate::worker::delivery::tests::log_capture::LogCapture;
 use crate::worker::transaction::tests::store::Store;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -30,15 +30,15 @@ fn waits_for_the_next_end_within_bounds() {
     let longest = Duration::from_secs(30);
     let wait = |more, next| until_next(&SweepReport { more, next, ..SweepReport::default() }, now, longest);
     let in_ms = |ms| Some(now.plus(Duration::from_millis(ms)));
-    assert_eq!(wait(true, in_ms(5_000)), BREATH);
+    assert_eq!(wait(true, in_ms(5_000)), BATCH_DELAY);
     assert_eq!(wait(false, None), longest);
     assert_eq!(wait(false, in_ms(5_000)), Duration::from_secs(5));
     assert_eq!(wait(false, in_ms(3_600_000)), longest);
-    assert_eq!(wait(false, Some(Timestamp::EPOCH)), SHORTEST, "an end in the past causes no busy loop");
+    assert_eq!(wait(false, Some(Timestamp::EPOCH)), MIN_INTERVAL, "an end in the past causes no busy loop");
 }
 
 /// Reports every sweep, and returns the prepared reports, then empty ones.
-pub(super) struct Swept {
+pub(super) struct FakeStore {
     told: mpsc::UnboundedSender<bool>,
     reports: parking_lot::Mutex<Vec<Result<SweepReport, StoreError>>>,
     pub(super) dead: parking_lot::Mutex<BTreeMap<MessageId, DeadLetter>>,
@@ -56,7 +56,7 @@ fn never<T>() -> Result<T, StoreError> {
 }
 
 #[async_trait]
-impl MessageStore for Swept {
+impl MessageStore for FakeStore {
     async fn accept(
         &self,
         _: Vec<NewMessage>,
@@ -65,7 +65,7 @@ impl MessageStore for Swept {
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
         never()
     }
-    async fn repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
+    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
         never()
     }
     async fn get(&self, _: MessageId, _: Consistency, _: Instant) -> Result<Option<Record>, StoreError> {
@@ -91,7 +91,13 @@ impl MessageStore for Swept {
     async fn discard(&self, _: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
         never()
     }
-    async fn hasten(&self, _: &ServiceName, _: Retries, _: u32, _: Instant) -> Result<u32, StoreError> {
+    async fn expedite_retries(
+        &self,
+        _: &ServiceName,
+        _: RetryScope,
+        _: u32,
+        _: Instant,
+    ) -> Result<u32, StoreError> {
         never()
     }
     async fn backlog(&self, _: &ServiceName) -> Result<Backlog, StoreError> {
@@ -108,7 +114,7 @@ impl MessageStore for Swept {
         }
         Ok(backlogs.into_iter().collect())
     }
-    async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
+    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
         never()
     }
     async fn dead_letter_sizes(
@@ -124,14 +130,14 @@ impl MessageStore for Swept {
     }
     async fn drop_dead_letters(
         &self,
-        surplus: Surplus,
+        surplus: RetentionCutoff,
         limit: u32,
         _: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
         let mut dead = self.dead.lock();
         let goes = |id: &MessageId, letter: &DeadLetter| match &surplus {
-            Surplus::Older(least) => letter.age >= *least,
-            Surplus::UpTo(target, last) => letter.target == *target && id <= last,
+            RetentionCutoff::OlderThan(least) => letter.age >= *least,
+            RetentionCutoff::UpTo(target, last) => letter.target == *target && id <= last,
         };
         let old = dead.iter().filter(|(id, letter)| goes(id, letter)).map(|(id, _)| *id);
         let old: Vec<MessageId> = old.take(limit as usize).collect();
@@ -152,10 +158,10 @@ impl MessageStore for Swept {
 
 /// Counts the searches for old records of what operators did.
 #[derive(Default)]
-struct Forgotten(parking_lot::Mutex<u32>);
+struct FakeAuditLog(parking_lot::Mutex<u32>);
 
 #[async_trait]
-impl AuditLog for Forgotten {
+impl AuditLog for FakeAuditLog {
     async fn write(&self, _: Vec<audit::Record>, _: Instant) -> Result<(), StoreError> {
         never()
     }
@@ -167,7 +173,7 @@ impl AuditLog for Forgotten {
     ) -> Result<audit::Page, StoreError> {
         never()
     }
-    async fn forget(&self, retention: Duration, limit: u32, _: Instant) -> Result<bool, StoreError> {
+    async fn prune(&self, retention: Duration, limit: u32, _: Instant) -> Result<bool, StoreError> {
         assert_eq!((retention, limit), (HOUR * 2, 7));
         let mut times = self.0.lock();
         *times += 1;
@@ -176,16 +182,16 @@ impl AuditLog for Forgotten {
 }
 
 /// Ports over a store with these dead letters, and the sender of the control state.
-pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<Swept>, watch::Sender<State>, Ports) {
+pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<FakeStore>, watch::Sender<State>, Ports) {
     let (told, _) = mpsc::unbounded_channel();
     let (registry, state) = watch::channel(State::default());
-    let store = Arc::new(Swept { told, reports: parking_lot::Mutex::default(), dead: dead.into() });
+    let store = Arc::new(FakeStore { told, reports: parking_lot::Mutex::default(), dead: dead.into() });
     let ports = Ports {
         store: Arc::clone(&store) as _,
-        audit: Arc::<Forgotten>::default(),
+        audit: Arc::<FakeAuditLog>::default(),
         transactions: Arc::<Store>::default(),
         leadership: None,
-        owes_results: Arc::new(|| false),
+        has_pending_results: Arc::new(|| false),
         registry: state,
         clock: Arc::new(HubClock::default()),
         metrics: prometheus::Registry::new(),
@@ -193,32 +199,33 @@ pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<Swept>, watch
     (store, registry, ports)
 }
 
-struct Stage {
+struct Harness {
     sweeps: mpsc::UnboundedReceiver<bool>,
-    leadership: watch::Sender<Seen>,
+    leadership: watch::Sender<LeaderView>,
     registry: watch::Sender<State>,
     metrics: prometheus::Registry,
     transactions: Arc<Store>,
-    forgotten: Arc<Forgotten>,
+    forgotten: Arc<FakeAuditLog>,
     soft: CancellationToken,
     running: tokio::task::JoinSet<()>,
 }
 
-impl Stage {
+impl Harness {
     /// A sweeper that pauses for an hour unless something wakes it.
     fn start(reports: Vec<Result<SweepReport, StoreError>>) -> Self {
         let (told, sweeps) = mpsc::unbounded_channel();
-        let (leadership, seen) = watch::channel(Seen { leadership: Leadership::default(), leaderless: None });
+        let (leadership, seen) =
+            watch::channel(LeaderView { leadership: Leadership::default(), leaderless_since: None });
         let (registry, state) = watch::channel(State::default());
         let metrics = prometheus::Registry::new();
-        let forgotten = Arc::<Forgotten>::default();
+        let forgotten = Arc::<FakeAuditLog>::default();
         let transactions = Arc::<Store>::default();
         let ports = Ports {
             transactions: Arc::clone(&transactions) as _,
-            store: Arc::new(Swept { told, reports: reports.into(), dead: parking_lot::Mutex::default() }),
+            store: Arc::new(FakeStore { told, reports: reports.into(), dead: parking_lot::Mutex::default() }),
             audit: Arc::clone(&forgotten) as _,
             leadership: Some(seen),
-            owes_results: Arc::new(|| false),
+            has_pending_results: Arc::new(|| false),
             registry: state,
             clock: Arc::new(HubClock::default()),
             metrics: metrics.clone(),
@@ -229,12 +236,12 @@ impl Stage {
             archive_retention: HOUR * 3,
             dead_letters: DeadLetterLimits::default().into(),
             limit: 7,
-            longest_pause: HOUR,
+            max_interval: HOUR,
         };
         let sweeper = options.build(ports).unwrap();
         let soft = CancellationToken::new();
         let mut running = tokio::task::JoinSet::new();
-        running.spawn(sweeper.run(Tokens { soft: soft.clone(), hard: CancellationToken::new() }));
+        running.spawn(sweeper.run(ShutdownTokens { soft: soft.clone(), hard: CancellationToken::new() }));
         Self { sweeps, leadership, registry, metrics, forgotten, transactions, soft, running }
     }
 
@@ -248,7 +255,7 @@ impl Stage {
 
     fn lead(&self, term: u64, ready: bool) {
         let leadership = Leadership { term, leader: None, ready };
-        self.leadership.send_replace(Seen { leadership, leaderless: None });
+        self.leadership.send_replace(LeaderView { leadership, leaderless_since: None });
     }
 
     async fn finish(mut self) {
@@ -260,49 +267,49 @@ impl Stage {
 
 #[tokio::test]
 async fn sweeps_at_once_when_it_comes_to_lead() {
-    let mut stage = Stage::start(vec![]);
-    assert!(!stage.swept().await, "the first sweep comes by itself");
-    stage.registry.send_modify(|state| {
+    let mut harness = Harness::start(vec![]);
+    assert!(!harness.swept().await, "the first sweep comes by itself");
+    harness.registry.send_modify(|state| {
         let service = crate::worker::delivery::tests::service("combat", &[]);
         state.services.insert(service.name.clone(), Arc::new(service));
     });
     for term in 1..4 {
-        stage.lead(term, false);
-        stage.lead(term, true);
-        assert!(stage.swept().await, "it sees the current registry");
+        harness.lead(term, false);
+        harness.lead(term, true);
+        assert!(harness.swept().await, "it sees the current registry");
     }
-    stage.finish().await;
+    harness.finish().await;
 }
 
 #[tokio::test]
 async fn goes_on_while_there_is_more_and_after_a_failure() {
-    let more = SweepReport { expired: 2, buried: 3, pruned: 4, more: true, ..SweepReport::default() };
+    let more = SweepReport { expired: 2, dead_lettered: 3, pruned: 4, more: true, ..SweepReport::default() };
     // Taken from the end.
-    let mut stage = Stage::start(vec![Ok(more.clone()), Err(StoreError::Overloaded), Ok(more)]);
+    let mut harness = Harness::start(vec![Ok(more.clone()), Err(StoreError::Overloaded), Ok(more)]);
     for _ in 0..4 {
-        stage.swept().await;
+        harness.swept().await;
     }
-    let families = stage.metrics.gather();
+    let families = harness.metrics.gather();
     let swept = families.iter().find(|family| family.name() == "hub_swept_messages_total").unwrap();
     let counts: Vec<f64> = swept.get_metric().iter().map(|metric| metric.get_counter().get_value()).collect();
     assert_eq!(counts, [6.0, 4.0, 8.0], "buried, expired, pruned");
     // Again while there is more, then only after an hour.
-    assert_eq!(*stage.forgotten.0.lock(), 2, "old records of what operators did");
-    assert_eq!(stage.transactions.forgotten.load(Ordering::SeqCst), 2, "and old transactions");
-    stage.finish().await;
+    assert_eq!(*harness.forgotten.0.lock(), 2, "old records of what operators did");
+    assert_eq!(harness.transactions.forgotten.load(Ordering::SeqCst), 2, "and old transactions");
+    harness.finish().await;
 }
 
 #[tokio::test]
 async fn logs_the_messages_that_it_gave_up_by_service_and_reason() {
-    let log = Log::start();
+    let log = LogCapture::start();
     let dead = |service: &str, reason| (service.parse().unwrap(), reason, 2);
     let dead = vec![dead("slow", DeadReason::TooOld), dead("gone", DeadReason::NoTarget)];
-    let report = SweepReport { buried: 4, dead, more: true, ..SweepReport::default() };
-    let mut stage = Stage::start(vec![Ok(report.clone()), Ok(report)]);
+    let report = SweepReport { dead_lettered: 4, dead, more: true, ..SweepReport::default() };
+    let mut harness = Harness::start(vec![Ok(report.clone()), Ok(report)]);
     for _ in 0..3 {
-        stage.swept().await;
+        harness.swept().await;
     }
-    stage.finish().await;
+    harness.finish().await;
     let log = log.text();
     let dead: Vec<_> = log.lines().filter(|line| line.contains("became dead letters")).collect();
     assert_eq!(dead.len(), 2, "{log}");
@@ -313,21 +320,21 @@ async fn logs_the_messages_that_it_gave_up_by_service_and_reason() {
 
 #[tokio::test]
 async fn does_not_rest_while_there_are_more_old_records() {
-    let mut stage = Stage::start(vec![]);
-    stage.swept().await;
-    stage.swept().await;
-    stage.finish().await;
+    let mut harness = Harness::start(vec![]);
+    harness.swept().await;
+    harness.swept().await;
+    harness.finish().await;
 }
 
 #[tokio::test]
 async fn a_restored_cluster_keeps_everything_until_it_is_resumed() {
-    let mut stage = Stage::start(vec![]);
-    let standstill = Some(Standstill { backup_at: Timestamp::EPOCH });
-    stage.registry.send_modify(|state| state.standstill = standstill);
-    stage.lead(1, true);
-    assert!(tokio::time::timeout(Duration::from_millis(300), stage.sweeps.recv()).await.is_err());
-    stage.registry.send_modify(|state| state.standstill = None);
-    stage.lead(2, true);
-    stage.swept().await;
-    stage.finish().await;
+    let mut harness = Harness::start(vec![]);
+    let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
+    harness.registry.send_modify(|state| state.standstill = restore_hold);
+    harness.lead(1, true);
+    assert!(tokio::time::timeout(Duration::from_millis(300), harness.sweeps.recv()).await.is_err());
+    harness.registry.send_modify(|state| state.standstill = None);
+    harness.lead(2, true);
+    harness.swept().await;
+    harness.finish().await;
 }

@@ -5,47 +5,48 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::breaker::{Call as Seen, Gate, Mode, Subject};
+use hub_core::breaker::{CallSample as Seen, CallSubject, Gate, Mode};
 use hub_core::control::State;
-use hub_core::delivery::{Evidence, TargetAnswer};
+use hub_core::delivery::{Evidence, TargetResponse};
 use hub_core::id::ServiceName;
-use hub_core::outlier::Load;
-use hub_core::port::{Clock, Held, IdSource, Span, SpanKind, Tracer};
+use hub_core::outlier::InstanceLoad;
+use hub_core::port::{Clock, HeldMessage, IdSource, Span, SpanKind, Tracer};
 use hub_core::registry::{Instance, Service};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
-    Answer, Call, End, Outcome, Participant, Prepared, Recalled, Told, Transaction, Vote,
+    BranchEnd, Call, CallResult, Outcome, Participant, Phase2Result, Prepared, RecoveryStatus, Transaction,
+    Vote,
 };
-use hub_outbound::participant::{Callback, check_back, read, unrecorded};
-use hub_outbound::{self as outbound, Ending, Outbound, answered, asked, retry_after};
+use hub_outbound::participant::{Callback, check_back_request, parse_response, unsampled_context};
+use hub_outbound::{self as outbound, BodyEnd, Outbound, retry_after, trace_request, trace_response};
 use parking_lot::Mutex;
 use tracing::Instrument;
 
-use super::calls::{Calls, Kinds, Place, Try};
+use super::availability::UNREGISTERED;
+use super::limiter::{BreakerBypass, CallLimiter, CallLimiters, CallSlot};
 use super::metrics::Metrics;
-use super::reach::UNREGISTERED;
 use crate::worker::Registry;
-use crate::worker::breaker::{self, Begun};
+use crate::worker::breaker::{self, CallGuard};
 
 /// The timeout of a call that does not set one.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first pause before a call is repeated; it doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 /// The longest pause while votes are collected.
-const VOTE_PAUSE: Duration = Duration::from_secs(1);
+const MAX_VOTE_BACKOFF: Duration = Duration::from_secs(1);
 /// The longest pause while a decision is delivered: a participant that returns gets the decision within this time.
-const TELL_PAUSE: Duration = Duration::from_secs(5);
+const MAX_DECISION_BACKOFF: Duration = Duration::from_secs(5);
 /// The pause between two calls to a branch whose answers make no sense.
-pub(super) const STUCK_PAUSE: Duration = Duration::from_secs(60);
+pub(super) const STUCK_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// After this many unclear answers, operators see the cause. The first ones may come from a proxy or a broken connection, so the
 /// call is just repeated.
-const UNCLEAR: usize = 6;
+const MAX_UNCLEAR_RESPONSES: usize = 6;
 /// The pause before an open breaker is checked again.
-const BLOCKED: Duration = Duration::from_millis(200);
+const BREAKER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A branch to call.
 #[derive(Clone)]
-pub(super) struct Task {
+pub(super) struct BranchTask {
     /// Its transaction, as agreed by the cluster.
     pub(super) transaction: Arc<Transaction>,
     /// The participant to call.
@@ -64,67 +65,67 @@ struct Unregistered;
 
 /// What a call is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Aim {
+enum CallPurpose {
     /// The vote of a participant, or how it has ended. `failed`: an earlier call for the same answer failed, and the breaker has
     /// counted that. One transaction must not open a breaker by itself, which would abort others.
     Vote { failed: bool },
     /// The delivery of a decision.
     Decision,
     /// The question to the sender of a held message.
-    Check,
+    CheckBack,
 }
 
-impl Aim {
+impl CallPurpose {
     /// Whether the call may bypass an open breaker.
-    const fn insists(self) -> bool {
-        !matches!(self, Self::Check)
+    const fn may_bypass_breaker(self) -> bool {
+        !matches!(self, Self::CheckBack)
     }
 
     /// The calls that this one shares its limit with.
-    fn among(self, kinds: &Kinds) -> &Calls {
+    fn limiter(self, limiters: &CallLimiters) -> &CallLimiter {
         match self {
-            Self::Vote { .. } | Self::Check => &kinds.questions,
-            Self::Decision => &kinds.decisions,
+            Self::Vote { .. } | Self::CheckBack => &limiters.queries,
+            Self::Decision => &limiters.decisions,
         }
     }
 }
 
 /// The result of a call.
-struct Reached {
-    answer: Answer,
+struct CallOutcome {
+    response: CallResult,
     /// How long the service asked its callers to wait.
     retry_after: Option<Duration>,
     /// Whether the breaker has counted a failure.
     failed: bool,
 }
 
-impl Reached {
+impl CallOutcome {
     const fn not_sent(why: &'static str) -> Self {
-        Self { answer: Answer::Silence(why), retry_after: None, failed: false }
+        Self { response: CallResult::NoResponse(why), retry_after: None, failed: false }
     }
 }
 
 /// Unclear answers of one branch.
 #[derive(Default)]
-struct Doubts {
+struct UnclearResponses {
     count: usize,
     last: Option<Arc<str>>,
 }
 
-impl Doubts {
+impl UnclearResponses {
     /// Counts an answer; returns the cause once too many answers were unclear.
-    fn note(&mut self, answer: &Answer) -> Option<Arc<str>> {
-        let cause = answer.doubt()?;
+    fn record(&mut self, answer: &CallResult) -> Option<Arc<str>> {
+        let cause = answer.unclear_reason()?;
         self.count += 1;
         self.last = Some(Arc::clone(&cause));
-        (self.count >= UNCLEAR).then_some(cause)
+        (self.count >= MAX_UNCLEAR_RESPONSES).then_some(cause)
     }
 
     /// Adds the cause of earlier unclear answers to how a branch has ended, because an operator needs both.
-    fn explain(&self, end: End) -> End {
+    fn explain(&self, end: BranchEnd) -> BranchEnd {
         match (end, &self.last) {
-            (End::Stuck { reason }, Some(cause)) => {
-                End::Stuck { reason: format!("{cause}; {reason}").into() }
+            (BranchEnd::Stuck { reason }, Some(cause)) => {
+                BranchEnd::Stuck { reason: format!("{cause}; {reason}").into() }
             }
             (end, _) => end,
         }
@@ -132,7 +133,7 @@ impl Doubts {
 }
 
 /// Calls participants.
-pub(super) struct Caller {
+pub(super) struct ParticipantCaller {
     pub(super) registry: Registry,
     pub(super) outbound: Outbound,
     pub(super) breakers: breaker::Handle,
@@ -140,115 +141,115 @@ pub(super) struct Caller {
     pub(super) ids: Arc<dyn IdSource>,
     pub(super) tracer: Option<Arc<dyn Tracer>>,
     pub(super) metrics: Metrics,
-    pub(super) calls: Mutex<HashMap<ServiceName, Arc<Kinds>>>,
+    pub(super) limiters: Mutex<HashMap<ServiceName, Arc<CallLimiters>>>,
 }
 
-impl Caller {
+impl ParticipantCaller {
     /// Asks a participant for its vote until it answers; `None` once the deadline has passed. No request is sent after the
     /// deadline.
-    pub(super) async fn collect(&self, task: &Task) -> Option<Vote> {
+    pub(super) async fn collect_vote(&self, task: &BranchTask) -> Option<Vote> {
         let left = task.deadline.since(self.clock.now());
-        tokio::time::timeout(left, self.ask_for_vote(task)).await.ok()
+        tokio::time::timeout(left, self.request_vote(task)).await.ok()
     }
 
-    async fn ask_for_vote(&self, task: &Task) -> Vote {
-        let mut pause = FIRST_PAUSE;
+    async fn request_vote(&self, task: &BranchTask) -> Vote {
+        let mut pause = INITIAL_BACKOFF;
         let mut call = Some(Call::Prepare);
-        let mut doubts = Doubts::default();
+        let mut unclear_responses = UnclearResponses::default();
         let mut has_failed = false;
         loop {
             // A participant that is already working on its vote may finish, even if it gets no new work.
-            let withdrawn = call.and_then(|_| self.withdrawn(&task.participant.service));
+            let withdrawn = call.and_then(|_| self.withdrawal_reason(&task.participant.service));
             if let Some(reason) = withdrawn {
                 return Vote::No { reason: reason.into() };
             }
-            let reached = self.call(task, call, Aim::Vote { failed: has_failed }).await;
-            let Ok(Reached { answer, retry_after, failed }) = reached else {
+            let called = self.call(task, call, CallPurpose::Vote { failed: has_failed }).await;
+            let Ok(CallOutcome { response, retry_after, failed }) = called else {
                 return Vote::No { reason: UNREGISTERED.into() };
             };
             has_failed |= failed;
-            if let Some(reason) = doubts.note(&answer) {
+            if let Some(reason) = unclear_responses.record(&response) {
                 return Vote::No { reason };
             }
-            let meaning = if call.is_some() { answer.to_prepare() } else { answer.to_status_of_vote() };
+            let meaning = if call.is_some() { response.to_prepare() } else { response.to_status_of_vote() };
             call = match meaning {
                 Prepared::Voted(vote) => return vote,
                 Prepared::Working => None,
                 Prepared::Unknown => Some(Call::Prepare),
             };
-            self.rest(&mut pause, VOTE_PAUSE, retry_after).await;
+            self.back_off(&mut pause, MAX_VOTE_BACKOFF, retry_after).await;
         }
     }
 
     /// Sends a participant the decision until it has acknowledged it.
-    pub(super) async fn tell(&self, task: &Task, decision: Call) -> End {
-        let mut pause = FIRST_PAUSE;
+    pub(super) async fn send_decision(&self, task: &BranchTask, decision: Call) -> BranchEnd {
+        let mut pause = INITIAL_BACKOFF;
         let mut call = Some(decision);
-        let mut doubts = Doubts::default();
+        let mut unclear_responses = UnclearResponses::default();
         loop {
-            let Ok(Reached { answer, .. }) = self.call(task, call, Aim::Decision).await else {
-                return End::Stuck { reason: UNREGISTERED.into() };
+            let Ok(CallOutcome { response, .. }) = self.call(task, call, CallPurpose::Decision).await else {
+                return BranchEnd::Stuck { reason: UNREGISTERED.into() };
             };
-            if let Some(reason) = doubts.note(&answer) {
-                return End::Stuck { reason };
+            if let Some(reason) = unclear_responses.record(&response) {
+                return BranchEnd::Stuck { reason };
             }
             let meaning = match call {
-                Some(call) => answer.to_decision(call),
-                None => answer.to_status_of_decision(decision),
+                Some(call) => response.to_decision(call),
+                None => response.to_status_of_decision(decision),
             };
             call = match meaning {
-                Told::Ended(end) if call.is_none() => return doubts.explain(end),
-                Told::Ended(end) => return end,
+                Phase2Result::Ended(end) if call.is_none() => return unclear_responses.explain(end),
+                Phase2Result::Ended(end) => return end,
                 // Ask for the status at once.
-                Told::Ambiguous => {
+                Phase2Result::Ambiguous => {
                     call = None;
                     continue;
                 }
-                Told::Working => None,
-                Told::Unknown => Some(decision),
+                Phase2Result::Working => None,
+                Phase2Result::Unknown => Some(decision),
             };
             // A participant keeps its locks until it has the decision, so it gets no longer pause even if it asks for one.
-            self.rest(&mut pause, TELL_PAUSE, None).await;
+            self.back_off(&mut pause, MAX_DECISION_BACKOFF, None).await;
         }
     }
 
     /// Asks a participant for the outcome that it knows, until it answers; `None` if it knows none. The cluster may have lost the
     /// decision.
-    pub(super) async fn recall(&self, task: &Task) -> Option<Outcome> {
-        let mut pause = FIRST_PAUSE;
+    pub(super) async fn query_outcome(&self, task: &BranchTask) -> Option<Outcome> {
+        let mut pause = INITIAL_BACKOFF;
         let mut has_failed = false;
         let mut unclear = 0;
         loop {
-            let answer = match self.call(task, None, Aim::Vote { failed: has_failed }).await {
-                Ok(reached) => {
-                    has_failed |= reached.failed;
-                    reached.answer
+            let answer = match self.call(task, None, CallPurpose::Vote { failed: has_failed }).await {
+                Ok(called) => {
+                    has_failed |= called.failed;
+                    called.response
                 }
-                Err(Unregistered) => Answer::Silence(UNREGISTERED),
+                Err(Unregistered) => CallResult::NoResponse(UNREGISTERED),
             };
             match answer.to_status_of_lost_decision() {
-                Recalled::Decided(outcome) => return Some(outcome),
-                Recalled::Undecided => return None,
-                Recalled::Unknown => unclear += 1,
+                RecoveryStatus::Decided(outcome) => return Some(outcome),
+                RecoveryStatus::Undecided => return None,
+                RecoveryStatus::Unknown => unclear += 1,
             }
-            if unclear == UNCLEAR {
+            if unclear == MAX_UNCLEAR_RESPONSES {
                 tracing::warn!(
                     transaction = %task.transaction.id, service = %task.participant.service, ?answer,
                     "a participant does not say whether it committed before the recovery, so its transaction stays open: \
                      `message-hub transactions rollback` ends it without the answer"
                 );
             }
-            self.rest(&mut pause, TELL_PAUSE, None).await;
+            self.back_off(&mut pause, MAX_DECISION_BACKOFF, None).await;
         }
     }
 
     /// Waits before the decision is sent to a branch again. The wait ends early if a removed service registers again.
-    pub(super) async fn pause(&self, service: &ServiceName, pause: Duration) {
+    pub(super) async fn wait_before_resend(&self, service: &ServiceName, pause: Duration) {
         let mut registry = self.registry.clone();
-        let born = |state: &State| state.services.get(service).map(|found| found.created_at);
-        let before = born(&registry.borrow_and_update());
+        let registered_at = |state: &State| state.services.get(service).map(|found| found.created_at);
+        let before = registered_at(&registry.borrow_and_update());
         let returned = async {
-            let is_back = |state: &State| born(state).is_some_and(|now| Some(now) != before);
+            let is_back = |state: &State| registered_at(state).is_some_and(|now| Some(now) != before);
             if registry.wait_for(is_back).await.is_err() {
                 // The state channel closes only when the node ends.
                 tokio::time::sleep(Duration::MAX).await;
@@ -259,32 +260,40 @@ impl Caller {
     }
 
     /// Asks the sender of a held message whether to release or cancel it.
-    pub(super) async fn ask_sender(&self, held: &Held, path: &str) -> Answer {
+    pub(super) async fn check_back(&self, held: &HeldMessage, path: &str) -> CallResult {
         let request = |service: &Service, instance: &Instance, timeout| {
-            Some((check_back(held, path, (service, instance), self.clock.moment(), timeout)?, None))
+            Some((check_back_request(held, path, (service, instance), self.clock.moment(), timeout)?, None))
         };
-        let subject = Subject { id: held.id.0, created_at: held.created_at, is_repeat: true };
-        let reached = self.reach(&held.sender, TIMEOUT, Aim::Check, subject, request).await;
-        reached.map_or(Answer::Silence("not_registered"), |reached| reached.answer)
+        let subject = CallSubject { id: held.id.0, created_at: held.created_at, is_repeat: true };
+        let called =
+            self.call_service(&held.sender, DEFAULT_TIMEOUT, CallPurpose::CheckBack, subject, request).await;
+        called.map_or(CallResult::NoResponse("not_registered"), |called| called.response)
     }
 
     /// Waits before a call is repeated: for as long as the participant `asked`, and then for the usual pause.
-    async fn rest(&self, pause: &mut Duration, most: Duration, asked: Option<Duration>) {
+    async fn back_off(&self, pause: &mut Duration, max: Duration, requested: Option<Duration>) {
         let spread = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
-        let own = *pause / 2 + Duration::from_micros(self.ids.below(spread) / 2);
-        tokio::time::sleep(asked.unwrap_or_default().saturating_add(own)).await;
-        *pause = (*pause * 2).min(most);
+        let own = *pause / 2 + Duration::from_micros(self.ids.random_below(spread) / 2);
+        tokio::time::sleep(requested.unwrap_or_default().saturating_add(own)).await;
+        *pause = (*pause * 2).min(max);
     }
 
     /// Calls a participant; asks for its status if `call` is `None`.
-    async fn call(&self, task: &Task, call: Option<Call>, aim: Aim) -> Result<Reached, Unregistered> {
+    async fn call(
+        &self,
+        task: &BranchTask,
+        call: Option<Call>,
+        purpose: CallPurpose,
+    ) -> Result<CallOutcome, Unregistered> {
         let participant = &task.participant;
         let phase = call.map_or("status", Call::as_str);
-        let limit = participant.timeout_ms.map_or(TIMEOUT, |millis| Duration::from_millis(millis.into()));
+        let limit =
+            participant.timeout_ms.map_or(DEFAULT_TIMEOUT, |millis| Duration::from_millis(millis.into()));
         let request = |service: &Service, instance: &Instance, timeout| {
             let span = self.tracer.as_deref().map(|tracer| begin_span(tracer, task, phase));
             let context = span.as_ref().map(|span| span.context());
-            let without_span = || unrecorded(task.transaction.id, self.ids.below(u64::MAX - 1) + 1).into();
+            let without_span =
+                || unsampled_context(task.transaction.id, self.ids.random_below(u64::MAX - 1) + 1).into();
             let callback = Callback {
                 transaction: &task.transaction,
                 participant,
@@ -299,17 +308,17 @@ impl Caller {
             Some((callback.request(timeout)?, span))
         };
         let span = tracing::debug_span!("participant", transaction = %task.transaction.id, branch = %participant.id, phase);
-        let subject = Subject {
+        let subject = CallSubject {
             id: task.transaction.id.0,
             created_at: task.transaction.created_at,
-            is_repeat: aim != Aim::Vote { failed: false },
+            is_repeat: purpose != CallPurpose::Vote { failed: false },
         };
-        let reached = self.reach(&participant.service, limit, aim, subject, request);
-        let reached = reached.instrument(span.clone()).await?;
-        let answer = &reached.answer;
+        let called = self.call_service(&participant.service, limit, purpose, subject, request);
+        let called = called.instrument(span.clone()).await?;
+        let answer = &called.response;
         span.in_scope(|| tracing::debug!(?answer, "called"));
         self.metrics.called(&participant.service, call, answer);
-        Ok(reached)
+        Ok(called)
     }
 
     fn service(&self, name: &ServiceName) -> Result<Arc<Service>, Unregistered> {
@@ -318,115 +327,126 @@ impl Caller {
 
     /// Makes one request, once there is a place for it and the breaker lets it through. Calls to participants may bypass an open
     /// breaker.
-    async fn reach(
+    async fn call_service(
         &self,
         name: &ServiceName,
         limit: Duration,
-        aim: Aim,
-        subject: Subject,
+        purpose: CallPurpose,
+        subject: CallSubject,
         request: impl FnOnce(&Service, &Instance, Duration) -> Option<Request>,
-    ) -> Result<Reached, Unregistered> {
-        if aim != Aim::Decision {
+    ) -> Result<CallOutcome, Unregistered> {
+        if purpose != CallPurpose::Decision {
             let service = self.service(name)?;
-            self.ask_for_probe(&service).await;
+            self.request_probe(&service).await;
         }
-        let kinds = self.calls_to(name);
-        let (bypass, place) = self.enter(&kinds, name, aim).await?;
+        let limiters = self.limiters_for(name);
+        let (bypass, slot) = self.acquire(&limiters, name, purpose).await?;
         let service = self.service(name)?;
-        let begun = if bypass.is_none() { self.breakers.begin(&service, false) } else { None };
-        if begun.is_none() && bypass.is_none() {
-            drop(place);
+        let permit = if bypass.is_none() { self.breakers.try_acquire(&service, false) } else { None };
+        if permit.is_none() && bypass.is_none() {
+            drop(slot);
             // The breaker has just opened. A caller that may bypass it tries again after the usual pause.
-            if !(aim.insists() && self.is_tripped(&service)) {
+            if !(purpose.may_bypass_breaker() && self.is_tripped(&service)) {
                 self.wait_for_breaker(&service).await;
             }
-            return Ok(Reached::not_sent("breaker_open"));
+            return Ok(CallOutcome::not_sent("breaker_open"));
         }
-        let below = |bound| self.ids.below(bound);
-        let Some(instance) =
-            self.breakers.choose(&service, begun.as_ref(), None, 0, |_| Load::default(), below)
-        else {
-            return Ok(Reached::not_sent("no_instance"));
+        let below = |bound| self.ids.random_below(bound);
+        let Some(instance) = self.breakers.choose_instance(
+            &service,
+            permit.as_ref(),
+            None,
+            0,
+            |_| InstanceLoad::default(),
+            below,
+        ) else {
+            return Ok(CallOutcome::not_sent("no_instance"));
         };
         let now = self.clock.now();
-        let end_by = begun.as_ref().and_then(Begun::end_by);
+        let end_by = permit.as_ref().and_then(CallGuard::deadline);
         let timeout = end_by.map_or(limit, |end| end.since(now).min(limit));
         let Some(request) = request(&service, instance, timeout) else {
-            return Ok(Reached::not_sent("no_address"));
+            return Ok(CallOutcome::not_sent("no_address"));
         };
-        let (answer, mut seen, retry_after) = self.send(&service, request).await;
+        let (response, mut observed, retry_after) = self.send(&service, request).await;
         if let Some(bypass) = bypass {
-            bypass.ended(seen.evidence == Evidence::Success);
+            bypass.finish(observed.evidence == Evidence::Success);
         }
-        let failed = begun.is_some() && !matches!(seen.evidence, Evidence::Success | Evidence::NotCounted);
-        if let Some(begun) = begun {
-            if seen.evidence == Evidence::Ambiguous {
-                seen.evidence = begun.record_ambiguous(&service, &subject).evidence();
+        let failed =
+            permit.is_some() && !matches!(observed.evidence, Evidence::Success | Evidence::NotCounted);
+        if let Some(permit) = permit {
+            if observed.evidence == Evidence::Ambiguous {
+                observed.evidence = permit.record_ambiguous(&service, &subject).evidence();
             }
             // A transaction does not need to know when the service's messages may be tried again.
-            let _ = match aim {
-                Aim::Vote { failed: true } => begun.finish_repeat(&seen),
-                _ => begun.finish(&seen),
+            let _ = match purpose {
+                CallPurpose::Vote { failed: true } => permit.finish_repeat(&observed),
+                _ => permit.finish(&observed),
             };
         }
-        Ok(Reached { answer, retry_after, failed })
+        Ok(CallOutcome { response, retry_after, failed })
     }
 
     /// Sends the request. Returns the answer, what it says about the service, and how long the service asked its callers to wait.
-    async fn send(&self, service: &Service, (request, span): Request) -> (Answer, Seen, Option<Duration>) {
+    async fn send(
+        &self,
+        service: &Service,
+        (request, span): Request,
+    ) -> (CallResult, Seen, Option<Duration>) {
         if let Some(span) = &span {
-            asked(&**span, &request);
+            trace_request(&**span, &request);
         }
         let began = self.clock.instant();
-        let answer = self.outbound.hear(request).await;
+        let answer = self.outbound.call_with_body(request).await;
         let took = self.clock.instant().saturating_duration_since(began);
-        let asked = answer.as_ref().ok().and_then(|heard| heard.answer.retry_after.as_deref());
-        let retry_after = asked.and_then(|value| retry_after(value, self.clock.moment().date));
-        let heard = match &answer {
-            Ok(outbound::Heard { ending: Ending::Failed(error), .. }) | Err(error) => {
-                TargetAnswer::Failed(*error)
+        let requested =
+            answer.as_ref().ok().and_then(|full_response| full_response.response.retry_after.as_deref());
+        let retry_after = requested.and_then(|value| retry_after(value, self.clock.moment().date));
+        let full_response = match &answer {
+            Ok(outbound::FullResponse { body_end: BodyEnd::Failed(error), .. }) | Err(error) => {
+                TargetResponse::Failed(*error)
             }
-            Ok(heard) => TargetAnswer::Http { status: heard.answer.status, retry_after },
+            Ok(full_response) => TargetResponse::Http { status: full_response.response.status, retry_after },
         };
         if let Some(span) = span {
-            answered(
+            trace_response(
                 &*span,
-                match heard {
-                    TargetAnswer::Http { status, .. } => Ok(status),
-                    TargetAnswer::Failed(error) => Err(error),
+                match full_response {
+                    TargetResponse::Http { status, .. } => Ok(status),
+                    TargetResponse::Failed(error) => Err(error),
                 },
             );
         }
-        let seen = Seen::new(Evidence::of(&heard), took, retry_after, &service.retry);
-        (read(&answer), seen, retry_after)
+        let observed = Seen::new(Evidence::from_response(&full_response), took, retry_after, &service.retry);
+        (parse_response(&answer), observed, retry_after)
     }
 
     /// Waits for a place. If the breaker is open and the call may bypass it, first waits for a turn to do so.
-    async fn enter<'a>(
+    async fn acquire<'a>(
         &self,
-        kinds: &'a Kinds,
+        limiters: &'a CallLimiters,
         name: &ServiceName,
-        aim: Aim,
-    ) -> Result<(Option<Try<'a>>, Place<'a>), Unregistered> {
-        let calls = aim.among(kinds);
+        purpose: CallPurpose,
+    ) -> Result<(Option<BreakerBypass<'a>>, CallSlot<'a>), Unregistered> {
+        let calls = purpose.limiter(limiters);
         let slow_start = || {
-            if aim == Aim::Decision {
+            if purpose == CallPurpose::Decision {
                 return None;
             }
             let service = self.service(name).ok()?;
             self.breakers.slow_start(&service)
         };
         loop {
-            let must_bypass = aim.insists() && self.is_tripped(&*self.service(name)?);
-            let bypass = if must_bypass { Some(calls.insist().await) } else { None };
-            let place = calls.enter(slow_start).await;
-            let Some(bypass) = bypass else { return Ok((None, place)) };
+            let must_bypass = purpose.may_bypass_breaker() && self.is_tripped(&*self.service(name)?);
+            let bypass = if must_bypass { Some(calls.bypass_breaker().await) } else { None };
+            let slot = calls.acquire(slow_start).await;
+            let Some(bypass) = bypass else { return Ok((None, slot)) };
             // Both waits may have been long, so check again.
             if !self.is_tripped(&*self.service(name)?) {
-                return Ok((None, place));
+                return Ok((None, slot));
             }
-            if bypass.holds() {
-                return Ok((Some(bypass), place));
+            if bypass.is_valid() {
+                return Ok((Some(bypass), slot));
             }
         }
     }
@@ -436,32 +456,33 @@ impl Caller {
         let is_forced = |state: &State| {
             state.breakers.get(&service.name).is_some_and(|record| record.mode == Mode::ForcedOpen)
         };
-        !matches!(self.breakers.room(service).gate, Gate::Go(_)) && !is_forced(&self.registry.borrow())
+        !matches!(self.breakers.limit(service).gate, Gate::Allow(_)) && !is_forced(&self.registry.borrow())
     }
 
     /// Asks the cluster for the probe of an open breaker, if one is due. The next call is then the probe, which must begin within
     /// seconds.
-    async fn ask_for_probe(&self, service: &Service) {
-        if let Gate::Ask { epoch } = self.breakers.room(service).gate {
-            self.breakers.ask(service, epoch);
-            tokio::time::sleep(BLOCKED).await;
+    async fn request_probe(&self, service: &Service) {
+        if let Gate::RequestProbe { epoch } = self.breakers.limit(service).gate {
+            self.breakers.request_probe(service, epoch);
+            tokio::time::sleep(BREAKER_POLL_INTERVAL).await;
         }
     }
 
     async fn wait_for_breaker(&self, service: &Service) {
-        if let Gate::ParkedUntil(at) = self.breakers.room(service).gate {
-            tokio::time::sleep(at.since(self.clock.now()).clamp(BLOCKED, TELL_PAUSE)).await;
+        if let Gate::BlockedUntil(at) = self.breakers.limit(service).gate {
+            tokio::time::sleep(at.since(self.clock.now()).clamp(BREAKER_POLL_INTERVAL, MAX_DECISION_BACKOFF))
+                .await;
         }
     }
 
-    fn calls_to(&self, service: &ServiceName) -> Arc<Kinds> {
-        let mut calls = self.calls.lock();
+    fn limiters_for(&self, service: &ServiceName) -> Arc<CallLimiters> {
+        let mut calls = self.limiters.lock();
         Arc::clone(calls.entry(service.clone()).or_default())
     }
 }
 
-fn begin_span(tracer: &dyn Tracer, task: &Task, phase: &str) -> Arc<dyn Span> {
-    let Task { transaction, participant, .. } = task;
+fn begin_span(tracer: &dyn Tracer, task: &BranchTask, phase: &str) -> Arc<dyn Span> {
+    let BranchTask { transaction, participant, .. } = task;
     let parent = tracer.transaction(transaction.id.0.as_u128());
     let span = tracer.begin(format!("{phase} {}", participant.service), SpanKind::Client, Some(&parent));
     span.set("hub.transaction.id", transaction.id.to_string().into());

@@ -9,27 +9,27 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::port::{Held, HoldEnd, StoreError};
+use hub_core::port::{HeldMessage, HoldResolution, StoreError};
 use hub_core::time::Timestamp;
-use hub_core::transaction::{Answer, Standing};
+use hub_core::transaction::{BranchState, CallResult};
 
-use super::caller::Caller;
+use super::caller::ParticipantCaller;
 use super::driver::Ports;
 
 /// The first pause before a sender that has not decided is asked again; it doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
 /// The longest pause.
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// Maximum decisions in one write.
 const WRITE_BATCH: usize = 500;
 /// Time limit for one write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const DISCARDED: HoldEnd = HoldEnd::Drop { reason: "discarded" };
+const DISCARDED: HoldResolution = HoldResolution::Drop { reason: "discarded" };
 
 /// A message whose sender's decision is overdue.
-pub(super) struct Question {
-    pub(super) held: Held,
+pub(super) struct CheckBack {
+    pub(super) held: HeldMessage,
     /// Where the sender is asked.
     pub(super) path: Arc<str>,
 }
@@ -37,9 +37,9 @@ pub(super) struct Question {
 /// The questions to senders, while this node leads.
 pub(super) struct CheckBacks<'a> {
     ports: &'a Ports,
-    caller: &'a Caller,
+    caller: &'a ParticipantCaller,
     /// The senders with a question in flight, and the messages that they are asked about next.
-    queues: HashMap<ServiceName, VecDeque<Question>>,
+    queues: HashMap<ServiceName, VecDeque<CheckBack>>,
     /// Messages whose question is in flight, or whose decision is not written yet.
     in_progress: HashSet<MessageId>,
     /// Messages whose decision was written since the last scan began, which may still list them.
@@ -47,7 +47,7 @@ pub(super) struct CheckBacks<'a> {
     /// Messages whose senders were asked and have not decided.
     undecided: HashMap<MessageId, Undecided>,
     /// Decisions that wait for the write in flight.
-    unwritten: Vec<(MessageId, HoldEnd)>,
+    unwritten: Vec<(MessageId, HoldResolution)>,
     is_writing: bool,
     tasks: FuturesUnordered<BoxFuture<'a, Event>>,
 }
@@ -57,7 +57,7 @@ struct Undecided {
     /// The revision of the control state then.
     revision: u64,
     /// What the sender answered.
-    answer: Answer,
+    response: CallResult,
     /// When to ask again, and the pause after that.
     due: Timestamp,
     pause: Duration,
@@ -66,10 +66,10 @@ struct Undecided {
 /// The end of a question or of a write.
 enum Event {
     /// `revision` is that of the control state when the question began.
-    Answered {
-        held: Held,
+    Responded {
+        held: HeldMessage,
         revision: u64,
-        answer: Answer,
+        response: CallResult,
     },
     Written {
         messages: Vec<MessageId>,
@@ -78,7 +78,7 @@ enum Event {
 }
 
 impl<'a> CheckBacks<'a> {
-    pub(super) fn new(ports: &'a Ports, caller: &'a Caller) -> Self {
+    pub(super) fn new(ports: &'a Ports, caller: &'a ParticipantCaller) -> Self {
         Self {
             ports,
             caller,
@@ -93,24 +93,24 @@ impl<'a> CheckBacks<'a> {
     }
 
     /// Replaces the queues with the result of a scan: all messages whose sender's decision is overdue.
-    pub(super) fn schedule(&mut self, mut overdue: Vec<Question>) {
-        let listed: HashSet<MessageId> = overdue.iter().map(|question| question.held.id).collect();
+    pub(super) fn schedule(&mut self, mut overdue: Vec<CheckBack>) {
+        let listed: HashSet<MessageId> = overdue.iter().map(|check_back| check_back.held.id).collect();
         self.undecided.retain(|id, _| listed.contains(id));
         let written = std::mem::take(&mut self.written);
         let now = self.ports.clock.now();
-        overdue.retain(|Question { held, .. }| {
-            let is_due = self.backoff(held).is_none_or(|last| last.due <= now);
+        overdue.retain(|CheckBack { held, .. }| {
+            let is_due = self.last_attempt(held).is_none_or(|last| last.due <= now);
             is_due && !self.in_progress.contains(&held.id) && !written.contains(&held.id)
         });
         // First questions go first, so that a sender's undecided messages cannot starve its others.
-        overdue.sort_by_cached_key(|question| self.undecided.get(&question.held.id).map(|last| last.due));
+        overdue.sort_by_cached_key(|check_back| self.undecided.get(&check_back.held.id).map(|last| last.due));
         self.queues.values_mut().for_each(VecDeque::clear);
-        for question in overdue {
-            match self.queues.get_mut(&question.held.sender) {
-                Some(queue) => queue.push_back(question),
+        for check_back in overdue {
+            match self.queues.get_mut(&check_back.held.sender) {
+                Some(queue) => queue.push_back(check_back),
                 None => {
-                    self.queues.insert(question.held.sender.clone(), VecDeque::new());
-                    self.ask(question);
+                    self.queues.insert(check_back.held.sender.clone(), VecDeque::new());
+                    self.start(check_back);
                 }
             }
         }
@@ -120,7 +120,7 @@ impl<'a> CheckBacks<'a> {
     pub(super) async fn drain(&mut self) {
         while let Some(event) = self.tasks.next().await {
             match event {
-                Event::Answered { held, revision, answer } => self.on_answer(&held, revision, answer),
+                Event::Responded { held, revision, response } => self.on_response(&held, revision, response),
                 Event::Written { messages, result } => self.on_written(messages, result),
             }
             self.write();
@@ -133,41 +133,44 @@ impl<'a> CheckBacks<'a> {
         self.undecided.len() + self.in_progress.len() + self.written.len()
     }
 
-    fn ask(&mut self, Question { held, path }: Question) {
+    fn start(&mut self, CheckBack { held, path }: CheckBack) {
         let caller = self.caller;
         let revision = self.ports.registry.borrow().revision;
         self.in_progress.insert(held.id);
         self.tasks.push(Box::pin(async move {
-            let answer = caller.ask_sender(&held, &path).await;
-            Event::Answered { held, revision, answer }
+            let response = caller.check_back(&held, &path).await;
+            Event::Responded { held, revision, response }
         }));
     }
 
-    fn on_answer(&mut self, held: &Held, revision: u64, answer: Answer) {
+    fn on_response(&mut self, held: &HeldMessage, revision: u64, answer: CallResult) {
         // A sender that is silent gets no more questions before the next scan.
-        let queue = self.queues.get_mut(&held.sender).filter(|_| !matches!(answer, Answer::Silence(_)));
+        let queue =
+            self.queues.get_mut(&held.sender).filter(|_| !matches!(answer, CallResult::NoResponse(_)));
         match queue.and_then(VecDeque::pop_front) {
-            Some(next) => self.ask(next),
+            Some(next) => self.start(next),
             None => drop(self.queues.remove(&held.sender)),
         }
         let hold_end = match answer {
-            Answer::Said { status: 200..=299, standing: Some(Standing::Committed), .. } => HoldEnd::Release,
-            Answer::Said { status: 200..=299, standing: Some(Standing::Aborted), .. } => DISCARDED,
-            _ => return self.ask_later(held, revision, answer),
+            CallResult::Response { status: 200..=299, state: Some(BranchState::Committed), .. } => {
+                HoldResolution::Release
+            }
+            CallResult::Response { status: 200..=299, state: Some(BranchState::Aborted), .. } => DISCARDED,
+            _ => return self.retry_later(held, revision, answer),
         };
         self.undecided.remove(&held.id);
         self.unwritten.push((held.id, hold_end));
     }
 
     /// Without a clear answer, the message stays held. Logs an answer only if it differs from the last one.
-    fn ask_later(&mut self, held: &Held, revision: u64, answer: Answer) {
-        if self.undecided.get(&held.id).is_none_or(|last| last.answer != answer) {
-            tracing::warn!(message = %held.id, sender = %held.sender, ?answer, "a held message is waiting for its sender's decision");
+    fn retry_later(&mut self, held: &HeldMessage, revision: u64, response: CallResult) {
+        if self.undecided.get(&held.id).is_none_or(|last| last.response != response) {
+            tracing::warn!(message = %held.id, sender = %held.sender, answer = ?response, "a held message is waiting for its sender's decision");
         }
-        let pause = self.backoff(held).map_or(FIRST_PAUSE, |last| last.pause);
+        let pause = self.last_attempt(held).map_or(INITIAL_BACKOFF, |last| last.pause);
         let due = self.ports.clock.now().plus(pause);
         self.undecided
-            .insert(held.id, Undecided { revision, answer, due, pause: (pause * 2).min(LONGEST_PAUSE) });
+            .insert(held.id, Undecided { revision, response, due, pause: (pause * 2).min(MAX_BACKOFF) });
         self.in_progress.remove(&held.id);
     }
 
@@ -204,12 +207,12 @@ impl<'a> CheckBacks<'a> {
     /// The last question about a message, unless the sender may give another answer by now: it was silent and has come back
     /// since, or its registration has changed. Registering again without a change counts only if it was silent, because some
     /// services do that all the time.
-    fn backoff(&self, held: &Held) -> Option<&Undecided> {
+    fn last_attempt(&self, held: &HeldMessage) -> Option<&Undecided> {
         let last = self.undecided.get(&held.id)?;
         let state = self.ports.registry.borrow();
-        let changed = match last.answer {
-            Answer::Silence(_) => state.revivals.get(&held.sender).map(|revival| revival.revision),
-            Answer::Said { .. } | Answer::Unclear { .. } => {
+        let changed = match last.response {
+            CallResult::NoResponse(_) => state.revivals.get(&held.sender).map(|recovery| recovery.revision),
+            CallResult::Response { .. } | CallResult::Unclear { .. } => {
                 state.services.get(&held.sender).map(|service| service.revision)
             }
         };

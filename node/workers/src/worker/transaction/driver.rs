@@ -9,18 +9,18 @@ use hub_core::id::NodeId;
 use hub_core::port::{Clock, IdSource, Leadership, Replicator, Tracer, TransactionStore};
 use hub_outbound::Outbound;
 
-use super::caller::Caller;
-use super::held::Keeper;
+use super::caller::ParticipantCaller;
+use super::held::HeldMessageResolver;
 use super::metrics::Metrics;
 use super::session::Session;
-use crate::lifecycle::{Tokens, Work};
+use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::Registry;
 use crate::worker::breaker;
 
 /// Time limit for one attempt to have the leadership confirmed.
-const CONFIRM: Duration = Duration::from_secs(5);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed attempt.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The ports of the driver.
 pub struct Ports {
@@ -47,9 +47,9 @@ pub struct Ports {
 }
 
 /// Drives transactions while this node leads.
-pub struct Driver {
+pub struct Coordinator {
     pub(super) ports: Arc<Ports>,
-    pub(super) caller: Arc<Caller>,
+    pub(super) caller: Arc<ParticipantCaller>,
 }
 
 impl Ports {
@@ -57,8 +57,8 @@ impl Ports {
     ///
     /// # Errors
     /// Its metrics are registered already.
-    pub fn build(self) -> Result<Driver, prometheus::Error> {
-        let caller = Caller {
+    pub fn build(self) -> Result<Coordinator, prometheus::Error> {
+        let caller = ParticipantCaller {
             registry: self.registry.clone(),
             outbound: self.outbound.clone(),
             breakers: self.breakers.clone(),
@@ -66,9 +66,9 @@ impl Ports {
             ids: Arc::clone(&self.ids),
             tracer: self.tracer.clone(),
             metrics: Metrics::register(&self.metrics)?,
-            calls: Default::default(),
+            limiters: Default::default(),
         };
-        Ok(Driver { ports: Arc::new(self), caller: Arc::new(caller) })
+        Ok(Coordinator { ports: Arc::new(self), caller: Arc::new(caller) })
     }
 
     fn leads(&self, leadership: Leadership) -> bool {
@@ -76,7 +76,7 @@ impl Ports {
     }
 }
 
-impl Driver {
+impl Coordinator {
     async fn drive(&self) {
         loop {
             let seen = self.ports.control.leadership();
@@ -85,22 +85,22 @@ impl Driver {
                 continue;
             }
             let leading = async {
-                self.wait_until(|state| !state.rests_transactions()).await;
-                self.confirm().await;
+                self.wait_until(|state| !state.transactions_paused()).await;
+                self.confirm_leadership().await;
                 let formats = self.ports.registry.borrow().formats;
                 let session = Session::new(&self.ports, &self.caller, seen.term);
-                let keeper = Keeper::new(&self.ports, &self.caller);
+                let resolver = HeldMessageResolver::new(&self.ports, &self.caller);
                 tokio::select! {
                     // Transactions may have been paused while the leadership was confirmed, so check that first.
                     biased;
-                    () = self.wait_until(State::rests_transactions) => {
+                    () = self.wait_until(State::transactions_paused) => {
                         tracing::info!("transactions are paused: no participant is called");
                     }
                     // After an upgrade, the hub also looks for decisions that were lost in a recovery. Only a new session
                     // considers transactions that have not changed.
                     () = self.wait_until(|state| state.formats != formats) => {}
                     () = session.run() => {}
-                    () = keeper.run() => {}
+                    () = resolver.run() => {}
                 }
             };
             tokio::select! {
@@ -112,10 +112,12 @@ impl Driver {
 
     /// Waits until a majority confirms that this node's state is current. Otherwise, a deposed leader that does not know it yet
     /// would call the participants of transactions that its successor has already decided.
-    async fn confirm(&self) {
-        while let Err(error) = self.ports.control.read_barrier(self.ports.clock.instant() + CONFIRM).await {
+    async fn confirm_leadership(&self) {
+        while let Err(error) =
+            self.ports.control.read_barrier(self.ports.clock.instant() + CONFIRM_TIMEOUT).await
+        {
             tracing::debug!(%error, "no majority confirms this leader; transactions wait");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -137,10 +139,10 @@ impl Driver {
 }
 
 #[async_trait]
-impl Work for Driver {
+impl Worker for Coordinator {
     /// Runs until `tokens.soft` is cancelled. Calls in progress may be cut off, because the next leader repeats them for all open
     /// transactions.
-    async fn run(self, tokens: Tokens) {
+    async fn run(self, tokens: ShutdownTokens) {
         tokens.soft.run_until_cancelled(self.drive()).await;
     }
 }

@@ -14,17 +14,17 @@ use prometheus::{Gauge, IntGauge, IntGaugeVec, Opts};
 use crate::worker::Registry;
 
 /// Exports the state as metrics.
-pub struct Gauges {
+pub struct TransactionGauges {
     state: Registry,
     clock: Arc<dyn Clock>,
     in_doubt: IntGauge,
     oldest: Gauge,
     stuck: IntGaugeVec,
     /// Allows one reader at a time.
-    reading: Mutex<()>,
+    update_lock: Mutex<()>,
 }
 
-impl Gauges {
+impl TransactionGauges {
     /// Creates the gauges for this state.
     ///
     /// # Errors
@@ -48,11 +48,11 @@ impl Gauges {
                 ),
                 &["service"],
             )?,
-            reading: Mutex::default(),
+            update_lock: Mutex::default(),
         })
     }
 
-    fn read(&self) {
+    fn update(&self) {
         let transactions = self.state.borrow().transactions.clone();
         let mut count = 0;
         let mut oldest = None;
@@ -78,14 +78,14 @@ impl Gauges {
     }
 }
 
-impl Collector for Gauges {
+impl Collector for TransactionGauges {
     fn desc(&self) -> Vec<&Desc> {
         [self.in_doubt.desc(), self.oldest.desc(), self.stuck.desc()].concat()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _reading = self.reading.lock();
-        self.read();
+        let _reading = self.update_lock.lock();
+        self.update();
         [self.in_doubt.collect(), self.oldest.collect(), self.stuck.collect()].concat()
     }
 }

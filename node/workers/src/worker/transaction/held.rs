@@ -7,34 +7,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::MessageId;
-use hub_core::message::Hold;
-use hub_core::port::{Held, HoldEnd, StoreError};
+use hub_core::message::HoldKind;
+use hub_core::port::{HeldMessage, HoldResolution, StoreError};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Phase, Status, Transaction, TransactionId};
 
-use super::caller::Caller;
-use super::check_back::{CheckBacks, Question};
+use super::caller::ParticipantCaller;
+use super::check_back::{CheckBack, CheckBacks};
 use super::driver::Ports;
 
 /// The pause between two checks.
-const LOOK: Duration = Duration::from_secs(5);
+const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// A message that is younger than this may still be about to join its transaction.
-const OLD: Duration = Duration::from_secs(30);
+const MIN_AGE: Duration = Duration::from_secs(30);
 /// Maximum messages in one step.
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 /// Time limit for one step.
-const STEP: Duration = Duration::from_secs(10);
+const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before an unknown transaction is looked for again.
-const LOST_PAUSE: Duration = Duration::from_secs(300);
+const LOST_RECHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Looks after held messages while this node leads.
-pub(super) struct Keeper<'a> {
+pub(super) struct HeldMessageResolver<'a> {
     scanner: Scanner<'a>,
     check_backs: CheckBacks<'a>,
 }
 
-impl<'a> Keeper<'a> {
-    pub(super) fn new(ports: &'a Ports, caller: &'a Arc<Caller>) -> Self {
+impl<'a> HeldMessageResolver<'a> {
+    pub(super) fn new(ports: &'a Ports, caller: &'a Arc<ParticipantCaller>) -> Self {
         Self {
             scanner: Scanner { ports, caller, lost: HashMap::new() },
             check_backs: CheckBacks::new(ports, caller),
@@ -44,7 +44,7 @@ impl<'a> Keeper<'a> {
     /// Runs until it is dropped.
     pub(super) async fn run(mut self) {
         loop {
-            if let Err(error) = self.scan_after(tokio::time::sleep(LOOK)).await {
+            if let Err(error) = self.scan_after(tokio::time::sleep(SCAN_INTERVAL)).await {
                 tracing::debug!(%error, "held messages could not be checked; trying again later");
             }
         }
@@ -52,9 +52,9 @@ impl<'a> Keeper<'a> {
 
     /// Waits for `pause`, scans the held messages, and queues the questions to their senders. The questions of earlier scans
     /// continue meanwhile, and no scan waits for them.
-    pub(super) async fn scan_after(&mut self, pause: impl Future<Output = ()>) -> Result<(), StoreError> {
+    pub(super) async fn scan_after(&mut self, delay: impl Future<Output = ()>) -> Result<(), StoreError> {
         let mut scan = pin!(async {
-            pause.await;
+            delay.await;
             self.scanner.scan().await
         });
         let overdue = tokio::select! {
@@ -83,21 +83,21 @@ impl<'a> Keeper<'a> {
 /// Goes through the held messages. It calls no service.
 struct Scanner<'a> {
     ports: &'a Ports,
-    caller: &'a Caller,
+    caller: &'a ParticipantCaller,
     /// Messages whose transaction was found nowhere, and when to look for it again.
     lost: HashMap<MessageId, Timestamp>,
 }
 
 impl Scanner<'_> {
     /// Ends the holds that transactions have decided. Returns the messages whose sender's decision is overdue.
-    async fn scan(&mut self) -> Result<Vec<Question>, StoreError> {
+    async fn scan(&mut self) -> Result<Vec<CheckBack>, StoreError> {
         let now = self.ports.clock.now();
         let mut after = None;
         let mut overdue = Vec::new();
         let mut longest = Duration::ZERO;
         let mut seen: HashSet<MessageId> = HashSet::new();
         loop {
-            let held = self.ports.store.held(now, after, PAGE).await?;
+            let held = self.ports.store.held(now, after, PAGE_SIZE).await?;
             let Some(last) = held.last() else {
                 self.caller.metrics.undecided.set(longest.as_secs_f64());
                 // Forget messages that are not held any more.
@@ -106,48 +106,48 @@ impl Scanner<'_> {
             };
             after = Some(last.id);
             // A deposed leader that does not know it yet must not decide by its own state.
-            let deadline = self.ports.clock.instant() + STEP;
+            let deadline = self.ports.clock.instant() + STORE_TIMEOUT;
             if let Err(error) = self.ports.control.read_barrier(deadline).await {
                 return Err(StoreError::Unavailable { reason: error.to_string(), retryable: true });
             }
             let mut hold_ends = Vec::new();
             for message in held {
                 match message.hold {
-                    Hold::Transaction(id) if message.created_at.plus(OLD) <= now => {
+                    HoldKind::Transaction(id) if message.created_at.plus(MIN_AGE) <= now => {
                         seen.insert(message.id);
-                        let hold_end = self.judge_by_transaction(&message, id, now).await?;
+                        let hold_end = self.resolve_by_transaction(&message, id, now).await?;
                         hold_ends.extend(hold_end.map(|hold_end| (message.id, hold_end)));
                     }
-                    Hold::Sender { ref path, check_at } if check_at <= now => {
+                    HoldKind::Sender { ref path, check_at } if check_at <= now => {
                         longest = longest.max(now.since(check_at));
-                        overdue.push(Question { path: Arc::clone(path), held: message });
+                        overdue.push(CheckBack { path: Arc::clone(path), held: message });
                     }
-                    Hold::Transaction(_) | Hold::Sender { .. } => {}
+                    HoldKind::Transaction(_) | HoldKind::Sender { .. } => {}
                 }
             }
             if !hold_ends.is_empty() {
-                self.ports.store.end_hold(hold_ends, self.ports.clock.instant() + STEP).await?;
+                self.ports.store.end_hold(hold_ends, self.ports.clock.instant() + STORE_TIMEOUT).await?;
             }
         }
     }
 
     /// Decides about a message; `None` if it stays held.
-    async fn judge_by_transaction(
+    async fn resolve_by_transaction(
         &mut self,
-        held: &Held,
+        held: &HeldMessage,
         id: TransactionId,
         now: Timestamp,
-    ) -> Result<Option<HoldEnd>, StoreError> {
+    ) -> Result<Option<HoldResolution>, StoreError> {
         let known = self.ports.registry.borrow().transactions.get(id).cloned();
         let hold_end = match known {
             Some(transaction) => hold_end_of(&transaction, held.id),
             None if self.lost.get(&held.id).is_some_and(|again| *again > now) => None,
             None => {
-                let deadline = self.ports.clock.instant() + STEP;
+                let deadline = self.ports.clock.instant() + STORE_TIMEOUT;
                 match self.ports.store.archived(id, deadline).await? {
                     Some(transaction) => hold_end_of(&transaction, held.id),
                     None => {
-                        self.keep(held, id, now);
+                        self.keep_held(held, id, now);
                         None
                     }
                 }
@@ -163,8 +163,8 @@ impl Scanner<'_> {
     /// may have begun it, or this one may have lost it in a restore or a recovery. The id does not always show that, because a
     /// recovered cluster keeps its own id and reuses the lost log indexes. There is hardly any other cause: the archive has every
     /// transaction that ended within the last week.
-    fn keep(&mut self, held: &Held, id: TransactionId, now: Timestamp) {
-        if self.lost.insert(held.id, now.plus(LOST_PAUSE)).is_none() {
+    fn keep_held(&mut self, held: &HeldMessage, id: TransactionId, now: Timestamp) {
+        if self.lost.insert(held.id, now.plus(LOST_RECHECK_INTERVAL)).is_none() {
             tracing::warn!(
                 message = %held.id, sender = %held.sender, transaction = %id,
                 "a message stays held, because its transaction is not known here: find out whether that has committed, then run \
@@ -181,10 +181,10 @@ impl Drop for Scanner<'_> {
     }
 }
 
-const NOT_ATTACHED: HoldEnd = HoldEnd::Drop { reason: "not_attached" };
+const NOT_ATTACHED: HoldResolution = HoldResolution::Drop { reason: "not_attached" };
 
 /// The transaction's decision about a message that is still held.
-fn hold_end_of(transaction: &Transaction, message: MessageId) -> Option<HoldEnd> {
+fn hold_end_of(transaction: &Transaction, message: MessageId) -> Option<HoldResolution> {
     if !transaction.messages.contains(&message) {
         // While the transaction is active, the message may still join.
         return (transaction.status() != Status::Active).then_some(NOT_ATTACHED);

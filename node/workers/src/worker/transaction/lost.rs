@@ -6,29 +6,29 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use hub_core::control::{Command, Reply, Step, TransactionCommand};
+use hub_core::control::{Command, DriverStep, Reply, TransactionCommand};
 use hub_core::id::{BranchId, RequestId};
 use hub_core::port::{Replicator, Submitted};
-use hub_core::transaction::{Asked, Branch, Outcome, Status, Transaction, Vote};
+use hub_core::transaction::{Branch, Outcome, RequestedPhase, Status, Transaction, Vote};
 use uuid::Uuid;
 
-use super::caller::{Caller, Task};
+use super::caller::{BranchTask, ParticipantCaller};
 
 /// Time limit for a report to the cluster.
-const TELL: Duration = Duration::from_secs(5);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed report.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The search for the decision on one transaction.
-pub(super) struct Search {
-    pub(super) caller: Arc<Caller>,
+pub(super) struct DecisionSearch {
+    pub(super) caller: Arc<ParticipantCaller>,
     pub(super) control: Arc<dyn Replicator<Command, Reply>>,
     /// The term in which this node leads.
     pub(super) term: u64,
     pub(super) transaction: Arc<Transaction>,
 }
 
-impl Search {
+impl DecisionSearch {
     /// Asks the participants, and reports the result until the cluster has it.
     pub(super) async fn run(self) {
         let commands = self.commands(self.find().await);
@@ -38,12 +38,12 @@ impl Search {
                 request: RequestId(Uuid::nil()),
                 command: Command::Transaction(command.clone()),
             };
-            let deadline = self.caller.clock.instant() + TELL;
+            let deadline = self.caller.clock.instant() + PROPOSE_TIMEOUT;
             self.control.propose_in_term(self.term, commands.iter().map(submit).collect(), deadline)
         };
         while let Err(error) = propose().await {
             tracing::debug!(%error, "the decision on a transaction could not be reported to the cluster");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -51,23 +51,23 @@ impl Search {
     async fn find(&self) -> Option<(BranchId, Outcome)> {
         // Participants that only read are never told a decision.
         let told = self.transaction.branches.iter().filter(|branch| !branch.participant.read_only);
-        let mut answers: FuturesUnordered<_> = told.map(|branch| self.ask(branch)).collect();
-        while let Some(answer) = answers.next().await {
-            if answer.is_some() {
-                return answer;
+        let mut answers: FuturesUnordered<_> = told.map(|branch| self.query(branch)).collect();
+        while let Some(response) = answers.next().await {
+            if response.is_some() {
+                return response;
             }
         }
         None
     }
 
-    async fn ask(&self, branch: &Branch) -> Option<(BranchId, Outcome)> {
-        let task = Task {
+    async fn query(&self, branch: &Branch) -> Option<(BranchId, Outcome)> {
+        let task = BranchTask {
             transaction: Arc::clone(&self.transaction),
             participant: branch.participant.clone(),
             epoch: self.term,
             deadline: self.caller.clock.now(),
         };
-        let outcome = self.caller.recall(&task).await?;
+        let outcome = self.caller.query_outcome(&task).await?;
         Some((task.participant.id, outcome))
     }
 
@@ -76,9 +76,9 @@ impl Search {
     fn commands(&self, found: Option<(BranchId, Outcome)>) -> Vec<TransactionCommand> {
         use TransactionCommand as C;
         let id = self.transaction.id;
-        let voted = |votes| C::Drive { term: self.term, steps: vec![Step::Voted { id, votes }] };
+        let voted = |votes| C::Drive { term: self.term, steps: vec![DriverStep::Voted { id, votes }] };
         let were_asked = voted(Vec::new());
-        let commit = C::Ask { id, asked: Asked::Commit, if_version: None };
+        let commit = C::Ask { id, asked: RequestedPhase::Commit, if_version: None };
         match found {
             None => vec![were_asked],
             Some((branch, Outcome::Aborted)) => {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
-use hub_core::transaction::{Answer, Call, Decision, Outcome, Reason, Transaction, Vote};
+use hub_core::transaction::{Call, CallResult, Decision, Outcome, Reason, Transaction, Vote};
 use prometheus::{Gauge, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
 
-use super::session::LATE;
+use super::session::VOTE_TIMEOUT_REASON;
 use crate::worker::labels::Labels;
 
 /// Maximum number of services with their own label.
-const LABELS: usize = 1_000;
+const MAX_LABELS: usize = 1_000;
 
 /// The metrics of the driver.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Metrics {
                 "hub_held_message_oldest_undecided_seconds",
                 "Time that the oldest held message has waited for its sender's overdue decision, in seconds; 0 if none is overdue; reported only by the leader",
             )?,
-            labels: Labels::new(LABELS),
+            labels: Labels::new(MAX_LABELS),
         };
         registry.register(Box::new(metrics.transactions.clone()))?;
         registry.register(Box::new(metrics.phases.clone()))?;
@@ -67,19 +67,19 @@ impl Metrics {
     }
 
     /// Counts a call of a participant; if `call` is `None`, a call for its status.
-    pub(super) fn called(&self, service: &ServiceName, call: Option<Call>, answer: &Answer) {
-        let class = match answer {
-            Answer::Said { status, .. } | Answer::Unclear { status, .. } => match status {
+    pub(super) fn called(&self, service: &ServiceName, call: Option<Call>, response: &CallResult) {
+        let class = match response {
+            CallResult::Response { status, .. } | CallResult::Unclear { status, .. } => match status {
                 200..=299 => "2xx",
                 300..=399 => "3xx",
                 409 => "409",
                 400..=499 => "4xx",
                 _ => "5xx",
             },
-            Answer::Silence(class) => class,
+            CallResult::NoResponse(class) => class,
         };
         let phase = call.map_or("status", Call::as_str);
-        self.callbacks.with_label_values(&[self.labels.of(service), phase, class]).inc();
+        self.callbacks.with_label_values(&[self.labels.label(service), phase, class]).inc();
     }
 
     /// Counts the decision on a transaction.
@@ -90,7 +90,7 @@ impl Metrics {
         let labels = [mode, decision.outcome.as_str(), reason(transaction, decision)];
         self.transactions.with_label_values(&labels).inc();
         if let Some((from, to)) = transaction.frozen_at.zip(transaction.prepared_at) {
-            self.took("prepare", to.since(from));
+            self.observe_phase("prepare", to.since(from));
         }
     }
 
@@ -101,11 +101,11 @@ impl Metrics {
                 Outcome::Committed => "commit",
                 Outcome::Aborted => "abort",
             };
-            self.took(phase, ended.since(decision.at));
+            self.observe_phase(phase, ended.since(decision.at));
         }
     }
 
-    fn took(&self, phase: &str, time: Duration) {
+    fn observe_phase(&self, phase: &str, time: Duration) {
         self.phases.with_label_values(&[phase]).observe(time.as_secs_f64());
     }
 }
@@ -117,7 +117,7 @@ pub(super) fn reason(transaction: &Transaction, decision: &Decision) -> &'static
         _ => None,
     };
     match vote {
-        Some(Vote::No { reason }) if **reason == *LATE => "timed_out",
+        Some(Vote::No { reason }) if **reason == *VOTE_TIMEOUT_REASON => "timed_out",
         _ => decision.reason.as_str(),
     }
 }

@@ -7,22 +7,22 @@
 //! a decision, `check_back` asks their senders, `news` wakes clients, and `gauges` exports the state as metrics. Nothing here
 //! decides: the state machine does.
 
+mod availability;
 mod caller;
-mod calls;
 mod check_back;
 mod driver;
 mod gauges;
 mod held;
+mod limiter;
 mod lost;
 mod metrics;
-mod news;
-mod reach;
+mod notifier;
 mod report;
 mod session;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use driver::{Driver, Ports};
-pub use gauges::Gauges;
-pub use news::News;
+pub use driver::{Coordinator, Ports};
+pub use gauges::TransactionGauges;
+pub use notifier::LocalNotifier;

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
-use hub_core::message::{Attempt, Fingerprint, Hold, IdempotencyKey, NewMessage, Priority};
-use hub_core::port::{BacklogLimits, Want};
+use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
+use hub_core::port::{BacklogLimits, FreeSlots};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
-use hub_storage::sqlite::command::{ClaimDue, ClaimOne, Given, Insert, Item, Sweep};
+use hub_storage::sqlite::command::{ClaimDue, ClaimOne, HoldDecision, Insert, Item, Sweep};
 use hub_storage::sqlite::{Command, Reply};
 use hub_storage::suite::{TestSlots, plain_message};
 use proptest::prelude::*;
 use uuid::Uuid;
 
 /// The bounds of every insert.
-pub(crate) const BOUNDS: BacklogLimits =
+pub(crate) const LIMITS: BacklogLimits =
     BacklogLimits { count: 6, bytes: 120, age: Some(Duration::from_secs(20)) };
 /// How old messages of the test may become, in milliseconds.
 pub(crate) const MAX_AGE: u64 = 40_000;
@@ -24,7 +24,7 @@ pub(crate) const RETENTION: u64 = 60_000;
 
 /// One message of an insert.
 #[derive(Clone, Debug)]
-pub(crate) struct New {
+pub(crate) struct MessageSpec {
     number: u8,
     target: u8,
     priority: u8,
@@ -40,7 +40,7 @@ pub(crate) enum Op {
     /// Time passes.
     Advance(u64),
     /// Accepts messages, atomically or not, with this many free slots.
-    Insert(Vec<New>, bool, u8),
+    Insert(Vec<MessageSpec>, bool, u8),
     /// Cancels the message with this number, in the request with this number.
     Cancel(u8, u8),
     /// Replays it; the numbers are the same.
@@ -65,13 +65,13 @@ pub(crate) enum Op {
     Drop(Vec<u8>),
 }
 
-fn new() -> impl Strategy<Value = New> {
+fn new() -> impl Strategy<Value = MessageSpec> {
     let key = prop::option::weighted(0.3, (0_u8..3, 0_u8..2));
     let delay = prop::option::weighted(0.2, 0_u16..20_000);
     let ttl = prop::option::weighted(0.3, 0_u16..30_000);
     let held = prop::bool::weighted(0.25);
     (0_u8..20, 0_u8..3, 0_u8..10, delay, ttl, held, key).prop_map(
-        |(number, target, priority, delay, ttl, held, key)| New {
+        |(number, target, priority, delay, ttl, held, key)| MessageSpec {
             number,
             target,
             priority,
@@ -110,7 +110,7 @@ pub(crate) fn ops(most: usize) -> impl Strategy<Value = Vec<Op>> {
 
 /// What the steps so far have made known.
 #[derive(Default)]
-pub(crate) struct World {
+pub(crate) struct CommandGenerator {
     claims: Vec<Claim>,
     requests: u128,
 }
@@ -124,7 +124,7 @@ fn id(number: u8) -> MessageId {
     MessageId(Uuid::from_u128((0x0190_0000_0000_7000_8000_u128 << 48) | u128::from(number)))
 }
 
-impl World {
+impl CommandGenerator {
     /// The request of a step: operators may repeat theirs.
     pub(crate) fn request(&mut self, op: &Op) -> RequestId {
         self.requests += 1;
@@ -154,21 +154,21 @@ impl World {
                     attempt: 1,
                     lease_end: now,
                 }));
-                Command::Insert(Insert::new(items, *atomic, BOUNDS))
+                Command::Insert(Insert::new(items, *atomic, LIMITS))
             }
             Op::Cancel(number, _) => Command::Cancel(id(*number)),
             Op::Replay(number, _) => Command::Replay(id(*number)),
             Op::Discard(number, _) => Command::Discard(id(*number)),
             Op::Claim(wants, node) => {
                 let lease = Duration::from_secs(8);
-                let want = |(number, count): &(u8, u8)| Want {
+                let want = |(number, count): &(u8, u8)| FreeSlots {
                     target: target(*number),
                     count: u32::from(*count),
                     lease,
                 };
                 let wants = wants.iter().map(want).collect();
-                let lift = Duration::from_secs((*node % 2).into());
-                Command::Claim(ClaimDue { owner: NodeId((*node).into()), term: 1, wants, lift })
+                let aging_interval = Duration::from_secs((*node % 2).into());
+                Command::Claim(ClaimDue { owner: NodeId((*node).into()), term: 1, wants, aging_interval })
             }
             Op::Settle(all) => {
                 let all: Vec<_> = all.iter().filter_map(|one| self.settlement(one, now)).collect();
@@ -177,16 +177,16 @@ impl World {
             Op::Sweep(limit) => Command::Sweep(Sweep {
                 limit: (*limit).into(),
                 retention: Duration::from_millis(RETENTION),
-                gone: vec![target(2)],
+                unregistered: vec![target(2)],
             }),
             Op::HoldEnd(all) => {
-                let given = |(number, travels): &(u8, bool)| Given {
+                let given = |(number, travels): &(u8, bool)| HoldDecision {
                     message: id(*number),
-                    dropped: (!travels).then(|| "rolled_back".into()),
+                    drop_reason: (!travels).then(|| "rolled_back".into()),
                 };
                 Command::EndHold(all.iter().map(given).collect())
             }
-            Op::Hasten(all) => Command::Hasten(all.iter().copied().map(id).collect()),
+            Op::Hasten(all) => Command::MakeDue(all.iter().copied().map(id).collect()),
             Op::Expedite(all) => Command::Expedite(all.iter().copied().map(id).collect()),
             Op::ClaimOne(number) => {
                 let lease = Duration::from_secs(8);
@@ -197,7 +197,7 @@ impl World {
     }
 
     /// Records granted claims. Later steps settle them, some of them twice.
-    pub(crate) fn learn(&mut self, reply: &Reply) {
+    pub(crate) fn record_reply(&mut self, reply: &Reply) {
         if let Reply::Claimed(granted) = reply {
             self.claims.extend(granted.iter().flat_map(|one| {
                 [1, 2].map(|node| Claim {
@@ -244,7 +244,7 @@ impl World {
     }
 }
 
-fn message(new: &New, now: Timestamp) -> NewMessage {
+fn message(new: &MessageSpec, now: Timestamp) -> NewMessage {
     let millis = |millis: u16| now.plus(Duration::from_millis(millis.into()));
     NewMessage {
         content: format!("[{},\"{}\"]", new.number, "ä".repeat(new.priority.into())).into(),
@@ -258,7 +258,7 @@ fn message(new: &New, now: Timestamp) -> NewMessage {
             key: format!("key-{key}"),
             fingerprint: Fingerprint([body; 16]),
         }),
-        hold: new.held.then(|| Hold::Transaction(TransactionId(Uuid::nil()))),
+        hold: new.held.then(|| HoldKind::Transaction(TransactionId(Uuid::nil()))),
         ..plain_message(id(new.number), "sender".parse().unwrap(), target(new.target), now)
     }
 }

@@ -6,13 +6,13 @@ use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, Connection, Row, SqliteConnection};
 
 /// The compared fields of a message: status, retries, claimed attempts, doubt, end, reason, and the outcomes of its attempts.
-pub(crate) type Shown = (String, u32, u32, bool, Option<i64>, Option<String>, Vec<(u32, String)>);
+pub(crate) type MessageSummary = (String, u32, u32, bool, Option<i64>, Option<String>, Vec<(u32, String)>);
 
 /// The state that is compared with the model.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct State {
     /// By id.
-    pub(crate) messages: Vec<(Vec<u8>, Shown)>,
+    pub(crate) messages: Vec<(Vec<u8>, MessageSummary)>,
     /// By target: depth, in flight, accepted, delivered, dead letters, bytes.
     pub(crate) backlog: Vec<(String, [i64; 6])>,
     /// Settlements that came too late.
@@ -55,7 +55,7 @@ pub(crate) async fn dump(folder: &Path) -> String {
 }
 
 /// Reads the state for the comparison.
-pub(crate) async fn shown(folder: &Path) -> State {
+pub(crate) async fn read_state(folder: &Path) -> State {
     let mut connection = open(folder).await;
     let mut state = State::default();
     let rows = sqlx::query(

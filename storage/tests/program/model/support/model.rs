@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, RequestId};
-use hub_core::message::{NewMessage, Priority, Status, Stretch, turns};
+use hub_core::message::{NewMessage, Priority, PriorityRange, Status, priority_ranges};
 use hub_core::port::{
     AcceptRefusal, Accepted, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome, SweepReport,
 };
 use hub_core::time::Timestamp;
-use hub_storage::sqlite::command::{ClaimDue, Given, Granted, Insert, Item, Sweep};
+use hub_storage::sqlite::command::{ClaimDue, GrantedClaim, HoldDecision, Insert, Item, Sweep};
 use hub_storage::sqlite::{Command, Reply};
 
-use super::dump::{Shown, State};
+use super::dump::{MessageSummary, State};
 
 /// Body, first message, when it was accepted, when the key was stored.
 type Key = ([u8; 16], MessageId, i64, i64);
@@ -72,7 +72,7 @@ fn status(word: &str) -> Status {
 }
 
 impl Row {
-    fn claim_for(&mut self, owner: u64, now: i64) -> Option<Granted> {
+    fn claim_for(&mut self, owner: u64, now: i64) -> Option<GrantedClaim> {
         if self.expires <= now {
             self.end(now, "expired");
             return None;
@@ -81,7 +81,7 @@ impl Row {
         self.word = "delivering";
         self.claimed_at = now;
         self.claim = Some((owner, now + 8_000));
-        Some(Granted {
+        Some(GrantedClaim {
             message: self.new.id,
             attempt: self.attempt,
             lease_end: Timestamp::from_millis(now + 8_000),
@@ -93,11 +93,11 @@ impl Row {
         ["pending", "delivering", "retrying"].contains(&self.word)
     }
 
-    fn weight(&self) -> i64 {
+    fn size(&self) -> i64 {
         (self.new.content.len() + self.new.metadata.as_deref().unwrap_or_default().len()) as i64
     }
 
-    fn waits(&self) -> bool {
+    fn is_waiting(&self) -> bool {
         ["pending", "retrying"].contains(&self.word)
     }
 
@@ -109,14 +109,14 @@ impl Row {
         self.attempts.values().any(|(_, _, outcome)| !["not_sent", "hub_fault"].contains(outcome))
     }
 
-    fn lapse(&mut self) {
+    fn expire_lease(&mut self) {
         let Some((node, _)) = self.claim.take() else { return };
         self.word = if self.retries > 0 { "retrying" } else { "pending" };
         self.doubt = true;
         self.attempts.insert(self.attempt, (node, self.claimed_at, "no_answer"));
     }
 
-    fn ends(&self) -> i64 {
+    fn ends_at(&self) -> i64 {
         self.expires.min(self.too_old)
     }
 }
@@ -131,13 +131,15 @@ impl Model {
             Command::Claim(claim) => Reply::Claimed(self.claim(now, claim)),
             Command::Settle(all) => Reply::Settled(all.iter().map(|one| self.settle(now, one)).collect()),
             Command::Sweep(sweep) => Reply::Swept(self.sweep(now, sweep)),
-            Command::Audit(_) | Command::ForgetAudits(_) => Reply::Audited,
-            Command::EndHold(all) => Reply::Given(all.iter().map(|given| self.word(now, given)).collect()),
-            Command::Archive(_) | Command::ForgetArchived(_) => Reply::Archived,
-            Command::Hasten(all) => Reply::Settled(all.iter().map(|id| self.hasten(now, *id)).collect()),
+            Command::Audit(_) | Command::PruneAudit(_) => Reply::Audited,
+            Command::EndHold(all) => {
+                Reply::HoldsEnded(all.iter().map(|given| self.end_hold(now, given)).collect())
+            }
+            Command::Archive(_) | Command::PruneArchive(_) => Reply::Archived,
+            Command::MakeDue(all) => Reply::Settled(all.iter().map(|id| self.make_due(now, *id)).collect()),
             Command::Expedite(all) => Reply::Settled(all.iter().map(|id| self.expedite(now, *id)).collect()),
             Command::ClaimOne(claim) => {
-                let row = self.rows.get_mut(&claim.message).filter(|row| row.waits() && row.due <= now);
+                let row = self.rows.get_mut(&claim.message).filter(|row| row.is_waiting() && row.due <= now);
                 Reply::Claimed(row.and_then(|row| row.claim_for(claim.owner.0, now)).into_iter().collect())
             }
             Command::DropDeadLetters(all) => {
@@ -150,7 +152,7 @@ impl Model {
         let before = self.clone();
         let mut answers = Vec::new();
         for item in &insert.items {
-            let limits = insert.limits.for_sender(insert.extra_room);
+            let limits = insert.limits.for_sender(insert.extra_headroom);
             answers.push(self.insert_one(now, item, &limits));
         }
         if insert.atomic && answers.iter().any(Result::is_err) {
@@ -171,7 +173,7 @@ impl Model {
         bounds: &BacklogLimits,
     ) -> Result<Accepted, AcceptRefusal> {
         let new = &item.message;
-        let turn = item.turn.map(Timestamp::as_millis);
+        let turn = item.virtual_time.map(Timestamp::as_millis);
         let claim = item.claim.as_ref().map(|claim| (claim.owner.0, claim.lease_end.as_millis()));
         let answer =
             |id, created_at, replayed| Accepted { id, status: Status::Pending, created_at, replayed };
@@ -189,7 +191,7 @@ impl Model {
             }
             return Ok(answer(*id, Timestamp::from_millis(*created), true));
         }
-        if let Some(bound) = self.full(now, new, bounds) {
+        if let Some(bound) = self.exceeded_limit(now, new, bounds) {
             return Err(AcceptRefusal::BacklogFull {
                 target: new.target.clone(),
                 bound,
@@ -228,24 +230,24 @@ impl Model {
     }
 
     /// The bound that one more message would break.
-    fn full(&self, now: i64, new: &NewMessage, bounds: &BacklogLimits) -> Option<BacklogBound> {
+    fn exceeded_limit(&self, now: i64, new: &NewMessage, bounds: &BacklogLimits) -> Option<BacklogBound> {
         let open = || self.rows.values().filter(|row| row.open() && row.new.target == new.target);
         if open().count() as u64 >= bounds.count {
             return Some(BacklogBound::Count);
         }
-        let bytes: i64 = open().map(Row::weight).sum();
+        let bytes: i64 = open().map(Row::size).sum();
         let text = new.content.len() + new.metadata.as_deref().unwrap_or_default().len();
         if bytes > 0 && bytes as u64 + text as u64 > bounds.bytes {
             return Some(BacklogBound::Bytes);
         }
-        let first = open().filter(|row| row.waits()).map(|row| row.due).min()?;
+        let first = open().filter(|row| row.is_waiting()).map(|row| row.due).min()?;
         let limit = bounds.age?.as_millis() as i64;
         (now - first >= limit).then_some(BacklogBound::Age)
     }
 
-    fn word(&mut self, now: i64, given: &Given) -> Option<Status> {
+    fn end_hold(&mut self, now: i64, given: &HoldDecision) -> Option<Status> {
         let row = self.rows.get_mut(&given.message)?;
-        if row.word == "held" && given.dropped.is_some() {
+        if row.word == "held" && given.drop_reason.is_some() {
             row.end(now, "cancelled");
         } else if row.word == "held" {
             let age = row.new.too_old_at.as_millis() - row.new.created_at.as_millis();
@@ -261,9 +263,9 @@ impl Model {
             return CancelOutcome::Cancelled { may_have_arrived: row.may_have_arrived() };
         }
         if row.claim.is_some_and(|(_, lease)| lease <= now) {
-            row.lapse();
+            row.expire_lease();
         }
-        if !row.waits() {
+        if !row.is_waiting() {
             return CancelOutcome::Conflict(status(row.word));
         }
         row.end(now, "cancelled");
@@ -300,9 +302,9 @@ impl Model {
         DeadLetterOutcome::Done(Status::Discarded)
     }
 
-    fn claim(&mut self, now: i64, claim: &ClaimDue) -> Vec<Granted> {
+    fn claim(&mut self, now: i64, claim: &ClaimDue) -> Vec<GrantedClaim> {
         for row in self.rows.values_mut().filter(|row| row.claim.is_some_and(|(_, lease)| lease <= now)) {
-            row.lapse();
+            row.expire_lease();
         }
         let mut wants: BTreeMap<&str, u32> = BTreeMap::new();
         for want in &claim.wants {
@@ -313,17 +315,17 @@ impl Model {
             let mut due: Vec<&mut Row> = self
                 .rows
                 .values_mut()
-                .filter(|row| row.waits() && row.due <= now && row.new.target.as_str() == target)
+                .filter(|row| row.is_waiting() && row.due <= now && row.new.target.as_str() == target)
                 .collect();
             let first = |priority: Priority| {
                 let of_priority = due.iter().filter(|row| row.new.priority == priority);
                 of_priority.map(|row| Timestamp::from_millis(row.due)).min().map(|due| (priority, due))
             };
             let first: Vec<_> = (0..10).filter_map(Priority::new).filter_map(first).collect();
-            let stretches = turns(&first, claim.lift, Timestamp::from_millis(now));
+            let stretches = priority_ranges(&first, claim.aging_interval, Timestamp::from_millis(now));
             let turn = |row: &Row| {
                 let due = Timestamp::from_millis(row.due);
-                let holds = |stretch: &Stretch| {
+                let holds = |stretch: &PriorityRange| {
                     stretch.priority == row.new.priority && (stretch.from..stretch.until).contains(&due)
                 };
                 stretches.iter().position(holds)
@@ -342,7 +344,7 @@ impl Model {
         granted
     }
 
-    fn hasten(&mut self, now: i64, id: MessageId) -> bool {
+    fn make_due(&mut self, now: i64, id: MessageId) -> bool {
         let row = self.rows.get_mut(&id).filter(|row| row.word == "retrying" && row.due > now);
         row.map(|row| row.due = now).is_some()
     }
@@ -413,10 +415,10 @@ impl Model {
         let mut lapsed: Vec<_> =
             self.rows.values_mut().filter(|row| row.claim.is_some_and(|(_, lease)| lease <= now)).collect();
         lapsed.sort_by_key(|row| (row.claim.map(|(_, lease)| lease), row.new.id));
-        let lapses = lapsed.into_iter().take(limit).map(Row::lapse).count();
+        let lapses = lapsed.into_iter().take(limit).map(Row::expire_lease).count();
         let mut ended: Vec<_> =
-            self.rows.values_mut().filter(|row| row.waits() && row.ends() <= now).collect();
-        ended.sort_by_key(|row| (row.ends(), row.new.id));
+            self.rows.values_mut().filter(|row| row.is_waiting() && row.ends_at() <= now).collect();
+        ended.sort_by_key(|row| (row.ends_at(), row.new.id));
         let mut report = SweepReport::default();
         let mut ends = 0;
         for row in ended.into_iter().take(limit) {
@@ -426,9 +428,9 @@ impl Model {
                 report.expired += 1;
             } else {
                 row.end(now, "dead_letter");
-                let gone = sweep.gone.contains(&row.new.target);
+                let gone = sweep.unregistered.contains(&row.new.target);
                 row.reason = Some(if gone { "no_target" } else { "too_old" });
-                report.buried += 1;
+                report.dead_lettered += 1;
             }
         }
         let expired = self.expire_held(now, limit);
@@ -462,15 +464,15 @@ impl Model {
         report.more =
             limit > 0 && [lapses, ends, expired, old.len(), keys.len()].iter().any(|count| *count >= limit);
         let silent = self.rows.values().filter(|row| row.word == "held" && row.expires < i64::MAX);
-        let waiting = self.rows.values().filter(|row| row.waits()).map(Row::ends);
+        let waiting = self.rows.values().filter(|row| row.is_waiting()).map(Row::ends_at);
         let next = waiting.chain(silent.map(|row| row.expires)).min();
         report.next = next.map(Timestamp::from_millis);
         report
     }
 
-    /// As [`super::dump::shown`] reads it.
-    pub(crate) fn shown(&self) -> State {
-        let shown = |row: &Row| -> Shown {
+    /// As [`super::dump::read_state`] reads it.
+    pub(crate) fn state(&self) -> State {
+        let shown = |row: &Row| -> MessageSummary {
             let attempts = row
                 .attempts
                 .iter()
@@ -496,7 +498,7 @@ impl Model {
                     self.rows
                         .values()
                         .filter(|row| row.open() && row.new.target.as_str() == target)
-                        .map(Row::weight)
+                        .map(Row::size)
                         .sum(),
                 ];
                 (target.clone(), numbers)

@@ -6,22 +6,22 @@ use hub_core::id::InstanceId;
 use hub_core::port::BreakerView;
 use hub_core::registry::Health;
 
-use super::target::{Answer, Target, refusing};
+use super::target::{Action, Target, refusing};
 use super::*;
 
 const NAME: &str = "combat";
 
 /// Uses the default breaker.
-async fn start(urls: &[&str]) -> Bench {
-    let bench = Bench::start(Options::default()).await;
-    bench.registry.send_modify(|state| state.breaker_defaults = Config::default());
+async fn start(urls: &[&str]) -> Harness {
+    let harness = Harness::start(Options::default()).await;
+    harness.registry.send_modify(|state| state.breaker_defaults = Config::default());
     let mut service = service(NAME, urls);
     service.retry.max_retries = Some(20);
-    bench.register(service);
-    bench
+    harness.register(service);
+    harness
 }
 
-impl Bench {
+impl Harness {
     fn send_all(&self, count: usize) -> Vec<MessageId> {
         (0..count).map(|_| self.send(self.message(NAME))).collect()
     }
@@ -49,7 +49,7 @@ impl Bench {
 
     /// Lets enough time pass for the breaker to allow a trial, and for every message to be due.
     fn pass_a_minute(&self) {
-        self.clock.pass(Duration::from_secs(62));
+        self.clock.advance(Duration::from_secs(62));
         self.queue.signal(QueueSignal::Due(NAME.parse().unwrap()));
     }
 
@@ -64,82 +64,82 @@ impl Bench {
             self.wait_status(id, Status::Delivered).await;
         }
         assert!(!self.is_held_back());
-        assert_eq!(slow.got().len(), 50);
+        assert_eq!(slow.requests().len(), 50);
     }
 }
 
 #[tokio::test]
 async fn one_that_refuses_connections_costs_a_slow_one_nothing() {
     let (_held, dead) = refusing();
-    let slow = Target::start(|_| Answer::WhenOpened).await;
-    let bench = start(&[&dead, &slow.url]).await;
-    bench.delivers_by(&slow).await;
-    let failed = bench.attempts_at("i0");
+    let slow = Target::start(|_| Action::WhenOpened).await;
+    let harness = start(&[&dead, &slow.url]).await;
+    harness.delivers_by(&slow).await;
+    let failed = harness.attempts_at("i0");
     assert!((1..20).contains(&failed), "{failed} attempts failed");
-    bench.finish().await;
+    harness.finish().await;
 }
 
 #[tokio::test]
 async fn the_healthy_one_of_three_gets_the_messages() {
-    let one = Target::start(|_| Answer::Status(500)).await;
-    let other = Target::start(|_| Answer::Status(500)).await;
-    let slow = Target::start(|_| Answer::WhenOpened).await;
-    let bench = start(&[&one.url, &other.url, &slow.url]).await;
-    bench.delivers_by(&slow).await;
-    let failed = (one.got().len(), other.got().len());
+    let one = Target::start(|_| Action::Status(500)).await;
+    let other = Target::start(|_| Action::Status(500)).await;
+    let slow = Target::start(|_| Action::WhenOpened).await;
+    let harness = start(&[&one.url, &other.url, &slow.url]).await;
+    harness.delivers_by(&slow).await;
+    let failed = (one.requests().len(), other.requests().len());
     assert!((1..20).contains(&failed.0) && (1..20).contains(&failed.1), "{failed:?} attempts failed");
-    bench.finish().await;
+    harness.finish().await;
 }
 
 #[tokio::test]
 async fn in_protected_mode_the_one_that_passes_goes_first() {
     let dead = [refusing(), refusing(), refusing()];
-    let slow = Target::start(|_| Answer::WhenOpened).await;
-    let bench = start(&[&dead[0].1, &dead[1].1, &dead[2].1, &slow.url]).await;
-    bench.change(NAME, |service| {
+    let slow = Target::start(|_| Action::WhenOpened).await;
+    let harness = start(&[&dead[0].1, &dead[1].1, &dead[2].1, &slow.url]).await;
+    harness.change(NAME, |service| {
         for id in ["i0", "i1", "i2"] {
             let id: InstanceId = id.parse().unwrap();
             service.instances.get_mut(&id).unwrap().health = Health::Critical;
         }
         assert_eq!((service.is_protected(), service.deliverable().count()), (true, 4));
     });
-    bench.delivers_by(&slow).await;
+    harness.delivers_by(&slow).await;
     for id in ["i0", "i1", "i2"] {
-        let tried = bench.attempts_at(id);
+        let tried = harness.attempts_at(id);
         assert!((1..4).contains(&tried), "{id} got {tried}, not only trials");
     }
-    bench.finish().await;
+    harness.finish().await;
 }
 
 #[tokio::test]
 async fn when_all_fail_the_breaker_opens_and_each_is_probed_in_turn() {
     let is_well = Arc::new(AtomicBool::new(false));
     let well = Arc::clone(&is_well);
-    let bad = Target::start(|_| Answer::Status(500)).await;
+    let bad = Target::start(|_| Action::Status(500)).await;
     let back =
-        Target::start(move |_| Answer::Status(if well.load(Ordering::SeqCst) { 200 } else { 500 })).await;
-    let bench = start(&[&bad.url, &back.url]).await;
-    let sent = bench.send_all(30);
-    bench.queue.wait("the verdict", |_| bench.is_held_back()).await;
-    bench.send_and_wait_elsewhere().await;
+        Target::start(move |_| Action::Status(if well.load(Ordering::SeqCst) { 200 } else { 500 })).await;
+    let harness = start(&[&bad.url, &back.url]).await;
+    let sent = harness.send_all(30);
+    harness.queue.wait("the verdict", |_| harness.is_held_back()).await;
+    harness.send_and_wait_elsewhere().await;
     // Attempts that were under way when the verdict turned end as well.
-    let tried = || bench.attempts_at("i0") + bench.attempts_at("i1");
+    let tried = || harness.attempts_at("i0") + harness.attempts_at("i1");
     assert!(tried() < 30, "{} attempts", tried());
     is_well.store(true, Ordering::SeqCst);
     let mut trials = 0;
-    while bench.is_held_back() {
+    while harness.is_held_back() {
         trials += 1;
         assert!(trials < 3, "the one that is back has had its turn by then");
         let before = tried();
-        bench.pass_a_minute();
-        bench.queue.wait("a trial", |_| tried() > before).await;
+        harness.pass_a_minute();
+        harness.queue.wait("a trial", |_| tried() > before).await;
     }
-    bench.pass_a_minute();
+    harness.pass_a_minute();
     for id in sent {
-        bench.wait_status(id, Status::Delivered).await;
+        harness.wait_status(id, Status::Delivered).await;
     }
-    assert!(!bench.is_held_back());
-    bench.finish().await;
+    assert!(!harness.is_held_back());
+    harness.finish().await;
 }
 
 #[tokio::test]
@@ -147,41 +147,41 @@ async fn one_that_comes_back_gets_its_share_again() {
     let is_well = Arc::new(AtomicBool::new(false));
     let well = Arc::clone(&is_well);
     let back =
-        Target::start(move |_| Answer::Status(if well.load(Ordering::SeqCst) { 200 } else { 500 })).await;
-    let good = Target::start(|_| Answer::Status(200)).await;
-    let bench = start(&[&back.url, &good.url]).await;
-    while back.got().len() < 5 {
-        bench.deliver(1).await;
+        Target::start(move |_| Action::Status(if well.load(Ordering::SeqCst) { 200 } else { 500 })).await;
+    let good = Target::start(|_| Action::Status(200)).await;
+    let harness = start(&[&back.url, &good.url]).await;
+    while back.requests().len() < 5 {
+        harness.deliver(1).await;
     }
-    bench.deliver(20).await;
-    let failed = back.got().len();
+    harness.deliver(20).await;
+    let failed = back.requests().len();
     assert!(failed < 8, "{failed} attempts at an instance that is left out");
     is_well.store(true, Ordering::SeqCst);
-    bench.clock.pass(Duration::from_secs(30));
-    bench.deliver(1).await;
-    assert_eq!(back.got().len(), failed + 1, "the first message tries it");
+    harness.clock.advance(Duration::from_secs(30));
+    harness.deliver(1).await;
+    assert_eq!(back.requests().len(), failed + 1, "the first message tries it");
     // Warm again.
-    bench.clock.pass(Duration::from_secs(30));
-    let before = back.got().len();
-    bench.deliver(60).await;
-    let share = back.got().len() - before;
+    harness.clock.advance(Duration::from_secs(30));
+    let before = back.requests().len();
+    harness.deliver(60).await;
+    let share = back.requests().len() - before;
     assert!((10..50).contains(&share), "{share} of 60");
-    bench.finish().await;
+    harness.finish().await;
 }
 
 #[tokio::test]
 async fn only_the_one_that_asks_for_it_is_left_alone() {
-    let busy = Target::start(|_| Answer::With(429, "retry-after", "30".to_owned())).await;
-    let good = Target::start(|_| Answer::Status(200)).await;
-    let bench = start(&[&busy.url, &good.url]).await;
-    while busy.got().is_empty() {
-        let id = bench.send(bench.message(NAME));
-        bench
+    let busy = Target::start(|_| Action::With(429, "retry-after", "30".to_owned())).await;
+    let good = Target::start(|_| Action::Status(200)).await;
+    let harness = start(&[&busy.url, &good.url]).await;
+    while busy.requests().is_empty() {
+        let id = harness.send(harness.message(NAME));
+        harness
             .queue
             .wait("an answer", |rows| rows.iter().any(|row| row.message.id == id && !row.ends.is_empty()))
             .await;
     }
-    bench.deliver(20).await;
-    assert_eq!(busy.got().len(), 1);
-    bench.finish().await;
+    harness.deliver(20).await;
+    assert_eq!(busy.requests().len(), 1);
+    harness.finish().await;
 }

@@ -1,16 +1,16 @@
 //! The dispatcher over a queue in memory and real targets on loopback.
 
-mod answers;
 mod breakers;
+mod failing_instances;
 mod flow;
 mod gone;
 mod instances;
 mod isolation;
-pub(crate) mod lines;
-mod odd;
-mod pacing;
+pub(crate) mod log_capture;
 mod queue;
+mod rate_limit;
 mod recovery;
+mod responses;
 mod settling;
 mod stop;
 mod store;
@@ -37,8 +37,8 @@ use self::queue::{FakeQueue, NODE};
 use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
-use crate::lifecycle::{Tokens, Work};
-use crate::worker::control_double::Control;
+use crate::lifecycle::{ShutdownTokens, Worker};
+use crate::worker::fake_control::FakeControl;
 use crate::worker::{breaker, loopback};
 
 /// The node's clock, which a test can set ahead.
@@ -49,7 +49,7 @@ struct TestClock {
 }
 
 impl TestClock {
-    fn pass(&self, time: Duration) {
+    fn advance(&self, time: Duration) {
         self.ahead_ms.fetch_add(u64::try_from(time.as_millis()).unwrap(), Ordering::SeqCst);
     }
 }
@@ -73,32 +73,32 @@ impl Clock for TestClock {
 }
 
 /// A running dispatcher, and everything that it needs.
-struct Bench {
+struct Harness {
     queue: Arc<FakeQueue>,
     handle: Handle,
     breakers: breaker::Handle,
     registry: watch::Sender<State>,
     /// The control group, which pauses services. Each command that it applies replaces what a test wrote to the registry
     /// directly.
-    control: Arc<Control>,
+    control: Arc<FakeControl>,
     clock: Arc<TestClock>,
     ids: Arc<Ids>,
     metrics: prometheus::Registry,
-    tokens: Tokens,
+    tokens: ShutdownTokens,
     dispatcher: JoinSet<()>,
 }
 
-impl Bench {
+impl Harness {
     async fn start(options: Options) -> Self {
-        let bench = Self::start_following(options);
-        bench.queue.signal(QueueSignal::Started);
+        let harness = Self::start_following(options);
+        harness.queue.signal(QueueSignal::Started);
         let delivering = async {
-            while !bench.handle.is_delivering() {
+            while !harness.handle.is_delivering() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(60), delivering).await.unwrap();
-        bench
+        harness
     }
 
     /// The same, on a node that does not lead.
@@ -107,7 +107,7 @@ impl Bench {
         let ids = Arc::new(Ids::new());
         // Targets may fail often in these tests without opening a breaker.
         let patient = Config { failure_threshold: 1_000, min_calls: 10_000, ..Config::default() };
-        let control = Control::new(NODE, &Arc::new(HubClock::default()));
+        let control = FakeControl::new(NODE, &Arc::new(HubClock::default()));
         let registry = control.state.clone();
         registry.send_replace(State { breaker_defaults: patient, ..State::default() });
         let queue = FakeQueue::new(clock.clone());
@@ -125,7 +125,7 @@ impl Bench {
             metrics: metrics.clone(),
         };
         let service = options.build(&handle, ports).unwrap();
-        let tokens = Tokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
+        let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
         let mut dispatcher = JoinSet::new();
         dispatcher.spawn(service.run(tokens.clone()));
         Self { queue, handle, breakers, registry, control, clock, ids, metrics, tokens, dispatcher }

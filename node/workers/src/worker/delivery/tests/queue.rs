@@ -9,7 +9,9 @@ use async_trait::async_trait;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, Message, Status};
-use hub_core::port::{Claimed, Clock, DeliveryQueue, QueueSignal, Retries, Slots, StoreError, Want};
+use hub_core::port::{
+    Claimed, Clock, DeliveryQueue, DeliverySlots, FreeSlots, QueueSignal, RetryScope, StoreError,
+};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -32,7 +34,7 @@ pub(super) struct Row {
 #[derive(Default)]
 struct State {
     rows: BTreeMap<MessageId, Row>,
-    claims: Vec<Vec<Want>>,
+    claims: Vec<Vec<FreeSlots>>,
     settles: Vec<usize>,
     left: Vec<ServiceName>,
 }
@@ -86,7 +88,7 @@ impl FakeQueue {
     }
 
     /// Accepts a message like a store: it is claimed at once if a slot is free.
-    pub(super) fn accept(&self, message: Message, slots: &dyn Slots) {
+    pub(super) fn accept(&self, message: Message, slots: &dyn DeliverySlots) {
         let now = self.clock.now();
         let mut row = Row {
             status: Status::Pending,
@@ -129,7 +131,7 @@ impl FakeQueue {
     }
 
     /// Makes retries due as a store does.
-    pub(super) fn hasten(&self, target: &ServiceName, retries: Retries, limit: u32) -> u32 {
+    pub(super) fn expedite_retries(&self, target: &ServiceName, retries: RetryScope, limit: u32) -> u32 {
         let now = self.clock.now();
         let asked = |row: &Row| {
             let last = row.ends.last().and_then(|end| end.attempt.as_ref());
@@ -138,7 +140,7 @@ impl FakeQueue {
         let mut count = 0;
         for row in self.state.lock().rows.values_mut() {
             let waits = row.message.target == *target && row.status == Status::Retrying && row.due > now;
-            if waits && count < limit && (retries == Retries::All || !asked(row)) {
+            if waits && count < limit && (retries == RetryScope::All || !asked(row)) {
                 row.due = now;
                 row.retry_count = row.retry_count.saturating_sub(1);
                 count += 1;
@@ -152,7 +154,7 @@ impl FakeQueue {
     }
 
     /// Waits until retries were made due this many times.
-    pub(super) async fn wait_for_turns(&self, count: u32) {
+    pub(super) async fn wait_for_expedites(&self, count: u32) {
         let mut turns = self.turns.subscribe();
         let turned = turns.wait_for(|turns| *turns >= count);
         assert!(
@@ -186,7 +188,7 @@ impl FakeQueue {
         self.state.lock().rows.values().cloned().collect()
     }
 
-    pub(super) fn claims(&self) -> Vec<Vec<Want>> {
+    pub(super) fn claims(&self) -> Vec<Vec<FreeSlots>> {
         self.state.lock().claims.clone()
     }
 
@@ -243,7 +245,7 @@ impl DeliveryQueue for FakeQueue {
         }
     }
 
-    async fn claim(&self, wants: Vec<Want>, _deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
+    async fn claim(&self, wants: Vec<FreeSlots>, _deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
         tokio::task::yield_now().await;
         let mut state = self.state.lock();
         state.claims.push(wants.clone());
@@ -320,7 +322,7 @@ impl DeliveryQueue for FakeQueue {
         Ok((targets, next))
     }
 
-    fn leave(&self, target: &ServiceName) {
+    fn release_prefetched(&self, target: &ServiceName) {
         self.state.lock().left.push(target.clone());
     }
 

@@ -8,7 +8,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome,
-    MessageStore, Retries, Scheduled, StoreError, Surplus, SweepReport,
+    MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
 };
 
 use super::queue::FakeQueue;
@@ -32,7 +32,7 @@ impl MessageStore for Store {
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
         never()
     }
-    async fn repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
+    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
         never()
     }
     async fn get(&self, _: MessageId, _: Consistency, _: Instant) -> Result<Option<Record>, StoreError> {
@@ -58,14 +58,14 @@ impl MessageStore for Store {
     async fn discard(&self, _: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
         never()
     }
-    async fn hasten(
+    async fn expedite_retries(
         &self,
         target: &ServiceName,
-        retries: Retries,
+        retries: RetryScope,
         limit: u32,
         _: Instant,
     ) -> Result<u32, StoreError> {
-        Ok(if target.as_str() == ENDLESS { limit } else { self.0.hasten(target, retries, limit) })
+        Ok(if target.as_str() == ENDLESS { limit } else { self.0.expedite_retries(target, retries, limit) })
     }
     async fn backlog(&self, _: &ServiceName) -> Result<Backlog, StoreError> {
         never()
@@ -77,7 +77,7 @@ impl MessageStore for Store {
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
         never()
     }
-    async fn waits(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
+    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
         never()
     }
     async fn dead_letter_sizes(
@@ -90,7 +90,7 @@ impl MessageStore for Store {
     }
     async fn drop_dead_letters(
         &self,
-        _: Surplus,
+        _: RetentionCutoff,
         _: u32,
         _: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 /// One request as it arrived.
 #[derive(Clone, Debug)]
-pub(super) struct Got {
+pub(super) struct ReceivedRequest {
     pub(super) path: String,
     pub(super) headers: HeaderMap,
     pub(super) body: String,
@@ -26,19 +26,19 @@ pub(super) struct Got {
 
 /// What to do with the nth request (from 0).
 #[derive(Clone, Debug)]
-pub(super) enum Answer {
+pub(super) enum Action {
     Status(u16),
     With(u16, &'static str, String),
     /// 200 once the target is opened.
     WhenOpened,
 }
 
-type Script = Arc<dyn Fn(usize, &str) -> Answer + Send + Sync>;
+type Script = Arc<dyn Fn(usize, &str) -> Action + Send + Sync>;
 
 #[derive(Clone)]
 struct Shared {
     script: Script,
-    got: Arc<Mutex<Vec<Got>>>,
+    got: Arc<Mutex<Vec<ReceivedRequest>>>,
     gate: Arc<Semaphore>,
 }
 
@@ -49,12 +49,12 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) async fn start(script: impl Fn(usize) -> Answer + Send + Sync + 'static) -> Self {
+    pub(super) async fn start(script: impl Fn(usize) -> Action + Send + Sync + 'static) -> Self {
         Self::by_request(move |number, _| script(number)).await
     }
 
     /// A target whose script also sees the body of the request.
-    pub(super) async fn by_request(script: impl Fn(usize, &str) -> Answer + Send + Sync + 'static) -> Self {
+    pub(super) async fn by_request(script: impl Fn(usize, &str) -> Action + Send + Sync + 'static) -> Self {
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let shared =
@@ -68,7 +68,7 @@ impl Target {
         Self { url, shared, _server: server }
     }
 
-    pub(super) fn got(&self) -> Vec<Got> {
+    pub(super) fn requests(&self) -> Vec<ReceivedRequest> {
         self.shared.got.lock().clone()
     }
 
@@ -80,7 +80,7 @@ impl Target {
     /// Waits until this many requests have arrived.
     pub(super) async fn wait_for(&self, count: usize) {
         let arrived = async {
-            while self.got().len() < count {
+            while self.requests().len() < count {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
@@ -88,7 +88,7 @@ impl Target {
     }
 
     pub(super) fn connections(&self) -> usize {
-        self.got().iter().map(|got| got.from).collect::<BTreeSet<_>>().len()
+        self.requests().iter().map(|got| got.from).collect::<BTreeSet<_>>().len()
     }
 }
 
@@ -102,14 +102,14 @@ async fn answer(
     let body = String::from_utf8(body.to_vec()).unwrap();
     let number = {
         let mut got = shared.got.lock();
-        got.push(Got { path: uri.path().to_owned(), headers, body: body.clone(), from });
+        got.push(ReceivedRequest { path: uri.path().to_owned(), headers, body: body.clone(), from });
         got.len() - 1
     };
     let status = |code| StatusCode::from_u16(code).unwrap();
     match (shared.script)(number, &body) {
-        Answer::Status(code) => status(code).into_response(),
-        Answer::With(code, name, value) => (status(code), [(name, value)], "why").into_response(),
-        Answer::WhenOpened => {
+        Action::Status(code) => status(code).into_response(),
+        Action::With(code, name, value) => (status(code), [(name, value)], "why").into_response(),
+        Action::WhenOpened => {
             // Closing the gate ends the wait.
             let _ = shared.gate.acquire().await;
             StatusCode::OK.into_response()

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use axum::Router;
 use axum::http::StatusCode;
-use hub_core::control::{Command, HealthChange, Refusal, Reply, Standstill, State};
+use hub_core::control::{Command, HealthChange, Refusal, Reply, RestoreHold, State};
 use hub_core::id::{InstanceId, MessageId, NodeId, RequestId, ServiceName};
 use hub_core::port::{
-    ClusterControl, ClusterError, ClusterStatus, Committed, Group, GroupStatus, HealthNeighbours,
-    HealthReports, HeartbeatError, IdSource, Leadership, NodeStatus, ProposeError, QuorumCheck, ReadError,
-    Readiness, Replicator, Role, Submitted,
+    ClusterControl, ClusterError, ClusterStatus, Committed, Group, GroupStatus, HealthPeers, HealthReports,
+    HeartbeatError, IdSource, Leadership, NodeStatus, ProposeError, QuorumCheck, ReadError, Readiness,
+    Replicator, Role, Submitted,
 };
 use hub_core::registry::{CheckKind, Health, HealthCheck};
 use hub_core::time::Timestamp;
@@ -24,12 +24,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::opinion::{Opinion, ask};
-use super::schedule::Doubt;
+use super::opinion::{Opinion, second_opinion};
+use super::schedule::Suspect;
 use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
-use crate::lifecycle::{Tokens, Work};
+use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::delivery::tests::service;
 use crate::worker::leases;
 
@@ -162,13 +162,13 @@ impl ClusterControl for Cluster {
 
 /// What the other nodes see: the same for each, or nothing.
 #[derive(Default)]
-struct Others {
+struct FakeNeighbours {
     sees: Mutex<Option<Health>>,
     asked: AtomicU32,
 }
 
 #[async_trait]
-impl HealthNeighbours for Others {
+impl HealthPeers for FakeNeighbours {
     async fn heartbeat(
         &self,
         _: NodeId,
@@ -202,9 +202,9 @@ async fn wait_for_health(state: &mut watch::Receiver<State>, health: Health) {
 }
 
 /// Starts checks at once, instead of at a random point in their interval.
-struct AtOnce(Ids);
+struct NoJitter(Ids);
 
-impl IdSource for AtOnce {
+impl IdSource for NoJitter {
     fn message_id(&self, now: Timestamp) -> MessageId {
         self.0.message_id(now)
     }
@@ -213,28 +213,28 @@ impl IdSource for AtOnce {
         self.0.request_id()
     }
 
-    fn below(&self, _bound: u64) -> u64 {
+    fn random_below(&self, _bound: u64) -> u64 {
         0
     }
 
-    fn secret(&self, bytes: &mut [u8]) {
-        self.0.secret(bytes);
+    fn fill_secret(&self, bytes: &mut [u8]) {
+        self.0.fill_secret(bytes);
     }
 }
 
 /// A checker of one instance whose answer a test sets.
-struct Stage {
+struct Harness {
     answer: Arc<AtomicU16>,
     control: Arc<Control>,
     view: watch::Receiver<State>,
     handle: Handle,
-    others: Arc<Others>,
+    others: Arc<FakeNeighbours>,
     name: ServiceName,
-    tokens: Tokens,
+    tokens: ShutdownTokens,
     _tasks: JoinSet<()>,
 }
 
-impl Stage {
+impl Harness {
     /// The first `fail` proposals fail, the next `refuse` are refused.
     async fn start(check: HealthCheck, fail: u32, refuse: u32) -> Self {
         Self::among(1, check, fail, refuse).await
@@ -242,10 +242,10 @@ impl Stage {
 
     /// The same in a cluster of `nodes`.
     async fn among(nodes: u64, check: HealthCheck, fail: u32, refuse: u32) -> Self {
-        let answer = Arc::new(AtomicU16::new(500));
+        let response = Arc::new(AtomicU16::new(500));
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let answers = Arc::clone(&answer);
+        let answers = Arc::clone(&response);
         let app = Router::new().fallback(move || {
             let code = StatusCode::from_u16(answers.load(Ordering::SeqCst)).unwrap();
             async move { code }
@@ -265,7 +265,7 @@ impl Stage {
             proposals: AtomicU32::new(0),
             leaderless: AtomicBool::new(false),
         });
-        let others = Arc::new(Others::default());
+        let others = Arc::new(FakeNeighbours::default());
         let metrics = prometheus::Registry::new();
         let leases = leases::Ports {
             node: ME,
@@ -285,68 +285,69 @@ impl Stage {
             leases,
             outbound: crate::worker::loopback::client(),
             clock: Arc::new(HubClock::default()),
-            ids: Arc::new(AtOnce(Ids::new())),
+            ids: Arc::new(NoJitter(Ids::new())),
             metrics,
         };
         let (checker, handle) = Options::default().build(ports).unwrap();
-        let tokens = Tokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
+        let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
         tasks.spawn(checker.run(tokens.clone()));
         let view = control.state.subscribe();
-        Self { answer, control, view, handle, others, name, tokens, _tasks: tasks }
+        Self { answer: response, control, view, handle, others, name, tokens, _tasks: tasks }
     }
 }
 
 #[tokio::test]
 async fn an_instance_that_fails_is_taken_out_and_one_that_recovers_comes_back() {
-    let mut stage = Stage::start(quick(), 0, 0).await;
-    wait_for_health(&mut stage.view, Health::Critical).await;
-    let report = stage.handle.reports(&stage.name).into_values().next().unwrap();
+    let mut harness = Harness::start(quick(), 0, 0).await;
+    wait_for_health(&mut harness.view, Health::Critical).await;
+    let report = harness.handle.reports(&harness.name).into_values().next().unwrap();
     assert_eq!(report.checked_by, Some(ME));
     let last = report.last.unwrap();
-    assert_eq!((last.seen, &*last.detail), (Some(Health::Critical), "answered 500"));
-    stage.answer.store(200, Ordering::SeqCst);
-    wait_for_health(&mut stage.view, Health::Passing).await;
-    stage.tokens.soft.cancel();
+    assert_eq!((last.observed, &*last.detail), (Some(Health::Critical), "answered 500"));
+    harness.answer.store(200, Ordering::SeqCst);
+    wait_for_health(&mut harness.view, Health::Passing).await;
+    harness.tokens.soft.cancel();
 }
 
 #[tokio::test]
 async fn a_change_that_failed_or_was_refused_is_told_again_without_another_check() {
     let rare = HealthCheck { interval_s: 3_600, unhealthy: 1, ..quick() };
-    let mut stage = Stage::start(rare, 1, 1).await;
-    wait_for_health(&mut stage.view, Health::Critical).await;
-    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 3);
-    stage.tokens.soft.cancel();
+    let mut harness = Harness::start(rare, 1, 1).await;
+    wait_for_health(&mut harness.view, Health::Critical).await;
+    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 3);
+    harness.tokens.soft.cancel();
 }
 
 /// A node that is cut off from the others sees every check fail.
 #[tokio::test]
 async fn a_node_that_is_cut_off_takes_nobody_out() {
-    let mut stage = Stage::start(quick(), 0, 0).await;
-    stage.control.leaderless.store(true, Ordering::SeqCst);
+    let mut harness = Harness::start(quick(), 0, 0).await;
+    harness.control.leaderless.store(true, Ordering::SeqCst);
     let seen = async {
         loop {
-            let reports = stage.handle.reports(&stage.name);
-            if reports.values().any(|report| report.last.as_ref().is_some_and(|last| last.seen.is_some())) {
+            let reports = harness.handle.reports(&harness.name);
+            if reports.values().any(|report| report.last.as_ref().is_some_and(|last| last.observed.is_some()))
+            {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(60), seen).await.expect("a check");
-    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
-    stage.control.leaderless.store(false, Ordering::SeqCst);
-    wait_for_health(&mut stage.view, Health::Critical).await;
-    stage.tokens.soft.cancel();
+    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0);
+    harness.control.leaderless.store(false, Ordering::SeqCst);
+    wait_for_health(&mut harness.view, Health::Critical).await;
+    harness.tokens.soft.cancel();
 }
 
 #[tokio::test]
 async fn without_peers_an_instance_is_critical_only_while_there_is_a_leader() {
     let (_, service, instance) = one("combat");
-    let doubt = Doubt { key: (service, instance), url: "http://10.0.0.1".into(), timeout_s: 1, round: 0 };
-    let others = Others::default();
-    assert_eq!(ask(&others, &[], true, &doubt).await, Opinion::Agreed);
-    assert_eq!(ask(&others, &[], false, &doubt).await, Opinion::Unheard);
-    assert_eq!(ask(&others, &[NodeId(2)], true, &doubt).await, Opinion::Unheard);
+    let doubt = Suspect { key: (service, instance), url: "http://10.0.0.1".into(), timeout_s: 1, round: 0 };
+    let others = FakeNeighbours::default();
+    assert_eq!(second_opinion(&others, &[], true, &doubt).await, Opinion::Agreed);
+    assert_eq!(second_opinion(&others, &[], false, &doubt).await, Opinion::Unavailable);
+    assert_eq!(second_opinion(&others, &[NodeId(2)], true, &doubt).await, Opinion::Unavailable);
 }
 
 fn quick() -> HealthCheck {
@@ -364,30 +365,30 @@ fn one(name: &str) -> (State, ServiceName, InstanceId) {
 
 #[tokio::test]
 async fn a_node_that_alone_sees_an_instance_fail_takes_nobody_out() {
-    let mut stage = Stage::among(3, quick(), 0, 0).await;
-    *stage.others.sees.lock() = Some(Health::Passing);
+    let mut harness = Harness::among(3, quick(), 0, 0).await;
+    *harness.others.sees.lock() = Some(Health::Passing);
     let asked = async |times: u32| {
-        while stage.others.asked.load(Ordering::SeqCst) < times {
+        while harness.others.asked.load(Ordering::SeqCst) < times {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(60), asked(2)).await.unwrap();
-    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
+    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0);
     // Nobody answers: nothing changes either.
-    *stage.others.sees.lock() = None;
+    *harness.others.sees.lock() = None;
     tokio::time::timeout(Duration::from_secs(60), asked(6)).await.unwrap();
-    assert_eq!(stage.control.proposals.load(Ordering::SeqCst), 0);
-    *stage.others.sees.lock() = Some(Health::Critical);
-    wait_for_health(&mut stage.view, Health::Critical).await;
-    stage.tokens.soft.cancel();
+    assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0);
+    *harness.others.sees.lock() = Some(Health::Critical);
+    wait_for_health(&mut harness.view, Health::Critical).await;
+    harness.tokens.soft.cancel();
 }
 
 #[tokio::test]
 async fn a_connection_is_enough_where_only_that_is_checked() {
     let check = HealthCheck { kind: CheckKind::Tcp, ..quick() };
-    let stage = Stage::start(check, 0, 0).await;
+    let harness = Harness::start(check, 0, 0).await;
     let last = async || loop {
-        let report = stage.handle.reports(&stage.name).into_values().next().unwrap();
+        let report = harness.handle.reports(&harness.name).into_values().next().unwrap();
         if let Some(last) = report.last {
             return last;
         }
@@ -395,22 +396,22 @@ async fn a_connection_is_enough_where_only_that_is_checked() {
     };
     let last = tokio::time::timeout(Duration::from_secs(60), last()).await.unwrap();
     assert_eq!(
-        (last.seen, &*last.detail),
+        (last.observed, &*last.detail),
         (Some(Health::Passing), "connected"),
         "though it still answers 500"
     );
-    stage.tokens.soft.cancel();
+    harness.tokens.soft.cancel();
 }
 
 #[tokio::test]
 async fn a_restored_cluster_checks_nobody_until_it_is_resumed() {
-    let mut stage = Stage::start(quick(), 0, 0).await;
-    let standstill = Some(Standstill { backup_at: Timestamp::EPOCH });
-    stage.control.state.send_modify(|state| state.standstill = standstill);
+    let mut harness = Harness::start(quick(), 0, 0).await;
+    let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
+    harness.control.state.send_modify(|state| state.standstill = restore_hold);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let checked = stage.handle.reports(&stage.name).into_values().any(|report| report.last.is_some());
-    assert!(!checked && stage.control.proposals.load(Ordering::SeqCst) == 0);
-    stage.control.state.send_modify(|state| state.standstill = None);
-    wait_for_health(&mut stage.view, Health::Critical).await;
-    stage.tokens.soft.cancel();
+    let checked = harness.handle.reports(&harness.name).into_values().any(|report| report.last.is_some());
+    assert!(!checked && harness.control.proposals.load(Ordering::SeqCst) == 0);
+    harness.control.state.send_modify(|state| state.standstill = None);
+    wait_for_health(&mut harness.view, Health::Critical).await;
+    harness.tokens.soft.cancel();
 }

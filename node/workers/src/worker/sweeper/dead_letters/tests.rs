@@ -1,6 +1,6 @@
 //! Which dead letters go, and when.
 
-use hub_core::control::Standstill;
+use hub_core::control::RestoreHold;
 use hub_core::id::MessageId;
 use hub_core::port::Clock as _;
 use uuid::Uuid;
@@ -19,15 +19,19 @@ fn new_cluster() -> State {
 #[test]
 fn nothing_is_dropped_before_an_upgrade_is_finished_nor_in_the_week_after() {
     let upgraded = Timestamp::from_millis(1_800_000_000_000);
-    let end = upgraded.plus(GRACE);
+    let end = upgraded.plus(UPGRADE_GRACE_PERIOD);
     let just_before = end.minus(Duration::from_millis(1));
-    assert_eq!(begin(&State::default(), end), Begin::Later, "not finished");
-    assert_eq!(begin(&new_cluster(), Timestamp::EPOCH), Begin::Now, "a new cluster");
+    assert_eq!(enforcement(&State::default(), end), Enforcement::Later, "not finished");
+    assert_eq!(enforcement(&new_cluster(), Timestamp::EPOCH), Enforcement::Now, "a new cluster");
     let state = State { upgraded_at: Some(upgraded), ..new_cluster() };
-    assert_eq!(begin(&state, just_before), Begin::At(end));
-    assert_eq!(begin(&state, end), Begin::Now);
-    let standstill = Some(Standstill { backup_at: Timestamp::EPOCH });
-    assert_eq!(begin(&State { standstill, ..state }, end), Begin::Later, "restored");
+    assert_eq!(enforcement(&state, just_before), Enforcement::At(end));
+    assert_eq!(enforcement(&state, end), Enforcement::Now);
+    let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
+    assert_eq!(
+        enforcement(&State { standstill: restore_hold, ..state }, end),
+        Enforcement::Later,
+        "restored"
+    );
 }
 
 /// Dead letters of 10 bytes, the first the oldest: it died `count` hours ago.
@@ -42,12 +46,12 @@ fn dead(count: u32) -> BTreeMap<MessageId, DeadLetter> {
 
 async fn round(limits: DeadLetterLimits, count: u32) -> (usize, [u64; 2]) {
     let (store, registry, ports) = ports(dead(count));
-    let mut dead_letters = DeadLetters::new(limits.into(), &ports.metrics).unwrap();
-    assert_eq!(dead_letters.go_on(&ports, 3).await, EVERY);
+    let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
+    assert_eq!(dead_letters.tick(&ports, 3).await, ROUND_INTERVAL);
     assert_eq!(store.dead.lock().len(), count as usize, "the upgrade is not finished");
     registry.send_replace(new_cluster());
-    while dead_letters.go_on(&ports, 3).await == BREATH {}
-    assert!(dead_letters.untold.is_empty(), "all of it is logged");
+    while dead_letters.tick(&ports, 3).await == BATCH_DELAY {}
+    assert!(dead_letters.unlogged.is_empty(), "all of it is logged");
     let left = store.dead.lock();
     let newest = dead(count).into_keys().rev().take(left.len());
     assert!(left.keys().rev().copied().eq(newest), "the newest stay");
@@ -64,7 +68,7 @@ async fn the_old_go_and_the_oldest_of_too_many() {
         (of(None, Some(80)), 20, (8, [0, 12])),
         (of(Some(13), Some(100)), 20, (10, [8, 2])),
         (of(Some(21), Some(200)), 20, (20, [0, 0])),
-        (of(None, Some(50_010)), ADDED + 7, (5_001, [0, 6])),
+        (of(None, Some(50_010)), MAX_PAGE_SIZE + 7, (5_001, [0, 6])),
         (of(Some(1), Some(1)), 0, (0, [0, 0])),
     ] {
         assert_eq!(round(limits, count).await, expected, "{limits:?} of {count}");
@@ -80,8 +84,8 @@ async fn the_services_with_the_most_bytes_lose_their_oldest() {
     let (store, registry, ports) = ports(letters.collect());
     registry.send_replace(new_cluster());
     let limits = DeadLetterLimits { age: None, bytes: Some(84) };
-    let mut dead_letters = DeadLetters::new(limits.into(), &ports.metrics).unwrap();
-    while dead_letters.go_on(&ports, 3).await == BREATH {}
+    let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
+    while dead_letters.tick(&ports, 3).await == BATCH_DELAY {}
     let left: Vec<u128> = store.dead.lock().keys().map(|id| id.0.as_u128()).collect();
     assert_eq!(left, [0, 1, 2, 3, 11, 12, 15, 16, 17, 18]);
 }
@@ -92,9 +96,9 @@ async fn an_upgraded_cluster_says_when_it_begins() {
     let now = HubClock::default().now();
     registry.send_replace(State { upgraded_at: Some(now), ..new_cluster() });
     let limits = DeadLetterLimits { age: Some(HOUR), bytes: None };
-    let mut dead_letters = DeadLetters::new(limits.into(), &ports.metrics).unwrap();
-    dead_letters.go_on(&ports, 3).await;
-    assert_eq!(dead_letters.announced, Some(now.plus(GRACE)));
+    let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
+    dead_letters.tick(&ports, 3).await;
+    assert_eq!(dead_letters.announced, Some(now.plus(UPGRADE_GRACE_PERIOD)));
     assert_eq!(store.dead.lock().len(), 5);
 }
 
@@ -103,9 +107,9 @@ async fn no_rest_follows_a_drop() {
     let (store, registry, ports) = ports(dead(20));
     registry.send_replace(new_cluster());
     let limits = DeadLetterLimits { age: Some(HOUR), bytes: None };
-    let mut dead_letters = DeadLetters::new(limits.into(), &ports.metrics).unwrap();
+    let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
     while store.dead.lock().len() == 20 {
-        assert_eq!(dead_letters.go_on(&ports, 3).await, BREATH);
+        assert_eq!(dead_letters.tick(&ports, 3).await, BATCH_DELAY);
     }
     assert_eq!(dead_letters.worked, Duration::ZERO);
 }

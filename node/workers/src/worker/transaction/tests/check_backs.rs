@@ -2,11 +2,11 @@
 
 use axum::Router;
 use axum::http::Uri;
-use hub_core::port::Held;
+use hub_core::port::HeldMessage;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
-use super::senders::{COMMITTED, resting};
+use super::senders::{COMMITTED, with_idle_coordinator};
 use super::*;
 
 /// The sender `slow`, which answers a question only when the test says so.
@@ -16,15 +16,15 @@ struct SlowSender {
 }
 
 impl SlowSender {
-    async fn start(stage: &Stage) -> Self {
+    async fn start(harness: &Harness) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        stage.control.register("slow", &url, HealthCheck::default());
+        harness.control.register("slow", &url, HealthCheck::default());
         let (asked, questions) = mpsc::unbounded_channel();
         let app = Router::new().fallback(async move |uri: Uri| {
-            let (reply, answer) = oneshot::channel();
+            let (reply, response) = oneshot::channel();
             asked.send((uri, reply)).unwrap();
-            answer.await.unwrap_or_default()
+            response.await.unwrap_or_default()
         });
         let mut server = JoinSet::new();
         server.spawn(async move { axum::serve(listener, app).await.unwrap() });
@@ -33,80 +33,84 @@ impl SlowSender {
 
     /// Waits for the next question, which must be about `message`.
     async fn question(&mut self, message: MessageId) -> oneshot::Sender<&'static str> {
-        let (uri, reply) = tokio::time::timeout(LONG, self.questions.recv()).await.unwrap().unwrap();
+        let (uri, reply) = tokio::time::timeout(LONG_TIMEOUT, self.questions.recv()).await.unwrap().unwrap();
         assert!(uri.to_string().ends_with(&message.to_string()), "{uri} instead of {message}");
         reply
     }
 }
 
 /// Holds messages of `slow`, older than all others. Returns them in the order of the store.
-fn hold_for_slow(stage: &Stage, count: usize) -> Vec<MessageId> {
-    let at = stage.clock.now().minus(LONG);
-    let mut ids: Vec<_> = (0..count).map(|_| stage.ids.message_id(at)).collect();
+fn hold_for_slow(harness: &Harness, count: usize) -> Vec<MessageId> {
+    let at = harness.clock.now().minus(LONG_TIMEOUT);
+    let mut ids: Vec<_> = (0..count).map(|_| harness.ids.message_id(at)).collect();
     ids.sort_unstable();
     for id in &ids {
-        let hold = Hold::Sender { path: "/check".into(), check_at: at };
-        stage.store.insert(Held { id: *id, sender: "slow".parse().unwrap(), hold, created_at: at });
+        let hold = HoldKind::Sender { path: "/check".into(), check_at: at };
+        harness.store.insert(HeldMessage { id: *id, sender: "slow".parse().unwrap(), hold, created_at: at });
     }
     ids
 }
 
 /// Lets the keeper work until `event`, and then scan.
-async fn work_until<T>(keeper: &mut Keeper<'_>, event: impl Future<Output = T>) -> T {
+async fn work_until<T>(resolver: &mut HeldMessageResolver<'_>, event: impl Future<Output = T>) -> T {
     let mut output = None;
-    keeper.scan_after(async { output = Some(event.await) }).await.unwrap();
+    resolver.scan_after(async { output = Some(event.await) }).await.unwrap();
     output.unwrap()
 }
 
 #[tokio::test]
 async fn a_slow_sender_with_thousands_of_messages_holds_up_no_other() {
-    let fast = Bank::start().await;
-    fast.say("check", COMMITTED.to_owned());
-    let stage = resting(&[("story", &fast)]);
-    let mut slow = SlowSender::start(&stage).await;
-    let waiting = hold_for_slow(&stage, 2_000);
-    let early = stage.hold_for_sender();
-    let mut keeper = Keeper::new(&stage.ports, &stage.caller);
-    work_until(&mut keeper, async {}).await;
-    let reply = work_until(&mut keeper, slow.question(waiting[0])).await;
-    work_until(&mut keeper, stage.store.wait_released(early)).await;
+    let fast = FakeParticipant::start().await;
+    fast.respond_with("check", COMMITTED.to_owned());
+    let harness = with_idle_coordinator(&[("story", &fast)]);
+    let mut slow = SlowSender::start(&harness).await;
+    let waiting = hold_for_slow(&harness, 2_000);
+    let early = harness.hold_for_sender();
+    let mut resolver = HeldMessageResolver::new(&harness.ports, &harness.caller);
+    work_until(&mut resolver, async {}).await;
+    let reply = work_until(&mut resolver, slow.question(waiting[0])).await;
+    work_until(&mut resolver, harness.store.wait_released(early)).await;
 
-    let late = stage.hold_for_sender();
-    work_until(&mut keeper, async {}).await;
-    work_until(&mut keeper, stage.store.wait_released(late)).await;
+    let late = harness.hold_for_sender();
+    work_until(&mut resolver, async {}).await;
+    work_until(&mut resolver, harness.store.wait_released(late)).await;
     assert_eq!(fast.count("check"), 2, "once for each message");
     assert!(slow.questions.is_empty(), "one question at a time, however many scans there are");
 
     // The first question was open all the time: its answer still counts.
     reply.send(COMMITTED).unwrap();
-    work_until(&mut keeper, stage.store.wait_released(waiting[0])).await;
+    work_until(&mut resolver, harness.store.wait_released(waiting[0])).await;
 }
 
 #[tokio::test]
 async fn an_answer_is_written_before_the_next_one_arrives() {
-    let stage = resting(&[]);
-    let mut slow = SlowSender::start(&stage).await;
-    let waiting = hold_for_slow(&stage, 3);
-    let mut keeper = Keeper::new(&stage.ports, &stage.caller);
-    work_until(&mut keeper, async {}).await;
+    let harness = with_idle_coordinator(&[]);
+    let mut slow = SlowSender::start(&harness).await;
+    let waiting = hold_for_slow(&harness, 3);
+    let mut resolver = HeldMessageResolver::new(&harness.ports, &harness.caller);
+    work_until(&mut resolver, async {}).await;
     let answers = async {
         for message in &waiting {
             slow.question(*message).await.send(COMMITTED).unwrap();
-            stage.store.wait_released(*message).await;
+            harness.store.wait_released(*message).await;
         }
     };
-    work_until(&mut keeper, answers).await;
+    work_until(&mut resolver, answers).await;
 }
 
 #[tokio::test]
 async fn a_sender_is_not_asked_about_a_queued_message_that_it_has_confirmed_itself() {
-    let stage = resting(&[]);
-    let mut slow = SlowSender::start(&stage).await;
-    let waiting = hold_for_slow(&stage, 3);
-    let mut keeper = Keeper::new(&stage.ports, &stage.caller);
-    work_until(&mut keeper, async {}).await;
-    stage.store.end_hold(vec![(waiting[1], HoldEnd::Release)], stage.clock.instant() + LONG).await.unwrap();
-    let reply = work_until(&mut keeper, slow.question(waiting[0])).await;
+    let harness = with_idle_coordinator(&[]);
+    let mut slow = SlowSender::start(&harness).await;
+    let waiting = hold_for_slow(&harness, 3);
+    let mut resolver = HeldMessageResolver::new(&harness.ports, &harness.caller);
+    work_until(&mut resolver, async {}).await;
+    harness
+        .store
+        .end_hold(vec![(waiting[1], HoldResolution::Release)], harness.clock.instant() + LONG_TIMEOUT)
+        .await
+        .unwrap();
+    let reply = work_until(&mut resolver, slow.question(waiting[0])).await;
     reply.send(COMMITTED).unwrap();
-    work_until(&mut keeper, slow.question(waiting[2])).await;
+    work_until(&mut resolver, slow.question(waiting[2])).await;
 }

@@ -10,14 +10,14 @@ use tokio::sync::Notify;
 use super::*;
 
 pub(super) struct Majority {
-    control: Arc<Control>,
+    control: Arc<FakeControl>,
     is_lost: AtomicBool,
     /// Notified when a read is refused.
     refused: Notify,
 }
 
 impl Majority {
-    pub(super) fn new(control: &Arc<Control>) -> Arc<Self> {
+    pub(super) fn new(control: &Arc<FakeControl>) -> Arc<Self> {
         let control = Arc::clone(control);
         let is_lost = AtomicBool::new(false);
         Arc::new(Self { control, is_lost, refused: Notify::new() })
@@ -34,7 +34,9 @@ impl Majority {
 
     /// Waits until the leader has asked for a confirmation and got none.
     pub(super) async fn wait_refused(&self) {
-        tokio::time::timeout(LONG, self.refused.notified()).await.expect("the leader asks its majority");
+        tokio::time::timeout(LONG_TIMEOUT, self.refused.notified())
+            .await
+            .expect("the leader asks its majority");
     }
 }
 

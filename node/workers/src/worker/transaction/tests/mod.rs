@@ -1,10 +1,10 @@
 //! The driver over the real state machine, with participants on loopback and a message store in memory.
 
+mod availability;
 mod check_backs;
 mod lost;
 mod majority;
 mod participant;
-mod reach;
 mod senders;
 mod splits;
 pub(crate) mod store;
@@ -16,48 +16,51 @@ use std::time::Duration;
 use hub_core::breaker::{Config, Gate};
 use hub_core::control::{BreakerCommand, Command, Reply, TransactionCommand};
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::{Hold, Status as MessageStatus};
-use hub_core::port::{Clock, HoldEnd, IdSource, Leadership, TransactionNews, TransactionStore, Until};
+use hub_core::message::{HoldKind, Status as MessageStatus};
+use hub_core::port::{
+    Clock, HoldResolution, IdSource, Leadership, TransactionNotifier, TransactionStore, WaitUntil,
+};
 use hub_core::registry::HealthCheck;
 use hub_core::transaction::{
-    Asked, Begin, Decision, End, Outcome, Participant, Reason, Status, Transaction, TransactionId,
+    Begin, BranchEnd, Decision, Outcome, Participant, Reason, RequestedPhase, Status, Transaction,
+    TransactionId,
 };
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::majority::Majority;
-use self::participant::{Bank, Fault};
+use self::participant::{FakeParticipant, Fault};
 use self::store::Store;
-use super::caller::Caller;
-use super::held::Keeper;
+use super::caller::ParticipantCaller;
+use super::held::HeldMessageResolver;
 use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
-use crate::lifecycle::{Tokens, Work};
-use crate::worker::control_double::Control;
+use crate::lifecycle::{ShutdownTokens, Worker};
+use crate::worker::fake_control::FakeControl;
 use crate::worker::{breaker, loopback};
 
 const ME: NodeId = NodeId(1);
-const LONG: Duration = Duration::from_secs(60);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Stage {
-    control: Arc<Control>,
+struct Harness {
+    control: Arc<FakeControl>,
     majority: Arc<Majority>,
     store: Arc<Store>,
-    news: News,
+    news: LocalNotifier,
     clock: Arc<HubClock>,
     ids: Ids,
     breakers: breaker::Handle,
     ports: Arc<Ports>,
-    caller: Arc<Caller>,
+    caller: Arc<ParticipantCaller>,
     _tasks: JoinSet<()>,
 }
 
-impl Stage {
+impl Harness {
     /// Starts with these participants, each registered as a service under its name.
-    fn start(banks: &[(&str, &Bank)]) -> Self {
+    fn start(banks: &[(&str, &FakeParticipant)]) -> Self {
         let clock = Arc::new(HubClock::default());
-        let control = Control::new(ME, &clock);
+        let control = FakeControl::new(ME, &clock);
         for (name, bank) in banks {
             control.register(name, &bank.url, HealthCheck::default());
         }
@@ -77,26 +80,26 @@ impl Stage {
             tracer: None,
             metrics: prometheus::Registry::new(),
         };
-        let driver = ports.build().unwrap();
-        let ports = Arc::clone(&driver.ports);
-        let caller = Arc::clone(&driver.caller);
-        let news = News::new(registry);
+        let coordinator = ports.build().unwrap();
+        let ports = Arc::clone(&coordinator.ports);
+        let caller = Arc::clone(&coordinator.caller);
+        let news = LocalNotifier::new(registry);
         let mut tasks = JoinSet::new();
-        let tokens = Tokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
-        tasks.spawn(driver.run(tokens.clone()));
+        let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
+        tasks.spawn(coordinator.run(tokens.clone()));
         tasks.spawn(news.clone().run(tokens));
         let ids = Ids::new();
         Self { control, majority, store, news, clock, ids, breakers, ports, caller, _tasks: tasks }
     }
 
-    fn tell(&self, command: TransactionCommand) -> Arc<Transaction> {
+    fn apply(&self, command: TransactionCommand) -> Arc<Transaction> {
         match self.control.apply(Command::Transaction(command)).reply {
             Reply::Transaction(transaction) => transaction,
             other => panic!("{other:?}"),
         }
     }
 
-    fn begin(&self, services: &[&str], asked: Option<Asked>, timeout_s: u32) -> Arc<Transaction> {
+    fn begin(&self, services: &[&str], asked: Option<RequestedPhase>, timeout_s: u32) -> Arc<Transaction> {
         let participant = |name: &&str| Participant {
             id: name.parse().unwrap(),
             service: name.parse().unwrap(),
@@ -106,7 +109,7 @@ impl Stage {
             metadata: None,
         };
         let participants = services.iter().map(participant).collect();
-        self.tell(TransactionCommand::Begin(Box::new(Begin {
+        self.apply(TransactionCommand::Begin(Box::new(Begin {
             owner: "story".into(),
             key: None,
             participants,
@@ -117,8 +120,8 @@ impl Stage {
         })))
     }
 
-    async fn wait(&self, transaction: Arc<Transaction>, until: Until) -> Arc<Transaction> {
-        let deadline = self.clock.instant() + LONG;
+    async fn wait(&self, transaction: Arc<Transaction>, until: WaitUntil) -> Arc<Transaction> {
+        let deadline = self.clock.instant() + LONG_TIMEOUT;
         let seen = self.news.wait(transaction, until, deadline).await;
         assert!(until.is_reached(&seen), "{seen:?}");
         seen
@@ -127,23 +130,24 @@ impl Stage {
     /// Waits until the branch of the only participant is stuck, and returns why.
     async fn wait_stuck(&self, id: TransactionId) -> Arc<str> {
         let mut state = self.control.state.subscribe();
-        let reason =
-            |end: &End| if let End::Stuck { reason } = end { Some(Arc::clone(reason)) } else { None };
+        let reason = |end: &BranchEnd| {
+            if let BranchEnd::Stuck { reason } = end { Some(Arc::clone(reason)) } else { None }
+        };
         let stuck =
             state.wait_for(|state| reason(&state.transactions.get(id).unwrap().branches[0].end).is_some());
-        let state = tokio::time::timeout(LONG, stuck).await.unwrap().unwrap();
+        let state = tokio::time::timeout(LONG_TIMEOUT, stuck).await.unwrap().unwrap();
         reason(&state.transactions.get(id).unwrap().branches[0].end).unwrap()
     }
 
     /// Checks held messages, as the driver does every few seconds.
-    async fn look_after_held(&self) {
-        Keeper::new(&self.ports, &self.caller).look().await.unwrap();
+    async fn resolve_held(&self) {
+        HeldMessageResolver::new(&self.ports, &self.caller).look().await.unwrap();
     }
 
     fn hold(&self, id: TransactionId) -> MessageId {
         let now = self.clock.now();
         let message = self.ids.message_id(now);
-        self.store.hold(message, Hold::Transaction(id), now);
+        self.store.hold(message, HoldKind::Transaction(id), now);
         message
     }
 
@@ -152,13 +156,13 @@ impl Stage {
         let at = self.clock.now().minus(Duration::from_secs(1));
         let message = self.ids.message_id(at);
         let path = "/transactions/check".into();
-        self.store.hold(message, Hold::Sender { path, check_at: at }, at);
+        self.store.hold(message, HoldKind::Sender { path, check_at: at }, at);
         message
     }
 }
 
 /// An answer longer than what deliveries keep, with the state at its end.
-fn at_length(state: &str) -> String {
+fn long_response(state: &str) -> String {
     format!(r#"{{"row":"{}","state":"{state}"}}"#, "x".repeat(2_000))
 }
 
@@ -169,49 +173,51 @@ fn decision(transaction: &Transaction) -> (Outcome, &Reason) {
 
 #[tokio::test]
 async fn all_say_yes_and_all_commit() {
-    let one = Bank::start().await;
-    let two = Bank::start().await;
-    let stage = Stage::start(&[("one", &one), ("two", &two)]);
-    let begun = stage.begin(&["one", "two"], Some(Asked::Commit), 60);
-    let ended = stage.wait(begun, Until::Ended).await;
+    let one = FakeParticipant::start().await;
+    let two = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &one), ("two", &two)]);
+    let permit = harness.begin(&["one", "two"], Some(RequestedPhase::Commit), 60);
+    let ended = harness.wait(permit, WaitUntil::Ended).await;
     assert_eq!(decision(&ended), (Outcome::Committed, &Reason::AllAgreed));
     for bank in [&one, &two] {
         assert_eq!(bank.calls(), ["prepare", "commit"]);
         assert_eq!(bank.state(ended.id), Some("committed"));
     }
-    let got = one.got();
+    let got = one.received();
     assert_eq!(got[0].headers["hub-tx-epoch"], "1");
     assert!(got[0].headers.get("hub-tx-decision-index").is_none(), "there was no decision yet");
     assert_eq!(got[1].headers["hub-tx-decision-index"].to_str().unwrap(), "4");
     assert!(got[0].body.contains(r#""metadata":{"amount":1}"#), "{}", got[0].body);
-    stage.store.wait_archived(ended.id).await;
+    harness.store.wait_archived(ended.id).await;
 }
 
 #[tokio::test]
 async fn what_began_with_a_key_is_archived_under_it() {
-    let stage = Stage::start(&[]);
-    let ended = stage.tell(TransactionCommand::Begin(Box::new(Begin {
+    let harness = Harness::start(&[]);
+    let ended = harness.apply(TransactionCommand::Begin(Box::new(Begin {
         owner: "story".into(),
         key: Some(("order-7".into(), 1)),
         participants: Vec::new(),
         timeout_s: 60,
         metadata: None,
-        asked: Some(Asked::Commit),
+        asked: Some(RequestedPhase::Commit),
         limit: 100,
     })));
-    stage.store.wait_archived(ended.id).await;
-    let deadline = stage.clock.instant() + LONG;
-    let found = stage.store.archived_under("story", "order-7", deadline).await.unwrap();
+    harness.store.wait_archived(ended.id).await;
+    let deadline = harness.clock.instant() + LONG_TIMEOUT;
+    let found = harness.store.archived_by_key("story", "order-7", deadline).await.unwrap();
     assert_eq!(found.as_ref(), Some(&*ended));
 }
 
 #[tokio::test]
 async fn one_says_no_and_nothing_happens() {
-    let one = Bank::start().await;
-    let two = Bank::start().await;
+    let one = FakeParticipant::start().await;
+    let two = FakeParticipant::start().await;
     two.fault(Fault::VotesNo);
-    let stage = Stage::start(&[("one", &one), ("two", &two)]);
-    let ended = stage.wait(stage.begin(&["one", "two"], Some(Asked::Commit), 60), Until::Ended).await;
+    let harness = Harness::start(&[("one", &one), ("two", &two)]);
+    let ended = harness
+        .wait(harness.begin(&["one", "two"], Some(RequestedPhase::Commit), 60), WaitUntil::Ended)
+        .await;
     assert_eq!(decision(&ended), (Outcome::Aborted, &Reason::VotedNo { branch: "two".parse().unwrap() }));
     for bank in [&one, &two] {
         assert_eq!(bank.state(ended.id), Some("aborted"), "whoever was asked is told");
@@ -220,234 +226,249 @@ async fn one_says_no_and_nothing_happens() {
 
 #[tokio::test]
 async fn a_no_at_the_end_of_a_long_answer_is_heard() {
-    let one = Bank::start().await;
-    let two = Bank::start().await;
-    two.say("prepare", at_length("aborted"));
-    let stage = Stage::start(&[("one", &one), ("two", &two)]);
-    let ended = stage.wait(stage.begin(&["one", "two"], Some(Asked::Commit), 60), Until::Ended).await;
+    let one = FakeParticipant::start().await;
+    let two = FakeParticipant::start().await;
+    two.respond_with("prepare", long_response("aborted"));
+    let harness = Harness::start(&[("one", &one), ("two", &two)]);
+    let ended = harness
+        .wait(harness.begin(&["one", "two"], Some(RequestedPhase::Commit), 60), WaitUntil::Ended)
+        .await;
     assert_eq!(decision(&ended), (Outcome::Aborted, &Reason::VotedNo { branch: "two".parse().unwrap() }));
     assert_eq!(one.state(ended.id), Some("aborted"));
 }
 
 #[tokio::test]
 async fn a_split_at_the_end_of_a_long_answer_is_heard() {
-    let bank = Bank::start().await;
-    bank.say("commit", at_length("aborted"));
-    let stage = Stage::start(&[("one", &bank)]);
-    let ended = stage.wait(stage.begin(&["one"], Some(Asked::Commit), 60), Until::Ended).await;
-    assert_eq!(ended.branches[0].end, End::Heuristic { note: "it had rolled back".into() });
+    let bank = FakeParticipant::start().await;
+    bank.respond_with("commit", long_response("aborted"));
+    let harness = Harness::start(&[("one", &bank)]);
+    let ended =
+        harness.wait(harness.begin(&["one"], Some(RequestedPhase::Commit), 60), WaitUntil::Ended).await;
+    assert_eq!(ended.branches[0].end, BranchEnd::Heuristic { note: "it had rolled back".into() });
 }
 
 #[tokio::test]
 async fn the_status_settles_a_commit_that_was_answered_with_a_web_page() {
-    let bank = Bank::start().await;
-    bank.say("commit", "<html>".to_owned());
-    bank.say("status", at_length("committed"));
-    let stage = Stage::start(&[("one", &bank)]);
-    let ended = stage.wait(stage.begin(&["one"], Some(Asked::Commit), 60), Until::Ended).await;
-    assert_eq!((&ended.branches[0].end, bank.calls().len()), (&End::Done, 3));
+    let bank = FakeParticipant::start().await;
+    bank.respond_with("commit", "<html>".to_owned());
+    bank.respond_with("status", long_response("committed"));
+    let harness = Harness::start(&[("one", &bank)]);
+    let ended =
+        harness.wait(harness.begin(&["one"], Some(RequestedPhase::Commit), 60), WaitUntil::Ended).await;
+    assert_eq!((&ended.branches[0].end, bank.calls().len()), (&BranchEnd::Done, 3));
 }
 
 #[tokio::test]
 async fn a_branch_that_answers_only_with_web_pages_is_asked_again_and_then_shows_why() {
-    let bank = Bank::start().await;
-    bank.say("commit", "<html>".to_owned());
-    bank.say("status", "<html>".to_owned());
-    let stage = Stage::start(&[("one", &bank)]);
-    let begun = stage.begin(&["one"], Some(Asked::Commit), 60);
-    assert_eq!(&*stage.wait_stuck(begun.id).await, "answered 200 with a web page");
+    let bank = FakeParticipant::start().await;
+    bank.respond_with("commit", "<html>".to_owned());
+    bank.respond_with("status", "<html>".to_owned());
+    let harness = Harness::start(&[("one", &bank)]);
+    let permit = harness.begin(&["one"], Some(RequestedPhase::Commit), 60);
+    assert_eq!(&*harness.wait_stuck(permit.id).await, "answered 200 with a web page");
     assert_eq!(bank.calls(), ["prepare", "commit", "status", "commit", "status", "commit", "status"]);
 }
 
 #[tokio::test]
 async fn a_prepared_transaction_waits_for_the_commit_request() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
-    let begun = stage.begin(&["one"], None, 60);
-    let asked = stage.tell(TransactionCommand::Ask { id: begun.id, asked: Asked::Prepare, if_version: None });
-    let prepared = stage.wait(asked, Until::Voted).await;
-    assert_eq!((prepared.status(), bank.state(begun.id)), (Status::Prepared, Some("prepared")));
-    let asked = stage.tell(TransactionCommand::Ask { id: begun.id, asked: Asked::Commit, if_version: None });
-    let ended = stage.wait(asked, Until::Ended).await;
-    assert_eq!((ended.status(), bank.state(begun.id)), (Status::Committed, Some("committed")));
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
+    let permit = harness.begin(&["one"], None, 60);
+    let asked = harness.apply(TransactionCommand::Ask {
+        id: permit.id,
+        asked: RequestedPhase::Prepare,
+        if_version: None,
+    });
+    let prepared = harness.wait(asked, WaitUntil::Voted).await;
+    assert_eq!((prepared.status(), bank.state(permit.id)), (Status::Prepared, Some("prepared")));
+    let asked = harness.apply(TransactionCommand::Ask {
+        id: permit.id,
+        asked: RequestedPhase::Commit,
+        if_version: None,
+    });
+    let ended = harness.wait(asked, WaitUntil::Ended).await;
+    assert_eq!((ended.status(), bank.state(permit.id)), (Status::Committed, Some("committed")));
 }
 
 #[tokio::test]
 async fn what_nobody_ends_is_rolled_back_in_time() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
-    let ended = stage.wait(stage.begin(&["one"], None, 1), Until::Ended).await;
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
+    let ended = harness.wait(harness.begin(&["one"], None, 1), WaitUntil::Ended).await;
     assert_eq!(decision(&ended), (Outcome::Aborted, &Reason::TimedOut { during: Status::Active }));
     assert_eq!(bank.state(ended.id), Some("aborted"));
 }
 
 #[tokio::test]
 async fn a_new_leader_goes_on_and_aborts_nothing() {
-    let bank = Bank::start().await;
+    let bank = FakeParticipant::start().await;
     // The participant answers no call until there is another leader.
     bank.fault(Fault::Fails);
-    let stage = Stage::start(&[("one", &bank)]);
-    let begun = stage.begin(&["one"], Some(Asked::Commit), 60);
+    let harness = Harness::start(&[("one", &bank)]);
+    let permit = harness.begin(&["one"], Some(RequestedPhase::Commit), 60);
     bank.wait_for("prepare").await;
-    stage.control.leadership.send_replace(Leadership { term: 2, leader: Some(NodeId(2)), ready: false });
-    bank.heal();
-    stage.control.leadership.send_replace(Leadership { term: 3, leader: Some(ME), ready: true });
-    let ended = stage.wait(begun, Until::Ended).await;
+    harness.control.leadership.send_replace(Leadership { term: 2, leader: Some(NodeId(2)), ready: false });
+    bank.clear_fault();
+    harness.control.leadership.send_replace(Leadership { term: 3, leader: Some(ME), ready: true });
+    let ended = harness.wait(permit, WaitUntil::Ended).await;
     assert_eq!(ended.status(), Status::Committed);
-    assert_eq!(bank.got().last().unwrap().headers["hub-tx-epoch"], "3");
+    assert_eq!(bank.received().last().unwrap().headers["hub-tx-epoch"], "3");
 }
 
 #[tokio::test]
 async fn decisions_do_not_wait_until_a_breaker_closes() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
     let for_an_hour = Config { reset_timeout_s: 3_600, max_open_s: 3_600, ..Config::default() };
-    stage.control.apply(Command::Breaker(BreakerCommand::Defaults(for_an_hour)));
+    harness.control.apply(Command::Breaker(BreakerCommand::Defaults(for_an_hour)));
     let mut all = Vec::new();
     for _ in 0..20 {
-        let begun = stage.begin(&["one"], None, 60);
-        let id = begun.id;
-        let asked = Asked::Prepare;
-        all.push(stage.tell(TransactionCommand::Ask { id, asked, if_version: None }));
+        let permit = harness.begin(&["one"], None, 60);
+        let id = permit.id;
+        let asked = RequestedPhase::Prepare;
+        all.push(harness.apply(TransactionCommand::Ask { id, asked, if_version: None }));
     }
     for transaction in &mut all {
-        *transaction = stage.wait(Arc::clone(transaction), Until::Voted).await;
+        *transaction = harness.wait(Arc::clone(transaction), WaitUntil::Voted).await;
     }
     bank.fault(Fault::Fails);
     for transaction in &mut all {
         let id = transaction.id;
-        let asked = Asked::Commit;
-        *transaction = stage.tell(TransactionCommand::Ask { id, asked, if_version: None });
+        let asked = RequestedPhase::Commit;
+        *transaction = harness.apply(TransactionCommand::Ask { id, asked, if_version: None });
     }
-    let service = stage.control.state.borrow().services.values().next().cloned().unwrap();
-    while !matches!(stage.breakers.room(&service).gate, Gate::ParkedUntil(_)) {
+    let service = harness.control.state.borrow().services.values().next().cloned().unwrap();
+    while !matches!(harness.breakers.limit(&service).gate, Gate::BlockedUntil(_)) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    bank.heal();
+    bank.clear_fault();
     for transaction in all {
-        assert_eq!(stage.wait(transaction, Until::Ended).await.status(), Status::Committed);
+        assert_eq!(harness.wait(transaction, WaitUntil::Ended).await.status(), Status::Committed);
     }
 }
 
 #[tokio::test]
 async fn messages_travel_if_it_commits_and_only_then() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
-    for (roll_back, hold_end) in [(false, HoldEnd::Release), (true, HoldEnd::Drop { reason: "rolled_back" })]
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
+    for (roll_back, hold_end) in
+        [(false, HoldResolution::Release), (true, HoldResolution::Drop { reason: "rolled_back" })]
     {
-        let begun = stage.begin(&["one"], None, 60);
-        let message = stage.hold(begun.id);
-        let id = begun.id;
+        let permit = harness.begin(&["one"], None, 60);
+        let message = harness.hold(permit.id);
+        let id = permit.id;
         let messages = vec![message];
-        stage.tell(TransactionCommand::Attach { id, messages, asked: None });
-        assert_eq!(stage.store.hold_end(message), None);
+        harness.apply(TransactionCommand::Attach { id, messages, asked: None });
+        assert_eq!(harness.store.hold_end(message), None);
         let asked = if roll_back {
-            stage.tell(TransactionCommand::RollBack { id, by: "story".into() })
+            harness.apply(TransactionCommand::RollBack { id, by: "story".into() })
         } else {
-            stage.tell(TransactionCommand::Ask { id, asked: Asked::Commit, if_version: None })
+            harness.apply(TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None })
         };
-        stage.wait(asked, Until::Ended).await;
-        assert_eq!(stage.store.hold_end(message), Some(hold_end));
+        harness.wait(asked, WaitUntil::Ended).await;
+        assert_eq!(harness.store.hold_end(message), Some(hold_end));
     }
 }
 
 #[tokio::test]
 async fn a_branch_that_nobody_knows_is_stuck_until_an_operator_settles_it() {
-    let bank = Bank::start().await;
+    let bank = FakeParticipant::start().await;
     bank.fault(Fault::Forgets);
-    let stage = Stage::start(&[("one", &bank)]);
-    let begun = stage.begin(&["one"], Some(Asked::Commit), 60);
-    let id = begun.id;
-    stage.wait_stuck(id).await;
+    let harness = Harness::start(&[("one", &bank)]);
+    let permit = harness.begin(&["one"], Some(RequestedPhase::Commit), 60);
+    let id = permit.id;
+    harness.wait_stuck(id).await;
     assert_eq!(bank.calls(), ["prepare", "commit", "status"]);
     let branch = "one".parse().unwrap();
     let (by, note) = ("ops".into(), "booked by hand".into());
-    let resolved = stage.tell(TransactionCommand::Resolve { id, branch, by, note });
+    let resolved = harness.apply(TransactionCommand::Resolve { id, branch, by, note });
     assert_eq!(resolved.status(), Status::Committed);
 }
 
 #[tokio::test]
 async fn a_branch_whose_service_was_removed_is_called_as_soon_as_it_registers_again() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
-    let id = stage.begin(&["one"], None, 60).id;
-    let asked = stage.tell(TransactionCommand::Ask { id, asked: Asked::Prepare, if_version: None });
-    stage.wait(asked, Until::Voted).await;
-    stage.control.apply(Command::Deregister { service: "one".parse().unwrap(), force: true });
-    let asked = stage.tell(TransactionCommand::Ask { id, asked: Asked::Commit, if_version: None });
-    stage.wait_stuck(id).await;
-    stage.control.register("one", &bank.url, HealthCheck::default());
-    let ended = tokio::time::timeout(LONG / 4, stage.wait(asked, Until::Ended)).await.unwrap();
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
+    let id = harness.begin(&["one"], None, 60).id;
+    let asked =
+        harness.apply(TransactionCommand::Ask { id, asked: RequestedPhase::Prepare, if_version: None });
+    harness.wait(asked, WaitUntil::Voted).await;
+    harness.control.apply(Command::Deregister { service: "one".parse().unwrap(), force: true });
+    let asked =
+        harness.apply(TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None });
+    harness.wait_stuck(id).await;
+    harness.control.register("one", &bank.url, HealthCheck::default());
+    let ended = tokio::time::timeout(LONG_TIMEOUT / 4, harness.wait(asked, WaitUntil::Ended)).await.unwrap();
     assert_eq!((ended.status(), bank.state(id)), (Status::Committed, Some("committed")));
 }
 
 #[tokio::test]
 async fn while_they_are_paused_nobody_is_called() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
-    stage.control.apply(Command::Transaction(TransactionCommand::Pause { by: "ops".into() }));
-    let begun = stage.begin(&["one"], Some(Asked::Commit), 60);
-    let soon = stage.clock.instant() + Duration::from_millis(200);
-    let seen = stage.news.wait(Arc::clone(&begun), Until::Decided, soon).await;
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
+    harness.control.apply(Command::Transaction(TransactionCommand::Pause { by: "ops".into() }));
+    let permit = harness.begin(&["one"], Some(RequestedPhase::Commit), 60);
+    let soon = harness.clock.instant() + Duration::from_millis(200);
+    let seen = harness.news.wait(Arc::clone(&permit), WaitUntil::Decided, soon).await;
     assert_eq!((seen.status(), bank.calls().len()), (Status::Preparing, 0));
-    stage.control.apply(Command::Transaction(TransactionCommand::Resume));
-    assert_eq!(stage.wait(begun, Until::Ended).await.status(), Status::Committed);
+    harness.control.apply(Command::Transaction(TransactionCommand::Resume));
+    assert_eq!(harness.wait(permit, WaitUntil::Ended).await.status(), Status::Committed);
 }
 
 #[tokio::test]
 async fn a_message_that_no_transaction_stands_for_is_dropped() {
-    let stage = Stage::start(&[]);
-    let over = stage.begin(&[], Some(Asked::Commit), 60);
+    let harness = Harness::start(&[]);
+    let over = harness.begin(&[], Some(RequestedPhase::Commit), 60);
     assert_eq!(over.status(), Status::Committed);
-    let active = stage.begin(&[], None, 60);
-    let old = stage.clock.now().minus(Duration::from_secs(31));
+    let active = harness.begin(&[], None, 60);
+    let old = harness.clock.now().minus(Duration::from_secs(31));
     let [lost, early, young] =
-        [(over.id, old), (active.id, old), (over.id, stage.clock.now())].map(|(id, at)| {
-            let message = stage.ids.message_id(at);
-            stage.store.hold(message, Hold::Transaction(id), at);
+        [(over.id, old), (active.id, old), (over.id, harness.clock.now())].map(|(id, at)| {
+            let message = harness.ids.message_id(at);
+            harness.store.hold(message, HoldKind::Transaction(id), at);
             message
         });
-    stage.look_after_held().await;
-    assert_eq!(stage.store.hold_end(lost), Some(HoldEnd::Drop { reason: "not_attached" }));
-    assert_eq!(stage.store.status(lost), MessageStatus::Cancelled);
-    assert_eq!((stage.store.hold_end(early), stage.store.hold_end(young)), (None, None));
+    harness.resolve_held().await;
+    assert_eq!(harness.store.hold_end(lost), Some(HoldResolution::Drop { reason: "not_attached" }));
+    assert_eq!(harness.store.status(lost), MessageStatus::Cancelled);
+    assert_eq!((harness.store.hold_end(early), harness.store.hold_end(young)), (None, None));
 }
 
 #[tokio::test]
 async fn a_message_stays_held_if_its_transaction_is_known_nowhere() {
-    let stage = Stage::start(&[]);
-    stage.control.apply(Command::Found { cluster: 7 });
-    let old = stage.clock.now().minus(Duration::from_secs(31));
+    let harness = Harness::start(&[]);
+    harness.control.apply(Command::Found { cluster: 7 });
+    let old = harness.clock.now().minus(Duration::from_secs(31));
     // One transaction is another cluster's. The other one was this cluster's, which has lost it.
     let messages = [8, 7].map(|cluster| {
-        let message = stage.ids.message_id(old);
-        stage.store.hold(message, Hold::Transaction(TransactionId::issue(cluster, 1, 1)), old);
+        let message = harness.ids.message_id(old);
+        harness.store.hold(message, HoldKind::Transaction(TransactionId::issue(cluster, 1, 1)), old);
         message
     });
-    stage.look_after_held().await;
-    assert_eq!(messages.map(|message| stage.store.status(message)), [MessageStatus::Held; 2]);
+    harness.resolve_held().await;
+    assert_eq!(messages.map(|message| harness.store.status(message)), [MessageStatus::Held; 2]);
 }
 
 #[tokio::test]
 async fn a_sender_may_say_at_length_that_a_message_travels() {
-    let sender = Bank::start().await;
-    sender.say("check", at_length("committed"));
-    let stage = Stage::start(&[("story", &sender)]);
-    let message = stage.hold_for_sender();
-    stage.look_after_held().await;
-    assert_eq!(stage.store.hold_end(message), Some(HoldEnd::Release));
+    let sender = FakeParticipant::start().await;
+    sender.respond_with("check", long_response("committed"));
+    let harness = Harness::start(&[("story", &sender)]);
+    let message = harness.hold_for_sender();
+    harness.resolve_held().await;
+    assert_eq!(harness.store.hold_end(message), Some(HoldResolution::Release));
 }
 
 #[tokio::test]
 async fn a_sender_that_is_silent_is_asked_once_a_round() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let stage = Stage::start(&[]);
+    let harness = Harness::start(&[]);
     let url = format!("http://{}", listener.local_addr().unwrap());
-    stage.control.register("story", &url, HealthCheck::default());
-    let at = stage.clock.now().minus(Duration::from_secs(1));
+    harness.control.register("story", &url, HealthCheck::default());
+    let at = harness.clock.now().minus(Duration::from_secs(1));
     for _ in 0..3 {
-        let hold = Hold::Sender { path: "/check".into(), check_at: at };
-        stage.store.hold(stage.ids.message_id(at), hold, at);
+        let hold = HoldKind::Sender { path: "/check".into(), check_at: at };
+        harness.store.hold(harness.ids.message_id(at), hold, at);
     }
     let mut asked = 0;
     let hangs_up = async {
@@ -458,7 +479,7 @@ async fn a_sender_that_is_silent_is_asked_once_a_round() {
     };
     tokio::select! {
         () = hangs_up => {}
-        () = stage.look_after_held() => {}
+        () = harness.resolve_held() => {}
     }
     assert_eq!(asked, 1);
 }

@@ -26,7 +26,7 @@ pub(super) enum Fault {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Got {
+pub(super) struct ReceivedCall {
     pub(super) call: String,
     pub(super) headers: HeaderMap,
     pub(super) body: String,
@@ -36,7 +36,7 @@ pub(super) struct Got {
 struct Inner {
     /// The branch table: one row per transaction.
     rows: BTreeMap<String, &'static str>,
-    got: Vec<Got>,
+    got: Vec<ReceivedCall>,
     fault: Option<Fault>,
     /// Fixed answers to calls, with status 200.
     words: BTreeMap<String, String>,
@@ -48,13 +48,13 @@ struct Shared {
     called: Arc<Notify>,
 }
 
-pub(super) struct Bank {
+pub(super) struct FakeParticipant {
     pub(super) url: String,
     shared: Shared,
     _server: JoinSet<()>,
 }
 
-impl Bank {
+impl FakeParticipant {
     pub(super) async fn start() -> Self {
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -70,27 +70,27 @@ impl Bank {
     }
 
     /// Answers this call with 200 and this body, and does nothing else.
-    pub(super) fn say(&self, call: &str, body: String) {
+    pub(super) fn respond_with(&self, call: &str, body: String) {
         self.shared.inner.lock().words.insert(call.to_owned(), body);
     }
 
     /// Sets the state of its branch, as if it had been called before.
-    pub(super) fn remember(&self, id: TransactionId, state: &'static str) {
+    pub(super) fn set_state(&self, id: TransactionId, state: &'static str) {
         self.shared.inner.lock().rows.insert(id.to_string(), state);
     }
 
-    pub(super) fn heal(&self) {
+    pub(super) fn clear_fault(&self) {
         let mut inner = self.shared.inner.lock();
         inner.fault = None;
         inner.words.clear();
     }
 
-    pub(super) fn got(&self) -> Vec<Got> {
+    pub(super) fn received(&self) -> Vec<ReceivedCall> {
         self.shared.inner.lock().got.clone()
     }
 
     pub(super) fn calls(&self) -> Vec<String> {
-        self.got().into_iter().map(|got| got.call).collect()
+        self.received().into_iter().map(|got| got.call).collect()
     }
 
     pub(super) fn state(&self, id: TransactionId) -> Option<&'static str> {
@@ -131,7 +131,7 @@ async fn answer(
     let id = headers.get("hub-tx-id").map(|id| id.to_str().unwrap().to_owned());
     let hangs = {
         let mut inner = shared.inner.lock();
-        inner.got.push(Got { call: call.clone(), headers, body });
+        inner.got.push(ReceivedCall { call: call.clone(), headers, body });
         call == "prepare" && inner.fault == Some(Fault::Hangs)
     };
     shared.called.notify_waiters();

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::control::{ArchiveRow, transaction_from_bytes};
 use hub_core::id::MessageId;
-use hub_core::message::{Hold, Status};
-use hub_core::port::{Held, HoldEnd, StoreError, TransactionStore};
+use hub_core::message::{HoldKind, Status};
+use hub_core::port::{HeldMessage, HoldResolution, StoreError, TransactionStore};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Transaction, TransactionId};
 use parking_lot::Mutex;
@@ -19,21 +19,21 @@ use tokio::sync::Notify;
 pub(crate) struct Store {
     /// How often the store was asked to forget old transactions.
     pub(crate) forgotten: AtomicU32,
-    held: Mutex<BTreeMap<MessageId, (Held, Option<HoldEnd>)>>,
+    held: Mutex<BTreeMap<MessageId, (HeldMessage, Option<HoldResolution>)>>,
     archive: Mutex<BTreeMap<TransactionId, Transaction>>,
     changed: Notify,
 }
 
 impl Store {
-    pub(super) fn hold(&self, id: MessageId, hold: Hold, created_at: Timestamp) {
-        self.insert(Held { id, sender: "story".parse().unwrap(), hold, created_at });
+    pub(super) fn hold(&self, id: MessageId, hold: HoldKind, created_at: Timestamp) {
+        self.insert(HeldMessage { id, sender: "story".parse().unwrap(), hold, created_at });
     }
 
-    pub(super) fn insert(&self, held: Held) {
+    pub(super) fn insert(&self, held: HeldMessage) {
         self.held.lock().insert(held.id, (held, None));
     }
 
-    pub(super) fn hold_end(&self, id: MessageId) -> Option<HoldEnd> {
+    pub(super) fn hold_end(&self, id: MessageId) -> Option<HoldResolution> {
         self.held.lock()[&id].1.clone()
     }
 
@@ -55,7 +55,7 @@ impl Store {
     }
 
     pub(super) async fn wait_released(&self, id: MessageId) {
-        self.until(|| self.hold_end(id) == Some(HoldEnd::Release)).await;
+        self.until(|| self.hold_end(id) == Some(HoldResolution::Release)).await;
     }
 
     pub(super) async fn wait_archived(&self, id: TransactionId) {
@@ -67,11 +67,11 @@ impl Store {
     }
 }
 
-const fn status(hold_end: Option<&HoldEnd>) -> Status {
+const fn status(hold_end: Option<&HoldResolution>) -> Status {
     match hold_end {
         None => Status::Held,
-        Some(HoldEnd::Release) => Status::Pending,
-        Some(HoldEnd::Drop { .. }) => Status::Cancelled,
+        Some(HoldResolution::Release) => Status::Pending,
+        Some(HoldResolution::Drop { .. }) => Status::Cancelled,
     }
 }
 
@@ -79,7 +79,7 @@ const fn status(hold_end: Option<&HoldEnd>) -> Status {
 impl TransactionStore for Store {
     async fn end_hold(
         &self,
-        messages: Vec<(MessageId, HoldEnd)>,
+        messages: Vec<(MessageId, HoldResolution)>,
         _: Instant,
     ) -> Result<Vec<Option<Status>>, StoreError> {
         let mut held = self.held.lock();
@@ -97,7 +97,7 @@ impl TransactionStore for Store {
         before: Timestamp,
         after: Option<MessageId>,
         limit: u32,
-    ) -> Result<Vec<Held>, StoreError> {
+    ) -> Result<Vec<HeldMessage>, StoreError> {
         let held = self.held.lock();
         let open = held.values().filter(|(_, hold_end)| hold_end.is_none()).map(|(held, _)| held.clone());
         let due = open.filter(|held| held.created_at < before && after.is_none_or(|after| held.id > after));
@@ -105,7 +105,7 @@ impl TransactionStore for Store {
     }
 
     async fn archive(&self, ended: Vec<Arc<Transaction>>, _: Instant) -> Result<(), StoreError> {
-        let rows = ended.iter().flat_map(|transaction| ArchiveRow::all_of(transaction));
+        let rows = ended.iter().flat_map(|transaction| ArchiveRow::for_transaction(transaction));
         let rows = rows.map(|row| (row.id, transaction_from_bytes(&row.record).unwrap()));
         self.archive.lock().extend(rows);
         self.changed.notify_waiters();
@@ -116,7 +116,7 @@ impl TransactionStore for Store {
         Ok(self.archive.lock().get(&id).cloned())
     }
 
-    async fn forget_archived(&self, _: Duration, _: u32, _: Instant) -> Result<bool, StoreError> {
+    async fn prune_archive(&self, _: Duration, _: u32, _: Instant) -> Result<bool, StoreError> {
         self.forgotten.fetch_add(1, Ordering::SeqCst);
         Ok(false)
     }

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use hub_core::breaker::Order;
+use hub_core::breaker::BreakerOverride;
 use hub_core::control::BreakerChange;
 use hub_core::port::BreakerView;
 
 use super::*;
 
 /// Begins a transaction of `one`, which may take a minute for each answer.
-fn begin(stage: &Stage, asked: Asked) -> Arc<Transaction> {
+fn begin(harness: &Harness, asked: RequestedPhase) -> Arc<Transaction> {
     let participant = Participant {
         id: "one".parse().unwrap(),
         service: "one".parse().unwrap(),
@@ -21,7 +21,7 @@ fn begin(stage: &Stage, asked: Asked) -> Arc<Transaction> {
         read_only: false,
         metadata: None,
     };
-    stage.tell(TransactionCommand::Begin(Box::new(Begin {
+    harness.apply(TransactionCommand::Begin(Box::new(Begin {
         owner: "story".into(),
         key: None,
         participants: vec![participant],
@@ -33,80 +33,81 @@ fn begin(stage: &Stage, asked: Asked) -> Arc<Transaction> {
 }
 
 /// Commits a prepared transaction, which must take less time than others have to vote.
-async fn commit(stage: &Stage, id: TransactionId) {
-    let asked = stage.tell(TransactionCommand::Ask { id, asked: Asked::Commit, if_version: None });
-    let ended = tokio::time::timeout(LONG / 12, stage.wait(asked, Until::Ended)).await;
+async fn commit(harness: &Harness, id: TransactionId) {
+    let asked =
+        harness.apply(TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None });
+    let ended = tokio::time::timeout(LONG_TIMEOUT / 12, harness.wait(asked, WaitUntil::Ended)).await;
     assert_eq!(ended.expect("it ends soon").status(), Status::Committed);
 }
 
 #[tokio::test]
 async fn a_participant_may_fail_again_and_again_before_it_votes() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
     bank.fault(Fault::Fails);
-    let begun = stage.begin(&["one"], Some(Asked::Commit), 60);
+    let permit = harness.begin(&["one"], Some(RequestedPhase::Commit), 60);
     let most = Config::default().failure_threshold;
     bank.wait_for_many("prepare", usize::try_from(most).unwrap() + 1).await;
-    let live = stage.breakers.live(&"one".parse().unwrap()).unwrap();
-    assert_eq!((live.sight.counts.failures, live.verdict), (1, None), "one vote counts once");
-    bank.heal();
-    assert_eq!(stage.wait(begun, Until::Ended).await.status(), Status::Committed);
+    let live = harness.breakers.live(&"one".parse().unwrap()).unwrap();
+    assert_eq!((live.window.counts.failures, live.verdict), (1, None), "one vote counts once");
+    bank.clear_fault();
+    assert_eq!(harness.wait(permit, WaitUntil::Ended).await.status(), Status::Committed);
 }
 
 #[tokio::test]
 async fn a_new_leader_asks_for_votes_even_past_an_open_breaker() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
     let strict =
         Config { failure_threshold: 1, reset_timeout_s: 3_600, max_open_s: 3_600, ..Config::default() };
-    stage.control.apply(Command::Breaker(BreakerCommand::Defaults(strict)));
+    harness.control.apply(Command::Breaker(BreakerCommand::Defaults(strict)));
     bank.fault(Fault::Fails);
-    let begun = stage.begin(&["one"], Some(Asked::Commit), 60);
-    let service = stage.control.state.borrow().services.values().next().cloned().unwrap();
-    while !matches!(stage.breakers.room(&service).gate, Gate::ParkedUntil(_)) {
+    let permit = harness.begin(&["one"], Some(RequestedPhase::Commit), 60);
+    let service = harness.control.state.borrow().services.values().next().cloned().unwrap();
+    while !matches!(harness.breakers.limit(&service).gate, Gate::BlockedUntil(_)) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    stage.control.leadership.send_replace(Leadership { term: 2, leader: Some(ME), ready: true });
+    harness.control.leadership.send_replace(Leadership { term: 2, leader: Some(ME), ready: true });
     let asked = bank.count("prepare");
     bank.wait_for_many("prepare", asked + 2).await;
-    bank.heal();
-    assert_eq!(stage.wait(begun, Until::Ended).await.status(), Status::Committed);
-    assert_eq!(bank.got().last().unwrap().headers["hub-tx-epoch"], "2");
+    bank.clear_fault();
+    assert_eq!(harness.wait(permit, WaitUntil::Ended).await.status(), Status::Committed);
+    assert_eq!(bank.received().last().unwrap().headers["hub-tx-epoch"], "2");
 }
 
 #[tokio::test]
 async fn a_decision_does_not_wait_behind_votes() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
-    let prepared = stage.wait(begin(&stage, Asked::Prepare), Until::Voted).await;
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
+    let prepared = harness.wait(begin(&harness, RequestedPhase::Prepare), WaitUntil::Voted).await;
     // The others wait for a lock that the prepared one holds.
     bank.fault(Fault::Hangs);
     for _ in 0..150 {
-        begin(&stage, Asked::Commit);
+        begin(&harness, RequestedPhase::Commit);
     }
     bank.wait_for_many("prepare", 101).await;
-    commit(&stage, prepared.id).await;
+    commit(&harness, prepared.id).await;
 }
 
 #[tokio::test]
 async fn once_a_breaker_has_closed_votes_begin_slowly_but_decisions_do_not_wait() {
-    let bank = Bank::start().await;
-    let stage = Stage::start(&[("one", &bank)]);
-    let prepared = stage.wait(begin(&stage, Asked::Prepare), Until::Voted).await;
+    let bank = FakeParticipant::start().await;
+    let harness = Harness::start(&[("one", &bank)]);
+    let prepared = harness.wait(begin(&harness, RequestedPhase::Prepare), WaitUntil::Voted).await;
     let reset = BreakerCommand::Order {
         service: "one".parse().unwrap(),
-        order: Order { actor: "ops".into(), reason: None, if_epoch: None },
+        order: BreakerOverride { actor: "ops".into(), reason: None, if_epoch: None },
         change: BreakerChange::Reset,
     };
-    stage.control.apply(Command::Breaker(reset));
+    harness.control.apply(Command::Breaker(reset));
     bank.fault(Fault::Hangs);
     for _ in 0..5 {
-        begin(&stage, Asked::Commit);
+        begin(&harness, RequestedPhase::Commit);
     }
     bank.wait_for_many("prepare", 2).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(bank.count("prepare"), 2, "one at a time");
-    commit(&stage, prepared.id).await;
+    commit(&harness, prepared.id).await;
 }
 
 #[tokio::test]
@@ -123,11 +124,12 @@ async fn a_participant_that_asks_for_time_gets_it_before_it_is_asked_again() {
     let url = format!("http://{}", listener.local_addr().unwrap());
     let mut server = JoinSet::new();
     server.spawn(async move { axum::serve(listener, app).await.unwrap() });
-    let stage = Stage::start(&[]);
-    stage.control.register("one", &url, HealthCheck::default());
-    let began = stage.clock.instant();
-    let ended = stage.wait(stage.begin(&["one"], Some(Asked::Commit), 60), Until::Ended).await;
+    let harness = Harness::start(&[]);
+    harness.control.register("one", &url, HealthCheck::default());
+    let began = harness.clock.instant();
+    let ended =
+        harness.wait(harness.begin(&["one"], Some(RequestedPhase::Commit), 60), WaitUntil::Ended).await;
     assert_eq!(ended.status(), Status::Committed);
-    let took = stage.clock.instant() - began;
+    let took = harness.clock.instant() - began;
     assert!(took >= Duration::from_secs(2), "it took {took:?}");
 }

@@ -1,0 +1,195 @@
+//! Does what a button asks for: one call of the API. The form names it, so that a page can show the same call for `curl`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse, Redirect, Response};
+use minijinja::{Value, context};
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::api::{ApiRequest, Problem};
+use crate::cookies::FormKey;
+use crate::page::{Page, form_problem_page, problem_page, render};
+use crate::pages::messages::path_segment;
+use crate::pretty::compact;
+use crate::query::Params;
+use crate::request::PageRequest;
+use crate::state::{Console, HOME};
+
+const REASON: HeaderName = HeaderName::from_static("hub-reason");
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// The code of a refusal because the key was used for another request.
+const KEY_REUSED: &str = "HUB-1204";
+/// The reason in the audit log if the person gives none.
+const DEFAULT_REASON: &str = "in the console";
+/// Where the calls of the API are.
+const API_PREFIX: &str = "/api/v1/";
+
+/// The members of a JSON object. Their values stay as they were written.
+type Members = BTreeMap<String, Box<RawValue>>;
+
+/// Handles a form.
+///
+/// - `method`, `path`, `body` and `reason` are the call's.
+/// - `key` is its `Idempotency-Key`: a form that is sent twice is carried out once.
+/// - `text:NAME` and `json:NAME` become members of the body; `NAME/PLACE` replaces a value inside one.
+/// - All `id` together become its `filter`.
+/// - `remove` is the path of something that the call makes superfluous. It is deleted afterwards.
+/// - `then` is the next page; `{id}` in it stands for the id in the answer. With `show`, the answer is shown first, under this
+///   title.
+pub(crate) async fn submit(State(console): State<Arc<Console>>, parts: Parts, body: Bytes) -> Response {
+    let request = PageRequest::new(&console, &parts);
+    let form = Params::parse(&body);
+    if !FormKey::matches(request.headers(), form.get("form")) {
+        let detail = "the form is too old, or it did not come from this console: go back, reload the page and try again";
+        return problem_page(&request, &Problem::new(StatusCode::FORBIDDEN, "Nothing was done", detail))
+            .await;
+    }
+    let me = match request.get("/api/v1/session").await {
+        Ok(me) => Value::from_serialize(me),
+        Err(problem) => return problem_page(&request, &problem).await,
+    };
+    match call_api(&request, &form).await {
+        Ok(found) if form.get("show").is_some() => {
+            let then = redirect_target(form.get("then")).to_owned();
+            let service = form.get("service");
+            let data = context! { answer => Value::from_serialize(found), then, service };
+            let title = form.get("show").unwrap_or_default();
+            render(&request, StatusCode::OK, me, Page::plain("result.html", title, data))
+        }
+        Ok(found) => {
+            let id = found["id"].as_str().unwrap_or_default();
+            let then = redirect_target(form.get("then")).replace("{id}", &path_segment(id));
+            let mark = if then.contains('?') { '&' } else { '?' };
+            let done = form.select(&["done"], &[]);
+            Redirect::to(&format!("{then}{mark}{done}")).into_response()
+        }
+        Err(problem) if problem.body["code"] == KEY_REUSED => {
+            let detail = "you sent this form before, with other content: check what came of it, then reload the page and try again";
+            problem_page(&request, &Problem::new(StatusCode::CONFLICT, "Nothing was done", detail)).await
+        }
+        Err(problem) => form_problem_page(&request, &problem, &form).await,
+    }
+}
+
+/// The page that follows a form: `then` if it is a page of the console, otherwise the first page.
+pub(crate) fn redirect_target(then: Option<&str>) -> &str {
+    let own = |then: &&str| {
+        then.strip_prefix(HOME).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
+    };
+    then.filter(own).unwrap_or(HOME)
+}
+
+async fn call_api(request: &PageRequest, form: &Params) -> Result<serde_json::Value, Problem> {
+    let bad = |detail: &str| Problem::new(StatusCode::BAD_REQUEST, "Nothing was done", detail);
+    let path = form.get("path").filter(|path| path.starts_with(API_PREFIX));
+    let path = path.ok_or_else(|| bad("the form names no call of the API"))?;
+    let method = form.get("method").and_then(|method| method.parse::<Method>().ok());
+    let mut headers = HeaderMap::new();
+    let reason = HeaderValue::from_bytes(form.get("reason").unwrap_or(DEFAULT_REASON).as_bytes());
+    headers.insert(REASON, reason.map_err(|_| bad("the reason must be one line"))?);
+    let body = request_body(form).map_err(|detail| bad(&detail))?;
+    let body = body.and_then(|members| serde_json::to_string(&members).ok());
+    let key = form.get("key").and_then(|key| HeaderValue::from_str(key).ok());
+    let mut keyed = headers.clone();
+    keyed.extend(key.map(|key| (IDEMPOTENCY_KEY, key)));
+    let what = ApiRequest { method: method.unwrap_or(Method::POST), path, body, headers: keyed };
+    let answer = request.call(what).await?.body;
+    if let Some(path) = form.get("remove").filter(|path| path.starts_with(API_PREFIX)) {
+        // The call itself was successful. People who are shown a failure would repeat it.
+        if let Err(problem) =
+            request.call(ApiRequest { method: Method::DELETE, path, body: None, headers }).await
+        {
+            tracing::warn!(path, status = %problem.status, "what the call replaces could not be deleted");
+        }
+    }
+    Ok(answer)
+}
+
+/// The body; `None` if the call has none.
+fn request_body(form: &Params) -> Result<Option<Members>, String> {
+    let mut members: Members = match form.get("body") {
+        Some(text) => {
+            serde_json::from_str(text).map_err(|error| format!("the form's body is damaged: {error}"))?
+        }
+        None => Members::new(),
+    };
+    for (field, value) in form.iter() {
+        let Some((kind @ ("text" | "json"), name)) = field.split_once(':') else { continue };
+        // Text that replaces a value is used unchanged: it may be empty on purpose.
+        let value = if name.contains('/') { value } else { value.trim() };
+        if value.is_empty() && !name.contains('/') {
+            continue;
+        }
+        let raw = if kind == "text" {
+            to_raw_value(value).map_err(|error| error.to_string())?
+        } else {
+            let wrong = |error: serde_json::Error| format!("{name} is not valid JSON: {error}");
+            let raw = RawValue::from_string(value.trim().to_owned()).map_err(wrong)?;
+            RawValue::from_string(compact(raw.get())).map_err(wrong)?
+        };
+        set_member(&mut members, name, raw).ok_or_else(|| format!("the form has no place for {name}"))?;
+    }
+    let ids: Vec<&str> = form.get_all("id").collect();
+    if !ids.is_empty() {
+        let filter = to_raw_value(&BTreeMap::from([("ids", ids)])).map_err(|error| error.to_string())?;
+        members.insert("filter".to_owned(), filter);
+    }
+    Ok((form.get("body").is_some() || !members.is_empty()).then_some(members))
+}
+
+/// Puts a value in the place that `name` gives; `None` if there is no such place.
+fn set_member(members: &mut Members, name: &str, raw: Box<RawValue>) -> Option<()> {
+    let (member, raw) = match name.split_once('/') {
+        None => (name, raw),
+        Some((member, place)) => {
+            let mut whole: serde_json::Value = serde_json::from_str(members.get(member)?.get()).ok()?;
+            *whole.pointer_mut(&format!("/{place}"))? = serde_json::from_str(raw.get()).ok()?;
+            (member, to_raw_value(&whole).ok()?)
+        }
+    };
+    members.insert(member.to_owned(), raw);
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn body(form: &str) -> Result<Option<String>, String> {
+        request_body(&Params::parse(form.as_bytes()))
+            .map(|found| found.map(|members| serde_json::to_string(&members).unwrap()))
+    }
+
+    #[test]
+    fn fields_become_members_of_the_body() {
+        assert_eq!(body("path=x&reason=y").unwrap(), None);
+        assert_eq!(body("body={}").unwrap().unwrap(), "{}");
+        let text =
+            body(r#"body={"name":"a"}&text:url=http://b&json:content={"z":1.50,"a":"<"}"#).unwrap().unwrap();
+        assert_eq!(text, r#"{"content":{"z":1.50,"a":"<"},"name":"a","url":"http://b"}"#);
+        let text = body("json:content={%0D%0A  \"z\": [%0D%0A    \"1 2\"%0D%0A  ]%0D%0A}").unwrap().unwrap();
+        assert_eq!(text, r#"{"content":{"z":["1 2"]}}"#, "spaces would count as content");
+        let text = body(r#"body={"a":[{"b":""}]}&text:a/0/b=c"#).unwrap().unwrap();
+        assert_eq!(text, r#"{"a":[{"b":"c"}]}"#);
+        let text = body(r#"body={"a":{"b":"old","c":1}}&text:a/b=&text:d="#).unwrap().unwrap();
+        assert_eq!(text, r#"{"a":{"b":"","c":1}}"#, "a field was cleared");
+        assert!(body("body={}&text:a/0/b=c").is_err());
+        assert_eq!(body("id=1&id=2").unwrap().unwrap(), r#"{"filter":{"ids":["1","2"]}}"#);
+        assert!(body("json:content={").unwrap_err().starts_with("content is not valid JSON"));
+    }
+
+    #[test]
+    fn only_pages_of_the_console_come_next() {
+        for (then, next) in
+            [("/ui/messages?a=b", "/ui/messages?a=b"), ("//other", "/ui"), ("/uix", "/ui"), ("/ui", "/ui")]
+        {
+            assert_eq!(redirect_target(Some(then)), next);
+        }
+        assert_eq!(redirect_target(None), "/ui");
+    }
+}

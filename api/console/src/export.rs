@@ -1,0 +1,137 @@
+//! Lists as CSV files for spreadsheets.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use serde_json::Value as Json;
+
+use crate::api::Problem;
+use crate::page::problem_page;
+use crate::pages::{audit, dead_letters, messages};
+use crate::request::PageRequest;
+use crate::state::Console;
+
+/// Maximum number of rows in a file.
+const MAX_ROWS: usize = 10_000;
+
+const MESSAGE_COLUMNS: [&str; 12] = [
+    "id",
+    "status",
+    "sender_service",
+    "target_service",
+    "message_type",
+    "metadata.correlation_id",
+    "created_at",
+    "processed_at",
+    "retry_count",
+    "retry_at",
+    "reason",
+    "error_message",
+];
+
+/// The messages that the page shows, and those on its next pages.
+pub(crate) async fn messages(State(console): State<Arc<Console>>, parts: Parts) -> Response {
+    let request = PageRequest::new(&console, &parts);
+    let since = messages::since(request.query());
+    let extra: Vec<(&str, &str)> = since.iter().map(|since| ("created_after", since.as_str())).collect();
+    let query = request.query().select(&messages::FILTER.map(|(name, _)| name), &extra);
+    csv_response(&request, "messages", &format!("/api/v1/messages?{query}"), &MESSAGE_COLUMNS).await
+}
+
+/// Dead letters.
+pub(crate) async fn dead_letters(State(console): State<Arc<Console>>, parts: Parts) -> Response {
+    let request = PageRequest::new(&console, &parts);
+    let query = request.query().select(&dead_letters::FILTER, &[]);
+    csv_response(&request, "dead-letters", &format!("/api/v1/dead-letters?{query}"), &MESSAGE_COLUMNS).await
+}
+
+/// The audit log.
+pub(crate) async fn audit(State(console): State<Arc<Console>>, parts: Parts) -> Response {
+    let request = PageRequest::new(&console, &parts);
+    let query = request.query().select(&audit::FILTER, &[]);
+    csv_response(
+        &request,
+        "audit",
+        &format!("/api/v1/audit?{query}"),
+        &["at", "actor", "action", "target", "reason"],
+    )
+    .await
+}
+
+async fn csv_response(request: &PageRequest, name: &str, path: &str, columns: &[&str]) -> Response {
+    match fetch_rows(request, path, columns).await {
+        Ok(rows) => {
+            let disposition = format!("attachment; filename=\"{name}.csv\"");
+            let headers =
+                [(CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()), (CONTENT_DISPOSITION, disposition)];
+            (headers, to_csv(&rows, columns)).into_response()
+        }
+        Err(problem) => problem_page(request, &problem).await,
+    }
+}
+
+/// Only the cells are kept: messages can be large.
+async fn fetch_rows(
+    request: &PageRequest,
+    path: &str,
+    columns: &[&str],
+) -> Result<Vec<Vec<String>>, Problem> {
+    let mut rows = Vec::new();
+    let mut cursor = String::new();
+    loop {
+        let page = request.get(&format!("{path}&limit=500{cursor}")).await?;
+        rows.extend(page["items"].as_array().into_iter().flatten().map(|row| cells(row, columns)));
+        match page["next_cursor"].as_str() {
+            Some(next) if rows.len() < MAX_ROWS => cursor = format!("&cursor={next}"),
+            _ => break,
+        }
+    }
+    rows.truncate(MAX_ROWS);
+    Ok(rows)
+}
+
+fn cells(row: &Json, columns: &[&str]) -> Vec<String> {
+    let cell = |column: &&str| {
+        row.pointer(&format!("/{}", column.replace('.', "/"))).map(escape_cell).unwrap_or_default()
+    };
+    columns.iter().map(cell).collect()
+}
+
+fn to_csv(rows: &[Vec<String>], columns: &[&str]) -> Vec<u8> {
+    // Without this mark, spreadsheets take the text for another encoding.
+    let mut writer = csv::Writer::from_writer("\u{feff}".as_bytes().to_vec());
+    // Writing to memory fails only for rows of different lengths.
+    let written =
+        writer.write_record(columns).and_then(|()| rows.iter().try_for_each(|row| writer.write_record(row)));
+    debug_assert!(written.is_ok());
+    writer.into_inner().unwrap_or_default()
+}
+
+/// A value as text that no spreadsheet takes for a formula.
+fn escape_cell(value: &Json) -> String {
+    let text = match value {
+        Json::Null => return String::new(),
+        Json::String(text) => text.clone(),
+        Json::Number(number) => return number.to_string(),
+        other => other.to_string(),
+    };
+    if text.starts_with(['=', '+', '-', '@', '\t', '\r']) { format!("'{text}") } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn text_stays_text() {
+        let columns = ["a", "b.c", "n"];
+        let rows = [json!({"a": "=1+1", "b": {"c": "x,\"y\"\nz"}, "n": -5}), json!({"a": "-2"})];
+        let text = String::from_utf8(to_csv(&rows.map(|row| cells(&row, &columns)), &columns)).unwrap();
+        assert_eq!(text, "\u{feff}a,b.c,n\n'=1+1,\"x,\"\"y\"\"\nz\",-5\n'-2,,\n");
+    }
+}

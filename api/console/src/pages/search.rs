@@ -1,0 +1,35 @@
+//! The search field at the top: an id, a correlation id, or a service.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Redirect, Response};
+
+use super::messages::path_segment;
+use crate::page::problem_page;
+use crate::request::PageRequest;
+use crate::state::{Console, HOME};
+
+/// Redirects to whatever has the typed id or name.
+pub(crate) async fn search(State(console): State<Arc<Console>>, parts: Parts) -> Response {
+    let request = PageRequest::new(&console, &parts);
+    let Some(text) = request.query().get("q") else {
+        return Redirect::to(&format!("{HOME}/messages")).into_response();
+    };
+    let part = path_segment(text);
+    let is_id = text.len() >= 32 && text.chars().all(|char| char.is_ascii_hexdigit() || char == '-');
+    let kinds = if is_id { &["messages", "transactions", "services"][..] } else { &["services"] };
+    for kind in kinds {
+        match request.get_optional(&format!("/api/v1/{kind}/{part}")).await {
+            Ok(found) if !found.is_null() => {
+                return Redirect::to(&format!("{HOME}/{kind}/{part}")).into_response();
+            }
+            Ok(_) => {}
+            // The text cannot be an id of this kind.
+            Err(problem) if problem.status == 400 => {}
+            Err(problem) => return problem_page(&request, &problem).await,
+        }
+    }
+    Redirect::to(&format!("{HOME}/messages?correlation_id={part}")).into_response()
+}

@@ -1,0 +1,50 @@
+//! What the person may do, and the pages that they may therefore open. `me` is the API's answer about the session.
+
+use minijinja::Value;
+
+/// Shows only messages of the token's own service.
+const READ_OWN: &str = "messages:read";
+
+/// The pages of the menu: path below the console's own, name, and the scopes that the API accepts for the page's calls. One scope
+/// is enough.
+const PAGES: [(&str, &str, &str); 8] = [
+    ("", "Overview", "services:read messages:admin cluster:admin"),
+    ("/messages", "Messages", "messages:read messages:track messages:admin"),
+    ("/dead-letters", "Dead letters", "messages:read messages:track messages:admin"),
+    ("/services", "Services", "services:read cluster:admin"),
+    ("/breakers", "Circuit breakers", "services:read breakers:admin cluster:admin"),
+    ("/transactions", "Transactions", "transactions cluster:admin"),
+    ("/cluster", "Cluster", "services:read cluster:admin"),
+    ("/audit", "Audit log", "cluster:admin breakers:admin messages:admin"),
+];
+
+/// Whether the person has one of these space-separated scopes.
+pub(crate) fn has_scope(me: &Value, scopes: &str) -> bool {
+    let Ok(own) = me.get_attr("scopes") else { return false };
+    let own: Vec<Value> = own.try_iter().map(Iterator::collect).unwrap_or_default();
+    scopes.split_whitespace().any(|scope| own.iter().any(|found| found.as_str() == Some(scope)))
+}
+
+/// The paths and names of the pages that the person may open.
+pub(crate) fn menu(me: &Value) -> Vec<(&'static str, &'static str)> {
+    let has_service = me.get_attr("service").is_ok_and(|service| service.is_true());
+    let opens = |scope: &str| (has_service || scope != READ_OWN) && has_scope(me, scope);
+    PAGES
+        .into_iter()
+        .filter(|(_, _, scopes)| scopes.split_whitespace().any(opens))
+        .map(|(path, name, _)| (path, name))
+        .collect()
+}
+
+/// Whether the person may open the page at this path, which may have a query.
+pub(crate) fn can_open(me: &Value, path: &str) -> bool {
+    let page = path.split('?').next().unwrap_or_default();
+    // The page of a service opens for everybody, and shows what the token may see.
+    page.starts_with("/services/") || menu(me).iter().any(|(open, _)| *open == page)
+}
+
+/// The path of the page that the person sees first in place of the overview; `None` if they may see the overview, or no page at
+/// all.
+pub(crate) fn fallback_home(me: &Value) -> Option<&'static str> {
+    menu(me).first().map(|(path, _)| *path).filter(|path| !path.is_empty())
+}

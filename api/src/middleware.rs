@@ -1,0 +1,400 @@
+//! The layers around all routes, from outside to inside: calls from other origins (CORS), compression, the edge (the limit on
+//! requests in flight, tracing, panics, problems, metrics and the log), unchanged answers, and true dates. A page for people
+//! counts as one request, together with its calls of the API.
+
+use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::header::{
+    ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HOST, IF_NONE_MATCH,
+};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, Version};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
+use hub_core::error::code;
+use hub_core::time::with_dates;
+use parking_lot::Mutex;
+use tower::util::MapRequestLayer;
+use tower_http::CompressionLevel;
+use tower_http::compression::CompressionLayer;
+use tower_http::compression::predicate::{NotForContentType, Predicate, SizeAbove};
+use tower_http::cors::{AllowHeaders, Any, CorsLayer};
+
+use crate::extract::{CallerSlot, PeerAddr, REQUEST_ID, Trace, has_current_etag};
+use crate::hub::Hub;
+use crate::problem::{PROBLEM_JSON, Problem};
+use crate::request_log::CompletedRequest;
+use crate::sse::{is_stream_request, retry_later_stream};
+
+/// Puts the layers that every request passes around a router.
+pub(crate) fn with_middleware<S: Clone + Send + Sync + 'static>(
+    router: Router<S>,
+    hub: &Arc<Hub>,
+) -> Router<S> {
+    // As one layer: each call of `Router::layer` costs every request further allocations.
+    let layers = (
+        MapRequestLayer::new(allow_identity_encoding),
+        compression(),
+        from_fn_with_state(Arc::clone(hub), handle_request),
+    );
+    let router = router.layer(layers);
+    match cors(&hub.options.get().cors_origins) {
+        Some(cors) => router.layer(cors),
+        None => router,
+    }
+}
+
+/// How long a browser may remember the permissions.
+const CORS_MAX_AGE: Duration = Duration::from_secs(3_600);
+
+/// Allows pages of these origins to send any header, and to read every answer. They need a token of their own: cookies are never
+/// allowed. `None` without origins.
+fn cors(origins: &[String]) -> Option<CorsLayer> {
+    let origins: Vec<HeaderValue> = origins.iter().filter_map(|origin| origin.parse().ok()).collect();
+    (!origins.is_empty()).then(|| {
+        CorsLayer::new()
+            .allow_origin(origins)
+            .allow_methods([Method::GET, Method::POST, Method::PUT, Method::DELETE])
+            .allow_headers(AllowHeaders::mirror_request())
+            .expose_headers(Any)
+            .max_age(CORS_MAX_AGE)
+    })
+}
+
+/// Ignores that a client refuses uncompressed answers. Otherwise, the compression layer could replace any answer with "not
+/// acceptable", even one that says that a message was accepted.
+fn allow_identity_encoding(mut request: Request) -> Request {
+    if let Some(accepted) = request.headers().get(ACCEPT_ENCODING).and_then(strip_identity_exclusions) {
+        request.headers_mut().insert(ACCEPT_ENCODING, accepted);
+    }
+    request
+}
+
+/// The value without the parts that refuse `identity` or everything else; `None` if there are no such parts.
+fn strip_identity_exclusions(value: &HeaderValue) -> Option<HeaderValue> {
+    let text = value.to_str().ok()?;
+    let refuses = |part: &&str| {
+        let (name, quality) = part.split_once(';').unwrap_or((part, ""));
+        let zero = quality.trim().to_ascii_lowercase().strip_prefix("q=").and_then(|q| q.parse().ok())
+            == Some(0.0_f32);
+        zero && matches!(name.trim().to_ascii_lowercase().as_str(), "*" | "identity")
+    };
+    text.split(',').any(|part| refuses(&part)).then_some(())?;
+    let left: Vec<&str> = text.split(',').filter(|part| !refuses(part)).collect();
+    HeaderValue::from_str(&left.join(",")).ok()
+}
+
+/// Smaller answers fit into one packet, so compressing them gains nothing.
+const MIN_COMPRESSED_BYTES: u64 = 1_400;
+
+/// Compresses all but event streams, which must not wait for a full buffer, and backups, which are compressed already.
+fn compression() -> CompressionLayer<impl Predicate> {
+    let worth_it = SizeAbove::new(MIN_COMPRESSED_BYTES)
+        .and(NotForContentType::SSE)
+        .and(NotForContentType::IMAGES)
+        .and(NotForContentType::const_new("application/octet-stream"));
+    CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(worth_it)
+}
+
+/// `Hub-Node`: the node that answered.
+const HUB_NODE: HeaderName = HeaderName::from_static("hub-node");
+
+/// The label for all paths without a route, so that callers cannot create labels.
+const UNMATCHED_ROUTE: &str = "unmatched";
+
+/// Paths for probes and metrics.
+const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/health", "/metrics"];
+
+/// Operators need the circuit breakers most when the node is overloaded.
+const BREAKERS_PATH: &str = "/api/v1/circuit-breakers";
+
+tokio::task_local! {
+    /// The page for people that this task makes.
+    static PAGE: Arc<PageContext>;
+}
+
+/// A page for people while it is made. The console calls the API in this process. These calls belong to the request for the page:
+/// they take no places of their own, and are neither counted nor logged as further requests.
+struct PageContext {
+    /// The trace id of the request for the page. Problems on the page show it, so that people find the request in the log.
+    id: Option<Arc<str>>,
+    caller: CallerSlot,
+    /// The answers to its calls that were problems.
+    problems: Mutex<Vec<(StatusCode, Problem)>>,
+}
+
+/// Why a page was refused, for the log. The page itself says it to people.
+#[derive(Clone)]
+struct PageRejection(Problem);
+
+impl PageContext {
+    fn record_problem(&self, status: StatusCode, problem: Problem) {
+        self.problems.lock().push((status, problem));
+    }
+
+    /// Why the page has an error status: because a call had the same one, or because the console itself refused it.
+    fn rejection(&self, status: StatusCode) -> Option<PageRejection> {
+        if !(status.is_client_error() || status.is_server_error()) {
+            return None;
+        }
+        let problems = self.problems.lock();
+        let same = problems.iter().rev().find(|(found, _)| *found == status);
+        Some(PageRejection(same.map_or_else(|| console_problem(status), |(_, problem)| problem.clone())))
+    }
+}
+
+fn console_problem(status: StatusCode) -> Problem {
+    match status {
+        StatusCode::NOT_FOUND => Problem::new(code::NO_ROUTE, "the console has no such page"),
+        status if status.is_server_error() => {
+            Problem::new(code::INTERNAL, "the console could not make the page")
+        }
+        _ => Problem::new(code::BAD_REQUEST, "the console refused the form, and said why on the page"),
+    }
+}
+
+/// Makes a page for people.
+pub(crate) async fn with_page_context(request: Request, next: Next) -> Response {
+    let extensions = request.extensions();
+    let page = Arc::new(PageContext {
+        id: extensions.get::<Trace>().map(|trace| Arc::clone(&trace.id)),
+        caller: extensions.get::<CallerSlot>().cloned().unwrap_or_default(),
+        problems: Mutex::default(),
+    });
+    let mut response = PAGE.scope(Arc::clone(&page), next.run(request)).await;
+    if let Some(refused) = page.rejection(response.status()) {
+        response.extensions_mut().insert(refused);
+    }
+    response
+}
+
+/// What is known about a request before it is handled.
+struct RequestContext {
+    started: std::time::Instant,
+    trace: Trace,
+    caller: CallerSlot,
+    origin: Option<PeerAddr>,
+    route: Option<MatchedPath>,
+    method: Method,
+    uri: Uri,
+    /// Whether it is for a stream of events.
+    for_stream: bool,
+    /// The page that it is for, if it is a call of the console.
+    page: Option<Arc<PageContext>>,
+}
+
+impl RequestContext {
+    fn is_probe(&self) -> bool {
+        PROBE_PATHS.contains(&self.route())
+    }
+
+    /// Whether it is answered even if the node is overloaded.
+    fn is_never_shed(&self) -> bool {
+        self.is_probe() || self.route().starts_with(BREAKERS_PATH)
+    }
+
+    fn route(&self) -> &str {
+        self.route.as_ref().map_or(UNMATCHED_ROUTE, MatchedPath::as_str)
+    }
+}
+
+/// Handles one request.
+async fn handle_request(State(hub): State<Arc<Hub>>, mut request: Request, next: Next) -> Response {
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let method = request.method().clone();
+    let path = route.as_ref().map_or(UNMATCHED_ROUTE, MatchedPath::as_str);
+    let page = PAGE.try_with(Arc::clone).ok();
+    let mut trace = Trace::from_request((hub.tracer.as_deref(), &*hub.ids), request.headers(), &method, path);
+    if let Some(id) = page.as_ref().and_then(|page| page.id.clone()) {
+        trace.id = id;
+    }
+    let context = RequestContext {
+        started: hub.clock.instant(),
+        trace,
+        caller: page.as_ref().map(|page| page.caller.clone()).unwrap_or_default(),
+        origin: request.extensions().get().copied(),
+        route,
+        method,
+        uri: request.uri().clone(),
+        for_stream: is_stream_request(request.method(), request.uri(), request.headers()),
+        page,
+    };
+    request.extensions_mut().insert(context.trace.clone());
+    request.extensions_mut().insert(context.caller.clone());
+    let in_flight = context.page.is_none().then(|| hub.load.enter());
+    let free = in_flight.as_ref().is_none_or(|(_, free)| *free);
+    let response = if has_invalid_host(&request) {
+        Problem::new(code::BAD_REQUEST, "an HTTP/1.1 request needs one `Host` header").into_response()
+    } else if free || context.is_never_shed() {
+        AssertUnwindSafe(handle_if_none_match(&hub, request, next)).catch_unwind().await.unwrap_or_else(
+            |panic| {
+                tracing::error!(
+                    panic = panic_message(&*panic),
+                    route = context.route(),
+                    "a request's handler panicked"
+                );
+                Problem::internal().into_response()
+            },
+        )
+    } else {
+        hub.metrics.rejected("in_flight");
+        Problem::new(code::OVERLOADED, "too many requests are in flight on this node")
+            .retry_after(Duration::from_secs(1))
+            .into_response()
+    };
+    finish_response(&hub, &context, response)
+}
+
+/// Whether an HTTP/1.1 request does not have exactly one `Host` header. It must be refused (RFC 9112, section 3.2).
+fn has_invalid_host(request: &Request) -> bool {
+    request.version() == Version::HTTP_11 && request.headers().get_all(HOST).iter().count() != 1
+}
+
+fn finish_response(hub: &Hub, context: &RequestContext, mut response: Response) -> Response {
+    let problem = response.extensions_mut().remove::<Problem>().or_else(|| framework_problem(&response));
+    if let Some(problem) = &problem {
+        let rendered = if context.for_stream && problem.is_transient() {
+            retry_later_stream()
+        } else {
+            problem.render(&context.trace.id, context.uri.path())
+        };
+        let kept = std::mem::replace(&mut response, rendered);
+        for (name, value) in kept.headers() {
+            if name.as_str().starts_with("hub-") || name == ALLOW {
+                response.headers_mut().insert(name.clone(), value.clone());
+            }
+        }
+    }
+    let headers = response.headers_mut();
+    headers.insert(HUB_NODE, HeaderValue::from(hub.cluster.node_id().0));
+    headers.insert(REQUEST_ID, context.trace.request_id.clone());
+    let now = hub.clock.instant();
+    let elapsed = now.saturating_duration_since(context.started);
+    context.trace.record_response(response.status(), problem.as_ref());
+    match (&context.page, &problem) {
+        (None, _) => {
+            let route = context.route();
+            let status = response.status();
+            hub.metrics.observe_request(route, &context.method, status, elapsed.as_secs_f64());
+        }
+        (Some(page), Some(problem)) => page.record_problem(response.status(), problem.clone()),
+        (Some(_), None) => {}
+    }
+    let refused = response.extensions_mut().remove::<PageRejection>();
+    let problem = problem.or_else(|| refused.map(|PageRejection(problem)| problem));
+    let answered = CompletedRequest {
+        method: &context.method,
+        uri: &context.uri,
+        trace: &context.trace,
+        caller: context.caller.subject(),
+        origin: context.origin,
+        status: response.status(),
+        problem: problem.as_ref(),
+        elapsed,
+        is_minor: context.is_probe() || context.page.is_some(),
+    };
+    hub.request_log.write(&answered, now);
+    response
+}
+
+/// The problem for an error answer that the framework made without one.
+fn framework_problem(response: &Response) -> Option<Problem> {
+    let status = response.status();
+    // Pages for people tell what is wrong in their own way.
+    let says_why = |kind: &HeaderValue| kind == PROBLEM_JSON || kind.as_bytes().starts_with(b"text/html");
+    let is_told = response.headers().get(CONTENT_TYPE).is_some_and(says_why);
+    if !(status.is_client_error() || status.is_server_error()) || is_told {
+        return None;
+    }
+    Some(match status {
+        StatusCode::NOT_FOUND => Problem::new(code::NO_ROUTE, "there is nothing at this path"),
+        StatusCode::METHOD_NOT_ALLOWED => Problem::new(code::METHOD, "this path does not support the method"),
+        StatusCode::PAYLOAD_TOO_LARGE => Problem::new(code::TOO_LARGE, "the body is too large"),
+        StatusCode::UNSUPPORTED_MEDIA_TYPE => Problem::new(code::MEDIA_TYPE, "unsupported media type"),
+        status if status.is_client_error() => Problem::new(code::BAD_REQUEST, "the request cannot be read"),
+        _ => Problem::internal(),
+    })
+}
+
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
+    let text = panic.downcast_ref::<&str>().copied();
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("unknown")
+}
+
+/// Marks an answer whose `ETag` stays the same while other parts of it change: it is always shown whole.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SkipNotModified;
+
+/// Answers a read with 304 if the caller already has the current version (RFC 9110, section 13.1.2).
+async fn handle_if_none_match(hub: &Hub, request: Request, next: Next) -> Response {
+    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    let headers = if reads && request.headers().contains_key(IF_NONE_MATCH) {
+        request.headers().clone()
+    } else {
+        Default::default()
+    };
+    let mut response = with_wall_clock_dates(hub, request, next).await;
+    let Some(tag) = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok()).filter(|_| reads) else {
+        return response;
+    };
+    let not_modified = response.status() == StatusCode::OK
+        && response.extensions().get::<SkipNotModified>().is_none()
+        && has_current_etag(&headers, tag);
+    // The content depends on the caller, and live figures have no tag, so browsers must not keep it.
+    response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    if not_modified {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+        *response.body_mut() = Body::empty();
+        response.headers_mut().remove(CONTENT_TYPE);
+        response.headers_mut().remove(CONTENT_LENGTH);
+    }
+    response
+}
+
+/// Handles a request with real dates instead of the cluster's time, which is wrong if the cluster was founded with a wrong clock.
+async fn with_wall_clock_dates(hub: &Hub, request: Request, next: Next) -> Response {
+    let now = hub.clock.moment();
+    if now.time == now.date {
+        return next.run(request).await;
+    }
+    let mut handler = pin!(next.run(request));
+    poll_fn(|context| with_dates(now, || handler.as_mut().poll(context))).await
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::middleware::from_fn;
+    use axum::response::Html;
+    use axum::routing::get;
+    use tower::ServiceExt;
+
+    use super::*;
+
+    /// The reason for the log if a page answers with `status` after one of its calls got `problem`.
+    async fn reason(status: StatusCode, problem: Problem) -> Option<String> {
+        let make = move || async move {
+            PAGE.with(|page| page.record_problem(problem.status(), problem));
+            (status, Html("for people"))
+        };
+        let pages = Router::new().route("/ui", get(make)).layer(from_fn(with_page_context));
+        let mut response = pages.oneshot(Request::get("/ui").body(Body::empty()).unwrap()).await.unwrap();
+        let refused = response.extensions_mut().remove::<PageRejection>();
+        refused.map(|PageRejection(problem)| problem.reason().to_owned())
+    }
+
+    #[tokio::test]
+    async fn the_log_says_why_a_page_was_refused() {
+        let no_leader = || Problem::new(code::NO_LEADER, "no leader");
+        assert_eq!(reason(StatusCode::SERVICE_UNAVAILABLE, no_leader()).await.as_deref(), Some("no leader"));
+        assert_eq!(reason(StatusCode::OK, no_leader()).await, None, "the page can do without it");
+        let own = reason(StatusCode::FORBIDDEN, no_leader()).await.unwrap();
+        assert!(own.contains("the console refused"), "{own}");
+    }
+}

@@ -1,0 +1,209 @@
+//! What generators of clients need and the handlers' types do not say: the values that a text can have, that bodies take no
+//! unknown fields, and that free objects take any.
+//!
+//! In requests the values are closed. In answers any other text is allowed, too, because later versions may add values.
+
+use std::collections::BTreeSet;
+
+use hub_core::message::IdempotencyKey;
+use serde_json::Value;
+use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
+use utoipa::openapi::schema::{
+    AdditionalProperties, AnyOf, AnyOfBuilder, KnownFormat, Object, RefBuilder, Schema, SchemaFormat,
+    SchemaType, Type,
+};
+use utoipa::openapi::{Components, Ref, RefOr, Required, Response};
+
+use super::enums;
+
+/// Where schemas are.
+const SCHEMAS: &str = "#/components/schemas/";
+/// The names of services, branches and instances.
+const NAME_PATTERN: &str = "^[a-z0-9][a-z0-9._-]*$";
+/// The longest of these names.
+const MAX_NAME_LEN: usize = 100;
+
+/// Completes all schemas.
+pub(super) fn complete(components: &mut Components) {
+    for (name, schema) in &mut components.schemas {
+        let is_request = name.ends_with("Input");
+        let RefOr::T(schema) = schema else { continue };
+        for object in objects(schema) {
+            if is_request {
+                object.additional_properties = Some(Box::new(AdditionalProperties::FreeForm(false)));
+            }
+            for (property, schema) in &mut object.properties {
+                allow_additional_properties(schema);
+                let set = enums::ALL.iter().find(|set| set.is_used(name, property));
+                if let (Some(set), RefOr::T(Schema::Object(text))) = (set, &*schema) {
+                    let description = text.description.clone();
+                    let example = text.example.clone();
+                    let nullable = matches!(text.schema_type, SchemaType::Array(_));
+                    *schema = EnumProperty { set: set.name.to_owned(), description, example, nullable }
+                        .schema(is_request);
+                }
+            }
+        }
+    }
+    for set in enums::ALL {
+        let mut schema = Object::with_type(Type::String);
+        schema.description = Some(set.description.to_owned());
+        schema.enum_values = Some(set.values.iter().map(|value| (*value).into()).collect());
+        components.schemas.insert(set.name.to_owned(), schema.into());
+    }
+    open(components);
+}
+
+/// Lets answers have values that later versions add to the types of the interface.
+fn open(components: &mut Components) {
+    let is_set = |schema: &RefOr<Schema>| matches!(schema, RefOr::T(Schema::Object(object)) if object.enum_values.is_some());
+    let sets = components.schemas.iter().filter(|(_, schema)| is_set(schema)).map(|(name, _)| name.clone());
+    let sets: BTreeSet<String> = sets.collect();
+    for (_, schema) in components.schemas.iter_mut().filter(|(name, _)| !name.ends_with("Input")) {
+        let RefOr::T(schema) = schema else { continue };
+        if let Schema::OneOf(choice) = schema {
+            // The items exclude each other anyway, and in this form generators for Go need no library.
+            let mut any = AnyOf::default();
+            (any.items, any.description) = (std::mem::take(&mut choice.items), choice.description.take());
+            *schema = Schema::AnyOf(any);
+        }
+        for property in objects(schema).flat_map(|object| object.properties.values_mut()) {
+            if let Some(choice) = EnumProperty::read(property).filter(|choice| sets.contains(&choice.set)) {
+                *property = choice.schema(false);
+            }
+        }
+    }
+}
+
+/// The objects that a schema consists of.
+fn objects(schema: &mut Schema) -> Box<dyn Iterator<Item = &mut Object> + '_> {
+    match schema {
+        Schema::Object(object) => Box::new(std::iter::once(object)),
+        Schema::AllOf(parts) => Box::new(parts.items.iter_mut().filter_map(|part| match part {
+            RefOr::T(Schema::Object(object)) => Some(object),
+            _ => None,
+        })),
+        _ => Box::new(std::iter::empty()),
+    }
+}
+
+/// A property that holds one value of a set.
+struct EnumProperty {
+    set: String,
+    description: Option<String>,
+    example: Option<Value>,
+    nullable: bool,
+}
+
+impl EnumProperty {
+    /// Reads a property whose type is an enumeration.
+    fn read(property: &RefOr<Schema>) -> Option<Self> {
+        let (item, nullable) = match property {
+            RefOr::Ref(_) => (property, false),
+            RefOr::T(Schema::OneOf(choice)) => (choice.items.iter().find(|item| !is_null(item))?, true),
+            RefOr::T(_) => return None,
+        };
+        let RefOr::Ref(named) = item else { return None };
+        let set = named.ref_location.strip_prefix(SCHEMAS)?.to_owned();
+        let description = Some(named.description.clone()).filter(|description| !description.is_empty());
+        Some(Self { set, description, example: None, nullable })
+    }
+
+    /// Its schema. Unless it is closed, any other text is allowed, too.
+    fn schema(self, closed: bool) -> RefOr<Schema> {
+        if closed && !self.nullable {
+            let named = RefBuilder::new().ref_location_from_schema_name(self.set);
+            return named.description(self.description).into();
+        }
+        let mut any = AnyOfBuilder::new()
+            .description(self.description)
+            .examples(self.example)
+            .item(Ref::from_schema_name(self.set));
+        if !closed {
+            any = any.item(Object::with_type(Type::String));
+        }
+        if self.nullable {
+            any = any.item(Object::with_type(Type::Null));
+        }
+        any.into()
+    }
+}
+
+/// Completes the parameters and the body of an operation.
+pub(super) fn complete_operation(operation: &mut Operation) {
+    let id = operation.operation_id.clone().unwrap_or_default();
+    for parameter in operation.parameters.iter_mut().flatten() {
+        let RefOr::T(parameter) = parameter else { continue };
+        if let Some(words) = enums::of_parameter(&id, &parameter.name) {
+            parameter.schema = Some(Ref::from_schema_name(words).into());
+        }
+        let Some(RefOr::T(Schema::Object(schema))) = &mut parameter.schema else { continue };
+        if let SchemaType::Array(kinds) = &schema.schema_type {
+            // A header is there or not, but never null.
+            let kind = kinds.iter().find(|kind| **kind != Type::Null).cloned();
+            schema.schema_type = kind.map_or(SchemaType::AnyValue, SchemaType::Type);
+        }
+        match (parameter.name.as_str(), &parameter.parameter_in) {
+            ("Idempotency-Key", ParameterIn::Header) => {
+                (schema.min_length, schema.max_length) = (Some(1), Some(IdempotencyKey::MAX_CHARS));
+            }
+            (name, ParameterIn::Path) if schema.format.is_none() => {
+                (schema.min_length, schema.max_length) = (Some(1), Some(MAX_NAME_LEN));
+                schema.pattern = Some(NAME_PATTERN.to_owned());
+                schema.example = matches!(name, "name" | "service").then(|| "demo".into());
+            }
+            ("target_service" | "sender_service" | "service" | "participant", ParameterIn::Query) => {
+                (schema.max_length, schema.pattern) = (Some(MAX_NAME_LEN), Some(NAME_PATTERN.to_owned()));
+            }
+            _ => {}
+        }
+    }
+    for response in operation.responses.responses.values_mut() {
+        let RefOr::T(response) = response else { continue };
+        let Some(RefOr::T(file)) = response.content.get_mut("application/octet-stream") else { continue };
+        let mut bytes = Object::with_type(Type::String);
+        bytes.format = Some(SchemaFormat::KnownFormat(KnownFormat::Binary));
+        file.schema = Some(bytes.into());
+    }
+    let Some(RefOr::T(body)) = &mut operation.request_body else { return };
+    for content in body.content.values_mut() {
+        let RefOr::T(content) = content else { continue };
+        let Some(RefOr::T(Schema::OneOf(choice))) = &content.schema else { continue };
+        // A body can be left out, but it is never null.
+        content.schema = choice.items.iter().find(|item| !is_null(item)).cloned();
+        body.required = Some(Required::False);
+    }
+}
+
+/// A read whose answer has an `ETag` takes `If-None-Match`.
+pub(super) fn add_if_none_match(operation: &mut Operation) {
+    let Some(RefOr::T(shown)) = operation.responses.responses.get("200") else { return };
+    if !shown.headers.contains_key("ETag") {
+        return;
+    }
+    let unchanged = Response::new("Nothing has changed since the `ETag` in `If-None-Match`.");
+    operation.responses.responses.insert("304".to_owned(), RefOr::T(unchanged));
+    let seen = ParameterBuilder::new()
+        .name("If-None-Match")
+        .parameter_in(ParameterIn::Header)
+        .description(Some("The `ETag` of an earlier answer: 304 if it is still the same."))
+        .schema(Some(Object::with_type(Type::String)));
+    operation.parameters.get_or_insert_default().push(RefOr::T(seen.build()));
+}
+
+fn is_null(schema: &RefOr<Schema>) -> bool {
+    matches!(schema, RefOr::T(Schema::Object(object)) if object.schema_type == SchemaType::Type(Type::Null))
+}
+
+/// Lets a free object take any field. Without this, generators make types that take none.
+fn allow_additional_properties(schema: &mut RefOr<Schema>) {
+    let RefOr::T(Schema::Object(object)) = schema else { return };
+    let is_object = match &object.schema_type {
+        SchemaType::Type(kind) => *kind == Type::Object,
+        SchemaType::Array(kinds) => kinds.contains(&Type::Object),
+        SchemaType::AnyValue => false,
+    };
+    if is_object && object.additional_properties.is_none() {
+        object.additional_properties = Some(Box::new(AdditionalProperties::FreeForm(true)));
+    }
+}

@@ -1,0 +1,269 @@
+//! The texts that have a fixed set of values, with those values as the program writes them.
+
+use hub_core::delivery::{AttemptOutcome, DeadReason};
+use hub_core::job;
+use hub_core::message;
+use hub_core::outlier::CooldownCause;
+use hub_core::port::{CheckStatus, Group, Role};
+use hub_core::registry::{KeyFormat, PauseCause};
+use hub_core::transaction::{self, BranchState, Call};
+
+/// The names of all variants of a type. It does not compile if one is left out.
+macro_rules! all {
+    ($type:ty: $($variant:ident),+) => {{
+        const fn complete(value: $type) {
+            match value { $(<$type>::$variant => {})+ }
+        }
+        const _: fn($type) = complete;
+        const VALUES: &[&str] = &[$(<$type>::$variant.as_str()),+];
+        VALUES
+    }};
+}
+
+/// A fixed set of values, which is a schema of its own.
+pub(super) struct StringEnum {
+    /// The schema's name.
+    pub(super) name: &'static str,
+    /// What the values are about.
+    pub(super) description: &'static str,
+    /// The values.
+    pub(super) values: &'static [&'static str],
+    /// Where they are used: a property, and the schemas that have it.
+    used_by: &'static [(&'static str, &'static [&'static str])],
+}
+
+impl StringEnum {
+    /// Whether a property of a schema holds one of the values.
+    pub(super) fn is_used(&self, schema: &str, property: &str) -> bool {
+        self.used_by.iter().any(|(name, schemas)| *name == property && schemas.contains(&schema))
+    }
+}
+
+const fn string_enum(
+    name: &'static str,
+    description: &'static str,
+    values: &'static [&'static str],
+    used_by: &'static [(&'static str, &'static [&'static str])],
+) -> StringEnum {
+    StringEnum { name, description, values, used_by }
+}
+
+/// All sets, apart from those that are types of the interface.
+pub(super) const ALL: &[StringEnum] = &[
+    string_enum(
+        "MessageStatus",
+        "The state of a message.",
+        all!(message::Status: Held, Pending, Delivering, Retrying, Delivered, Cancelled, Expired, DeadLetter, Discarded),
+        &[
+            (
+                "status",
+                &[
+                    "AcceptedView",
+                    "CancelledView",
+                    "DeadLetterView",
+                    "HeldView",
+                    "JobFilter",
+                    "MessageView",
+                    "TestView",
+                ],
+            ),
+            ("message_status", &["Problem"]),
+        ],
+    ),
+    string_enum(
+        "AttemptOutcome",
+        "How an attempt to deliver ended.",
+        all!(AttemptOutcome: Delivered, Failed, Rejected, NotSent, NoAnswer, HubFault),
+        &[("outcome", &["AttemptView"])],
+    ),
+    string_enum(
+        "ErrorClass",
+        "Why a target gave no answer, or `retry_after` if it answered and asked for a pause.",
+        &[
+            "name_not_found",
+            "connect",
+            "connect_timeout",
+            "tls",
+            "broken",
+            "timeout",
+            "guarded",
+            "local",
+            "lease_expired",
+            "retry_after",
+        ],
+        &[("error_class", &["AttemptView"])],
+    ),
+    string_enum(
+        "DeadReason",
+        "Why the hub gave up on a message.",
+        all!(DeadReason: Gone, Rejected, Exhausted, TooOld, NoTarget),
+        &[("reason", &["DeadLetterFilter", "DeadLetterGroup", "JobFilter", "MessageView"])],
+    ),
+    string_enum(
+        "JobAction",
+        "What a job does with each message.",
+        all!(job::Action: Replay, Discard, Cancel, Resend),
+        &[("action", &["JobInput", "JobView"])],
+    ),
+    string_enum(
+        "JobStatus",
+        "The state of a job.",
+        all!(job::Status: Running, Waiting, Stopping, Stopped, Finished),
+        &[("status", &["JobView"])],
+    ),
+    string_enum(
+        "WaitReason",
+        "What a message waits for.",
+        &[
+            "answer",
+            "transaction",
+            "sender",
+            "cluster_resume",
+            "transactions_resume",
+            "registration",
+            "service_resume",
+            "instance",
+            "circuit_breaker",
+            "retry_after",
+            "hub_fault",
+            "schedule",
+            "retry",
+            "turn",
+            "replay",
+        ],
+        &[("reason", &["WaitingFor"])],
+    ),
+    string_enum(
+        "HeldBackBy",
+        "What delays a message beyond its own schedule.",
+        &["pause", "circuit_breaker", "retry_after", "hub_fault"],
+        &[("held_back_by", &["MessageView"])],
+    ),
+    string_enum(
+        "BacklogBound",
+        "The limit of a backlog.",
+        &["count", "bytes", "age"],
+        &[("bound", &["Problem"])],
+    ),
+    string_enum(
+        "TransactionStatus",
+        "The state of a transaction.",
+        all!(transaction::Status: Active, Preparing, Prepared, Committing, Committed, Aborting, Aborted),
+        &[
+            (
+                "status",
+                &[
+                    "BegunView",
+                    "DecidedView",
+                    "OutcomeView",
+                    "PreparedView",
+                    "StepView",
+                    "TransactionItem",
+                    "TransactionView",
+                ],
+            ),
+            ("transaction_status", &["Problem"]),
+        ],
+    ),
+    string_enum(
+        "TransactionOutcome",
+        "The decision on a transaction.",
+        all!(transaction::Outcome: Committed, Aborted),
+        &[("outcome", &["DecidedView", "OutcomeView", "TransactionItem", "TransactionView"])],
+    ),
+    string_enum(
+        "RequestOutcome",
+        "What is known about the outcome of a request that failed.",
+        &["unknown", "committed", "aborted"],
+        &[("outcome", &["Problem"])],
+    ),
+    string_enum("TransactionMode", "How a transaction begins.", &["one_shot"], &[]),
+    string_enum(
+        "Vote",
+        "A participant's vote.",
+        &["prepared", "read_only", "no"],
+        &[("vote", &["BranchView", "BranchVote"])],
+    ),
+    string_enum(
+        "BranchState",
+        "Whether a participant has followed the decision.",
+        &["open", "done", "stuck", "heuristic", "resolved"],
+        &[("state", &["BranchView", "SplitView"])],
+    ),
+    string_enum(
+        "ParticipantPhase",
+        "What a participant is asked to do.",
+        all!(Call: Prepare, Commit, Abort),
+        &[("phase", &["ParticipantCall"])],
+    ),
+    string_enum(
+        "ParticipantState",
+        "What a participant has done.",
+        all!(BranchState: Working, Prepared, ReadOnly, Committed, Aborted),
+        &[("state", &["ParticipantAnswer"])],
+    ),
+    string_enum(
+        "CheckStatus",
+        "The result of a check.",
+        all!(CheckStatus: Ok, Degraded, Failing),
+        &[("status", &["Check", "Health"])],
+    ),
+    string_enum(
+        "DeliveryMode",
+        "How a service gets its messages.",
+        &["push"],
+        &[("mode", &["DeliveryInput", "DeliveryView"])],
+    ),
+    string_enum(
+        "KeyForm",
+        "How the `Idempotency-Key` header is written.",
+        all!(KeyFormat: Bare, Quoted),
+        &[("idempotency_key", &["DeliveryInput", "DeliveryView"])],
+    ),
+    string_enum(
+        "HealthCheckKind",
+        "How instances are checked.",
+        &["http", "tcp", "ttl", "none"],
+        &[("kind", &["HealthCheckInput", "HealthCheckView"])],
+    ),
+    string_enum(
+        "PauseReason",
+        "Why deliveries to a service are paused.",
+        all!(PauseCause: Asked, Gone),
+        &[("reason", &["ServicePause"])],
+    ),
+    string_enum(
+        "RestReason",
+        "Why an instance gets no calls for a while.",
+        all!(CooldownCause: Throttled, HubFault),
+        &[("reason", &["InstanceRest", "RestView"])],
+    ),
+    string_enum("NodeRole", "The role of a node.", all!(Role: Voter, Learner), &[("role", &["NodeView"])]),
+    string_enum(
+        "Encryption",
+        "How a node treats encryption between nodes.",
+        &["off", "allow", "require"],
+        &[("tls", &["NodeView"])],
+    ),
+    string_enum(
+        "Group",
+        "A group of nodes that replicate the same data.",
+        all!(Group: Control, Messages),
+        &[("group", &["TransferInput", "TransferView"])],
+    ),
+    string_enum("Consistency", "Whether an answer may lag.", &["linearizable", "stale"], &[]),
+];
+
+/// The schema of a query parameter with a fixed set of values.
+pub(super) fn of_parameter(operation: &str, name: &str) -> Option<&'static str> {
+    Some(match (operation, name) {
+        (_, "consistency") => "Consistency",
+        ("listDeadLetters", "reason") => "DeadReason",
+        ("listMessages", "status") => "MessageStatus",
+        ("listTransactions", "status") => "TransactionStatus",
+        ("beginTransaction", "mode") => "TransactionMode",
+        ("listServices" | "listServiceHealth" | "watchServices", "status") => "ServiceStatus",
+        ("listBreakers" | "watchBreakers", "state") => "StateView",
+        _ => return None,
+    })
+}

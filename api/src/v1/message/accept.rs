@@ -1,0 +1,78 @@
+//! Stores the messages of a request, and answers repeats with the present state of their first message. The stores remember only
+//! the state in which they accepted it.
+
+use std::time::Instant;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use hub_core::error::code;
+use hub_core::id::MessageId;
+use hub_core::message::{HoldKind, NewMessage, Status};
+use hub_core::port::{AcceptMode, Accepted, Consistency, StoreError};
+
+use crate::hub::Hub;
+use crate::problem::Problem;
+
+/// How many messages of a repeated batch are read at a time.
+const CONCURRENT_READS: usize = 8;
+
+/// The outcome for one message.
+pub(super) type Outcome = Result<Accepted, Problem>;
+
+/// Stores the messages, and returns the outcome of each, in order.
+pub(super) async fn accept(
+    hub: &Hub,
+    messages: Vec<NewMessage>,
+    mode: AcceptMode,
+    deadline: Instant,
+) -> Result<Vec<Outcome>, StoreError> {
+    let sender_decides = messages.iter().any(|message| matches!(message.hold, Some(HoldKind::Sender { .. })));
+    let results = hub.accept(messages, mode, deadline).await?;
+    let repeated = results.iter().flatten().filter(|accepted| accepted.replayed);
+    let statuses = statuses(hub, repeated.map(|accepted| accepted.id).collect(), deadline).await;
+    // Other messages of the request may be stored, so this is no refusal.
+    let unread = |error| StoreError::Unknown(format!("a repeated message could not be read: {error}"));
+    let mut statuses = statuses.map_err(unread)?.into_iter();
+    let outcomes = results.into_iter().map(|result| {
+        let accepted = result?;
+        if !accepted.replayed {
+            return Ok(accepted);
+        }
+        match statuses.next().flatten() {
+            Some(status) => Ok(Accepted { status, ..accepted }),
+            // With the answer `held`, the sender would commit its work for a message that may have been dropped.
+            None if sender_decides => Err(deleted(accepted.id)),
+            None => Ok(accepted),
+        }
+    });
+    Ok(outcomes.collect())
+}
+
+/// The present state of each message; `None` if it has ended and was deleted.
+async fn statuses(
+    hub: &Hub,
+    ids: Vec<MessageId>,
+    deadline: Instant,
+) -> Result<Vec<Option<Status>>, StoreError> {
+    let mut ids = ids.into_iter();
+    let Some(first) = ids.next() else { return Ok(Vec::new()) };
+    // The first read makes this node catch up, so the others need not ask the leader.
+    let mut statuses = vec![status(hub, first, Consistency::Linearizable, deadline).await?];
+    let reads = stream::iter(ids).map(|id| status(hub, id, Consistency::Stale, deadline));
+    statuses.extend(reads.buffered(CONCURRENT_READS).try_collect::<Vec<_>>().await?);
+    Ok(statuses)
+}
+
+async fn status(
+    hub: &Hub,
+    id: MessageId,
+    consistency: Consistency,
+    deadline: Instant,
+) -> Result<Option<Status>, StoreError> {
+    let record = hub.store_call(deadline, hub.store.get(id, consistency, deadline)).await?;
+    Ok(record.map(|record| record.status))
+}
+
+fn deleted(id: MessageId) -> Problem {
+    let detail = "the first message with this Idempotency-Key has ended, and its record was deleted";
+    Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id)
+}

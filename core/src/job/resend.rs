@@ -1,0 +1,88 @@
+//! Makes a new message with the content of one that has ended.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::Job;
+use crate::error::FieldError;
+use crate::id::MessageId;
+use crate::message::{Draft, Fingerprint, IdempotencyKey, Limits, NewMessage, Record};
+use crate::time::Timestamp;
+
+/// The metadata entry that names the old message.
+const ORIGIN_KEY: &str = "resent_from";
+/// The caller that the idempotency keys of these messages belong to.
+const CALLER: &str = "message-hub/jobs";
+
+/// The new message. It keeps priority and retries, but no times. Its key makes the store accept it only once for each job.
+/// [`Draft::check`] explains `entry`.
+///
+/// # Errors
+/// The old message breaks a rule that did not exist when it was sent.
+pub fn resend_message(
+    job: &Job,
+    old: &Record,
+    entry: (MessageId, Timestamp, Duration),
+) -> Result<NewMessage, Vec<FieldError>> {
+    let message = &old.message;
+    let unread = |error: serde_json::Error| vec![FieldError::invalid("/metadata", error.to_string())];
+    let mut metadata: BTreeMap<String, Box<RawValue>> = match &message.metadata {
+        Some(text) => serde_json::from_str(text).map_err(unread)?,
+        None => BTreeMap::new(),
+    };
+    metadata.insert(ORIGIN_KEY.to_owned(), to_raw_value(&message.id).map_err(unread)?);
+    let draft = Draft {
+        sender_service: Some(message.sender.to_string()),
+        target_service: Some(message.target.to_string()),
+        message_type: Some(message.message_type.to_string()),
+        content: Some(message.content.clone()),
+        metadata: Some(serde_json::to_string(&metadata).map_err(unread)?.into()),
+        priority: Some(message.priority.get().into()),
+        max_retries: message.max_retries.map(Into::into),
+        ..Draft::default()
+    };
+    // It was within the limits when it was sent.
+    let limits = Limits {
+        max_content_bytes: usize::MAX,
+        max_depth: usize::MAX,
+        max_metadata_bytes: usize::MAX,
+        max_metadata_entries: usize::MAX,
+        ..Limits::default()
+    };
+    let key = format!("{} {} {}", job.id, job.order.given_at.as_millis(), message.id);
+    let idempotency = Some(IdempotencyKey {
+        caller: CALLER.to_owned(),
+        key,
+        fingerprint: Fingerprint(*message.id.0.as_bytes()),
+    });
+    Ok(NewMessage { idempotency, ..draft.check(&limits, entry, None)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::super::record::tests::{dead, order};
+    use super::super::{Action, JobId};
+    use super::*;
+
+    #[test]
+    fn it_names_its_origin_and_has_the_same_key_each_time() {
+        let job = Job::new(JobId(3), order(Action::Resend));
+        let mut old = dead(7, 5_000);
+        old.message.metadata = Some(r#"{"correlation_id": "c", "x": 1.0}"#.into());
+        let make = |number| {
+            let id = MessageId(Uuid::from_u128(number));
+            resend_message(&job, &old, (id, Timestamp::from_millis(20_000), Duration::from_secs(60))).unwrap()
+        };
+        let one = make(100);
+        let other = make(101);
+        assert_eq!(one.idempotency, other.idempotency);
+        assert_eq!(one.correlation_id.as_deref(), Some("c"));
+        let origin = format!(r#"{{"correlation_id":"c","resent_from":"{}","x":1.0}}"#, old.message.id);
+        assert_eq!(one.metadata.as_deref(), Some(origin.as_str()));
+        assert_eq!((one.created_at.as_millis(), one.content.as_ref()), (20_000, "1"));
+    }
+}

@@ -1,0 +1,275 @@
+//! What an operator orders: an action, and the messages that it is for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::breaker::is_valid_remark;
+use crate::delivery::status_error_message;
+use crate::error::FieldError;
+use crate::id::{MessageId, ServiceName};
+use crate::message::{Filter, Record, Status};
+use crate::time::Timestamp;
+
+/// Most messages that an order can name.
+pub const MAX_IDS: usize = 1_000;
+/// Most messages a second.
+pub const MAX_PER_SECOND: u32 = 10_000;
+/// Longest text of a condition, in bytes.
+const MAX_TEXT_BYTES: usize = 255;
+/// By how much the clocks of two nodes may differ. An order never takes a message twice, whatever the clocks say.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
+
+/// What is done with each message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Action {
+    /// Sends a dead letter again.
+    Replay,
+    /// Gives a dead letter up for good.
+    Discard,
+    /// Cancels a message that waits.
+    Cancel,
+    /// Sends a message that has ended again, as a new one.
+    Resend,
+}
+
+impl Action {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Replay => "replay",
+            Self::Discard => "discard",
+            Self::Cancel => "cancel",
+            Self::Resend => "resend",
+        }
+    }
+
+    /// Whether it is for dead letters, and not for other messages.
+    #[must_use]
+    pub const fn is_for_dead_letters(self) -> bool {
+        matches!(self, Self::Replay | Self::Discard)
+    }
+
+    /// Whether it adds to the backlog of the target.
+    #[must_use]
+    pub const fn fills_backlog(self) -> bool {
+        matches!(self, Self::Replay | Self::Resend)
+    }
+
+    /// The states of messages that it can be ordered for. If the order names no state, it is for the first of them, as many as
+    /// the number says.
+    const fn statuses(self) -> (&'static [Status], usize) {
+        match self {
+            Self::Replay | Self::Discard => (&[Status::DeadLetter], 1),
+            Self::Cancel => (&[Status::Pending, Status::Retrying], 2),
+            Self::Resend => (&[Status::Delivered, Status::Cancelled, Status::Expired, Status::Discarded], 1),
+        }
+    }
+}
+
+/// Which messages an order is for: those that meet all conditions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selector {
+    /// For this target.
+    pub target: Option<ServiceName>,
+    /// From this sender.
+    pub sender: Option<ServiceName>,
+    /// Of this type.
+    pub message_type: Option<Arc<str>>,
+    /// In this state; in the usual states for the action if `None`.
+    pub status: Option<Status>,
+    /// Dead for this reason.
+    pub reason: Option<Arc<str>>,
+    /// The last error contains this text, in upper or lower case.
+    pub error_contains: Option<Arc<str>>,
+    /// The target's last answer had this HTTP status.
+    pub http_status: Option<u16>,
+    /// Dead letters that died, or messages that were accepted, at or after this time.
+    pub after: Option<Timestamp>,
+    /// Like `after`, but before this time.
+    pub before: Option<Timestamp>,
+    /// One of these; any message if empty.
+    pub ids: Arc<[MessageId]>,
+}
+
+/// An order for many messages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobSpec {
+    /// What to do.
+    pub action: Action,
+    /// Which messages to do it with.
+    pub choice: Selector,
+    /// Most messages a second.
+    pub per_second: u32,
+    /// Who ordered it: 1 to 200 bytes, no control characters.
+    pub by: Arc<str>,
+    /// Why, in the same form as `by`.
+    pub reason: Option<Arc<str>>,
+    /// When it was ordered, by the clock of the message store. Messages that died or were accepted later are not part of it.
+    pub given_at: Timestamp,
+}
+
+impl JobSpec {
+    /// The first field that is out of range, by its place in a request.
+    ///
+    /// # Errors
+    /// That field.
+    pub fn check(&self) -> Result<(), FieldError> {
+        let selector = &self.choice;
+        let ensure = |holds: bool, pointer: &str, detail: String| {
+            if holds { Ok(()) } else { Err(FieldError::invalid(pointer, detail)) }
+        };
+        let rate = format!("must be a whole number from 1 to {MAX_PER_SECOND}");
+        ensure((1..=MAX_PER_SECOND).contains(&self.per_second), "/rate_per_second", rate)?;
+        for (pointer, text) in [
+            ("/filter/message_type", &selector.message_type),
+            ("/filter/reason", &selector.reason),
+            ("/filter/error_contains", &selector.error_contains),
+        ] {
+            let fits = text.as_ref().is_none_or(|text| (1..=MAX_TEXT_BYTES).contains(&text.len()));
+            ensure(fits, pointer, format!("must have 1 to {MAX_TEXT_BYTES} bytes"))?;
+        }
+        ensure(selector.ids.len() <= MAX_IDS, "/filter/ids", format!("must have at most {MAX_IDS} items"))?;
+        let (possible, _) = self.action.statuses();
+        let words: Vec<&str> = possible.iter().map(|status| status.as_str()).collect();
+        let fits = selector.status.is_none_or(|status| possible.contains(&status));
+        ensure(fits, "/filter/status", format!("must be one of: {}", words.join(", ")))?;
+        // An order for all dead letters makes sense; one for all messages is a mistake.
+        let is_chosen = self.action.is_for_dead_letters() || !selector.is_unfiltered();
+        ensure(is_chosen, "/filter", "needs at least one condition besides `status`".into())?;
+        let remark = "must be 1 to 200 bytes without control characters";
+        ensure(is_valid_remark(&self.by), "/by", remark.into())?;
+        ensure(self.reason.as_deref().is_none_or(is_valid_remark), "/reason", remark.into())
+    }
+
+    /// The states whose messages the job goes through, in this order.
+    pub(super) fn statuses(&self) -> Vec<Status> {
+        let (possible, usual) = self.action.statuses();
+        match self.choice.status {
+            Some(status) => vec![status],
+            None => possible.iter().copied().take(usual).collect(),
+        }
+    }
+
+    /// What the store can filter by itself, so that it reads no other messages.
+    pub(super) fn filter(&self, status: Status) -> Filter {
+        let selector = &self.choice;
+        let is_created = !self.action.is_for_dead_letters();
+        Filter {
+            status: Some(status),
+            target: selector.target.clone(),
+            sender: selector.sender.clone(),
+            message_type: selector.message_type.clone(),
+            // The times of an order for dead letters are times of death. A letter that died after a time may have been created
+            // before it.
+            created_after: selector.after.filter(|_| is_created),
+            created_before: selector.before,
+            dead_reason: selector.reason.as_deref().and_then(|reason| reason.parse().ok()),
+            // Stores cannot filter open messages by their error.
+            error: selector
+                .http_status
+                .filter(|_| !is_created)
+                .map(|status| status_error_message(status).into()),
+            ..Filter::default()
+        }
+    }
+
+    /// Whether the order is for this message.
+    #[must_use]
+    pub fn matches(&self, record: &Record) -> bool {
+        let selector = &self.choice;
+        let message = &record.message;
+        let at = Self::time_of(self.action, record);
+        let error = record.error_message.as_deref().unwrap_or_default();
+        selector.target.as_ref().is_none_or(|target| *target == message.target)
+            && selector.sender.as_ref().is_none_or(|sender| *sender == message.sender)
+            && selector.message_type.as_ref().is_none_or(|kind| *kind == message.message_type)
+            && selector.reason.as_ref().is_none_or(|reason| record.dead_reason.as_ref() == Some(reason))
+            && selector.error_contains.as_ref().is_none_or(|part| contains(error, part))
+            && selector.http_status.is_none_or(|status| error == status_error_message(status))
+            && selector.after.is_none_or(|after| at >= after)
+            && selector.before.is_none_or(|before| at < before)
+            && at <= self.given_at.plus(MAX_CLOCK_SKEW)
+    }
+
+    /// The time that `after` and `before` are compared with: when the letter died, or the message was accepted.
+    pub(super) fn time_of(action: Action, record: &Record) -> Timestamp {
+        let died = record.processed_at.filter(|_| action.is_for_dead_letters());
+        died.unwrap_or(record.message.created_at)
+    }
+}
+
+impl Selector {
+    /// Whether it has no condition besides the state.
+    fn is_unfiltered(&self) -> bool {
+        *self == Self { status: self.status, ..Self::default() }
+    }
+}
+
+fn contains(text: &str, part: &str) -> bool {
+    text.to_lowercase().contains(&part.to_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::record::tests::{dead, order};
+    use super::*;
+    use crate::delivery::DeadReason;
+
+    #[test]
+    fn every_condition_must_hold() {
+        let letter = dead(7, 5_000);
+        let takes = |change: fn(&mut Selector)| {
+            let mut spec = order(Action::Replay);
+            change(&mut spec.choice);
+            spec.matches(&letter)
+        };
+        assert!(takes(|_| {}));
+        assert!(takes(|selector| selector.error_contains = Some("ANSWERED 50".into())));
+        assert!(!takes(|selector| selector.error_contains = Some("timeout".into())));
+        assert!(takes(|selector| selector.http_status = Some(503)));
+        assert!(!takes(|selector| selector.http_status = Some(50)));
+        assert!(takes(|selector| selector.reason = Some("exhausted".into())));
+        assert!(!takes(|selector| selector.reason = Some("rejected".into())));
+        assert!(takes(|selector| selector.after = Some(Timestamp::from_millis(5_000))));
+        assert!(!takes(|selector| selector.before = Some(Timestamp::from_millis(5_000))));
+        assert!(!takes(|selector| selector.target = Some("other".parse().unwrap())));
+    }
+
+    #[test]
+    fn the_store_reads_only_dead_letters_with_the_chosen_cause() {
+        let mut spec = order(Action::Replay);
+        spec.choice.reason = Some("exhausted".into());
+        spec.choice.http_status = Some(503);
+        let filter = spec.filter(Status::DeadLetter);
+        assert_eq!(filter.dead_reason, Some(DeadReason::Exhausted));
+        assert_eq!(filter.error, dead(7, 5_000).error_message);
+    }
+
+    #[test]
+    fn what_dies_after_the_order_is_not_part_of_it() {
+        let spec = order(Action::Replay);
+        let just = spec.given_at.plus(MAX_CLOCK_SKEW).as_millis();
+        assert!(spec.matches(&dead(1, just)));
+        assert!(!spec.matches(&dead(1, just + 1)));
+    }
+
+    #[test]
+    fn orders_out_of_range_are_refused() {
+        let wrong = |action, change: fn(&mut JobSpec)| {
+            let mut spec = order(action);
+            change(&mut spec);
+            spec.check().err().map(|error| error.pointer)
+        };
+        assert_eq!(wrong(Action::Replay, |_| {}), None);
+        assert_eq!(wrong(Action::Replay, |spec| spec.per_second = 0).unwrap(), "/rate_per_second");
+        assert_eq!(wrong(Action::Resend, |spec| spec.choice = Selector::default()).unwrap(), "/filter");
+        let delivered = |spec: &mut JobSpec| spec.choice.status = Some(Status::Delivered);
+        assert_eq!(wrong(Action::Cancel, delivered).unwrap(), "/filter/status");
+        assert_eq!(wrong(Action::Resend, delivered), None);
+        let many = |spec: &mut JobSpec| spec.choice.ids = vec![dead(1, 1).message.id; MAX_IDS + 1].into();
+        assert_eq!(wrong(Action::Discard, many).unwrap(), "/filter/ids");
+    }
+}

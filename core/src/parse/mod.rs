@@ -1,0 +1,19 @@
+//! Reads text from files, environment variables and flags, in all the forms in which editors, shells, spreadsheets, Docker and
+//! Windows leave it.
+//!
+//! All such text is read here, so that it means the same everywhere. Ambiguous text is refused with a message that names the
+//! cause and the remedy; it never repeats a secret.
+
+mod address;
+mod amount;
+mod duration;
+mod json;
+mod text;
+mod value;
+
+pub use address::{base_url, server_url};
+pub use amount::{boolean, number, size};
+pub use duration::{ParsedDuration, duration};
+pub use json::json;
+pub use text::{EncodingError, secret, text, utf8};
+pub use value::{MIN_KEY_BYTES, keys, list, path, token, value};

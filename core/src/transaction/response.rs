@@ -1,0 +1,405 @@
+//! The meaning of a participant's answer in each phase: the only definition of this contract.
+
+use std::sync::Arc;
+
+use super::branch::truncated;
+use super::{BranchEnd, Outcome, Vote};
+
+/// The calls to a participant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Call {
+    /// Asks whether it can commit.
+    Prepare,
+    /// Tells it to commit.
+    Commit,
+    /// Tells it to roll back.
+    Abort,
+}
+
+impl Call {
+    /// The name in paths, headers and labels.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Prepare => "prepare",
+            Self::Commit => "commit",
+            Self::Abort => "abort",
+        }
+    }
+}
+
+/// The state of a branch, as a participant reports it when asked for its `status`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum BranchState {
+    /// It is still working on it.
+    Working,
+    /// Prepared, and waiting.
+    Prepared,
+    /// It only read.
+    ReadOnly,
+    /// Committed.
+    Committed,
+    /// Rolled back.
+    Aborted,
+}
+
+impl BranchState {
+    const ALL: [Self; 5] = [Self::Working, Self::Prepared, Self::ReadOnly, Self::Committed, Self::Aborted];
+
+    /// Its name in the answer's `state`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Working => "working",
+            Self::Prepared => "prepared",
+            Self::ReadOnly => "read_only",
+            Self::Committed => "committed",
+            Self::Aborted => "aborted",
+        }
+    }
+
+    /// From the answer's `state`, in upper or lower case.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        if name.eq_ignore_ascii_case("read-only") {
+            return Some(Self::ReadOnly);
+        }
+        Self::ALL.into_iter().find(|standing| name.eq_ignore_ascii_case(standing.as_str()))
+    }
+}
+
+/// An answer, or none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CallResult {
+    /// An HTTP status, with the contents of the body.
+    Response {
+        /// The status.
+        status: u16,
+        /// `state` in the body, if it is a known one.
+        state: Option<BranchState>,
+        /// `reason` in the body: for a 409 to `prepare` also `stale_epoch`.
+        reason: Option<Arc<str>>,
+    },
+    /// An HTTP status that would count if the body did not put it in doubt: a web page, a partial answer, an unknown state.
+    Unclear {
+        /// The status.
+        status: u16,
+        /// What is wrong with the body.
+        cause: Arc<str>,
+    },
+    /// No answer: the class of the failure.
+    NoResponse(&'static str),
+}
+
+/// What follows from an answer to `prepare`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Prepared {
+    /// It voted.
+    Voted(Vote),
+    /// It is still working: ask for its status.
+    Working,
+    /// The vote is not known, or the participant says that a later leader is already asking (a leader that was really deposed
+    /// will find out): ask again.
+    Unknown,
+}
+
+/// What follows from an answer to `commit` or `abort`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Phase2Result {
+    /// The branch has ended like this. (A stuck one is asked again, slowly.)
+    Ended(BranchEnd),
+    /// It is still working: ask for its status.
+    Working,
+    /// It does not know the branch, or its answer is unclear, which may mean anything: ask for its status.
+    Ambiguous,
+    /// Like [`Prepared::Unknown`].
+    Unknown,
+}
+
+/// What follows from an answer to `status` if the cluster may have lost the decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecoveryStatus {
+    /// The participant has ended like this, so the decision can only have been the same.
+    Decided(Outcome),
+    /// It has not ended.
+    Undecided,
+    /// It does not say whether it has ended: ask again.
+    Unknown,
+}
+
+/// The reason that a participant gives when it refuses a former leader.
+const STALE_EPOCH: &str = "stale_epoch";
+
+fn reason_or_status(reason: Option<&Arc<str>>, status: u16) -> Arc<str> {
+    reason.map_or_else(|| format!("answered {status}").into(), truncated)
+}
+
+fn unclear_reason(status: u16, cause: &str) -> Arc<str> {
+    truncated(&format!("answered {status} with {cause}").into())
+}
+
+/// The vote of a participant that reports a state. Only a promise to wait for the decision is a yes.
+fn vote(standing: BranchState, reason: Option<&Arc<str>>) -> Prepared {
+    Prepared::Voted(match standing {
+        BranchState::Working => return Prepared::Working,
+        BranchState::Prepared => Vote::Prepared,
+        BranchState::ReadOnly => Vote::ReadOnly,
+        BranchState::Committed | BranchState::Aborted => {
+            let state = || format!("answered with the state \"{}\"", standing.as_str()).into();
+            Vote::No { reason: reason.map_or_else(state, truncated) }
+        }
+    })
+}
+
+/// What the state of a participant means once there is a decision.
+fn phase2_result(standing: BranchState, call: Call) -> Phase2Result {
+    let otherwise = |what: &str| Phase2Result::Ended(BranchEnd::Heuristic { note: what.into() });
+    match (standing, call) {
+        (BranchState::Committed, Call::Commit)
+        | (BranchState::Aborted, Call::Abort)
+        | (BranchState::ReadOnly, _) => Phase2Result::Ended(BranchEnd::Done),
+        (BranchState::Committed, _) => otherwise("it had committed"),
+        (BranchState::Aborted, _) => otherwise("it had rolled back"),
+        (BranchState::Working, _) => Phase2Result::Working,
+        // Send the decision again.
+        (BranchState::Prepared, _) => Phase2Result::Unknown,
+    }
+}
+
+impl CallResult {
+    /// Why it is unclear, if it is.
+    #[must_use]
+    pub fn unclear_reason(&self) -> Option<Arc<str>> {
+        let Self::Unclear { status, cause } = self else { return None };
+        Some(unclear_reason(*status, cause))
+    }
+
+    /// Its meaning as an answer to `prepare`.
+    #[must_use]
+    pub fn to_prepare(&self) -> Prepared {
+        let (status, state, reason) = match self {
+            Self::Response { status, state, reason } => (*status, *state, reason.as_ref()),
+            Self::Unclear { status, cause } => {
+                return Prepared::Voted(Vote::No { reason: unclear_reason(*status, cause) });
+            }
+            Self::NoResponse(_) => return Prepared::Unknown,
+        };
+        match status {
+            202 | 425 => Prepared::Working,
+            200..=299 => state.map_or(Prepared::Voted(Vote::Prepared), |state| vote(state, reason)),
+            409 if reason.is_some_and(|reason| **reason == *STALE_EPOCH) => Prepared::Unknown,
+            408 | 429 | 500.. => Prepared::Unknown,
+            _ => Prepared::Voted(Vote::No { reason: reason_or_status(reason, status) }),
+        }
+    }
+
+    /// Its meaning as an answer to `commit` or `abort`.
+    #[must_use]
+    pub fn to_decision(&self, call: Call) -> Phase2Result {
+        let (status, state, reason) = match self {
+            Self::Response { status, state, reason } => (status, state, reason),
+            Self::Unclear { .. } => return Phase2Result::Ambiguous,
+            Self::NoResponse(_) => return Phase2Result::Unknown,
+        };
+        match *status {
+            202 | 425 => Phase2Result::Working,
+            // An answer with a state may say that the participant did the opposite.
+            200..=299 if state.is_some() => self.to_status_of_decision(call),
+            200..=299 => Phase2Result::Ended(BranchEnd::Done),
+            409 if reason.as_deref() == Some(STALE_EPOCH) => Phase2Result::Unknown,
+            409 => match state.map(|state| phase2_result(state, call)) {
+                // It refuses a repeat of what it has done, or it still waits for the decision. Neither is a split.
+                Some(told) if !matches!(told, Phase2Result::Ended(BranchEnd::Heuristic { .. })) => told,
+                _ => Phase2Result::Ended(BranchEnd::Heuristic {
+                    note: reason_or_status(reason.as_ref(), *status),
+                }),
+            },
+            404 | 410 if call == Call::Abort => Phase2Result::Ended(BranchEnd::Done),
+            404 | 410 => Phase2Result::Ambiguous,
+            408 | 429 | 500.. => Phase2Result::Unknown,
+            _ => Phase2Result::Ended(BranchEnd::Stuck { reason: reason_or_status(reason.as_ref(), *status) }),
+        }
+    }
+
+    /// Its meaning as an answer to `status`, while votes are collected.
+    #[must_use]
+    pub fn to_status_of_vote(&self) -> Prepared {
+        match self {
+            Self::Response { status: 200..=299, state: Some(standing), reason } => {
+                vote(*standing, reason.as_ref())
+            }
+            // The participant has forgotten its work, or its answer makes no sense. Only `prepare` itself can tell more.
+            _ => Prepared::Unknown,
+        }
+    }
+
+    /// Its meaning as an answer to `status`, if the cluster may have lost the decision.
+    #[must_use]
+    pub fn to_status_of_lost_decision(&self) -> RecoveryStatus {
+        let Self::Response { status, state, .. } = self else { return RecoveryStatus::Unknown };
+        match (*status, state) {
+            (200..=299, Some(BranchState::Committed)) => RecoveryStatus::Decided(Outcome::Committed),
+            (200..=299, Some(BranchState::Aborted)) => RecoveryStatus::Decided(Outcome::Aborted),
+            (200..=299, Some(BranchState::Prepared | BranchState::ReadOnly)) | (404 | 410, _) => {
+                RecoveryStatus::Undecided
+            }
+            // A participant that is still working may be about to commit.
+            _ => RecoveryStatus::Unknown,
+        }
+    }
+
+    /// Its meaning as an answer to `status`, once there is a decision.
+    #[must_use]
+    pub fn to_status_of_decision(&self, call: Call) -> Phase2Result {
+        let Self::Response { status, state, .. } = self else { return Phase2Result::Unknown };
+        match (*status, state) {
+            (200..=299, Some(state)) => phase2_result(*state, call),
+            // A participant that does not know a branch has nothing to roll back.
+            (404 | 410, _) if call == Call::Abort => Phase2Result::Ended(BranchEnd::Done),
+            (404 | 410, _) => {
+                let reason = "when asked for its status, it did not know the branch";
+                Phase2Result::Ended(BranchEnd::Stuck { reason: reason.into() })
+            }
+            // An answer that makes no sense: send the decision again.
+            _ => Phase2Result::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn said(status: u16) -> CallResult {
+        CallResult::Response { status, state: None, reason: None }
+    }
+
+    fn no(status: u16) -> Prepared {
+        Prepared::Voted(Vote::No { reason: format!("answered {status}").into() })
+    }
+
+    #[test]
+    fn answers_to_prepare() {
+        assert_eq!(said(200).to_prepare(), Prepared::Voted(Vote::Prepared));
+        let reads = CallResult::Response { status: 200, state: Some(BranchState::ReadOnly), reason: None };
+        assert_eq!(reads.to_prepare(), Prepared::Voted(Vote::ReadOnly));
+        for status in [301, 400, 401, 404, 409, 410, 422] {
+            assert_eq!(said(status).to_prepare(), no(status));
+        }
+        for status in [202, 425] {
+            assert_eq!(said(status).to_prepare(), Prepared::Working);
+        }
+        for status in [408, 429, 500, 503, 504] {
+            assert_eq!(said(status).to_prepare(), Prepared::Unknown);
+        }
+        assert_eq!(CallResult::NoResponse("timeout").to_prepare(), Prepared::Unknown);
+        let stale = CallResult::Response { status: 409, state: None, reason: Some("stale_epoch".into()) };
+        assert_eq!(stale.to_prepare(), Prepared::Unknown);
+        assert_eq!(stale.to_decision(Call::Abort), Phase2Result::Unknown);
+    }
+
+    #[test]
+    fn only_a_promise_to_wait_is_a_yes() {
+        let stands = |standing| CallResult::Response { status: 200, state: Some(standing), reason: None };
+        for (standing, vote) in
+            [(BranchState::Prepared, Vote::Prepared), (BranchState::ReadOnly, Vote::ReadOnly)]
+        {
+            assert_eq!(stands(standing).to_prepare(), Prepared::Voted(vote.clone()));
+            assert_eq!(stands(standing).to_status_of_vote(), Prepared::Voted(vote));
+        }
+        for standing in [BranchState::Aborted, BranchState::Committed] {
+            for answer in [stands(standing).to_prepare(), stands(standing).to_status_of_vote()] {
+                let Prepared::Voted(Vote::No { reason }) = answer else { panic!("{answer:?}") };
+                assert!(reason.contains(standing.as_str()), "{reason}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_unclear_answer_is_a_no_to_a_question_and_no_answer_to_a_decision() {
+        let unclear = CallResult::Unclear { status: 200, cause: "a web page".into() };
+        let reason = "answered 200 with a web page".into();
+        assert_eq!(unclear.to_prepare(), Prepared::Voted(Vote::No { reason }));
+        assert_eq!(unclear.to_status_of_vote(), Prepared::Unknown);
+        for call in [Call::Commit, Call::Abort] {
+            assert_eq!(unclear.to_decision(call), Phase2Result::Ambiguous);
+            assert_eq!(unclear.to_status_of_decision(call), Phase2Result::Unknown);
+        }
+    }
+
+    #[test]
+    fn states_are_compared_without_regard_to_case() {
+        for standing in BranchState::ALL {
+            assert_eq!(BranchState::from_name(&standing.as_str().to_uppercase()), Some(standing));
+        }
+        assert_eq!(BranchState::from_name("Read-Only"), Some(BranchState::ReadOnly));
+        assert_eq!(BranchState::from_name("no"), None);
+    }
+
+    #[test]
+    fn answers_to_a_decision() {
+        for call in [Call::Commit, Call::Abort] {
+            assert_eq!(said(204).to_decision(call), Phase2Result::Ended(BranchEnd::Done));
+            assert_eq!(said(202).to_decision(call), Phase2Result::Working);
+            assert_eq!(said(503).to_decision(call), Phase2Result::Unknown);
+            assert!(matches!(said(409).to_decision(call), Phase2Result::Ended(BranchEnd::Heuristic { .. })));
+            assert!(matches!(said(400).to_decision(call), Phase2Result::Ended(BranchEnd::Stuck { .. })));
+        }
+        // A participant that does not know a branch has nothing to roll back, but it may have committed.
+        assert_eq!(said(404).to_decision(Call::Abort), Phase2Result::Ended(BranchEnd::Done));
+        assert_eq!(said(404).to_decision(Call::Commit), Phase2Result::Ambiguous);
+        assert_eq!(said(410).to_decision(Call::Commit), Phase2Result::Ambiguous);
+    }
+
+    #[test]
+    fn a_refusal_is_a_split_only_if_the_participant_stands_otherwise() {
+        let refuses = |standing, call| {
+            let reason = Some("no".into());
+            CallResult::Response { status: 409, state: Some(standing), reason }.to_decision(call)
+        };
+        let split = Phase2Result::Ended(BranchEnd::Heuristic { note: "no".into() });
+        for (call, same, other) in [
+            (Call::Commit, BranchState::Committed, BranchState::Aborted),
+            (Call::Abort, BranchState::Aborted, BranchState::Committed),
+        ] {
+            assert_eq!(refuses(same, call), Phase2Result::Ended(BranchEnd::Done));
+            assert_eq!(refuses(other, call), split);
+            assert_eq!(refuses(BranchState::Prepared, call), Phase2Result::Unknown);
+            assert_eq!(refuses(BranchState::Working, call), Phase2Result::Working);
+        }
+    }
+
+    #[test]
+    fn only_a_clear_answer_tells_whether_a_decision_was_lost() {
+        let stands = |standing| CallResult::Response { status: 200, state: Some(standing), reason: None };
+        let recalled = |answer: &CallResult| answer.to_status_of_lost_decision();
+        assert_eq!(recalled(&stands(BranchState::Committed)), RecoveryStatus::Decided(Outcome::Committed));
+        assert_eq!(recalled(&stands(BranchState::Aborted)), RecoveryStatus::Decided(Outcome::Aborted));
+        for answer in [stands(BranchState::Prepared), stands(BranchState::ReadOnly), said(404), said(410)] {
+            assert_eq!(recalled(&answer), RecoveryStatus::Undecided, "{answer:?}");
+        }
+        let page = CallResult::Unclear { status: 200, cause: "a web page".into() };
+        for answer in [stands(BranchState::Working), page, CallResult::NoResponse("timeout")]
+            .into_iter()
+            .chain([200, 202, 400, 409, 429, 503].map(said))
+        {
+            assert_eq!(recalled(&answer), RecoveryStatus::Unknown, "{answer:?}");
+        }
+    }
+
+    #[test]
+    fn a_branch_that_is_unknown_twice_is_stuck_and_never_taken_for_done() {
+        assert!(matches!(
+            said(404).to_status_of_decision(Call::Commit),
+            Phase2Result::Ended(BranchEnd::Stuck { .. })
+        ));
+        let stands = |standing| CallResult::Response { status: 200, state: Some(standing), reason: None };
+        assert_eq!(
+            stands(BranchState::Committed).to_status_of_decision(Call::Commit),
+            Phase2Result::Ended(BranchEnd::Done)
+        );
+        assert_eq!(stands(BranchState::Prepared).to_status_of_decision(Call::Commit), Phase2Result::Unknown);
+        let other = stands(BranchState::Aborted).to_status_of_decision(Call::Commit);
+        assert!(matches!(other, Phase2Result::Ended(BranchEnd::Heuristic { .. })));
+    }
+}

@@ -1,0 +1,437 @@
+//! Checks of single settings, and of settings that depend on each other.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::path::Path;
+use std::time::Duration;
+
+use hub_api::auth::KeySet;
+use hub_core::error::{chain, code};
+use hub_core::parse::{self, MIN_KEY_BYTES};
+use hub_storage::redis::Endpoint;
+use hub_tls::{Files, Mode, PortKind, Tls};
+
+use super::error::{Problem, Source};
+use super::layers::Values;
+use super::sections::{Auth, Config, Limits, RabbitMq, Redis, Tracing};
+use super::value::{HostPort, Secret};
+
+/// The largest content that still fits a log entry together with its metadata.
+const MAX_CONTENT_BYTES: u64 = 3 << 20;
+
+const KEYS_DETAIL: &str =
+    "must be an https URL (http only on loopback: anyone who can change the keys can impersonate any caller)";
+
+/// Whether token keys may be fetched from this URL: nobody in between can replace them.
+#[must_use]
+pub fn is_safe_for_keys(url: &str) -> bool {
+    url::Url::parse(url).is_ok_and(|url| match (url.scheme(), url.host()) {
+        ("https", Some(_)) => true,
+        ("http", Some(url::Host::Ipv4(ip))) => ip.is_loopback(),
+        ("http", Some(url::Host::Ipv6(ip))) => ip.is_loopback(),
+        ("http", Some(url::Host::Domain(name))) => name == "localhost",
+        _ => false,
+    })
+}
+
+/// Adds the keys in `JWKS_FILE` to `keys`. The node reads the file with this function, too.
+///
+/// # Errors
+/// The content is not text, or holds no key that can be used.
+pub fn with_key_file(keys: KeySet, content: &[u8]) -> Result<KeySet, Box<dyn Error + Send + Sync>> {
+    let text = parse::text(content)?;
+    if text.trim_start().starts_with("-----BEGIN ") {
+        return Err("it is PEM, not a JSON Web Key Set (JWKS)".into());
+    }
+    Ok(keys.with_jwks(&text)?)
+}
+
+struct Validator<'a> {
+    values: &'a Values,
+    problems: &'a mut Vec<Problem>,
+    /// What does not keep the node from running.
+    warnings: &'a mut Vec<Problem>,
+    /// The settings whose values could not be read. The configuration has their defaults, which say nothing about what was meant.
+    unparsed: BTreeSet<String>,
+}
+
+impl Validator<'_> {
+    fn source(&self, path: &str) -> Source {
+        self.values.get(path).map_or(Source::Default, |found| found.source.clone())
+    }
+
+    fn all_parsed(&self, paths: &[&str]) -> bool {
+        paths.iter().all(|path| !self.unparsed.contains(*path))
+    }
+
+    fn require(&mut self, holds: bool, path: &str, detail: &str) {
+        self.require_with(&[], holds, path, detail);
+    }
+
+    /// As [`Self::require`], for a rule that depends on `others`, too: it can be checked only if those were read.
+    fn require_with(&mut self, others: &[&str], holds: bool, path: &str, detail: &str) {
+        if !holds && self.all_parsed(&[path]) && self.all_parsed(others) {
+            self.problems.push(Problem::new(path, self.source(path), detail));
+        }
+    }
+
+    /// Checks that the file can be read, and that `fit` accepts its content.
+    fn file(&mut self, setting: &str, path: Option<&Path>, fit: fn(&[u8]) -> Result<(), String>) {
+        let Some(path) = path else { return };
+        let detail = match std::fs::read(path) {
+            Ok(bytes) => fit(&bytes).err().map(|error| format!("{} cannot be used: {error}", path.display())),
+            Err(error) => Some(format!("{} cannot be read: {error}", path.display())),
+        };
+        self.require(detail.is_none(), setting, &detail.unwrap_or_default());
+    }
+
+    /// Checks that the host of a URL with a password is the intended one.
+    fn host(&mut self, setting: &str, url: &Secret) {
+        let read = parse::server_url(url.expose());
+        self.require(read.is_ok(), setting, &read.err().unwrap_or_default());
+    }
+
+    fn duration(&mut self, path: &str, value: Duration, min: Duration, max: Duration) {
+        let detail = format!(
+            "must be between {} and {}",
+            humantime::format_duration(min),
+            humantime::format_duration(max)
+        );
+        self.require((min..=max).contains(&value), path, &detail);
+    }
+
+    fn count(&mut self, path: &str, value: u64, min: u64, max: u64) {
+        let detail = format!("must be between {min} and {max}");
+        self.require((min..=max).contains(&value), path, &detail);
+    }
+}
+
+/// Adds a problem for every value that is out of range or conflicts with another, and a doubt for those that may fail later.
+/// `problems` already names the settings that could not be read.
+pub(super) fn validate(
+    config: &Config,
+    values: &Values,
+    problems: &mut Vec<Problem>,
+    warnings: &mut Vec<Problem>,
+) {
+    let unparsed = problems.iter().flat_map(|problem| {
+        let key = problem.key.as_str();
+        // A secret may have been named by its file.
+        [key, key.strip_suffix("_file").unwrap_or(key)].map(str::to_owned)
+    });
+    let unparsed = unparsed.collect();
+    let mut validator = Validator { values, problems, warnings, unparsed };
+    check_ranges(config, &mut validator);
+    check_keys(config, &mut validator);
+    check_provider(&config.auth, &mut validator);
+    check_servers(config, &mut validator);
+    check_broker(config, &mut validator);
+    check_bootstrap(config, &mut validator);
+    check_tls(config, &mut validator);
+    check_limits(&config.limits, &mut validator);
+    check_redis(&config.redis, &mut validator);
+    check_log(config, &mut validator);
+    check_tracing(&config.tracing, &mut validator);
+}
+
+fn check_ranges(config: &Config, validator: &mut Validator<'_>) {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+    let second = Duration::from_secs(1);
+    let wide = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
+    validator.duration("node.drain_delay", config.node.drain_delay, Duration::ZERO, 60 * second);
+    validator.duration("node.drain_limit", config.node.drain_limit, second, 3600 * second);
+    validator.duration("rest.header_timeout", config.rest.header_timeout, second, 300 * second);
+    validator.duration("rest.body_timeout", config.rest.body_timeout, second, 3600 * second);
+    validator.duration("rest.request_timeout", config.rest.request_timeout, second, 300 * second);
+    validator.duration("raft.join_timeout", config.raft.join_timeout, second / 10, DAY);
+    validator.duration("raft.remove_dead_after", config.raft.remove_dead_after, Duration::ZERO, 365 * DAY);
+    validator.count("raft.expect", config.raft.expect.into(), 0, 1_000);
+    validator.count("rest.max_connections", wide(config.rest.max_connections), 1, 1_000_000);
+    validator.count("rest.max_in_flight", wide(config.rest.max_in_flight), 1, 1_000_000);
+    validator.count("messages.max_content_bytes", config.messages.max_content_bytes.0, 1, MAX_CONTENT_BYTES);
+    validator.duration("messages.max_age", config.messages.max_age, 60 * second, 365 * DAY);
+    validator.duration("messages.retention", config.messages.retention, second, 3650 * DAY);
+    let dead = config.messages.dead_letters();
+    let age = dead.age.is_none_or(|age| (3600 * second..=3650 * DAY).contains(&age));
+    validator.require(age, "messages.dead_letter_retention", "must be 0, or between 1h and 3650days");
+    let bytes = dead.bytes.is_none_or(|bytes| bytes >= 16 << 20);
+    validator.require(bytes, "messages.dead_letter_bytes", "must be 0, or at least 16MiB");
+    validator.duration("messages.audit_retention", config.messages.audit_retention, DAY, 36_500 * DAY);
+    validator.count("messages.backlog_limit", config.messages.backlog_limit, 1, 1 << 40);
+    validator.count("messages.backlog_bytes", config.messages.backlog_bytes.0, 0, 1 << 50);
+    validator.duration("messages.backlog_age", config.messages.backlog_age, Duration::ZERO, 365 * DAY);
+    validator.count("messages.min_free_percent", config.messages.min_free_percent.into(), 0, 99);
+    validator.count("delivery.max_retries", config.delivery.max_retries.into(), 0, 100);
+    validator.count("delivery.slots", config.delivery.slots.into(), 4, 100_000);
+    validator.count("delivery.health_checks", wide(config.delivery.health_checks), 1, 10_000);
+    validator.duration("delivery.connect_timeout", config.delivery.connect_timeout, second / 10, 60 * second);
+    validator.duration("breakers.timeout", config.breakers.timeout, second, 3600 * second);
+    let whole = config.breakers.timeout.subsec_nanos() == 0;
+    validator.require(whole, "breakers.timeout", "must be whole seconds");
+    validator.count("breakers.threshold", config.breakers.threshold.into(), 1, 1_000);
+    let timeout = config.transactions.timeout;
+    validator.duration("transactions.timeout", timeout, second, 24 * 3600 * second);
+    validator.require(timeout.subsec_nanos() == 0, "transactions.timeout", "must be whole seconds");
+    validator.count("transactions.max_open", config.transactions.max_open, 1, 100_000);
+    validator.count("raft.max_waiting", config.raft.max_waiting.0, 8 << 20, 1 << 40);
+}
+
+fn check_keys(config: &Config, validator: &mut Validator<'_>) {
+    let short = format!("must have at least {MIN_KEY_BYTES} bytes; make one: openssl rand -base64 48");
+    if let Some(key) = &config.auth.secret_key {
+        let source = validator.source("auth.secret_key");
+        if key.keys().is_empty() {
+            let problem = Problem::new("auth.secret_key", source, format!("SECRET_KEY {short}"));
+            validator.problems.push(problem.with_code(code::NO_KEY));
+        }
+    }
+    let raft = &config.raft;
+    let auth = &config.auth;
+    let own = raft.cluster_key.is_some();
+    let secret = auth.secret_key.is_some();
+    for (path, name, key, has_first) in [
+        ("raft.cluster_key", "CLUSTER_KEY", &raft.cluster_key, true),
+        // Without a CLUSTER_KEY, the first key is derived from SECRET_KEY.
+        ("raft.other_cluster_key", "OTHER_CLUSTER_KEY", &raft.other_cluster_key, own || secret),
+        ("auth.other_secret_key", "OTHER_SECRET_KEY", &auth.other_secret_key, secret),
+    ] {
+        let Some(key) = key else { continue };
+        validator.require(!key.keys().is_empty(), path, &format!("{name} {short}"));
+        validator.require_with(
+            &["raft.cluster_key", "auth.secret_key"],
+            has_first,
+            path,
+            "is only needed while the first key is being changed, and there is no first key",
+        );
+    }
+    check_files(config, validator);
+    if let Some(url) = &config.rest.advertise {
+        let fit = url::Url::parse(url).is_ok_and(|url| {
+            matches!(url.scheme(), "http" | "https") && url.has_host() && url.query().is_none()
+        });
+        validator.require(fit, "rest.advertise", "must be a URL such as http://hub-1:8200");
+    }
+}
+
+/// Checks where an identity provider's keys come from, and how its tokens are read.
+fn check_provider(auth: &Auth, validator: &mut Validator<'_>) {
+    if let Some(url) = &auth.jwks_url {
+        validator.require(is_safe_for_keys(url), "auth.jwks_url", KEYS_DETAIL);
+    }
+    validator.require(!auth.service_claim.is_empty(), "auth.service_claim", "must name a claim, such as sub");
+    if auth.discover {
+        let issuer = auth.issuer.as_deref().unwrap_or_default();
+        validator.require(
+            auth.jwks_url.is_none(),
+            "auth.discover",
+            "is for a key set that JWKS_URL does not name",
+        );
+        validator.require(is_safe_for_keys(issuer), "auth.issuer", KEYS_DETAIL);
+    }
+}
+
+/// Checks the files that are read at the start.
+fn check_files(config: &Config, validator: &mut Validator<'_>) {
+    let delivery = &config.delivery;
+    let rabbitmq = &config.rabbitmq;
+    let redis = &config.redis;
+    // A node that needs no tokens does not read the keys for them.
+    validator.file(
+        "auth.jwks_file",
+        config.auth.jwks_file.as_deref().filter(|_| config.auth.enabled),
+        check_key_set,
+    );
+    validator.file("delivery.ca_file", delivery.ca_file.as_deref(), check_ca_certs);
+    validator.file("rabbitmq.ca_file", rabbitmq.ca_file.as_deref(), check_ca_certs);
+    validator.file("redis.ca_file", redis.ca_file.as_deref(), check_ca_certs);
+}
+
+fn check_key_set(bytes: &[u8]) -> Result<(), String> {
+    with_key_file(KeySet::default(), bytes).map(|_| ()).map_err(|error| chain(&*error))
+}
+
+fn check_ca_certs(bytes: &[u8]) -> Result<(), String> {
+    hub_tls::trust(Some(bytes)).map(|_| ()).map_err(|error| error.to_string())
+}
+
+/// Checks only the scheme, and where the host begins. The driver checks the rest at the start, and reports it without the
+/// password.
+fn check_servers(config: &Config, validator: &mut Validator<'_>) {
+    validator.count("postgres.connections", config.postgres.connections.into(), 4, 1_000);
+    if let Some(url) = &config.postgres.url {
+        let fit = ["postgres://", "postgresql://"].iter().any(|scheme| url.expose().starts_with(scheme));
+        validator.require(
+            fit,
+            "postgres.url",
+            "must be a URL such as postgres://user:password@host:5432/database",
+        );
+        validator.host("postgres.url", url);
+    }
+}
+
+fn check_broker(config: &Config, validator: &mut Validator<'_>) {
+    let RabbitMq { url, ca_file, .. } = &config.rabbitmq;
+    let is_tls = url.as_ref().is_some_and(|url| url.expose().starts_with("amqps://"));
+    validator.require_with(
+        &["rabbitmq.url"],
+        ca_file.is_none() || is_tls,
+        "rabbitmq.ca_file",
+        "needs a rabbitmq.url of amqps://",
+    );
+    let Some(url) = url else { return };
+    let fit = ["amqp://", "amqps://"].iter().any(|scheme| url.expose().starts_with(scheme));
+    validator.require(fit, "rabbitmq.url", "must be a URL such as amqp://user:password@host:5672/vhost");
+    validator.host("rabbitmq.url", url);
+    validator.require_with(
+        &["postgres.url"],
+        config.postgres.url.is_some(),
+        "rabbitmq.url",
+        "needs postgres.url (DATABASE_URL): the messages stay in the database",
+    );
+}
+
+fn check_bootstrap(config: &Config, validator: &mut Validator<'_>) {
+    let raft = &config.raft;
+    let expect = usize::from(raft.expect);
+    let forms = expect > 0;
+    let named = !raft.peers.is_empty();
+    validator.require_with(&["raft.peers"], !forms || named, "raft.expect", "needs raft.peers");
+    validator.require_with(&["raft.expect"], !named || forms, "raft.peers", "needs raft.expect");
+    validator.require(
+        raft.peers.len() <= 1 || expect == 0 || raft.peers.len() == expect,
+        "raft.peers",
+        "must name as many nodes as raft.expect says, or be one name that resolves to all",
+    );
+    let rest = config.rest.listen;
+    let own = raft.listen;
+    let is_shared = rest.ip() == own.ip() || rest.ip().is_unspecified() || own.ip().is_unspecified();
+    validator.require_with(
+        &["rest.listen"],
+        own.port() == 0 || rest.port() != own.port() || !is_shared,
+        "raft.listen",
+        "must have another port than rest.listen",
+    );
+    let is_plain = !raft.plain_peers && config.raft_tls.mode != Mode::Require;
+    if is_plain && validator.all_parsed(&["raft.plain_peers", "raft.tls.mode"]) {
+        let exposed = "is not a loopback address, and traffic between nodes is not encrypted: set raft.tls.mode = \
+                       require, or use a private network and confirm it with --plain-peers";
+        if !raft.listen.ip().is_loopback() {
+            let problem = Problem::new("raft.listen", validator.source("raft.listen"), exposed);
+            validator.problems.push(problem.with_code(code::PLAIN_PEERS));
+        }
+        let foreign = |peers: &[HostPort]| peers.iter().any(|peer| !is_loopback(peer));
+        for (path, peers) in [("raft.join", &raft.join), ("raft.peers", &raft.peers)] {
+            if foreign(peers) {
+                let problem =
+                    Problem::new(path, validator.source(path), format!("names a peer that {exposed}"));
+                validator.problems.push(problem.with_code(code::PLAIN_PEERS));
+            }
+        }
+    }
+}
+
+/// Checks that each port has the files that its mode needs, and that they can be used.
+fn check_tls(config: &Config, validator: &mut Validator<'_>) {
+    let raft = &config.raft_tls;
+    let rest = &config.rest_tls;
+    for (section, mode, name, file) in [
+        ("raft.tls", raft.mode, "cert_file", &raft.cert_file),
+        ("raft.tls", raft.mode, "key_file", &raft.key_file),
+        ("raft.tls", raft.mode, "ca_file", &raft.ca_file),
+        ("rest.tls", rest.mode, "cert_file", &rest.cert_file),
+        ("rest.tls", rest.mode, "key_file", &rest.key_file),
+    ] {
+        let detail = format!("is needed with {section}.mode = {}", mode.as_str());
+        validator.require(mode == Mode::Off || file.is_some(), &format!("{section}.{name}"), &detail);
+    }
+    check_tls_files("raft.tls", raft.mode, PortKind::Peers, raft.files(), validator);
+    check_tls_files("rest.tls", rest.mode, PortKind::Clients, rest.files(), validator);
+    let plain = config.rest.advertise.as_ref().is_some_and(|url| url.starts_with("http://"));
+    validator.require(
+        !plain || rest.mode != Mode::Require,
+        "rest.advertise",
+        "must begin with https:// where rest.tls.mode is require",
+    );
+}
+
+fn check_tls_files(
+    section: &str,
+    mode: Mode,
+    purpose: PortKind,
+    files: Option<Files>,
+    validator: &mut Validator<'_>,
+) {
+    let Some(files) = files.filter(|_| mode != Mode::Off) else { return };
+    match Tls::open(mode, purpose, files) {
+        Ok(port) => {
+            let refusal = port.certificate_error();
+            validator.warnings.extend(refusal.map(|error| {
+                let setting = format!("{section}.{}", error.setting);
+                let source =
+                    validator.values.get(&setting).map_or(Source::Default, |found| found.source.clone());
+                let detail = format!("others refuse {}: {}", error.path.display(), error.cause);
+                Problem::new(setting, source, detail)
+            }));
+        }
+        Err(error) => validator.require(false, &format!("{section}.{}", error.setting), &error.to_string()),
+    }
+}
+
+/// Whether the peer is certainly this machine: a loopback address, or `localhost`.
+fn is_loopback(peer: &HostPort) -> bool {
+    peer.host == "localhost" || peer.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+fn check_limits(limits: &Limits, validator: &mut Validator<'_>) {
+    const MAX: u64 = 1_000_000;
+    for (whose, per_second, burst) in [
+        ("caller", limits.caller_per_second, limits.caller_burst),
+        ("target", limits.target_per_second, limits.target_burst),
+    ] {
+        let path = |what: &str| format!("limits.{whose}_{what}");
+        validator.count(&path("per_second"), per_second.into(), 0, MAX);
+        validator.count(&path("burst"), burst.into(), 0, MAX);
+        let rate = path("per_second");
+        let fits = burst == 0 || per_second > 0;
+        validator.require_with(&[&rate], fits, &path("burst"), &format!("needs {rate}"));
+    }
+}
+
+fn check_redis(redis: &Redis, validator: &mut Validator<'_>) {
+    let milli = Duration::from_millis(1);
+    validator.duration("redis.timeout", redis.timeout, milli, 5_000 * milli);
+    let fit = (1..=100).contains(&redis.prefix.len())
+        && redis.prefix.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b'{' | b'}'));
+    validator.require(fit, "redis.prefix", "must be 1 to 100 visible ASCII characters other than { and }");
+    let endpoint = redis.url.as_ref().map(|url| Endpoint::parse(url.expose()));
+    if let Some(url) = &redis.url {
+        validator.host("redis.url", url);
+    }
+    if let Some(Err(error)) = &endpoint {
+        validator.require(false, "redis.url", &error.to_string());
+    }
+    let is_tls = endpoint.is_some_and(|endpoint| endpoint.is_ok_and(|endpoint| endpoint.is_tls()));
+    let fits = redis.ca_file.is_none() || is_tls;
+    validator.require_with(&["redis.url"], fits, "redis.ca_file", "needs a redis.url of rediss://");
+}
+
+/// Checks the tracing settings. Without a collector, they may be meant for other programs.
+fn check_tracing(tracing: &Tracing, validator: &mut Validator<'_>) {
+    let read = tracing.settings().validate();
+    if let Ok(Some(_)) = &read {
+        validator.file("tracing.ca_file", tracing.ca_file.as_deref(), check_ca_certs);
+    }
+    for mistake in read.err().unwrap_or_default() {
+        validator.require(false, &format!("tracing.{}", mistake.setting), &mistake.detail);
+    }
+}
+
+fn check_log(config: &Config, validator: &mut Validator<'_>) {
+    let parsed = crate::config::filter(&config.log.level);
+    let detail = parsed.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    validator.require(
+        parsed.is_ok(),
+        "log.level",
+        &format!("must be error, warn, info, debug or trace: {detail}"),
+    );
+}

@@ -1,0 +1,194 @@
+//! Keys that authenticate callers and other nodes.
+
+use std::sync::Arc;
+
+use hub_api::auth::{Access, ClaimNames, Requirements, Verifier};
+use hub_core::error::code;
+use hub_raft::ClusterKey;
+use tracing::{info, warn};
+
+use super::context::NodeContext;
+use super::key_sets::KeySets;
+use crate::config::{Auth, Config, Secret};
+use crate::error::CodedError;
+
+/// The problem with using another party's key set without requiring an audience.
+pub(crate) const NO_AUDIENCE_WARNING: &str =
+    "tokens that the identity provider issued for other applications are accepted, too";
+/// How to fix it.
+pub(crate) const NO_AUDIENCE_REMEDY: &str = "set auth.audience to the `aud` of tokens for this hub";
+
+/// How callers are authenticated. An identity provider's key sets are read again when they change.
+///
+/// # Errors
+/// There is no key (`HUB-2002`), or one that cannot be used.
+pub async fn access(context: &NodeContext) -> Result<Access, CodedError> {
+    let auth = &context.config.auth;
+    if !auth.enabled {
+        warn!("calls need no token: anyone who can reach this node may do everything");
+        return Ok(Access::open());
+    }
+    check_token_key(&context.config)?;
+    let sets = KeySets::new(context)?;
+    let (keys, complete) = sets.initial().await?;
+    if auth.has_provider() && auth.audience.is_none() {
+        warn!("{NO_AUDIENCE_WARNING}: {NO_AUDIENCE_REMEDY}");
+    }
+    let requirements = Requirements {
+        audience: auth.audience.clone(),
+        issuer: auth.issuer.clone(),
+        claims: claim_names(auth),
+    };
+    let verifier = Arc::new(Verifier::new(keys, requirements));
+    sets.watch(&context.tasks, &verifier, complete);
+    Ok(Access::Tokens(verifier))
+}
+
+/// Checks that there is a key for tokens, if they are needed.
+///
+/// # Errors
+/// There is none (`HUB-2002`).
+pub fn check_token_key(config: &Config) -> Result<(), CodedError> {
+    let auth = &config.auth;
+    if !auth.enabled || auth.secret_key.is_some() || auth.has_provider() {
+        return Ok(());
+    }
+    let detail =
+        "there is no key to check tokens with: set SECRET_KEY, JWKS_FILE or JWKS_URL, or use --no-auth";
+    Err(CodedError::new(code::NO_KEY, detail))
+}
+
+/// The claims of provider tokens that say who calls.
+fn claim_names(auth: &Auth) -> ClaimNames {
+    ClaimNames {
+        scopes: auth.scope_claims.clone(),
+        service: auth.service_claim.clone(),
+        services: auth.services.iter().map(|known| (known.id.clone(), known.service.clone())).collect(),
+    }
+}
+
+/// The key with which nodes authenticate each other, as configured: `CLUSTER_KEY`, or derived from `SECRET_KEY`. While it is
+/// being changed, `OTHER_CLUSTER_KEY` is either kind: another `CLUSTER_KEY`, or the `SECRET_KEY` that the other one is derived
+/// from.
+#[must_use]
+pub fn configured_key(config: &Config) -> Option<ClusterKey> {
+    // The last form is the text as written, the only one that earlier versions know.
+    let key = |secret: &Option<Secret>, make: fn(&[u8]) -> ClusterKey| {
+        let forms = secret.as_ref()?.keys();
+        let mut forms = forms.into_iter().map(|form| make(form.as_bytes())).rev();
+        let written = forms.next()?;
+        Some(forms.fold(written, ClusterKey::trimmed))
+    };
+    let other = &config.raft.other_cluster_key;
+    let secrets = [&config.auth.secret_key, &config.auth.other_secret_key];
+    let is_other = |secret: &Secret| other.as_ref().is_some_and(|other| other.expose() == secret.expose());
+    let derived = secrets.map(|secret| key(secret, ClusterKey::derived));
+    let (own, further) = match key(&config.raft.cluster_key, ClusterKey::new) {
+        // Nodes that still have a derived key may be changing their `SECRET_KEY`, too.
+        Some(own) if secrets.into_iter().flatten().any(is_other) => (own, derived),
+        Some(own) => (own, [None, None]),
+        None => {
+            let [own, changing] = derived;
+            (own?, [changing, None])
+        }
+    };
+    let others = [key(other, ClusterKey::new), key(other, ClusterKey::derived)];
+    Some(others.into_iter().chain(further).flatten().fold(own, ClusterKey::or))
+}
+
+/// [`configured_key`], which only a node that is alone may lack.
+///
+/// # Errors
+/// There is none, and the node is to join or form a cluster.
+pub fn required_key(config: &Config) -> Result<Option<ClusterKey>, CodedError> {
+    let key = configured_key(config);
+    if key.is_none() && (config.raft.expect > 0 || !config.raft.join.is_empty()) {
+        let detail = "nodes need a key to trust each other: set CLUSTER_KEY or SECRET_KEY";
+        return Err(CodedError::new(code::NO_KEY, detail));
+    }
+    Ok(key)
+}
+
+/// [`required_key`], or a random one for a node that is alone: no other can join it.
+///
+/// # Errors
+/// As [`required_key`].
+pub fn cluster_key(context: &NodeContext) -> Result<ClusterKey, CodedError> {
+    if let Some(key) = required_key(&context.config)? {
+        return Ok(key);
+    }
+    info!("there is neither CLUSTER_KEY nor SECRET_KEY: no other node can join this one");
+    let mut key = [0; 32];
+    context.ids.fill_secret(&mut key);
+    Ok(ClusterKey::new(&key))
+}
+
+#[cfg(test)]
+mod tests {
+    use hub_core::id::NodeId;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::config::{Inputs, load};
+    use crate::settings::Settings;
+    use crate::wiring::admission::Admission;
+    use crate::wiring::bootstrap::PeerState;
+    use hub_node_workers::clock::HubClock;
+
+    const SECRET: &str = "a secret key that is long enough for a test";
+    const NEWER: &str = "a newer secret that is long enough for a test";
+    const KEY: &str = "a cluster key that is long enough for a test";
+
+    fn node(settings: &[(&str, &str)]) -> (NodeContext, Admission) {
+        let empty = tempfile::NamedTempFile::new().unwrap();
+        let env = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let loaded = load(&Inputs { file: Some(empty.path().into()), env, ..Inputs::default() }).unwrap();
+        let context = NodeContext::new(Settings::new(loaded.config).unwrap(), HubClock::default()).unwrap();
+        let admission = Admission::new(&context, cluster_key(&context).unwrap());
+        (context, admission)
+    }
+
+    /// Whether a node with the settings `called` accepts one with the settings `caller`.
+    async fn accepts(called: &[(&str, &str)], caller: &[(&str, &str)]) -> bool {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let (called, answers) = node(called);
+        let (caller, asks) = node(caller);
+        let transport = answers.start_transport(listener, NodeId(1), (1, 1), &address);
+        let seen = asks.client().probe(&address).await;
+        transport.shutdown().await;
+        called.tasks.abort();
+        caller.tasks.abort();
+        matches!(seen, PeerState::Member(1, NodeId(1)))
+    }
+
+    #[tokio::test]
+    async fn a_running_cluster_gets_its_first_cluster_key() {
+        let rounds = [
+            &[("SECRET_KEY", SECRET)][..],
+            &[("SECRET_KEY", SECRET), ("OTHER_CLUSTER_KEY", KEY)],
+            &[("SECRET_KEY", SECRET), ("CLUSTER_KEY", KEY), ("OTHER_CLUSTER_KEY", SECRET)],
+            &[("SECRET_KEY", SECRET), ("CLUSTER_KEY", KEY)],
+        ];
+        for round in rounds.windows(2) {
+            let before = round[0];
+            let after = round[1];
+            assert!(accepts(before, after).await && accepts(after, before).await, "{after:?}");
+        }
+        assert!(!accepts(rounds[3], rounds[0]).await, "whoever has only SECRET_KEY is no node any more");
+    }
+
+    #[tokio::test]
+    async fn it_also_does_while_its_secret_key_changes() {
+        let after = [
+            ("SECRET_KEY", NEWER),
+            ("OTHER_SECRET_KEY", SECRET),
+            ("CLUSTER_KEY", KEY),
+            ("OTHER_CLUSTER_KEY", SECRET),
+        ];
+        for (own, other) in [(SECRET, NEWER), (NEWER, SECRET)] {
+            let before = [("SECRET_KEY", own), ("OTHER_SECRET_KEY", other), ("OTHER_CLUSTER_KEY", KEY)];
+            assert!(accepts(&before, &after).await && accepts(&after, &before).await, "{own}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Serves the REST port while the node is starting, and reports what the node is waiting for.
+
+use std::sync::Arc;
+
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use tokio::net::TcpListener;
+use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use super::address::try_clone;
+use super::context::NodeContext;
+use crate::error::CodedError;
+use crate::systemd;
+
+const TASK: TaskKind =
+    TaskKind { name: "startup", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };
+
+/// Answers for the node until it is closed. Cheap to clone.
+#[derive(Clone)]
+pub struct StartupServer {
+    reason: Arc<watch::Sender<Arc<str>>>,
+    stop: CancellationToken,
+}
+
+impl StartupServer {
+    /// Starts answering on this listener. The receiver closes after the last answer.
+    ///
+    /// # Errors
+    /// The listener cannot be used.
+    pub fn open(
+        context: &NodeContext,
+        rest: &TcpListener,
+    ) -> Result<(Self, oneshot::Receiver<()>), CodedError> {
+        let listener = try_clone(rest)?;
+        let (reason, reason_rx) = watch::channel(Arc::from("the node is starting"));
+        let (closed_tx, closed_rx) = oneshot::channel();
+        let stop = CancellationToken::new();
+        let served = hub_api::serve_startup(listener, Arc::clone(&context.tls.rest), reason_rx, stop.clone());
+        context.tasks.spawn_once(TASK, |_| async move {
+            let served = served.await;
+            drop(closed_tx);
+            Ok(served?)
+        });
+        Ok((Self { reason: Arc::new(reason), stop }, closed_rx))
+    }
+
+    /// Reports what the node is waiting for, and logs it when it changes.
+    pub fn report_waiting(&self, reason: &str) {
+        let changed = self.reason.send_if_modified(|known| {
+            let changed = **known != *reason;
+            if changed {
+                *known = reason.into();
+            }
+            changed
+        });
+        if changed {
+            info!(reason, "this node is not up yet");
+            systemd::notify_waiting(reason);
+        }
+    }
+
+    /// From now on, the node itself answers.
+    pub fn close(&self) {
+        self.stop.cancel();
+    }
+}

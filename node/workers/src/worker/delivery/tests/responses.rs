@@ -1,0 +1,240 @@
+//! What a target receives, and how each of its answers ends an attempt.
+
+use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
+use hub_core::registry::Secret;
+use hub_core::time::Timestamp;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::target::{Action, Target, refusing};
+use super::*;
+
+#[tokio::test]
+async fn a_target_gets_the_message_with_all_its_headers() {
+    let target = Target::start(|_| Action::With(200, "x-any", "1".to_owned())).await;
+    let harness = Harness::start(Options::default()).await;
+    let mut registered = service("combat", &[&format!("{}/base", target.url)]);
+    registered.delivery.headers =
+        vec![("x-own".into(), "mine".into()), ("webhook-id".into(), "forged".into())];
+    registered.secrets = vec![Secret {
+        value: "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw".into(),
+        created_at: Timestamp::EPOCH,
+        valid_until: None,
+    }];
+    harness.register(registered.clone());
+    let mut message = harness.message("combat");
+    message.metadata = Some(r#"{"correlation_id":"c1"}"#.into());
+    message.message_type = "say \"hi\"".into();
+    let context =
+        "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-rojo=00f067aa0ba902b7,congo=t61rcWkgMzE";
+    message.traceparent = Some(context.into());
+    let created_at = message.created_at.to_string();
+    let id = harness.send(message);
+    let row = harness.wait_status(id, Status::Delivered).await;
+
+    let got = target.requests().remove(0);
+    assert_eq!(got.path, "/base/messages");
+    assert_eq!(
+        got.body,
+        format!(
+            r#"{{"id":"{id}","sender_service":"sender","target_service":"combat","message_type":"say \"hi\"","content":{{"b": 1.50, "a": [ ]}},"metadata":{{"correlation_id":"c1"}},"created_at":"{created_at}","attempt":1}}"#
+        )
+    );
+    let header = |name: &str| got.headers[name].to_str().unwrap().to_owned();
+    for (name, value) in [
+        ("content-type", "application/json"),
+        ("idempotency-key", &id.to_string()),
+        ("webhook-id", &id.to_string()),
+        ("hub-attempt", "1"),
+        ("ce-id", &id.to_string()),
+        ("ce-source", "sender"),
+        ("ce-type", "say%20%22hi%22"),
+        ("ce-time", &created_at),
+        ("ce-specversion", "1.0"),
+        ("x-own", "mine"),
+    ] {
+        assert_eq!(header(name), value, "{name}");
+    }
+    let timestamp: i64 = header("webhook-timestamp").parse().unwrap();
+    let signature = hub_outbound::signature::sign(
+        &registered.secrets,
+        &id.to_string(),
+        timestamp,
+        got.body.as_bytes(),
+        harness.clock.now(),
+    );
+    assert_eq!(header("webhook-signature"), signature.unwrap());
+    // Nobody records the attempt, so the sender's span is the parent of the target's.
+    assert_eq!(header("traceparent"), "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01");
+    assert_eq!(header("tracestate"), "rojo=00f067aa0ba902b7,congo=t61rcWkgMzE");
+
+    let attempt = row.ends[0].attempt.clone().unwrap();
+    assert_eq!((attempt.number, attempt.node, attempt.http_status), (1, NODE, Some(200)));
+    assert_eq!(attempt.instance.unwrap().as_str(), "i0");
+    assert_eq!(attempt.response.as_deref(), Some("why"));
+    harness.finish().await;
+}
+
+#[tokio::test]
+async fn each_answer_has_its_end() {
+    let cases: [(u16, Status, AttemptOutcome); 10] = [
+        (200, Status::Delivered, AttemptOutcome::Delivered),
+        (204, Status::Delivered, AttemptOutcome::Delivered),
+        (302, Status::DeadLetter, AttemptOutcome::Failed),
+        (404, Status::DeadLetter, AttemptOutcome::Failed),
+        (400, Status::DeadLetter, AttemptOutcome::Rejected),
+        (422, Status::DeadLetter, AttemptOutcome::Rejected),
+        (410, Status::DeadLetter, AttemptOutcome::Rejected),
+        (408, Status::DeadLetter, AttemptOutcome::Failed),
+        (500, Status::DeadLetter, AttemptOutcome::Failed),
+        (429, Status::DeadLetter, AttemptOutcome::Failed),
+    ];
+    let harness = Harness::start(Options::default()).await;
+    for (code, status, outcome) in cases {
+        let target = Target::start(move |_| Action::Status(code)).await;
+        let name = format!("answers-{code}");
+        harness.register(service(&name, &[&target.url]));
+        let id = harness.send(harness.message(&name));
+        let row = harness.wait_status(id, status).await;
+        let last = row.ends.last().unwrap();
+        assert_eq!(last.attempt.as_ref().unwrap().outcome, outcome, "{code}");
+        // The service has three retries.
+        let attempts = if outcome == AttemptOutcome::Failed { 4 } else { 1 };
+        assert_eq!((row.ends.len(), target.requests().len()), (attempts, attempts), "{code}");
+        let reason = match code {
+            410 => Some(DeadReason::Gone),
+            400 | 422 => Some(DeadReason::Rejected),
+            302 | 404 | 408 | 500 | 429 => Some(DeadReason::Exhausted),
+            _ => None,
+        };
+        assert_eq!(last.outcome, reason.map_or(SettleOutcome::Delivered, SettleOutcome::Dead), "{code}");
+        assert_eq!(last.error.is_some(), reason.is_some());
+    }
+    assert_eq!(harness.metric("hub_deliveries_total"), 25.0);
+    assert_eq!(harness.metric("hub_service_attempts_total"), 25.0);
+    assert_eq!(harness.metric("hub_service_delivery_seconds"), 2.0, "what was delivered, once");
+    harness.finish().await;
+}
+
+#[tokio::test]
+async fn work_that_a_target_puts_off_is_tried_again() {
+    let defers = |number| {
+        if number == 0 { Action::With(202, "hub-defer", "600".to_owned()) } else { Action::Status(202) }
+    };
+    let target = Target::start(defers).await;
+    let harness = Harness::start(Options::default()).await;
+    harness.register(service("combat", &[&target.url]));
+    let id = harness.send(harness.message("combat"));
+    let row = harness.wait_status(id, Status::Delivered).await;
+    let first = &row.ends[0];
+    assert_eq!(first.attempt.as_ref().unwrap().outcome, AttemptOutcome::Failed);
+    assert!(first.error.as_ref().unwrap().contains("Hub-Defer"));
+    assert_eq!((row.ends.len(), target.requests().len()), (2, 2));
+    harness.finish().await;
+}
+
+#[tokio::test]
+async fn an_answer_whose_body_never_ends_delivers_once() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let mut server = tokio::task::JoinSet::new();
+    server.spawn(async move {
+        let mut open = Vec::new();
+        while let Ok((mut stream, _)) = listener.accept().await {
+            stream.read_exact(&mut [0; 64]).await.unwrap();
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nhalf").await.unwrap();
+            open.push(stream);
+        }
+    });
+    let harness = Harness::start(Options::default()).await;
+    harness.register(service("endless", &[&url]));
+    let id = harness.send(harness.message("endless"));
+    let row = harness.wait_status(id, Status::Delivered).await;
+    let attempt = row.ends[0].attempt.as_ref().unwrap();
+    assert_eq!((row.ends.len(), attempt.http_status), (1, Some(200)));
+    assert_eq!(attempt.response.as_deref(), Some("half"));
+    harness.finish().await;
+}
+
+#[tokio::test]
+async fn attempts_are_numbered_and_retried_until_delivered() {
+    let target = Target::start(|number| Action::Status(if number < 2 { 500 } else { 200 })).await;
+    let harness = Harness::start(Options::default()).await;
+    harness.register(service("combat", &[&target.url]));
+    let id = harness.send(harness.message("combat"));
+    let row = harness.wait_status(id, Status::Delivered).await;
+    assert_eq!(row.retry_count, 2);
+    let seen: Vec<_> =
+        target.requests().iter().map(|got| got.headers["hub-attempt"].to_str().unwrap().to_owned()).collect();
+    assert_eq!(seen, ["1", "2", "3"]);
+    harness.finish().await;
+}
+
+#[tokio::test]
+async fn retry_after_is_honoured_in_seconds_and_as_a_date_and_slows_the_target() {
+    let in_an_hour = std::time::UNIX_EPOCH + Duration::from_secs(4_000_000_000);
+    for (value, at_least) in
+        [("30".to_owned(), 30), (httpdate::fmt_http_date(in_an_hour), 60 /* the policy's cap */)]
+    {
+        let target = Target::start(move |_| Action::With(503, "retry-after", value.clone())).await;
+        let harness = Harness::start(Options::default()).await;
+        harness.register(service("busy", &[&target.url]));
+        let first = harness.send(harness.message("busy"));
+        let before = harness.clock.now();
+        let row = harness.wait_status(first, Status::Retrying).await;
+        assert!(row.due.since(before) >= Duration::from_secs(at_least - 1), "{:?}", row.due.since(before));
+        assert!(row.due.since(before) <= Duration::from_secs(61));
+        // Another message for the same target is not even claimed.
+        let second = harness.send(harness.message("busy"));
+        harness.send_and_wait_elsewhere().await;
+        assert_eq!(harness.queue.row(second).status, Status::Pending);
+        assert_eq!(target.requests().len(), 1);
+        harness.finish().await;
+    }
+}
+
+#[tokio::test]
+async fn a_target_that_is_not_there_was_certainly_not_reached() {
+    let harness = Harness::start(Options::default()).await;
+    let (_held, url) = refusing();
+    harness.register(service("absent", &[&url]));
+    let id = harness.send(harness.message("absent"));
+    let row = harness.wait_status(id, Status::DeadLetter).await;
+    for end in &row.ends {
+        let attempt = end.attempt.as_ref().unwrap();
+        assert_eq!(attempt.outcome, AttemptOutcome::NotSent);
+        assert_eq!(attempt.error_class.as_deref(), Some("connect"));
+    }
+    assert_eq!(row.ends.len(), 4);
+    harness.finish().await;
+}
+
+#[tokio::test]
+async fn a_target_that_is_silent_may_have_got_it() {
+    let target = Target::start(|_| Action::WhenOpened).await;
+    let harness = Harness::start(Options::default()).await;
+    let mut silent = service("silent", &[&target.url]);
+    silent.delivery.timeout_ms = 200;
+    silent.retry.max_retries = Some(0);
+    harness.register(silent);
+    let id = harness.send(harness.message("silent"));
+    let row = harness.wait_status(id, Status::DeadLetter).await;
+    assert_eq!(row.ends[0].attempt.as_ref().unwrap().outcome, AttemptOutcome::NoAnswer);
+    harness.finish().await;
+}
+
+#[tokio::test]
+async fn an_address_that_is_refused_costs_no_retry_and_rests_the_target() {
+    let harness = Harness::start(Options::default()).await;
+    let target = Target::start(|_| Action::Status(200)).await;
+    harness.register(service("nowhere", &[&target.url.replace("127.0.0.1", "0.0.0.0")]));
+    let id = harness.send(harness.message("nowhere"));
+    let row = harness.wait_status(id, Status::Retrying).await;
+    assert_eq!(row.retry_count, 0);
+    let attempt = row.ends[0].attempt.clone().unwrap();
+    assert_eq!(attempt.outcome, AttemptOutcome::HubFault);
+    assert_eq!(attempt.error_class.as_deref(), Some("guarded"));
+    harness.send_and_wait_elsewhere().await;
+    assert_eq!(harness.queue.row(id).ends.len(), 1);
+    assert!(target.requests().is_empty());
+    harness.finish().await;
+}

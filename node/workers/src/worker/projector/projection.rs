@@ -1,0 +1,180 @@
+//! What the copier can copy: breakers and transactions.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use hub_core::control::State;
+use hub_core::id::ServiceName;
+use hub_core::port::{BreakerProjection, BreakerSnapshot, ProjectionError, TransactionProjection};
+use hub_core::transaction::{Transaction, TransactionId};
+
+/// A store for copies of one kind of thing in the control state.
+#[async_trait]
+pub trait Projection: Send + Sync + 'static {
+    /// A copy.
+    type Row: Clone + Send + Sync;
+    /// Its name.
+    type Key: Send;
+
+    /// The name of these copies, as shown to operators.
+    const NAME: &'static str;
+    /// The minimum time between two writes: a record that changes constantly is copied in its latest state.
+    const MIN_WRITE_INTERVAL: Duration;
+
+    /// Copies of everything that changed; of everything if there is no earlier state.
+    fn changed(before: Option<&State>, now: &State) -> Vec<Self::Row>;
+
+    /// The keys to keep when all other copies must be removed.
+    fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<Self::Key>>;
+
+    /// How many copies there should be, as [`Self::intact`] counts them.
+    fn count(state: &State) -> usize;
+
+    /// See the port.
+    async fn write(
+        &self,
+        rows: Vec<Self::Row>,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<(), ProjectionError>;
+
+    /// See the port.
+    async fn finish(
+        &self,
+        kept: Option<Vec<Self::Key>>,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<(), ProjectionError>;
+
+    /// See the port.
+    async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, ProjectionError>;
+}
+
+/// Copies of breakers.
+pub struct Breakers(pub Arc<dyn BreakerProjection>);
+
+#[async_trait]
+impl Projection for Breakers {
+    type Row = BreakerSnapshot;
+    type Key = ServiceName;
+
+    const NAME: &'static str = "breakers";
+    const MIN_WRITE_INTERVAL: Duration = Duration::ZERO;
+
+    /// Breakers whose record changed, or whose default settings changed.
+    fn changed(before: Option<&State>, now: &State) -> Vec<BreakerSnapshot> {
+        let is_same = |before: &State| {
+            before.breakers.ptr_eq(&now.breakers)
+                && before.services.ptr_eq(&now.services)
+                && before.breaker_defaults == now.breaker_defaults
+        };
+        if before.is_some_and(is_same) {
+            return Vec::new();
+        }
+        let mut rows = Vec::new();
+        for (service, record) in &now.breakers {
+            let base = now.base_breaker_config(service);
+            let old = before.filter(|before| before.base_breaker_config(service) == base);
+            let old = old.and_then(|before| before.breakers.get(service));
+            if old.is_none_or(|old| !Arc::ptr_eq(old, record)) {
+                let config = record.settings(base);
+                rows.push(BreakerSnapshot { service: service.clone(), record: Arc::clone(record), config });
+            }
+        }
+        rows
+    }
+
+    fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<ServiceName>> {
+        let has_lost = |before: &State| {
+            !before.breakers.ptr_eq(&now.breakers)
+                && before.breakers.keys().any(|service| !now.breakers.contains_key(service))
+        };
+        before.is_none_or(has_lost).then(|| now.breakers.keys().cloned().collect())
+    }
+
+    fn count(state: &State) -> usize {
+        state.breakers.len()
+    }
+
+    async fn write(
+        &self,
+        rows: Vec<BreakerSnapshot>,
+        at: u64,
+        deadline: Instant,
+    ) -> Result<(), ProjectionError> {
+        self.0.write(rows, at, deadline).await
+    }
+
+    async fn finish(
+        &self,
+        kept: Option<Vec<ServiceName>>,
+        at: u64,
+        deadline: Instant,
+    ) -> Result<(), ProjectionError> {
+        self.0.finish(kept, at, deadline).await
+    }
+
+    async fn intact(&self, count: usize, at: u64, deadline: Instant) -> Result<bool, ProjectionError> {
+        self.0.is_intact(count, at, deadline).await
+    }
+}
+
+/// Copies of transactions.
+pub struct Transactions(pub Arc<dyn TransactionProjection>);
+
+#[async_trait]
+impl Projection for Transactions {
+    type Row = Arc<Transaction>;
+    type Key = TransactionId;
+
+    const NAME: &'static str = "transactions";
+    const MIN_WRITE_INTERVAL: Duration = Duration::from_millis(500);
+
+    fn changed(before: Option<&State>, now: &State) -> Vec<Arc<Transaction>> {
+        match before {
+            None => now.transactions.all().values().cloned().collect(),
+            Some(before) => now
+                .transactions
+                .changes_since(&before.transactions)
+                .filter_map(|(_, now)| now.cloned())
+                .collect(),
+        }
+    }
+
+    /// An ended transaction is forgotten later, but its copy stays. A copy must be removed only if the end was not copied.
+    fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<TransactionId>> {
+        let has_lost = |before: &State| {
+            let ended = |id| before.transactions.get(id).is_none_or(|old| old.status().is_final());
+            now.transactions.changes_since(&before.transactions).any(|(id, now)| now.is_none() && !ended(id))
+        };
+        let open = || now.transactions.all().values().filter(|one| !one.status().is_final());
+        before.is_none_or(has_lost).then(|| open().map(|one| one.id).collect())
+    }
+
+    fn count(state: &State) -> usize {
+        usize::try_from(state.transactions.open()).unwrap_or(usize::MAX)
+    }
+
+    async fn write(
+        &self,
+        rows: Vec<Arc<Transaction>>,
+        at: u64,
+        deadline: Instant,
+    ) -> Result<(), ProjectionError> {
+        self.0.write(rows, at, deadline).await
+    }
+
+    async fn finish(
+        &self,
+        kept: Option<Vec<TransactionId>>,
+        at: u64,
+        deadline: Instant,
+    ) -> Result<(), ProjectionError> {
+        self.0.finish(kept, at, deadline).await
+    }
+
+    async fn intact(&self, count: usize, at: u64, deadline: Instant) -> Result<bool, ProjectionError> {
+        self.0.is_intact(count, at, deadline).await
+    }
+}

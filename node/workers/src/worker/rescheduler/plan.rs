@@ -1,0 +1,217 @@
+//! Decides for which services retries are made due, and when. A service that keeps going down and coming back has to wait longer
+//! each time.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use hub_core::control::State;
+use hub_core::id::ServiceName;
+use hub_core::port::RetryScope;
+use hub_core::time::Timestamp;
+
+/// The time between two turns of a service, at first and at most.
+const GAPS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(300)];
+/// A service that had no turn for this long starts with the first gap again.
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(900);
+
+/// A service whose retries become due now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Round {
+    pub(super) service: ServiceName,
+    pub(super) retries: RetryScope,
+    triggers: Triggers,
+}
+
+/// The newest reasons for a turn: the revision of a revival, and the epoch of an operator's order to the breaker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Triggers {
+    recovery: u64,
+    override_epoch: u64,
+}
+
+/// The result for a service.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    triggers: Triggers,
+    /// How many messages the current turn has made due so far.
+    expedited: u64,
+    /// The last turn that made messages due, and the gap after it.
+    last: Option<(Timestamp, Duration)>,
+}
+
+/// The result for all services.
+#[derive(Debug)]
+pub(super) struct Plan {
+    since: Timestamp,
+    done: HashMap<ServiceName, Progress>,
+    /// The revivals and breakers at the last look.
+    seen: State,
+    /// The services that may have a turn.
+    open: BTreeSet<ServiceName>,
+}
+
+impl Plan {
+    /// Creates a plan that ignores what happened before `since`.
+    pub(super) fn since(since: Timestamp) -> Self {
+        Self { since, done: HashMap::new(), seen: State::default(), open: BTreeSet::new() }
+    }
+
+    /// The services whose turn it is, and when the next one's will be.
+    pub(super) fn due_rounds(&mut self, state: &State, now: Timestamp) -> (Vec<Round>, Option<Timestamp>) {
+        // Thousands of services may register again every few seconds.
+        self.open.extend(state.recovery_changes_since(&self.seen).cloned());
+        self.seen =
+            State { revivals: state.revivals.clone(), breakers: state.breakers.clone(), ..State::default() };
+        let mut rounds = Vec::new();
+        let mut next = None::<Timestamp>;
+        for service in std::mem::take(&mut self.open) {
+            if !state.services.contains_key(&service) {
+                self.done.remove(&service);
+                continue;
+            }
+            let progress = self.done.get(&service).copied().unwrap_or_default();
+            let triggers = self.triggers(state, &service);
+            let is_ordered = triggers.override_epoch > progress.triggers.override_epoch;
+            if !is_ordered && triggers.recovery <= progress.triggers.recovery {
+                continue;
+            }
+            let free_at = progress.last.map_or(now, |(last, gap)| last.plus(gap));
+            if is_ordered || free_at <= now {
+                let retries = if is_ordered { RetryScope::All } else { RetryScope::Planned };
+                rounds.push(Round { service: service.clone(), retries, triggers });
+            } else {
+                next = Some(next.map_or(free_at, |first| first.min(free_at)));
+            }
+            self.open.insert(service);
+        }
+        (rounds, next)
+    }
+
+    fn triggers(&self, state: &State, service: &ServiceName) -> Triggers {
+        let recovery = state.revivals.get(service).filter(|recovery| recovery.at >= self.since);
+        let order = state.breakers.get(service).and_then(|record| record.manual_close());
+        Triggers {
+            recovery: recovery.map_or(0, |recovery| recovery.revision),
+            override_epoch: order.filter(|order| order.at >= self.since).map_or(0, |order| order.epoch),
+        }
+    }
+
+    /// Records that a turn has made this many messages due, and is not over.
+    pub(super) fn record_progress(&mut self, round: &Round, count: u32) {
+        self.done.entry(round.service.clone()).or_default().expedited += u64::from(count);
+    }
+
+    /// Records that a turn is over, and has made this many more messages due.
+    pub(super) fn done(&mut self, round: Round, count: u32, now: Timestamp) {
+        let Round { service, triggers, .. } = round;
+        let progress = self.done.entry(service.clone()).or_default();
+        progress.triggers = triggers;
+        let messages = std::mem::take(&mut progress.expedited) + u64::from(count);
+        if messages > 0 {
+            tracing::info!(%service, messages, "the service is back: its retries are due now");
+            let [first, most] = GAPS;
+            let again = progress.last.filter(|(last, _)| now.since(*last) < BACKOFF_RESET_AFTER);
+            progress.last = Some((now, again.map_or(first, |(_, gap)| (gap * 2).min(most))));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use hub_core::control::Command;
+    use hub_core::registry::HealthCheck;
+
+    use super::*;
+    use crate::clock::HubClock;
+    use crate::worker::fake_control::FakeControl;
+
+    fn after(start: Timestamp, seconds: u64) -> Timestamp {
+        start.plus(Duration::from_secs(seconds))
+    }
+
+    struct Harness {
+        control: Arc<FakeControl>,
+        plan: Plan,
+        start: Timestamp,
+    }
+
+    impl Harness {
+        fn new() -> Self {
+            let clock = Arc::new(HubClock::default());
+            let control = FakeControl::new(hub_core::id::NodeId(1), &clock);
+            let start = hub_core::port::Clock::now(&*clock);
+            Self { control, plan: Plan::since(start.minus(Duration::from_secs(60))), start }
+        }
+
+        fn register(&self) {
+            self.control.register("a", "http://127.0.0.1:1", HealthCheck::default());
+        }
+
+        /// Takes the turns that are due after this many seconds; each makes `count` messages due.
+        fn turn(&mut self, seconds: u64, count: u32) -> (usize, Option<u64>) {
+            let now = after(self.start, seconds);
+            let (rounds, next) = self.plan.due_rounds(&self.control.state.borrow(), now);
+            let number = rounds.len();
+            rounds.into_iter().for_each(|round| self.plan.done(round, count, now));
+            (number, next.map(|at| at.since(self.start).as_secs()))
+        }
+    }
+
+    #[test]
+    fn a_service_that_keeps_coming_back_is_left_more_and_more_time() {
+        let mut harness = Harness::new();
+        harness.register();
+        assert_eq!(harness.turn(10, 1), (1, None));
+        assert_eq!(harness.turn(11, 1), (0, None), "nothing new");
+        harness.register();
+        assert_eq!(harness.turn(11, 1), (0, Some(15)));
+        assert_eq!(harness.turn(15, 1), (1, None), "it is not forgotten");
+        harness.register();
+        assert_eq!(harness.turn(16, 1), (0, Some(25)));
+        assert_eq!(harness.turn(1_000, 1), (1, None));
+        harness.register();
+        assert_eq!(harness.turn(1_001, 1), (0, Some(1_005)), "after a quiet time it starts anew");
+    }
+
+    #[test]
+    fn turns_without_messages_do_not_count() {
+        let mut harness = Harness::new();
+        for second in 0..100 {
+            harness.register();
+            assert_eq!(harness.turn(second, 0), (1, None));
+        }
+    }
+
+    #[test]
+    fn a_new_leader_does_what_was_left_undone_a_moment_ago_and_nothing_older() {
+        let mut harness = Harness::new();
+        harness.register();
+        harness.plan = Plan::since(after(harness.start, 1_000));
+        assert_eq!(harness.turn(1_060, 1), (0, None));
+        harness.plan = Plan::since(harness.start.minus(Duration::from_secs(30)));
+        assert_eq!(harness.turn(30, 1), (1, None));
+    }
+
+    #[test]
+    fn only_services_with_news_are_looked_at() {
+        let mut harness = Harness::new();
+        harness.control.register("b", "http://127.0.0.1:2", HealthCheck::default());
+        harness.register();
+        assert_eq!(harness.turn(1, 0), (2, None));
+        assert_eq!(harness.turn(1, 0), (0, None));
+        assert!(harness.plan.open.is_empty());
+        harness.register();
+        assert_eq!(harness.turn(1, 0), (1, None));
+        assert_eq!(harness.plan.open.len(), 1);
+    }
+
+    #[test]
+    fn a_service_that_is_gone_has_no_turn() {
+        let mut harness = Harness::new();
+        harness.register();
+        harness.control.apply(Command::Deregister { service: "a".parse().unwrap(), force: false });
+        assert_eq!(harness.turn(1, 1), (0, None));
+    }
+}

@@ -1,0 +1,292 @@
+//! Keeps the log short. Entries covered by a checkpoint are purged when there are enough newer ones, when the log's files have
+//! grown too large, or when the disk lacks free space. Entries that a live follower lacks stay longer, but not without limit: a
+//! follower that cannot keep up gets a copy of the state instead.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hub_core::membership::headroom::DiskHeadroom;
+use hub_core::port::StateMachine;
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+
+use super::core::{Core, Group};
+use crate::config::GroupOptions;
+use crate::log_store::PurgeableChunks;
+use crate::type_config::{C, LogId};
+
+/// Interval between checks. New entries cannot trigger them: a node whose log must shrink may refuse entries.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Minimum number of entries worth a purge.
+const MIN_PURGE_ENTRIES: u64 = 1_024;
+
+/// For followers that lack entries, the log may grow to this many times its limit. A follower that installs a copy of the state
+/// needs the entries after that copy next.
+const FOLLOWER_SIZE_FACTOR: u64 = 4;
+/// No entries are kept for a follower that has been silent for longer.
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The progress of a log: the last entry purged, covered by a checkpoint, and applied.
+#[derive(Clone, Copy, Debug, Default)]
+struct LogProgress {
+    purged: Option<u64>,
+    checkpoint: Option<u64>,
+    applied: Option<u64>,
+    /// The first entry that a follower lacks; `None` if there is no live follower.
+    first_unreplicated: Option<u64>,
+}
+
+/// The files of a log that is too large for its limit or for the disk.
+#[derive(Clone, Copy, Debug, Default)]
+struct SizePressure {
+    /// The files above the limit. They stay while followers lack their entries.
+    over_soft_limit: Option<PurgeableChunks>,
+    /// The files above the higher limit. They go even if followers lack their entries.
+    over_hard_limit: Option<PurgeableChunks>,
+    /// The files whose space the disk lacks. They stay while followers lack their entries: a copy of the state needs more.
+    disk_shortfall: Option<PurgeableChunks>,
+    /// The disk may have no room for a checkpoint, so none is made for `shortfall`.
+    is_disk_full: bool,
+}
+
+/// The steps that shorten the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct PurgePlan {
+    /// Whether a newer checkpoint is needed to purge enough.
+    checkpoint: bool,
+    /// The last entry to purge.
+    purge: Option<u64>,
+}
+
+/// The index after `last`.
+fn next_index(last: Option<u64>) -> u64 {
+    last.map_or(0, |last| last + 1)
+}
+
+fn plan_purge(progress: LogProgress, pressure: SizePressure, options: &GroupOptions) -> PurgePlan {
+    let first = next_index(progress.purged);
+    let covered = next_index(progress.checkpoint);
+    let lacked = progress.first_unreplicated.unwrap_or(u64::MAX);
+    let end = |files: Option<PurgeableChunks>| next_index(files.map(|files| files.last_index));
+    let for_space = end(pressure.disk_shortfall).min(if pressure.is_disk_full { covered } else { u64::MAX });
+    let too_large =
+        end(pressure.over_soft_limit).max(for_space).min(lacked).max(end(pressure.over_hard_limit));
+    let too_many = covered.saturating_sub(options.keep_entries).min(lacked);
+    let worth = MIN_PURGE_ENTRIES.min(options.checkpoint_every).max(1);
+    let too_many = if too_many >= first + worth { too_many } else { 0 };
+    let end = too_large.min(covered).max(too_many);
+    PurgePlan {
+        checkpoint: too_large > covered && progress.applied > progress.checkpoint,
+        purge: end.checked_sub(1).filter(|last| *last >= first),
+    }
+}
+
+/// The first entry that a follower lacks, given that its log reaches `matched`; `None` if the follower is not live.
+fn first_unreplicated(matched: Option<u64>, silent: Option<Duration>) -> Option<u64> {
+    silent.filter(|silent| *silent < FOLLOWER_TIMEOUT).map(|_| next_index(matched))
+}
+
+impl<M: StateMachine> Core<M> {
+    fn log_progress(&self) -> LogProgress {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let index = |id: &Option<LogId>| id.as_ref().map(LogId::index);
+        let silent = |node: &u64| Some(metrics.heartbeat.as_ref()?.get(node)?.as_ref()?.elapsed());
+        let followers = metrics.replication.iter().flatten().filter(|(node, _)| **node != metrics.id);
+        LogProgress {
+            purged: index(&metrics.purged),
+            checkpoint: index(&metrics.snapshot),
+            applied: index(&metrics.last_applied),
+            first_unreplicated: followers
+                .filter_map(|(node, matched)| first_unreplicated(index(matched), silent(node)))
+                .min(),
+        }
+    }
+
+    fn size_pressure(&self) -> SizePressure {
+        let most = self.options.log.max_bytes;
+        let headroom = self.transport.headroom();
+        // Delete no more than necessary, so that a follower that has just been sent a copy has time to catch up.
+        let for_followers = most.saturating_mul(FOLLOWER_SIZE_FACTOR);
+        SizePressure {
+            over_soft_limit: self.log.chunks_over_limit(most, most / 2),
+            over_hard_limit: self.log.chunks_over_limit(for_followers, for_followers),
+            disk_shortfall: self.log.oldest_chunks(headroom.shortfall()),
+            is_disk_full: headroom.current() == DiskHeadroom::Exhausted,
+        }
+    }
+
+    async fn purge_log(&self) -> Result<(), Fatal<C>> {
+        let pressure = self.size_pressure();
+        let steps = plan_purge(self.log_progress(), pressure, &self.options);
+        if let Some(last) = steps.purge {
+            // The consensus layer delays the purge while it sends any of these entries, however long that takes.
+            self.raft.purge(last).await?;
+            if pressure.over_hard_limit.is_some() {
+                self.force_purge_index.send_replace(last);
+            }
+        }
+        if steps.checkpoint {
+            self.raft.checkpoint().await?;
+        }
+        Ok(())
+    }
+}
+
+impl<M: StateMachine> Group<M> {
+    /// Bytes of the log that are deleted as soon as the disk lacks space.
+    #[must_use]
+    pub fn reclaimable_log_bytes(&self) -> u64 {
+        let SizePressure { over_soft_limit, over_hard_limit, .. } = self.core.size_pressure();
+        let lacked = self.core.log_progress().first_unreplicated.unwrap_or(u64::MAX);
+        let unneeded = [self.core.log.oldest_chunks(u64::MAX), over_soft_limit]
+            .into_iter()
+            .flatten()
+            .find(|files| files.last_index < lacked);
+        unneeded.or(over_hard_limit).map_or(0, |files| files.bytes)
+    }
+}
+
+/// Shortens the log whenever it is too long, until the group ends.
+pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>) {
+    // `leadership::watch_leadership` reports a failure.
+    while core.purge_log().await.is_ok() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use hub_core::id::RequestId;
+    use hub_core::port::{Clock, Replicator, Submitted};
+    use prometheus::Registry;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::state_machine::MemoryOptions;
+    use crate::testing::{SystemClock, TEST_TIMEOUT, transport, wait_until};
+    use crate::toy::{Set, Toy};
+
+    fn options(checkpoint_every: u64, keep_entries: u64) -> GroupOptions {
+        let options = GroupOptions::new("toys", Path::new("").to_owned());
+        GroupOptions { checkpoint_every, keep_entries, ..options }
+    }
+
+    fn reach(purged: u64, checkpoint: u64) -> LogProgress {
+        let purged = Some(purged);
+        let checkpoint = Some(checkpoint);
+        LogProgress { purged, checkpoint, applied: Some(1_000), first_unreplicated: None }
+    }
+
+    fn files(last_index: Option<u64>) -> Option<PurgeableChunks> {
+        last_index.map(|last_index| PurgeableChunks { last_index, bytes: 1 })
+    }
+
+    fn after(
+        purged: u64,
+        checkpoint: u64,
+        surplus: Option<u64>,
+        options: &GroupOptions,
+    ) -> (bool, Option<u64>) {
+        let pressure = SizePressure { over_soft_limit: files(surplus), ..SizePressure::default() };
+        let steps = plan_purge(reach(purged, checkpoint), pressure, options);
+        (steps.checkpoint, steps.purge)
+    }
+
+    #[test]
+    fn entries_go_behind_a_checkpoint_when_they_are_too_many_or_too_large() {
+        let options = options(50, 100);
+        assert_eq!(after(100, 249, None, &options), (false, None), "not worth it");
+        assert_eq!(after(100, 250, None, &options), (false, Some(150)));
+        // The size limit may purge more entries than the number limit, or fewer.
+        assert_eq!(after(100, 250, Some(200), &options), (false, Some(200)));
+        assert_eq!(after(100, 250, Some(120), &options), (false, Some(150)));
+        assert_eq!(after(200, 250, Some(200), &options), (false, None), "already purged");
+        // Entries not covered by a checkpoint stay until they are.
+        assert_eq!(after(200, 250, Some(300), &options), (true, Some(250)));
+        assert_eq!(after(200, 1_000, Some(1_100), &options), (false, Some(1_000)), "nothing more is applied");
+        assert_eq!(
+            plan_purge(LogProgress::default(), SizePressure::default(), &options),
+            PurgePlan::default()
+        );
+    }
+
+    #[test]
+    fn what_a_follower_lacks_stays_up_to_a_limit() {
+        let purge = |lacked, surplus, excess| {
+            let progress = LogProgress { first_unreplicated: Some(lacked), ..reach(100, 300) };
+            let pressure = SizePressure {
+                over_soft_limit: files(surplus),
+                over_hard_limit: files(excess),
+                ..SizePressure::default()
+            };
+            plan_purge(progress, pressure, &options(50, 100)).purge
+        };
+        assert_eq!(purge(301, None, None), Some(200), "it has everything");
+        assert_eq!(purge(180, None, None), Some(179));
+        assert_eq!(purge(180, Some(250), None), Some(179));
+        assert_eq!(purge(50, Some(250), None), None, "it installs a copy");
+        assert_eq!(purge(50, Some(250), Some(120)), Some(120));
+        assert_eq!(purge(180, Some(250), Some(120)), Some(179), "it has what must go");
+        assert_eq!(purge(110, Some(250), Some(400)), Some(300), "only what a checkpoint covers");
+    }
+
+    #[test]
+    fn a_disk_that_lacks_space_takes_it_from_the_log() {
+        let after = |last, first_unreplicated, is_disk_full| {
+            let pressure =
+                SizePressure { disk_shortfall: files(Some(last)), is_disk_full, ..SizePressure::default() };
+            let steps = plan_purge(
+                LogProgress { first_unreplicated, ..reach(100, 200) },
+                pressure,
+                &options(50, 100),
+            );
+            (steps.checkpoint, steps.purge)
+        };
+        assert_eq!(after(150, None, false), (false, Some(150)));
+        assert_eq!(after(300, None, false), (true, Some(200)));
+        assert_eq!(after(300, Some(120), false), (false, Some(119)), "a follower lacks the rest");
+        assert_eq!(after(300, None, true), (false, Some(200)), "no room for a checkpoint");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_log_below_its_limits_shrinks_by_what_the_disk_lacks() {
+        let dir = tempfile::tempdir().unwrap();
+        let (transport, address) = transport(1).await;
+        let mut options = GroupOptions::new("toys", dir.path().join("toys"));
+        options.log.chunk_bytes = 10_000;
+        let log_dir = options.log_dir.clone();
+        let (machine, _) = MemoryOptions { dir: dir.path().join("state") }.build::<Toy>().unwrap();
+        let group = Group::open(options, machine, &transport, None, &Registry::new()).await.unwrap();
+        group.initialize(&address).await.unwrap();
+        for number in 0..50 {
+            let command = Set::Key("key".to_owned(), "x".repeat(4_000));
+            let proposal = Submitted { request: RequestId(Uuid::from_u128(number)), command };
+            group.propose(proposal, SystemClock.instant() + TEST_TIMEOUT).await.unwrap();
+        }
+        let size = || -> u64 {
+            let files = std::fs::read_dir(&log_dir).unwrap();
+            // A file may be deleted meanwhile.
+            files.filter_map(|file| Some(file.unwrap().metadata().ok()?.len())).sum()
+        };
+        let before = size();
+        assert_eq!(group.status().purged_index, 0);
+        assert!(group.reclaimable_log_bytes() > 150_000, "the log counts as space for new messages");
+        transport.headroom().set_shortfall(150_000);
+        wait_until("a shorter log", async || size() + 150_000 <= before).await;
+        transport.shutdown().await;
+        group.shutdown().await;
+    }
+
+    #[test]
+    fn nothing_is_kept_for_a_silent_follower() {
+        let silent = |seconds| Some(Duration::from_secs(seconds));
+        assert_eq!(first_unreplicated(Some(9), silent(1)), Some(10));
+        assert_eq!(first_unreplicated(None, silent(1)), Some(0), "it is new");
+        assert_eq!(first_unreplicated(Some(9), silent(60)), None);
+        assert_eq!(first_unreplicated(Some(9), None), None);
+    }
+}

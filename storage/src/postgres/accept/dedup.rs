@@ -1,0 +1,125 @@
+//! Looks up messages that were not new.
+
+use std::collections::HashMap;
+use std::time::Instant;
+
+use hub_core::id::NodeId;
+use hub_core::message::IdempotencyKey;
+use hub_core::time::Timestamp;
+use sqlx::PgConnection;
+use uuid::Uuid;
+
+use super::batch::{PendingRow, RowOutcome};
+use crate::postgres::error::{PgError, with_deadline};
+use crate::postgres::pool_handle::PoolHandle;
+use crate::postgres::{row, text};
+
+pub(in crate::postgres) const FIND_EXISTING: &str = include_str!("../sql/known.sql");
+
+/// The place of each known key, and the body that it was first used with. A key in its last minute does not count, because it
+/// could expire before the message that repeats it is written.
+pub(in crate::postgres) const FIND_KEYS: &str = "SELECT u.place, k.fingerprint \
+     FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS u(caller, key, place) \
+     JOIN idempotency k ON k.caller = ANY (ARRAY[u.caller]) AND k.key = ANY (ARRAY[u.key]) \
+     WHERE k.stored_at > hub_now() - interval '23 hours 59 minutes'";
+
+/// A message found by its id.
+struct FoundById {
+    created_at: Timestamp,
+    claimed: bool,
+}
+
+/// A message found by its key.
+struct FoundByKey {
+    id: Uuid,
+    accepted_at: Timestamp,
+    fingerprint: Vec<u8>,
+}
+
+/// Returns verdicts for the `rows` that already exist, found by id or else by key.
+pub(super) async fn find_existing(
+    connection: &mut PgConnection,
+    rows: &[&PendingRow],
+    node: NodeId,
+    deadline: Instant,
+) -> Result<HashMap<Uuid, RowOutcome>, PgError> {
+    let ids: Vec<Uuid> = rows.iter().map(|row| row.message.id.0).collect();
+    let key = |row: &&PendingRow| row.message.idempotency.clone();
+    let callers: Vec<Option<String>> =
+        rows.iter().map(|row| Some(text::escape(&key(row)?.caller).into_owned())).collect();
+    let keys: Vec<Option<String>> =
+        rows.iter().map(|row| Some(text::escape(&key(row)?.key).into_owned())).collect();
+    let query = sqlx::query(FIND_EXISTING).bind(ids).bind(callers).bind(keys).fetch_all(connection);
+    let found = with_deadline("looking messages up", deadline, query).await?;
+    let mut by_id = HashMap::new();
+    let mut by_key = HashMap::new();
+    for found in &found {
+        let asked: Uuid = row::get(found, 1)?;
+        let at = row::time(found, 3)?;
+        if row::get::<i32>(found, 0)? == 0 {
+            let owner: Option<i64> = row::get(found, 5)?;
+            let attempt: Option<i32> = row::get(found, 6)?;
+            let claimed = owner == Some(node.0.cast_signed()) && attempt == Some(1);
+            by_id.insert(asked, FoundById { created_at: at, claimed });
+        } else {
+            let fingerprint = row::get(found, 4)?;
+            by_key.insert(asked, FoundByKey { id: row::get(found, 2)?, accepted_at: at, fingerprint });
+        }
+    }
+    let mut outcomes = HashMap::new();
+    for row in rows {
+        let id = row.message.id.0;
+        let outcome = match (by_id.get(&id), by_key.get(&id), &row.message.idempotency) {
+            (Some(known), ..) => {
+                RowOutcome::Existing { created_at: known.created_at, claimed: known.claimed }
+            }
+            (None, Some(first), Some(key)) if first.fingerprint == key.fingerprint.0 => {
+                RowOutcome::Replayed { id: first.id, created_at: first.accepted_at }
+            }
+            (None, Some(_), _) => RowOutcome::KeyReused,
+            (None, None, _) => continue,
+        };
+        outcomes.insert(id, outcome);
+    }
+    Ok(outcomes)
+}
+
+/// Whether a message was accepted under each key with the same body.
+pub(in crate::postgres) async fn find_repeats(
+    link: &PoolHandle,
+    keys: &[IdempotencyKey],
+    deadline: Instant,
+) -> Result<Vec<bool>, PgError> {
+    match query_repeats(link, keys, deadline).await {
+        Err(fault) if fault.is_data_exception() => {}
+        found => return found,
+    }
+    let mut repeats = Vec::with_capacity(keys.len());
+    for key in keys {
+        match query_repeats(link, std::slice::from_ref(key), deadline).await {
+            // The server cannot store this key, so no message has it.
+            Err(fault) if fault.is_data_exception() => repeats.push(false),
+            found => repeats.extend(found?),
+        }
+    }
+    Ok(repeats)
+}
+
+async fn query_repeats(
+    link: &PoolHandle,
+    keys: &[IdempotencyKey],
+    deadline: Instant,
+) -> Result<Vec<bool>, PgError> {
+    let callers: Vec<String> = keys.iter().map(|key| text::escape(&key.caller).into_owned()).collect();
+    let names: Vec<String> = keys.iter().map(|key| text::escape(&key.key).into_owned()).collect();
+    let query = || sqlx::query(FIND_KEYS).bind(callers.clone()).bind(names.clone());
+    let found = link.read("looking up idempotency keys", deadline, query).await?;
+    let mut first: HashMap<i64, Vec<u8>> = HashMap::new();
+    for found in &found {
+        first.insert(row::get(found, 0)?, row::get(found, 1)?);
+    }
+    let same = |(position, key): (i64, &IdempotencyKey)| {
+        first.get(&position).is_some_and(|fingerprint| *fingerprint == key.fingerprint.0)
+    };
+    Ok((1..).zip(keys).map(same).collect())
+}

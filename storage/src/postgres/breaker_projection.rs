@@ -1,0 +1,183 @@
+//! Copies of the circuit breakers in the table `circuit_breaker_state`, for people who query the database. The hub itself bases
+//! no decision on them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Instant;
+
+use async_trait::async_trait;
+use hub_core::breaker::Phase;
+use hub_core::id::ServiceName;
+use hub_core::port::{BreakerProjection, BreakerSnapshot, Clock, ProjectionError, StoreError};
+use hub_core::time::Timestamp;
+use secrecy::SecretString;
+use serde_json::{Value, json};
+
+use super::error::PgError;
+use super::pool::Pool;
+use super::pool_handle::PoolHandle;
+use super::row::get;
+use super::setup::{self, SetupError};
+use crate::projection_json::{probe as probe_of, settings};
+
+/// Keeps rows of a later state. Repairs rows of the same state.
+const UPSERT: &str = "INSERT INTO circuit_breaker_state AS c (service_name, state, failure_count, last_failure_time, \
+      last_success_time, reset_timeout, failure_threshold, metadata, revision, generation) \
+     SELECT b.service_name, b.state, b.failure_count, hub_time(b.last_failure), hub_time(b.last_success), b.reset_timeout, \
+      b.failure_threshold, b.metadata::jsonb, $9::int8, $10::int8 \
+     FROM UNNEST($1::text[], $2::text[], $3::int4[], $4::int8[], $5::int8[], $6::int4[], $7::int4[], $8::text[]) \
+      AS b (service_name, state, failure_count, last_failure, last_success, reset_timeout, failure_threshold, metadata) \
+     ORDER BY b.service_name \
+     ON CONFLICT (service_name) DO UPDATE SET state = excluded.state, failure_count = excluded.failure_count, \
+      last_failure_time = excluded.last_failure_time, last_success_time = excluded.last_success_time, \
+      reset_timeout = excluded.reset_timeout, failure_threshold = excluded.failure_threshold, \
+      metadata = excluded.metadata, revision = excluded.revision, generation = excluded.generation \
+     WHERE (c.generation, c.revision) <= (excluded.generation, excluded.revision)";
+/// Removes the rows of services that no longer exist, and returns the newest revision of the rows that stay. The `SELECT` still
+/// sees the removed rows, so its condition excludes them.
+const RETAIN: &str = "WITH gone AS (DELETE FROM circuit_breaker_state c WHERE NOT c.service_name = ANY ($1::text[]) \
+      AND (c.generation, c.revision) <= ($3::int8, $2::int8)) \
+     SELECT coalesce(max(revision), 0) FROM circuit_breaker_state WHERE generation = $3::int8 AND service_name = ANY ($1::text[])";
+/// The number of rows, the newest revision of this generation, and whether any row is of a later state.
+const INSPECT: &str = "SELECT count(*), coalesce(max(revision) FILTER (WHERE generation = $2::int8), 0), \
+      coalesce(bool_or((generation, revision) > ($2::int8, $1::int8)), false) FROM circuit_breaker_state";
+/// Another session may have locked the table: a copy then gives up soon and is written later. It does not wait for standbys
+/// either.
+pub(super) const SESSION_SETTINGS: &str = "SET lock_timeout = '1s'; SET synchronous_commit = local";
+
+/// Writes the copies over a connection of their own, so that a locked table delays no message.
+pub struct PgBreakerProjection {
+    link: PoolHandle,
+    generation: i64,
+    /// The newest revision that this process knows to be written.
+    written: AtomicI64,
+}
+
+impl PgBreakerProjection {
+    /// For the cluster's `generation`. Connects to nothing yet.
+    ///
+    /// # Errors
+    /// [`SetupError::Url`].
+    pub fn new(url: &SecretString, generation: u64, clock: Arc<dyn Clock>) -> Result<Self, SetupError> {
+        let pool = Pool::new(setup::parse(url)?, 1, clock).with_session_settings(SESSION_SETTINGS);
+        let link = PoolHandle::new(&Arc::new(pool), 1);
+        Ok(Self { link, generation: generation.cast_signed(), written: AtomicI64::new(0) })
+    }
+}
+
+fn int(number: u32) -> i32 {
+    i32::try_from(number).unwrap_or(i32::MAX)
+}
+
+/// The fields that have no column of their own.
+fn metadata(copy: &BreakerSnapshot) -> Value {
+    let record = &*copy.record;
+    let config = &copy.config;
+    let (opened_at, votes) = match &record.phase {
+        Phase::Closed(closed) => (None, closed.votes.len()),
+        Phase::Open { opened_at, .. } | Phase::HalfOpen { opened_at, .. } => (Some(*opened_at), 0),
+    };
+    let probe = match &record.phase {
+        Phase::HalfOpen { probe, .. } => Some(probe_of(probe)),
+        Phase::Closed(_) | Phase::Open { .. } => None,
+    };
+    let mut fields = settings(config);
+    // These have columns of their own.
+    fields.remove("reset_timeout_s");
+    fields.remove("failure_threshold");
+    let own = json!({
+        "epoch": record.epoch,
+        "mode": record.mode.as_str(),
+        "mode_until": record.mode_until,
+        "actor": record.actor.as_deref(),
+        "reason": record.reason.as_deref(),
+        "trip_count": record.trip_count,
+        "opened_at": opened_at,
+        "retry_at": record.retry_at(),
+        "votes": votes,
+        "probe": probe,
+    });
+    if let Value::Object(own) = own {
+        fields.extend(own);
+    }
+    Value::Object(fields)
+}
+
+fn projection_error(error: impl Into<StoreError>) -> ProjectionError {
+    ProjectionError::Failed(error.into().to_string())
+}
+
+#[async_trait]
+impl BreakerProjection for PgBreakerProjection {
+    async fn write(
+        &self,
+        copies: Vec<BreakerSnapshot>,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<(), ProjectionError> {
+        if copies.is_empty() {
+            return Ok(());
+        }
+        let texts = |of: fn(&BreakerSnapshot) -> String| copies.iter().map(of).collect::<Vec<String>>();
+        let ints =
+            |of: fn(&BreakerSnapshot) -> u32| copies.iter().map(|copy| int(of(copy))).collect::<Vec<i32>>();
+        let times = |of: fn(&BreakerSnapshot) -> Option<Timestamp>| {
+            copies.iter().map(|copy| of(copy).map(Timestamp::as_millis)).collect::<Vec<Option<i64>>>()
+        };
+        let query = sqlx::query(UPSERT)
+            .bind(texts(|copy| copy.service.to_string()))
+            .bind(texts(|copy| copy.record.state().as_str().to_owned()))
+            .bind(ints(|copy| copy.record.failure_count))
+            .bind(times(|copy| copy.record.last_failure))
+            .bind(times(|copy| copy.record.last_success))
+            .bind(ints(|copy| copy.config.reset_timeout_s))
+            .bind(ints(|copy| copy.config.failure_threshold))
+            .bind(texts(|copy| metadata(copy).to_string()))
+            .bind(revision.cast_signed())
+            .bind(self.generation);
+        self.link.write("copying breakers", deadline, query).await.map_err(projection_error)?;
+        self.written.fetch_max(revision.cast_signed(), Ordering::AcqRel);
+        Ok(())
+    }
+
+    async fn finish(
+        &self,
+        kept: Option<Vec<ServiceName>>,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<(), ProjectionError> {
+        let Some(kept) = kept else { return Ok(()) };
+        let names: Vec<String> = kept.iter().map(ToString::to_string).collect();
+        let query = sqlx::query(RETAIN).bind(names).bind(revision.cast_signed()).bind(self.generation);
+        let rows = self
+            .link
+            .write("removing copies of breakers", deadline, query)
+            .await
+            .map_err(projection_error)?;
+        let newest = rows.first().map_or(Ok(0), |row| get(row, 0)).map_err(projection_error)?;
+        self.written.store(newest, Ordering::Release);
+        Ok(())
+    }
+
+    /// The database may have lost rows, because it was restored or failed over to a standby that was behind.
+    async fn is_intact(
+        &self,
+        count: usize,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<bool, ProjectionError> {
+        let query = || sqlx::query(INSPECT).bind(revision.cast_signed()).bind(self.generation);
+        let rows = self
+            .link
+            .read("looking at the copies of breakers", deadline, query)
+            .await
+            .map_err(projection_error)?;
+        let row = rows
+            .first()
+            .ok_or_else(|| ProjectionError::Failed("no answer to the check of copies".to_owned()))?;
+        let look = || Ok::<_, PgError>((get::<i64>(row, 0)?, get::<i64>(row, 1)?, get::<bool>(row, 2)?));
+        let (found, newest, later) = look().map_err(projection_error)?;
+        let written = self.written.load(Ordering::Acquire);
+        Ok(later || (usize::try_from(found) == Ok(count) && newest >= written))
+    }
+}

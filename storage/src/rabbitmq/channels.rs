@@ -1,0 +1,222 @@
+//! The consumers of one connection, each on its own channel, and their deliveries that are not acknowledged yet. A problem
+//! with one queue ends only its channel.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, Stream, StreamExt};
+use hub_core::id::ServiceName;
+use lapin::message::Delivery;
+use lapin::options::{BasicAckOptions, BasicCancelOptions, BasicConsumeOptions, BasicQosOptions};
+use lapin::types::FieldTable;
+use lapin::{Channel, Connection, Consumer};
+use tokio::sync::Mutex;
+
+use super::connection::channel;
+use super::error::Error;
+use super::prefetch::AckTag;
+
+/// A consumer. After it has ended, it stays here until all its letters are acknowledged.
+struct ConsumerChannel {
+    channel: Channel,
+    shared: bool,
+    /// Number of its unacknowledged letters.
+    open: u32,
+    active: bool,
+}
+
+/// An unacknowledged letter.
+struct Unacked {
+    consumer_id: u64,
+    /// Its delivery tag on its channel.
+    delivery_tag: u64,
+    /// Messages in it, and how many of them are still needed.
+    total: u32,
+    remaining: u32,
+}
+
+/// See the module.
+pub(super) struct ConsumerChannels {
+    epoch: u64,
+    /// The channel shared by consumers for which the broker allows no channel of their own.
+    shared_channel: Arc<Mutex<Channel>>,
+    consumers: HashMap<u64, ConsumerChannel>,
+    open: HashMap<u64, Unacked>,
+    last_id: u64,
+    acking: FuturesUnordered<BoxFuture<'static, lapin::Result<u32>>>,
+}
+
+/// A new consumer.
+pub(super) struct StartedConsumer {
+    channel: Channel,
+    shared: bool,
+    consumer: Consumer,
+}
+
+/// An event of one consumer; `delivery` is `None` when the consumer has ended.
+pub(super) struct ConsumerEvent {
+    pub(super) target: ServiceName,
+    pub(super) consumer_id: u64,
+    pub(super) delivery: Option<lapin::Result<Delivery>>,
+}
+
+/// Everything needed to end a consumer.
+pub(super) struct CancelHandle {
+    channel: Channel,
+    consumer_tag: String,
+}
+
+impl CancelHandle {
+    pub(super) async fn run(self) -> Result<(), Error> {
+        let cancel = self.channel.basic_cancel(self.consumer_tag.into(), BasicCancelOptions::default());
+        cancel.await.map_err(Error::during("stop consuming"))
+    }
+}
+
+/// Consumes a queue with this prefetch. However long that takes, no other queue waits for it.
+pub(super) async fn consume(
+    connection: &Connection,
+    shared_channel: Arc<Mutex<Channel>>,
+    queue: &str,
+    (consumer_id, prefetch): (u64, u16),
+) -> Result<StartedConsumer, Error> {
+    match channel(connection).await {
+        Ok(channel) => {
+            let consumer = start_consumer(&channel, queue, consumer_id, prefetch).await?;
+            Ok(StartedConsumer { channel, shared: false, consumer })
+        }
+        Err(error) if error.is_out_of_channels() => {
+            let channel = shared_channel.lock().await;
+            let consumer = start_consumer(&channel, queue, consumer_id, prefetch).await?;
+            Ok(StartedConsumer { channel: channel.clone(), shared: true, consumer })
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn start_consumer(
+    channel: &Channel,
+    queue: &str,
+    consumer_id: u64,
+    prefetch: u16,
+) -> Result<Consumer, Error> {
+    // This applies to consumers created after it on the channel.
+    let set = channel.basic_qos(prefetch, BasicQosOptions::default()).await;
+    set.map_err(|source| Error::with_queue("read from", queue, source))?;
+    let tag = consumer_tag(consumer_id).into();
+    let options = BasicConsumeOptions::default();
+    let started = channel.basic_consume(queue.into(), tag, options, FieldTable::default()).await;
+    started.map_err(|source| Error::with_queue("read from", queue, source))
+}
+
+impl ConsumerChannels {
+    /// Starts without consumers on this connection.
+    pub(super) async fn open(connection: &Connection, epoch: u64) -> Result<Self, Error> {
+        Ok(Self {
+            epoch,
+            shared_channel: Arc::new(Mutex::new(channel(connection).await?)),
+            consumers: HashMap::new(),
+            open: HashMap::new(),
+            last_id: 0,
+            acking: FuturesUnordered::new(),
+        })
+    }
+
+    pub(super) fn shared_channel(&self) -> Arc<Mutex<Channel>> {
+        Arc::clone(&self.shared_channel)
+    }
+
+    /// A new unique number.
+    pub(super) const fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// Adds a new consumer and returns its events.
+    pub(super) fn add(
+        &mut self,
+        consumer_id: u64,
+        target: ServiceName,
+        started: StartedConsumer,
+    ) -> impl Stream<Item = ConsumerEvent> + Send + 'static {
+        let StartedConsumer { channel, shared, consumer } = started;
+        self.consumers.insert(consumer_id, ConsumerChannel { channel, shared, open: 0, active: true });
+        let said = consumer.map(Some).chain(futures::stream::iter([None]));
+        said.map(move |delivery| ConsumerEvent { target: target.clone(), consumer_id, delivery })
+    }
+
+    /// Everything needed to end this consumer, if it exists.
+    pub(super) fn cancel_handle(&self, consumer_id: u64) -> Option<CancelHandle> {
+        let consuming = self.consumers.get(&consumer_id).filter(|consumer_id| consumer_id.active)?;
+        Some(CancelHandle { channel: consuming.channel.clone(), consumer_tag: consumer_tag(consumer_id) })
+    }
+
+    /// Records that a consumer has ended. Its channel stays open until all its letters are acknowledged.
+    pub(super) fn on_cancelled(&mut self, consumer_id: u64) {
+        if let Some(ended) = self.consumers.get_mut(&consumer_id) {
+            ended.active = false;
+            if ended.open == 0 {
+                self.consumers.remove(&consumer_id);
+            }
+        }
+    }
+
+    /// Records that the channel of a consumer has failed. It takes no more acknowledgements, and the broker delivers its
+    /// letters again. Returns whether other consumers shared the channel.
+    pub(super) fn on_channel_failed(&mut self, consumer_id: u64) -> bool {
+        self.consumers.remove(&consumer_id).is_some_and(|consumer_id| consumer_id.shared)
+    }
+
+    /// Records the arrival of a letter with this many messages.
+    pub(super) fn track_delivery(&mut self, consumer_id: u64, delivery_tag: u64, count: u32) -> AckTag {
+        let number = self.next_id();
+        if let Some(consumer_id) = self.consumers.get_mut(&consumer_id) {
+            consumer_id.open += 1;
+        }
+        self.open.insert(number, Unacked { consumer_id, delivery_tag, total: count, remaining: count });
+        AckTag { epoch: self.epoch, number }
+    }
+
+    /// Acknowledges one message of a letter. The letter itself is acknowledged with its last message.
+    pub(super) fn acknowledge(&mut self, tag: AckTag) {
+        if tag.epoch != self.epoch {
+            return;
+        }
+        let Some(unacked) = self.open.get_mut(&tag.number) else { return };
+        unacked.remaining = unacked.remaining.saturating_sub(1);
+        if unacked.remaining > 0 {
+            return;
+        }
+        let Some(Unacked { consumer_id: number, delivery_tag, total, .. }) = self.open.remove(&tag.number)
+        else {
+            return;
+        };
+        let Some(consumer_id) = self.consumers.get_mut(&number) else { return };
+        consumer_id.open -= 1;
+        let channel = consumer_id.channel.clone();
+        if consumer_id.open == 0 && !consumer_id.active {
+            self.consumers.remove(&number);
+        }
+        let ack =
+            async move { channel.basic_ack(delivery_tag, BasicAckOptions::default()).await.map(|()| total) };
+        self.acking.push(ack.boxed());
+    }
+
+    /// Waits until the acknowledgement of a letter was sent; returns its number of messages.
+    pub(super) async fn next_acknowledged(&mut self) -> u32 {
+        match self.acking.next().await {
+            Some(Ok(count)) => count,
+            Some(Err(error)) => {
+                tracing::debug!(%error, "a letter could not be acknowledged; it will be delivered again");
+                0
+            }
+            None => std::future::pending().await,
+        }
+    }
+}
+
+fn consumer_tag(consumer_id: u64) -> String {
+    format!("hub-{consumer_id}")
+}

@@ -1,0 +1,434 @@
+//! The steps that commands take on messages and counters in memory.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::invariant;
+use hub_core::message::{NewMessage, Priority, Status, Transition};
+use hub_core::port::{Backlog, BacklogLimits};
+use hub_core::time::Timestamp;
+use sqlx::SqliteConnection;
+use uuid::Uuid;
+
+use super::Effects;
+use super::working_set::WorkingSet;
+use crate::sqlite::command::Insert;
+use crate::sqlite::error::DbError;
+use crate::sqlite::row::{DeliveryRow, Lease, UNREPORTED_ERROR};
+
+/// A target's counters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::sqlite) struct Counters {
+    pub(in crate::sqlite) depth: u64,
+    pub(in crate::sqlite) bytes: u64,
+    pub(in crate::sqlite) in_flight: u64,
+    pub(in crate::sqlite) accepted_total: u64,
+    pub(in crate::sqlite) delivered_total: u64,
+    pub(in crate::sqlite) dead_letters: u64,
+}
+
+impl Counters {
+    /// The counters for display, without the age of the oldest message.
+    pub(in crate::sqlite) const fn backlog(self) -> Backlog {
+        Backlog {
+            depth: self.depth,
+            bytes: self.bytes,
+            in_flight: self.in_flight,
+            oldest: None,
+            accepted_total: self.accepted_total,
+            delivered_total: self.delivered_total,
+            dead_letters: self.dead_letters,
+        }
+    }
+}
+
+/// Decreases a counter. A counter that is too low is a bug, but it must not wrap around and refuse everything.
+pub(super) fn decrease(counter: &mut u64, by: u64) {
+    debug_assert!(*counter >= by, "a counter would fall below zero");
+    *counter = counter.saturating_sub(by);
+}
+
+/// The part of the state that stays in memory between batches.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::sqlite) struct MachineState {
+    /// The latest time of any applied entry.
+    pub(in crate::sqlite) clock: Timestamp,
+    /// Number of the next message.
+    pub(in crate::sqlite) next_seq: i64,
+    /// Total number of settlements that came too late.
+    pub(in crate::sqlite) late_settles: u64,
+    /// The counters of every target.
+    pub(in crate::sqlite) backlog: BTreeMap<ServiceName, Counters>,
+    /// The waiting times of targets that were looked up.
+    pub(in crate::sqlite) first_due_bounds: HashMap<ServiceName, FirstDueBound>,
+}
+
+/// The changing columns of `messages`, and what a replay needs.
+#[derive(Clone, Debug)]
+pub(super) struct MessageState {
+    pub(super) target: ServiceName,
+    pub(super) priority: Priority,
+    pub(super) created_at: Timestamp,
+    pub(super) deliver_at: Option<Timestamp>,
+    pub(super) expires_at: Option<Timestamp>,
+    pub(super) too_old_at: Timestamp,
+    pub(super) status: Status,
+    pub(super) attempt: u32,
+    pub(super) retry_count: u32,
+    pub(super) may_have_arrived: bool,
+    pub(super) dead_reason: Option<Arc<str>>,
+    pub(super) error: Option<Arc<str>>,
+    pub(super) last_request: Option<Uuid>,
+    /// The size of the message. For a stored message it is known only if it is held or a dead letter, because these may still
+    /// be delivered.
+    pub(super) bytes: u64,
+}
+
+/// The status in the row of a new message in `messages`.
+pub(super) const fn initial_status(message: &NewMessage) -> Status {
+    if message.hold.is_some() { Status::Held } else { Status::Pending }
+}
+
+/// An update of the changing columns of `messages`.
+#[derive(Clone, Debug)]
+pub(super) struct RowUpdate {
+    pub(super) seq: i64,
+    pub(super) status: Status,
+    pub(super) processed_at: Option<Timestamp>,
+    pub(super) retry_count: u32,
+    pub(super) attempt: u32,
+    pub(super) may_have_arrived: bool,
+    pub(super) dead_reason: Option<Arc<str>>,
+    pub(super) error: Option<Arc<str>>,
+    /// Left unchanged if `None`.
+    pub(super) last_request: Option<Uuid>,
+}
+
+/// One message of the working set.
+#[derive(Debug)]
+pub(super) struct CachedMessage {
+    pub(super) seq: i64,
+    /// `None` when only its open row was needed.
+    pub(super) state: Option<MessageState>,
+    pub(super) delivery: Option<DeliveryRow>,
+    /// Whether a row of `deliveries` existed at the last flush.
+    pub(super) delivery_stored: bool,
+    /// Whether `open` differs from the stored row.
+    pub(super) dirty: bool,
+    pub(super) update: Option<RowUpdate>,
+}
+
+/// How an open message ends.
+pub(super) struct FinalState {
+    pub(super) status: Status,
+    pub(super) reason: Option<&'static str>,
+    pub(super) error: Option<Arc<str>>,
+    pub(super) request: Option<Uuid>,
+}
+
+impl FinalState {
+    pub(super) const fn new(status: Status) -> Self {
+        Self { status, reason: None, error: None, request: None }
+    }
+}
+
+/// The scope of an idempotency key: caller and key.
+pub(in crate::sqlite) type ScopedKey = (String, String);
+
+/// Everything that the commands of one batch work on.
+pub(super) struct Applier<'a> {
+    pub(super) connection: &'a mut SqliteConnection,
+    pub(super) machine: &'a mut MachineState,
+    pub(super) set: &'a mut WorkingSet,
+    pub(super) node: NodeId,
+    pub(super) effects: Effects,
+}
+
+impl Applier<'_> {
+    pub(super) fn clock(&self) -> Timestamp {
+        self.machine.clock
+    }
+
+    pub(super) fn update_counters(&mut self, target: &ServiceName, change: impl FnOnce(&mut Counters)) {
+        if !self.set.dirty_counters.contains(target) {
+            self.set.dirty_counters.insert(target.clone());
+        }
+        if !self.machine.backlog.contains_key(target) {
+            self.machine.backlog.insert(target.clone(), Counters::default());
+        }
+        if let Some(counters) = self.machine.backlog.get_mut(target) {
+            change(counters);
+            debug_assert_eq!(invariant::backlog(&counters.backlog()), Ok(()), "{target}");
+        }
+    }
+
+    /// Adds a row found by a query to the set, unless the set has a newer one.
+    pub(super) fn cache_delivery(&mut self, delivery: DeliveryRow) -> MessageId {
+        let id = delivery.id;
+        self.set.messages.entry(id).or_insert_with(|| CachedMessage {
+            seq: delivery.seq,
+            state: None,
+            delivery: Some(delivery),
+            delivery_stored: true,
+            dirty: false,
+            update: None,
+        });
+        id
+    }
+
+    /// The status of a message in the set; `None` if it does not exist, or if it is not open and was not loaded whole.
+    pub(super) fn status(&self, id: MessageId) -> Option<Status> {
+        let cached = self.set.messages.get(&id)?;
+        cached
+            .delivery
+            .as_ref()
+            .map(|delivery| delivery.status)
+            .or_else(|| cached.state.as_ref().map(|state| state.status))
+    }
+
+    /// Marks a message for the next flush.
+    pub(super) fn mark_dirty(&mut self, id: MessageId) {
+        if let Some(cached) = self.set.messages.get_mut(&id)
+            && !cached.dirty
+        {
+            cached.dirty = true;
+            self.set.dirty.push(id);
+        }
+    }
+
+    /// Changes an open message.
+    pub(super) fn update_delivery(&mut self, id: MessageId, change: impl FnOnce(&mut DeliveryRow)) {
+        if let Some(delivery) = self.set.messages.get_mut(&id).and_then(|cached| cached.delivery.as_mut()) {
+            change(delivery);
+            self.mark_dirty(id);
+        }
+    }
+
+    /// Ends an open message. Returns `false` and changes nothing if it is not open.
+    pub(super) fn end(&mut self, id: MessageId, final_state: FinalState) -> bool {
+        let clock = self.clock();
+        let Some(cached) = self.set.messages.get_mut(&id) else { return false };
+        let Some(delivery) = cached.delivery.take() else { return false };
+        if !cached.dirty {
+            cached.dirty = true;
+            self.set.dirty.push(id);
+        }
+        let update = RowUpdate {
+            seq: cached.seq,
+            status: final_state.status,
+            processed_at: Some(clock),
+            retry_count: delivery.retry_count,
+            attempt: delivery.attempt,
+            may_have_arrived: delivery.may_have_arrived,
+            dead_reason: final_state.reason.map(Arc::from),
+            error: final_state.error.or(delivery.error),
+            last_request: final_state.request.or_else(|| cached.update.as_ref()?.last_request),
+        };
+        if let Some(state) = cached.state.as_mut() {
+            state.status = update.status;
+            state.attempt = update.attempt;
+            state.retry_count = update.retry_count;
+            state.may_have_arrived = update.may_have_arrived;
+            state.dead_reason.clone_from(&update.dead_reason);
+            state.error.clone_from(&update.error);
+            state.last_request = update.last_request.or(state.last_request);
+            state.bytes = delivery.bytes;
+        }
+        cached.update = Some(update);
+        let claimed = u64::from(delivery.lease.is_some());
+        if delivery.lease.is_none() {
+            self.machine.record_not_waiting(&delivery.target, delivery.due);
+        }
+        self.update_counters(&delivery.target, |counters| {
+            decrease(&mut counters.depth, 1);
+            decrease(&mut counters.bytes, delivery.bytes);
+            decrease(&mut counters.in_flight, claimed);
+            counters.delivered_total += u64::from(final_state.status == Status::Delivered);
+            counters.dead_letters += u64::from(final_state.status == Status::DeadLetter);
+        });
+        true
+    }
+
+    /// Claims an open, unclaimed message.
+    pub(super) fn grant_lease(&mut self, id: MessageId, attempt: u32, lease: Lease) -> bool {
+        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+            return false;
+        };
+        let Some(status) = delivery.status.after(Transition::Claim, delivery.retry_count > 0) else {
+            return false;
+        };
+        let target = delivery.target.clone();
+        let due = delivery.due;
+        self.machine.record_not_waiting(&target, due);
+        self.update_delivery(id, |delivery| {
+            delivery.status = status;
+            delivery.attempt = attempt;
+            delivery.lease = Some(lease);
+        });
+        self.update_counters(&target, |counters| counters.in_flight += 1);
+        true
+    }
+
+    /// Removes the claim from an open message, so that it waits again.
+    pub(super) fn requeue(&mut self, id: MessageId, transition: Transition, due: Option<Timestamp>) -> bool {
+        let clock = self.clock();
+        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+            return false;
+        };
+        let Some(status) = delivery.status.after(transition, delivery.retry_count > 0) else { return false };
+        let target = delivery.target.clone();
+        let due = due.unwrap_or(delivery.due);
+        self.update_delivery(id, |delivery| {
+            delivery.status = status;
+            delivery.due = due;
+            delivery.lease = None;
+        });
+        self.update_counters(&target, |counters| decrease(&mut counters.in_flight, 1));
+        self.record_waiting(&target, due, clock);
+        true
+    }
+
+    /// Removes a claim whose lease has expired. Its node may have died during the attempt, so it is unknown whether the
+    /// target got the message.
+    pub(super) fn expire_lease(&mut self, id: MessageId) {
+        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+            return;
+        };
+        let Some(lease) = delivery.lease else { return };
+        let attempt = lease.unreported_attempt(delivery.attempt);
+        if self.requeue(id, Transition::Release, None) {
+            self.set.attempts.push((id, attempt));
+            self.update_delivery(id, |delivery| {
+                delivery.may_have_arrived = true;
+                delivery.error = Some(UNREPORTED_ERROR.into());
+            });
+        }
+    }
+}
+
+const SELECT_FIRST_WAITING: &str = "SELECT min((SELECT min(d.due) FROM deliveries d INDEXED BY deliveries_due \
+      WHERE d.target = ?1 AND d.priority = p.priority AND d.owner IS NULL)) \
+     FROM (SELECT 0 AS priority UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4 \
+      UNION ALL SELECT 5 UNION ALL SELECT 6 UNION ALL SELECT 7 UNION ALL SELECT 8 UNION ALL SELECT 9) p";
+
+/// When the first waiting message of a target became or becomes due.
+async fn first_waiting(
+    connection: &mut SqliteConnection,
+    target: &ServiceName,
+) -> Result<Option<Timestamp>, DbError> {
+    let found: Option<i64> = sqlx::query_scalar(SELECT_FIRST_WAITING)
+        .bind(target.as_str().to_owned())
+        .fetch_one(connection)
+        .await
+        .map_err(DbError::sql("looking for the first waiting message"))?;
+    Ok(found.map(Timestamp::from_millis))
+}
+
+/// How long the first ready message of a target has been waiting, for the age limit of backlogs.
+///
+/// The answer is one index lookup in the database for each priority. It is not looked up for every message: a lower bound in
+/// memory is enough until the bound itself reaches the age limit. The decision depends only on the database, so every node
+/// decides the same, regardless of what it has in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::sqlite) struct FirstDueBound {
+    /// No waiting message became due before this.
+    floor: Timestamp,
+    /// Whether a message became due exactly then, or none is waiting.
+    exact: bool,
+}
+
+impl FirstDueBound {
+    fn is_old(self, clock: Timestamp, limit: Duration) -> bool {
+        clock.since(self.floor) >= limit
+    }
+}
+
+impl MachineState {
+    /// Records that a message of the target now waits, until `due` and then for its turn.
+    fn record_waiting(&mut self, target: &ServiceName, due: Timestamp) {
+        if let Some(waiting) = self.first_due_bounds.get_mut(target)
+            && due <= waiting.floor
+        {
+            *waiting = FirstDueBound { floor: due, exact: true };
+        }
+    }
+
+    /// Records that a waiting message was claimed or has ended.
+    pub(super) fn record_not_waiting(&mut self, target: &ServiceName, due: Timestamp) {
+        if let Some(waiting) = self.first_due_bounds.get_mut(target)
+            && due <= waiting.floor
+        {
+            waiting.exact = false;
+        }
+    }
+
+    /// The targets with messages that wait without a claim.
+    pub(in crate::sqlite) fn waiting_targets(&self) -> Vec<ServiceName> {
+        let waits = self.backlog.iter().filter(|(_, counters)| counters.depth > counters.in_flight);
+        waits.map(|(target, _)| target.clone()).collect()
+    }
+
+    /// When the first waiting message of a target became or becomes due; `None` if none is waiting. It is looked up in the
+    /// database, which must hold all changes so far, unless it is in memory.
+    pub(in crate::sqlite) async fn first_due(
+        &mut self,
+        connection: &mut SqliteConnection,
+        target: &ServiceName,
+    ) -> Result<Option<Timestamp>, DbError> {
+        if let Some(waiting) = self.first_due_bounds.get(target).filter(|waiting| waiting.exact) {
+            return Ok((waiting.floor < Timestamp::MAX).then_some(waiting.floor));
+        }
+        let first = first_waiting(connection, target).await?;
+        let floor = first.unwrap_or(Timestamp::MAX);
+        self.first_due_bounds.insert(target.clone(), FirstDueBound { floor, exact: true });
+        Ok(first)
+    }
+}
+
+impl Applier<'_> {
+    /// Records that a message now waits, until `due` and then for its turn.
+    pub(super) fn record_waiting(&mut self, target: &ServiceName, due: Timestamp, clock: Timestamp) {
+        self.machine.record_waiting(target, due);
+        self.effects.record_waiting(target, due, clock);
+    }
+
+    /// How long the first message of the target has been waiting for its turn, if `limits` need it. Call [`Self::load_backlog_ages`]
+    /// first.
+    pub(super) fn backlog_age(&self, target: &ServiceName, limits: &BacklogLimits) -> Option<Duration> {
+        limits.age?;
+        let waiting = self.machine.first_due_bounds.get(target).filter(|waiting| waiting.exact)?;
+        Some(self.clock().since(waiting.floor))
+    }
+
+    /// Looks up the ages that the limits of `insert` need and that are not in memory; usually there are none.
+    pub(super) async fn load_backlog_ages(&mut self, insert: &Insert) -> Result<(), DbError> {
+        let Some(limit) = insert.limits.age else { return Ok(()) };
+        let clock = self.clock();
+        let mut stale: BTreeSet<ServiceName> = BTreeSet::new();
+        for item in &insert.items {
+            let target = &item.message.target;
+            let waiting = self.machine.first_due_bounds.get(target);
+            if waiting.is_none_or(|waiting| !waiting.exact && waiting.is_old(clock, limit))
+                && !stale.contains(target)
+            {
+                stale.insert(target.clone());
+            }
+        }
+        for target in stale {
+            let floor = self.query_first_due(&target).await?;
+            self.machine.first_due_bounds.insert(target, FirstDueBound { floor, exact: true });
+        }
+        Ok(())
+    }
+
+    async fn query_first_due(&mut self, target: &ServiceName) -> Result<Timestamp, DbError> {
+        let counters = self.machine.backlog.get(target);
+        if counters.is_none_or(|counters| counters.depth == counters.in_flight) {
+            return Ok(Timestamp::MAX);
+        }
+        self.flush().await?;
+        Ok(first_waiting(self.connection, target).await?.unwrap_or(Timestamp::MAX))
+    }
+}

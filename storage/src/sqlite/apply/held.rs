@@ -1,0 +1,127 @@
+//! Held messages, and the archive of transactions.
+
+use std::sync::Arc;
+
+use hub_core::id::MessageId;
+use hub_core::message::{Status, Transition};
+use hub_core::time::Timestamp;
+
+use super::applier::{Applier, RowUpdate};
+use crate::sqlite::command::{HoldDecision, PruneArchive};
+use crate::sqlite::error::DbError;
+use crate::sqlite::row::{self, DeliveryRow};
+
+/// Held messages that have expired.
+const SELECT_EXPIRED: &str = "SELECT h.id FROM held h INDEXED BY held_end \
+     WHERE h.expires_at IS NOT NULL AND h.expires_at <= ?1 ORDER BY h.expires_at, h.id LIMIT ?2";
+
+const SELECT_NEXT_EXPIRY: &str =
+    "SELECT min(h.expires_at) FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL";
+
+const PRUNE_ARCHIVE: &str = "DELETE FROM archive WHERE id IN (SELECT a.id FROM archive a INDEXED BY archive_age \
+     WHERE a.ended_at < ?1 ORDER BY a.ended_at, a.id LIMIT ?2)";
+
+impl Applier<'_> {
+    /// Releases or drops a held message. Returns its status afterwards; `None` if there is no such message.
+    pub(super) fn end_hold(&mut self, decision: HoldDecision) -> Option<Status> {
+        let status = self.status(decision.message)?;
+        match decision.drop_reason {
+            _ if status != Status::Held => Some(status),
+            None => self.release(decision.message),
+            Some(reason) => self.end_held(decision.message, Transition::Cancel, Some(reason)),
+        }
+    }
+
+    /// Releases a message for delivery. The time it was held does not count towards its age or its waiting time.
+    fn release(&mut self, id: MessageId) -> Option<Status> {
+        let clock = self.clock();
+        let cached = self.set.messages.get_mut(&id)?;
+        let state = cached.state.as_mut()?;
+        let status = state.status.after(Transition::Unhold, false)?;
+        state.status = status;
+        let delivery = DeliveryRow {
+            id,
+            seq: cached.seq,
+            target: state.target.clone(),
+            priority: state.priority,
+            status,
+            created_at: state.created_at,
+            due: state.deliver_at.map_or(clock, |at| at.max(clock)),
+            expires_at: state.expires_at,
+            too_old_at: clock.plus(state.too_old_at.since(state.created_at)),
+            attempt: 0,
+            retry_count: 0,
+            may_have_arrived: false,
+            lease: None,
+            error: None,
+            bytes: state.bytes,
+        };
+        let target = delivery.target.clone();
+        let due = delivery.due;
+        let bytes = delivery.bytes;
+        cached.delivery = Some(delivery);
+        self.set.ended_holds.push(id);
+        self.mark_dirty(id);
+        self.update_counters(&target, |counters| {
+            counters.depth += 1;
+            counters.bytes += bytes;
+        });
+        self.record_waiting(&target, due, clock);
+        Some(status)
+    }
+
+    /// Ends a held message without delivery.
+    fn end_held(&mut self, id: MessageId, transition: Transition, error: Option<Arc<str>>) -> Option<Status> {
+        let clock = self.clock();
+        let cached = self.set.messages.get_mut(&id)?;
+        let state = cached.state.as_mut()?;
+        let status = state.status.after(transition, false)?;
+        state.status = status;
+        state.error.clone_from(&error);
+        cached.update = Some(RowUpdate {
+            seq: cached.seq,
+            status,
+            processed_at: Some(clock),
+            retry_count: 0,
+            attempt: 0,
+            may_have_arrived: false,
+            dead_reason: None,
+            error,
+            last_request: None,
+        });
+        self.set.ended_holds.push(id);
+        self.mark_dirty(id);
+        Some(status)
+    }
+
+    /// Ends held messages that have expired; returns how many.
+    pub(super) async fn expire_held(&mut self, limit: u32) -> Result<usize, DbError> {
+        let ended = sqlx::query(SELECT_EXPIRED).bind(self.clock().as_millis()).bind(limit);
+        let rows = ended.fetch_all(&mut *self.connection).await;
+        let rows = rows.map_err(DbError::sql("looking for held messages that have expired"))?;
+        let ids = rows.iter().map(|found| row::message_id(row::get(found, 0, "id")?));
+        let ids = ids.collect::<Result<Vec<_>, _>>()?;
+        let unknown: Vec<_> = ids.iter().copied().filter(|id| !self.set.messages.contains_key(id)).collect();
+        self.load_messages(&unknown).await?;
+        for id in &ids {
+            self.end_held(*id, Transition::Expire, None);
+        }
+        Ok(ids.len())
+    }
+
+    /// When the next held message expires.
+    pub(super) async fn next_held_expiry(&mut self) -> Result<Option<Timestamp>, DbError> {
+        let next: Option<i64> = sqlx::query_scalar(SELECT_NEXT_EXPIRY)
+            .fetch_one(&mut *self.connection)
+            .await
+            .map_err(DbError::sql("looking for the next expiry of a held message"))?;
+        Ok(next.map(Timestamp::from_millis))
+    }
+
+    pub(super) async fn prune_archive(&mut self, old: PruneArchive) -> Result<(), DbError> {
+        self.flush().await?;
+        let gone = sqlx::query(PRUNE_ARCHIVE).bind(old.before.as_millis()).bind(old.limit);
+        let gone = gone.execute(&mut *self.connection).await;
+        gone.map(drop).map_err(DbError::sql("deleting old transactions"))
+    }
+}

@@ -1,0 +1,247 @@
+//! The conformance suite of `BreakerProjection`: copies are written once per state, are never replaced by older ones, and are
+//! removed with their service.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hub_core::breaker::{Config, Initiator, Mode, Phase, Record, State, Transition, TransitionReason};
+use hub_core::id::ServiceName;
+use hub_core::port::{BreakerProjection, BreakerSnapshot, Clock};
+use hub_core::time::Timestamp;
+
+use super::{CaseResult, Failure, ManualClock, ensure, ensure_eq};
+
+/// A copy as read by another program.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ProjectedBreaker {
+    /// The service's name.
+    pub service: String,
+    /// Its state.
+    pub state: String,
+    /// Its epoch.
+    pub epoch: u64,
+    /// Its reason.
+    pub reason: Option<String>,
+    /// The time of its last failure.
+    pub last_failure: Timestamp,
+}
+
+/// An operation of another program.
+pub type ExternalOp<T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send>>;
+
+/// The copies under test, and another program's access to them.
+pub struct ProjectionHarness {
+    /// The port that a leader uses.
+    pub projections: Arc<dyn BreakerProjection>,
+    /// Reads all copies, by service.
+    pub read_all: Arc<dyn Fn() -> ExternalOp<Vec<ProjectedBreaker>> + Send + Sync>,
+    /// The port that the leader of a recovered cluster uses.
+    pub after_recovery: Arc<dyn BreakerProjection>,
+    /// Changes the state of every copy by hand.
+    pub corrupt: Arc<dyn Fn() -> ExternalOp<()> + Send + Sync>,
+    /// Removes every copy by hand.
+    pub wipe: Arc<dyn Fn() -> ExternalOp<()> + Send + Sync>,
+}
+
+/// A running case.
+pub type CaseFuture<'a> = Pin<Box<dyn Future<Output = CaseResult> + Send + 'a>>;
+
+/// One case.
+pub struct Case {
+    /// Its name.
+    pub name: &'static str,
+    /// Runs the case. There must be no copies yet.
+    pub run: for<'a> fn(&'a ProjectionHarness) -> CaseFuture<'a>,
+}
+
+/// All cases.
+#[must_use]
+pub fn cases() -> Vec<Case> {
+    macro_rules! list {
+        ($($case:ident),+ $(,)?) => {
+            vec![$(Case { name: stringify!($case), run: |kept| Box::pin($case(kept)) }),+]
+        };
+    }
+    list![
+        shows_what_was_written,
+        keeps_what_is_newer,
+        mends_what_was_changed,
+        removes_what_is_gone,
+        knows_that_all_is_there,
+        knows_that_all_was_lost,
+        counts_by_generation_first,
+        takes_a_thousand,
+    ]
+}
+
+const REASON: &str = "it's \"down\" \u{e4}\n{}";
+/// The time of every event in the suite's copies.
+const EVENT_TIME: i64 = 1_800_000_000_123;
+
+/// A breaker with a single state transition, at its epoch.
+#[must_use]
+pub fn projection(service: ServiceName, epoch: u64, open: bool) -> BreakerSnapshot {
+    let at = Timestamp::from_millis(EVENT_TIME);
+    let phase = if open {
+        Phase::Open { opened_at: at, retry_at: at, asked_until: None }
+    } else {
+        Record::default().phase
+    };
+    let mode = if open { Mode::ForcedOpen } else { Mode::Auto };
+    let who = Initiator::Operator { actor: "ops".into(), reason: Some(REASON.into()) };
+    let moved = Transition {
+        at,
+        epoch,
+        from: State::Closed,
+        to: State::Open,
+        why: TransitionReason::ModeSet { mode },
+        who,
+    };
+    let record = Record {
+        epoch,
+        phase,
+        mode,
+        reason: open.then(|| REASON.into()),
+        failure_count: 7,
+        last_failure: Some(at),
+        transitions: [moved].into_iter().collect(),
+        ..Record::default()
+    };
+    BreakerSnapshot { service, record: Arc::new(record), config: Config::default() }
+}
+
+fn service_name(name: &str) -> Result<ServiceName, Failure> {
+    name.parse().map_err(|_| Failure::new(format!("{name} is not a valid name")))
+}
+
+fn deadline() -> std::time::Instant {
+    ManualClock::default().instant() + Duration::from_secs(60)
+}
+
+impl ProjectionHarness {
+    async fn write(&self, copies: &[(&str, u64, bool)], revision: u64) -> CaseResult {
+        let mut all = Vec::new();
+        for (service, epoch, open) in copies {
+            all.push(projection(service_name(service)?, *epoch, *open));
+        }
+        Ok(self.projections.write(all, revision, deadline()).await?)
+    }
+
+    async fn finish(&self, kept: Option<&[&str]>, revision: u64) -> CaseResult {
+        let kept = kept.map(|names| names.iter().map(|name| service_name(name)).collect()).transpose()?;
+        Ok(self.projections.finish(kept, revision, deadline()).await?)
+    }
+
+    async fn intact(&self, count: usize, revision: u64) -> Result<bool, Failure> {
+        Ok(self.projections.is_intact(count, revision, deadline()).await?)
+    }
+
+    async fn assert_projected(&self, copies: &[(&str, u64, bool)], what: &str) -> CaseResult {
+        let wanted: Vec<ProjectedBreaker> = copies
+            .iter()
+            .map(|(service, epoch, open)| ProjectedBreaker {
+                service: (*service).to_owned(),
+                state: if *open { "open" } else { "closed" }.to_owned(),
+                epoch: *epoch,
+                reason: open.then(|| REASON.to_owned()),
+                last_failure: Timestamp::from_millis(EVENT_TIME),
+            })
+            .collect();
+        ensure_eq!((self.read_all)().await?, wanted, what);
+        Ok(())
+    }
+}
+
+async fn shows_what_was_written(kept: &ProjectionHarness) -> CaseResult {
+    kept.assert_projected(&[], "nothing was written").await?;
+    kept.write(&[], 9).await?;
+    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    kept.finish(None, 10).await?;
+    kept.assert_projected(&[("a", 3, true), ("b", 4, false)], "written").await?;
+    kept.write(&[("a", 11, false)], 11).await?;
+    kept.assert_projected(&[("a", 11, false), ("b", 4, false)], "written over").await
+}
+
+async fn keeps_what_is_newer(kept: &ProjectionHarness) -> CaseResult {
+    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    kept.finish(Some(&["a", "b"]), 10).await?;
+    // Writes by a former leader, and repeated writes, change nothing.
+    kept.write(&[("a", 2, false), ("b", 1, true), ("c", 3, false)], 9).await?;
+    kept.finish(Some(&["a", "b", "c"]), 9).await?;
+    kept.write(&[("a", 3, true)], 10).await?;
+    kept.assert_projected(&[("a", 3, true), ("b", 4, false), ("c", 3, false)], "the newest of each").await?;
+    // Within an epoch, changes follow the order of the log.
+    kept.write(&[("a", 3, false)], 12).await?;
+    kept.write(&[("a", 3, true)], 11).await?;
+    kept.assert_projected(&[("a", 3, false), ("b", 4, false), ("c", 3, false)], "the newest at one epoch")
+        .await
+}
+
+async fn mends_what_was_changed(kept: &ProjectionHarness) -> CaseResult {
+    kept.write(&[("a", 3, true), ("b", 4, true)], 10).await?;
+    (kept.corrupt)().await?;
+    ensure!((kept.read_all)().await?.iter().all(|copy| copy.state != "open"), "it was not changed by hand");
+    kept.write(&[("a", 3, true), ("b", 4, true)], 10).await?;
+    kept.assert_projected(&[("a", 3, true), ("b", 4, true)], "mended at the same state").await
+}
+
+async fn removes_what_is_gone(kept: &ProjectionHarness) -> CaseResult {
+    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    kept.finish(Some(&["a"]), 9).await?;
+    kept.assert_projected(&[("a", 3, true), ("b", 4, false)], "b was written at a later state").await?;
+    kept.finish(Some(&["a", "never"]), 10).await?;
+    kept.assert_projected(&[("a", 3, true)], "b is gone").await?;
+    kept.finish(Some(&[]), 11).await?;
+    kept.assert_projected(&[], "all are gone").await
+}
+
+async fn knows_that_all_is_there(kept: &ProjectionHarness) -> CaseResult {
+    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    kept.finish(Some(&["a", "b"]), 10).await?;
+    ensure!(kept.intact(2, 10).await?, "all is there");
+    kept.write(&[("a", 11, true)], 12).await?;
+    kept.finish(None, 12).await?;
+    ensure!(kept.intact(2, 12).await?, "all is there, written over");
+    ensure!(kept.intact(7, 10).await?, "what a later leader wrote is no loss");
+    Ok(())
+}
+
+async fn knows_that_all_was_lost(kept: &ProjectionHarness) -> CaseResult {
+    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    kept.finish(Some(&["a", "b"]), 10).await?;
+    (kept.wipe)().await?;
+    ensure!(!kept.intact(2, 10).await?, "nothing is there");
+    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    kept.finish(Some(&["a", "b"]), 10).await?;
+    ensure!(kept.intact(2, 10).await?, "it was written again");
+    kept.finish(Some(&["a"]), 11).await?;
+    ensure!(kept.intact(1, 11).await?, "what was removed is no loss");
+    ensure!(!kept.intact(2, 11).await?, "one is missing");
+    Ok(())
+}
+
+/// Log indexes restart or go back when a cluster is recovered.
+async fn counts_by_generation_first(kept: &ProjectionHarness) -> CaseResult {
+    kept.write(&[("a", 50, true), ("b", 50, true)], 100).await?;
+    kept.finish(Some(&["a", "b"]), 100).await?;
+    ensure!(!kept.after_recovery.is_intact(1, 60, deadline()).await?, "it wrote nothing yet");
+    kept.after_recovery.write(vec![projection(service_name("a")?, 40, false)], 60, deadline()).await?;
+    kept.after_recovery.finish(Some(vec![service_name("a")?]), 60, deadline()).await?;
+    ensure!(kept.after_recovery.is_intact(1, 60, deadline()).await?, "it wrote all");
+    kept.assert_projected(&[("a", 40, false)], "written over, and removed").await?;
+    // A node of the cluster that existed before the recovery.
+    kept.write(&[("a", 101, true)], 101).await?;
+    kept.finish(Some(&[]), 101).await?;
+    kept.assert_projected(&[("a", 40, false)], "the recovered cluster's copies stay").await
+}
+
+async fn takes_a_thousand(kept: &ProjectionHarness) -> CaseResult {
+    let names: Vec<String> = (0..1_000).map(|number| format!("service-{number:04}")).collect();
+    let copies: Vec<(&str, u64, bool)> = names.iter().map(|name| (name.as_str(), 5, true)).collect();
+    kept.write(&copies, 10).await?;
+    kept.assert_projected(&copies, "a thousand").await?;
+    kept.finish(Some(&[&names[7]]), 11).await?;
+    kept.assert_projected(&copies[7..8], "all but one are gone").await
+}
