@@ -1,22 +1,33 @@
 //! The process that runs a node: its start, its wiring, and the commands that work on its data folder.
 
+pub mod address;
+pub mod admission;
+pub mod auth;
 pub mod backup;
+pub mod bootstrap;
 pub mod broker;
 mod ca_certs;
+mod cleanup;
 pub mod config;
+pub mod context;
 pub mod data_folder;
 pub mod database;
 pub mod doctor;
 pub mod error;
 pub mod identity;
-mod identity_provider;
 mod open_files;
+mod port_owner;
 pub mod recover;
+pub mod rejoin;
 mod reload;
 pub mod serve;
 pub mod settings;
+mod split_brain;
+mod startup_server;
 pub mod store_copy;
 pub mod store_kind;
 mod systemd;
 pub mod telemetry;
+pub mod tls;
+mod watchers;
 pub mod wiring;

@@ -7,14 +7,15 @@ use hub_node_workers::lifecycle::Signals;
 use tracing::{info, warn};
 
 use crate::config::{Config, Inputs, Loaded};
+use crate::context::metrics_error;
 use crate::error::CodedError;
 use crate::open_files;
+use crate::rejoin;
 use crate::reload::Reloader;
 use crate::settings::Settings;
 use crate::systemd;
 use crate::telemetry::{self, LevelHandle};
-use crate::wiring::context::metrics_error;
-use crate::wiring::{Node, rejoin};
+use crate::wiring::Node;
 
 /// Runs a node until a signal or a failure ends it. `config` was read from `inputs`, which are read again on SIGHUP.
 ///

@@ -27,8 +27,8 @@ use crate::data_folder::DataFolder;
 use crate::database;
 use crate::error::CodedError;
 use crate::identity::Identity;
+use crate::recover::first_start;
 use crate::store_kind::StoreKind;
-use crate::wiring::recovery;
 
 /// The source and the target of a copy.
 #[derive(Clone, Debug)]
@@ -146,7 +146,7 @@ impl Source {
             return Err(nothing());
         }
         let folder = DataFolder::open(data)?;
-        recovery::check(&folder)?;
+        first_start::check(&folder)?;
         let identity = folder.identity().cloned().ok_or_else(nothing)?;
         let (Some(cluster), Some(node)) = (identity.cluster, identity.node) else { return Err(nothing()) };
         let origin = |entry| Origin { cluster, node: node.0, entry };

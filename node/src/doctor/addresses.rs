@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::Finding;
+use crate::address::{advertised, initial_cluster, resolve};
 use crate::config::{Config, HostPort};
-use crate::wiring::address::{advertised, initial_cluster, resolve};
 
 const PART: &str = "own address";
 /// How long the names may take to resolve.

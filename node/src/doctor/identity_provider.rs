@@ -7,11 +7,11 @@ use hub_core::error::code;
 use hub_outbound::{AllowAll, Options, SystemResolver};
 
 use super::Finding;
+use crate::auth::identity_provider::Provider;
+use crate::auth::key_sets::local;
+use crate::auth::{NO_AUDIENCE_REMEDY, NO_AUDIENCE_WARNING};
 use crate::config::Config;
 use crate::error::CodedError;
-use crate::identity_provider::Provider;
-use crate::wiring::auth::{NO_AUDIENCE_REMEDY, NO_AUDIENCE_WARNING};
-use crate::wiring::key_sets::local;
 
 const PART: &str = "sign-in";
 

@@ -1,8 +1,8 @@
 //! The keys that authenticate callers and other nodes.
 
 use super::Finding;
+use crate::auth::{check_token_key, required_key};
 use crate::config::Config;
-use crate::wiring::auth::{check_token_key, required_key};
 
 const PART: &str = "keys";
 

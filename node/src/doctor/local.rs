@@ -7,14 +7,15 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 
 use super::Finding;
+use crate::address;
 use crate::config::Config;
 use crate::data_folder::{DataFolder, check_creatable, owner};
 use crate::error::CodedError;
 use crate::open_files::shortage;
+use crate::port_owner::is_a_node;
+use crate::recover::first_start;
 use crate::store_kind::StoreKind;
 use crate::telemetry::disk_space;
-use crate::wiring::port_owner::is_a_node;
-use crate::wiring::{address, recovery};
 
 const FOLDER: &str = "data folder";
 const PORTS: &str = "ports";
@@ -72,7 +73,7 @@ fn inspect_folder(config: &Config) -> Result<FolderState, CodedError> {
         Err(error) if error.code == code::IDENTITY_TAKEN => return Ok(FolderState::Running(error.detail)),
         folder => folder?,
     };
-    recovery::check(&folder)?;
+    first_start::check(&folder)?;
     folder.check_store(StoreKind::from_config(config))?;
     Ok(folder.identity().and_then(|identity| identity.node).map_or(FolderState::Fresh, FolderState::Stopped))
 }

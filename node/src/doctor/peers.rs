@@ -7,9 +7,9 @@ use hub_core::error::code;
 use hub_raft::{JoinClient, JoinError, ProbedNode};
 
 use super::Finding;
+use crate::auth::configured_key;
 use crate::config::Config;
-use crate::wiring::auth::configured_key;
-use crate::wiring::tls::NodeTls;
+use crate::tls::NodeTls;
 
 const PART: &str = "peer";
 /// How long a node may take to answer.

@@ -18,9 +18,9 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::cache;
-use super::context::{NodeContext, metrics_error};
 use super::delivery::HealthPorts;
 use crate::config::Config;
+use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
 
 const SERVER_TASK: TaskKind =

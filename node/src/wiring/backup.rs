@@ -6,10 +6,10 @@ use std::sync::Arc;
 use hub_core::port::Backups;
 use hub_raft::Transport;
 
-use super::context::NodeContext;
 use super::groups::Groups;
-use super::join_client::VERSION;
 use crate::backup::{BackupPorts, BackupSource};
+use crate::bootstrap::join_client::VERSION;
+use crate::context::NodeContext;
 use crate::database::url_of;
 
 /// Takes backups of this node, whose data is in `folder`.

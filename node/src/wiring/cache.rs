@@ -16,9 +16,9 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, IntGauge, Opts};
 
-use super::context::{NodeContext, metrics_error};
 use crate::ca_certs::read_ca_file;
 use crate::config::{Config, Limits};
+use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
 use crate::identity::Identity;
 

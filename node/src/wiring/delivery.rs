@@ -16,7 +16,7 @@ use hub_node_workers::worker::{breaker, delivery, health_checker, leases, sweepe
 use hub_outbound::{self as outbound, Guard, Outbound, SystemResolver};
 use tokio::sync::watch;
 
-use super::context::{NodeContext, metrics_error};
+use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
 
 const fn task(name: &'static str) -> TaskKind {

@@ -12,11 +12,12 @@ use hub_raft::{RepairRpc, Transport};
 use hub_storage::sqlite::{self, Feed, StoreOptions, StorePorts};
 use tokio::sync::watch;
 
-use super::context::NodeContext;
+use super::groups;
 use super::message_plane::{MessageGroup, MessagePlane};
-use super::{disk, groups};
+use crate::context::NodeContext;
 use crate::data_folder::DataFolder;
 use crate::error::CodedError;
+use crate::watchers::disk;
 
 /// Entries between two checkpoints of the messages, and entries kept in the log for followers that were away.
 const CHECKPOINT_ENTRIES: u64 = 1_000;

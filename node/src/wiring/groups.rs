@@ -17,14 +17,16 @@ use hub_node_workers::worker::relay::StateRelay;
 use hub_raft::{ControlGroup, Group, GroupOptions, MemoryOptions, Profile, Transport, View};
 use tokio::sync::watch;
 
-use super::cleanup::Cleanup;
-use super::context::{NodeContext, metrics_error};
 use super::message_plane::MessagePlane;
 use super::postgres::Database;
-use super::{delivery, disk, embedded, postgres, split_brain};
+use super::{delivery, embedded, postgres};
+use crate::cleanup::Cleanup;
 use crate::config::RaftProfile;
+use crate::context::{NodeContext, metrics_error};
 use crate::data_folder::DataFolder;
 use crate::error::CodedError;
+use crate::split_brain;
+use crate::watchers::disk;
 
 const fn task(name: &'static str, on_cancel: OnCancel) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel }

@@ -9,8 +9,8 @@ use hub_node_workers::worker::breaker_audit::{self, BreakerAuditWriter};
 use hub_node_workers::worker::jobs::{self, JobScheduler};
 use hub_node_workers::worker::rescheduler::{self, RetryRescheduler};
 
-use super::context::NodeContext;
 use super::groups::Groups;
+use crate::context::NodeContext;
 
 const fn task(name: &'static str) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop }

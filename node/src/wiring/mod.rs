@@ -1,41 +1,20 @@
 //! Assembles the parts of a node.
 
-pub mod address;
-pub mod admission;
 pub mod api;
-pub mod auth;
 mod backup;
-pub mod bootstrap;
 pub mod cache;
-mod cleanup;
-pub mod context;
 pub mod delivery;
-mod disk;
-pub mod drain;
 pub mod embedded;
-mod fence;
 mod gauges;
 pub mod groups;
-mod incidents;
-pub mod join_client;
-pub(crate) mod key_sets;
 mod leader_tasks;
 pub mod message_plane;
 mod node;
 mod peers;
-pub(crate) mod port_owner;
 pub mod postgres;
 mod projections;
-mod quorum;
 mod rabbitmq;
-pub mod recovery;
-pub mod rejoin;
-mod restore_hold;
 mod span_export;
-mod split_brain;
-mod startup_server;
-pub mod tls;
 pub mod transactions;
-mod upgrade;
 
 pub use node::Node;

@@ -25,26 +25,32 @@ use hub_raft::{BreakerRpc, HealthRpc, Peers, ReconcilerOptions, Transport};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::address::{self, AdvertisedAddrs, Listeners};
-use super::admission::{Admission, NodeAddrs};
 use super::cache::Cache;
-use super::cleanup::Cleanup;
-use super::context::{NodeContext, metrics_error};
 use super::delivery::HealthPorts;
-use super::drain::{self, IsLive};
-use super::fence::FenceReason;
 use super::groups::{self, GroupControl, Groups};
 use super::peers::TransportPeers;
-use super::startup_server::StartupServer;
 use super::{
-    api, auth, backup, cache, delivery, fence, gauges, incidents, leader_tasks, postgres, projections,
-    quorum, recovery, restore_hold, span_export, transactions, upgrade,
+    api, backup, cache, delivery, gauges, leader_tasks, postgres, projections, span_export, transactions,
 };
+use crate::address::{self, AdvertisedAddrs, Listeners};
+use crate::admission::{Admission, NodeAddrs};
+use crate::auth;
+use crate::bootstrap::quorum;
+use crate::cleanup::Cleanup;
+use crate::context::{NodeContext, metrics_error};
 use crate::data_folder::{DataFolder, Endpoints};
 use crate::error::CodedError;
 use crate::identity::Identity;
+use crate::recover::first_start;
 use crate::settings::Settings;
+use crate::split_brain::fence;
+use crate::split_brain::fence::FenceReason;
+use crate::startup_server::StartupServer;
 use crate::store_kind::StoreKind;
+use crate::watchers::drain::{self, IsLive};
+use crate::watchers::incidents;
+use crate::watchers::restore_hold;
+use crate::watchers::upgrade;
 
 /// Time limit for the other nodes to report their clocks at the start.
 const CLOCK_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -123,7 +129,7 @@ impl Node {
         let groups = groups::open(&context, &folder, &transport, database, cleanup).await?;
         membership.check(groups.view.view().members.len())?;
         init_cluster(&groups, &identity, &advertised).await?;
-        let identity = recovery::finish(&context, &groups, identity, &folder.identity_writer()).await?;
+        let identity = first_start::finish(&context, &groups, identity, &folder.identity_writer()).await?;
         let alone = || is_alone(&groups.state.borrow(), &identity);
         wait_for_date(&context.clock, endpoints.node_id, DATE_WAIT_TIMEOUT, alone, |reason| {
             startup.report_waiting(reason)
@@ -267,7 +273,7 @@ impl Node {
 /// Opens the data folder, if this node may start with it.
 fn open_data_folder(context: &NodeContext) -> Result<DataFolder, CodedError> {
     let folder = DataFolder::open(&context.config.node.data)?;
-    recovery::check(&folder)?;
+    first_start::check(&folder)?;
     folder.check_store(StoreKind::from_config(&context.config))?;
     Ok(folder)
 }

@@ -18,9 +18,9 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::context::{NodeContext, metrics_error};
 use super::message_plane::{MessagePlane, Projections};
 use super::rabbitmq;
+use crate::context::{NodeContext, metrics_error};
 use crate::data_folder::{DataFolder, DatabasePin};
 use crate::database::{coded_error, url_of};
 use crate::error::CodedError;

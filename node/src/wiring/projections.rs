@@ -7,8 +7,8 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Worker};
 use hub_node_workers::worker::projector::{self, Breakers, Projection, Projector, Transactions};
 
 use super::cache::Cache;
-use super::context::NodeContext;
 use super::groups::Groups;
+use crate::context::NodeContext;
 
 const DATABASE: &str = "PostgreSQL";
 

@@ -14,8 +14,8 @@ use hub_storage::rabbitmq::{
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::context::{NodeContext, metrics_error};
 use crate::broker::{coded_error, options};
+use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
 
 const TASK: TaskKind = TaskKind {

@@ -8,8 +8,8 @@ use hub_core::port::Tracer;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::Mutex;
 
-use super::context::NodeContext;
 use crate::ca_certs::read_ca_file;
+use crate::context::NodeContext;
 use crate::error::CodedError;
 
 /// A failure of tracing must not stop the node.

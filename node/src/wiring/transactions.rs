@@ -7,9 +7,9 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::targets::TargetPolicy;
 use hub_node_workers::worker::transaction::{LocalNotifier, Ports, TransactionGauges};
 
-use super::context::{NodeContext, metrics_error};
 use super::delivery::outbound;
 use super::groups::Groups;
+use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
 
 const DRIVER_TASK: TaskKind = TaskKind {

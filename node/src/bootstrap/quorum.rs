@@ -6,10 +6,10 @@ use hub_core::port::{Clock as _, Replicator as _};
 use hub_core::reloadable::Reloadable;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 
-use super::admission::wait_for_quorum;
-use super::context::NodeContext;
-use super::groups::Groups;
+use crate::admission::wait_for_quorum;
+use crate::context::NodeContext;
 use crate::identity::Identity;
+use crate::wiring::groups::Groups;
 
 /// How long this node waits for its vote after it has caught up.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ const fn promotes_second_node(two_nodes: bool, identity: &Identity) -> bool {
 }
 
 /// The same for the keeper of the members. Once the cluster has formed, the setting alone decides.
-pub(super) fn second_voter_policy(
+pub(crate) fn second_voter_policy(
     context: &NodeContext,
     groups: &Groups,
     identity: &Identity,
@@ -49,7 +49,7 @@ pub(super) fn second_voter_policy(
 /// While the cluster is being formed, waits until a majority of its nodes votes. Such a cluster lets this node vote as soon as it
 /// has caught up. If it does not, it was formed before, and has lost its other voters, perhaps in a recovery. This node then
 /// starts without a vote.
-pub(super) async fn wait_for_majority(context: &NodeContext, groups: &Groups, identity: &Identity) {
+pub(crate) async fn wait_for_majority(context: &NodeContext, groups: &Groups, identity: &Identity) {
     let control = &groups.control;
     let gets_no_vote = async {
         loop {

@@ -23,7 +23,7 @@ const TASK: TaskKind =
     TaskKind { name: "drain", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 
 /// Whether a node answers.
-pub type IsLive = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
+pub(crate) type IsLive = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 /// Why a node must not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Triggers {
 }
 
 /// Starts watching.
-pub fn watch(
+pub(crate) fn watch(
     tasks: &Tasks,
     transport: &Transport,
     state: watch::Receiver<State>,

@@ -1,5 +1,7 @@
 //! `cluster recover`: turns the survivor of a lost majority, or of damage, into a cluster of one. No node may run meanwhile.
 
+pub(crate) mod first_start;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

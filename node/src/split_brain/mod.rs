@@ -2,6 +2,8 @@
 //! the one that it is told to join. Or the others were restored from a backup, and are now a cluster without it. Or this
 //! node was restored, and nodes of the old cluster have come back.
 
+pub(crate) mod fence;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +18,11 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::address::others;
-use super::auth::configured_key;
-use super::context::NodeContext;
-use super::message_plane::MessagePlane;
+use crate::address::others;
+use crate::auth::configured_key;
 use crate::config::{Config, HostPort};
+use crate::context::NodeContext;
+use crate::wiring::message_plane::MessagePlane;
 
 const TASK: TaskKind =
     TaskKind { name: "strangers", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
@@ -31,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Starts to look for strangers. Returns the checks of the message store, with one more while there are any.
-pub(super) fn watch(
+pub(crate) fn watch(
     context: &NodeContext,
     transport: &Transport,
     control: &ControlGroup,
@@ -216,9 +218,9 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
+    use crate::admission::Admission;
     use crate::config::{Inputs, load};
     use crate::settings::Settings;
-    use crate::wiring::admission::Admission;
     use hub_node_workers::clock::HubClock;
 
     #[tokio::test]

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use hub_core::error::code;
 use hub_raft::{JoinClient, ProbedNode};
 
-use super::bootstrap::{JoinError, JoinRequest, Joined, PeerClient, PeerState};
+use super::{JoinError, JoinRequest, Joined, PeerClient, PeerState};
 use crate::error::CodedError;
 
 /// Time limit for one question.

@@ -15,21 +15,21 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-use super::address::{AdvertisedAddrs, Listeners, others, try_clone};
-use super::bootstrap::{
+use crate::address::{AdvertisedAddrs, Listeners, others, try_clone};
+use crate::bootstrap::join_client::{RaftJoinClient, VERSION, invalid_address};
+use crate::bootstrap::{
     BootstrapEnv, BootstrapOutcome, Bootstrapper, Invitation, JoinError, JoinRequest, Joined, PeerClient,
     PeerState,
 };
-use super::context::NodeContext;
-use super::groups::Groups;
-use super::join_client::{RaftJoinClient, VERSION, invalid_address};
-use super::message_plane::MessageGroup;
-use super::startup_server::StartupServer;
 use crate::config::HostPort;
+use crate::context::NodeContext;
 use crate::data_folder::{DataFolder, IdentityWriter, PromiseStore};
 use crate::error::CodedError;
 use crate::identity::Identity;
+use crate::startup_server::StartupServer;
 use crate::store_kind::StoreKind;
+use crate::wiring::groups::Groups;
+use crate::wiring::message_plane::MessageGroup;
 
 /// Time limit for one proposal.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::context::NodeContext;
+use crate::context::NodeContext;
 
 const TASK: TaskKind = TaskKind {
     name: "incidents",
@@ -23,7 +23,7 @@ const TASK: TaskKind = TaskKind {
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// Starts logging.
-pub(super) fn watch(
+pub(crate) fn watch(
     context: &NodeContext,
     me: NodeId,
     leadership: watch::Receiver<LeaderView>,

@@ -8,11 +8,11 @@ use hub_core::id::NodeId;
 use hub_core::port::{Clock, ProposeError, Replicator, Submitted};
 use tracing::warn;
 
-use super::context::NodeContext;
-use super::groups::Groups;
+use crate::context::NodeContext;
 use crate::data_folder::{DataFolder, IdentityWriter};
 use crate::error::CodedError;
 use crate::identity::{Identity, Recovery};
+use crate::wiring::groups::Groups;
 
 /// Time limit for the first election: a node that is the only voter leads within moments.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,7 +21,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// The recovery was interrupted (`HUB-2006`).
-pub fn check(folder: &DataFolder) -> Result<(), CodedError> {
+pub(crate) fn check(folder: &DataFolder) -> Result<(), CodedError> {
     match folder.identity().and_then(|identity| identity.recovery) {
         Some(Recovery::Begun) => {
             let detail = "the recovery of this folder was not completed: run it again";
@@ -40,7 +40,7 @@ pub fn check(folder: &DataFolder) -> Result<(), CodedError> {
 ///
 /// # Errors
 /// The group did not start, or the disk failed. The next start tries again.
-pub async fn finish(
+pub(crate) async fn finish(
     context: &NodeContext,
     groups: &Groups,
     identity: Identity,

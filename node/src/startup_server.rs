@@ -8,8 +8,8 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::address::try_clone;
-use super::context::NodeContext;
+use crate::address::try_clone;
+use crate::context::NodeContext;
 use crate::error::CodedError;
 use crate::systemd;
 

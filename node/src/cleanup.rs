@@ -6,23 +6,23 @@ use futures::future::BoxFuture;
 use hub_core::port::Clock;
 use hub_node_workers::lifecycle::Stage;
 
-use super::context::NodeContext;
+use crate::context::NodeContext;
 
 /// How long the tasks may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The steps that undo the start, run in reverse order.
 #[derive(Default)]
-pub(super) struct Cleanup(Vec<BoxFuture<'static, ()>>);
+pub(crate) struct Cleanup(Vec<BoxFuture<'static, ()>>);
 
 impl Cleanup {
     /// Adds a step to run if the start fails later.
-    pub(super) fn push(&mut self, step: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn push(&mut self, step: impl Future<Output = ()> + Send + 'static) {
         self.0.push(Box::pin(step));
     }
 
     /// Runs the steps after a failure.
-    pub(super) async fn run(mut self, context: &NodeContext) {
+    pub(crate) async fn run(mut self, context: &NodeContext) {
         context.tasks.abort();
         while let Some(step) = self.0.pop() {
             step.await;

@@ -6,7 +6,7 @@ use procfs::net::{TcpNetEntry, TcpState, tcp, tcp6};
 use procfs::process::{FDTarget, Process, all_processes};
 
 /// Names the process that listens at an address or at all addresses of its port.
-pub(super) fn describe_owner(address: SocketAddr) -> String {
+pub(crate) fn describe_owner(address: SocketAddr) -> String {
     let Some(socket) = listener(address) else { return "another process".to_owned() };
     match process(&socket) {
         Some(process) => {

@@ -11,10 +11,10 @@ use hub_raft::{HeadroomTracker, Transport};
 use hub_storage::sqlite::Store;
 use tracing::{error, info, warn};
 
-use super::context::NodeContext;
-use super::message_plane::MessageGroup;
+use crate::context::NodeContext;
 use crate::data_folder::DataFolder;
 use crate::telemetry::disk_space;
+use crate::wiring::message_plane::MessageGroup;
 
 /// The pause between two checks. The system reports no event for free space.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -28,7 +28,7 @@ const TASK: TaskKind =
     TaskKind { name: "disk", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 
 /// Watches the disk of a node that stores messages.
-pub(super) fn watch_messages(
+pub(crate) fn watch_messages(
     context: &NodeContext,
     transport: &Transport,
     folder: &DataFolder,
@@ -49,7 +49,7 @@ pub(super) fn watch_messages(
 
 /// Watches the disk of a node whose messages are in a database. It refuses no messages. If space is low, it lets other nodes
 /// lead; if hardly any is left, it stops writing its log.
-pub(super) fn watch_log(context: &NodeContext, transport: &Transport, folder: &DataFolder) {
+pub(crate) fn watch_log(context: &NodeContext, transport: &Transport, folder: &DataFolder) {
     let known = transport.headroom().own();
     watch(context, transport.headroom(), folder, move |free, min_free| {
         let headroom = log_headroom(free, min_free);
@@ -120,10 +120,10 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::admission::Admission;
+    use crate::auth::cluster_key;
     use crate::config::{Inputs, ServeFlags, load};
     use crate::settings::Settings;
-    use crate::wiring::admission::Admission;
-    use crate::wiring::auth::cluster_key;
     use hub_node_workers::clock::HubClock;
 
     #[test]

@@ -6,7 +6,7 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::context::NodeContext;
+use crate::context::NodeContext;
 
 const TASK: TaskKind = TaskKind {
     name: "standstill",
@@ -16,7 +16,7 @@ const TASK: TaskKind = TaskKind {
 };
 
 /// Starts watching.
-pub(super) fn watch(context: &NodeContext, mut state: watch::Receiver<State>) {
+pub(crate) fn watch(context: &NodeContext, mut state: watch::Receiver<State>) {
     context.tasks.spawn_once(TASK, |_| async move {
         loop {
             let Ok(found) =

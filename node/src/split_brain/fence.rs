@@ -11,18 +11,18 @@ use hub_raft::{Invitation, Transport};
 use tokio::sync::watch;
 use tracing::error;
 
-use super::context::NodeContext;
-use super::groups::Groups;
+use crate::context::NodeContext;
 use crate::identity::Identity;
+use crate::wiring::groups::Groups;
 
 const TASK: TaskKind =
     TaskKind { name: "claim", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };
 
 /// Why this node accepts no writes, once another cluster has claimed its place.
-pub(super) type FenceReason = watch::Receiver<Option<Arc<str>>>;
+pub(crate) type FenceReason = watch::Receiver<Option<Arc<str>>>;
 
 /// Starts to watch.
-pub(super) fn watch(
+pub(crate) fn watch(
     context: &NodeContext,
     transport: &Transport,
     groups: &Groups,

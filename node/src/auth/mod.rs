@@ -1,5 +1,8 @@
 //! Keys that authenticate callers and other nodes.
 
+pub(crate) mod identity_provider;
+pub(crate) mod key_sets;
+
 use std::sync::Arc;
 
 use hub_api::auth::{Access, ClaimNames, Requirements, Verifier};
@@ -7,9 +10,9 @@ use hub_core::error::code;
 use hub_raft::ClusterKey;
 use tracing::{info, warn};
 
-use super::context::NodeContext;
-use super::key_sets::KeySets;
+use self::key_sets::KeySets;
 use crate::config::{Auth, Config, Secret};
+use crate::context::NodeContext;
 use crate::error::CodedError;
 
 /// The problem with using another party's key set without requiring an audience.
@@ -129,10 +132,10 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::admission::Admission;
+    use crate::bootstrap::PeerState;
     use crate::config::{Inputs, load};
     use crate::settings::Settings;
-    use crate::wiring::admission::Admission;
-    use crate::wiring::bootstrap::PeerState;
     use hub_node_workers::clock::HubClock;
 
     const SECRET: &str = "a secret key that is long enough for a test";

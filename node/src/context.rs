@@ -11,11 +11,11 @@ use hub_node_workers::lifecycle::{Stage, Tasks};
 use prometheus::Registry;
 use tracing::warn;
 
-use super::tls::NodeTls;
 use crate::config::Config;
 use crate::error::CodedError;
 use crate::settings::Settings;
 use crate::telemetry;
+use crate::tls::NodeTls;
 
 /// Settings, clocks, random numbers, metrics and tasks. Cheap to clone.
 #[derive(Clone)]

@@ -6,17 +6,18 @@ use hub_core::port::Clock;
 use hub_node_workers::clock::HubClock;
 use tracing::info;
 
-use super::admission::Admission;
-use super::bootstrap::{JoinError, PeerState};
-use super::cleanup::Cleanup;
-use super::context::NodeContext;
-use super::startup_server::StartupServer;
-use super::{address, auth};
+use crate::address;
+use crate::admission::Admission;
+use crate::auth;
+use crate::bootstrap::{JoinError, PeerState, RETRY_BACKOFF};
+use crate::cleanup::Cleanup;
 use crate::config::Config;
+use crate::context::NodeContext;
 use crate::data_folder::{Successor, first_entry};
 use crate::error::CodedError;
 use crate::identity::Identity;
 use crate::settings::Settings;
+use crate::startup_server::StartupServer;
 use crate::store_kind::StoreKind;
 
 /// Whether a node that ended for this reason can only continue as a new one. No other reason justifies giving up its data.
@@ -94,7 +95,7 @@ async fn take_over(context: &NodeContext) -> Result<(), CodedError> {
             let detail = format!("the folder is unchanged, since nobody admitted its successor: {last}");
             return Err(CodedError::new(code::NOT_REACHABLE, detail));
         }
-        tokio::time::sleep(super::bootstrap::RETRY_BACKOFF).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 

@@ -10,9 +10,9 @@ use hub_core::error::code;
 use hub_tls::Mode;
 use tokio::net::{TcpListener, TcpSocket};
 
-use super::port_owner::describe_owner;
 use crate::config::{Config, HostPort};
 use crate::error::CodedError;
+use crate::port_owner::describe_owner;
 
 /// How long to wait for the addresses of a name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,11 +13,11 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_outbound::{AllowAll, Outbound};
 use tracing::{info, warn};
 
-use super::context::NodeContext;
-use super::delivery::outbound;
+use crate::auth::identity_provider::Provider;
 use crate::config::{Config, Secret, with_key_file};
+use crate::context::NodeContext;
 use crate::error::CodedError;
-use crate::identity_provider::Provider;
+use crate::wiring::delivery::outbound;
 
 /// How often the file is checked, and the minimum time between two requests to the provider.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const TASK: TaskKind =
 
 /// Where the keys come from. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct KeySets {
+pub(crate) struct KeySets {
     config: Arc<Config>,
     provider: Option<(Outbound, Provider)>,
     /// The provider's key set, as it was fetched last.
@@ -73,7 +73,7 @@ impl KeySets {
     ///
     /// # Errors
     /// The client for the provider cannot be set up.
-    pub(super) fn new(context: &NodeContext) -> Result<Self, CodedError> {
+    pub(crate) fn new(context: &NodeContext) -> Result<Self, CodedError> {
         let config = Arc::clone(&context.config);
         let provider = match Provider::from_config(&config)? {
             Some(provider) => Some((outbound(context, Arc::new(AllowAll))?, provider)),
@@ -87,7 +87,7 @@ impl KeySets {
     ///
     /// # Errors
     /// There is no key, or one that cannot be used.
-    pub(super) async fn initial(&self) -> Result<(KeySet, bool), CodedError> {
+    pub(crate) async fn initial(&self) -> Result<(KeySet, bool), CodedError> {
         match self.fetch().await {
             Ok(keys) => Ok((keys, true)),
             Err(error) if error.code == code::NO_KEY && self.has_local() => {
@@ -125,7 +125,7 @@ impl KeySets {
     }
 
     /// Gives new keys to `verifier` from now on. `complete`: whether it already has all keys.
-    pub(super) fn watch(self, tasks: &Tasks, verifier: &Arc<Verifier>, complete: bool) {
+    pub(crate) fn watch(self, tasks: &Tasks, verifier: &Arc<Verifier>, complete: bool) {
         if self.provider.is_none() && self.config.auth.jwks_file.is_none() {
             return;
         }

@@ -1,6 +1,8 @@
 //! How a node enters a cluster: it founds one, joins one, or forms one with its peers. [`hub_core::membership::bootstrap`]
 //! decides; this module acts.
 
+pub mod join_client;
+pub(crate) mod quorum;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +21,7 @@ use hub_core::port::Clock;
 use hub_node_workers::clock::implausible_clock;
 use tracing::debug;
 
-use super::address::{InitialCluster, initial_cluster, others};
+use crate::address::{InitialCluster, initial_cluster, others};
 use crate::config::{HostPort, Raft};
 use crate::error::CodedError;
 

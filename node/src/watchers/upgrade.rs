@@ -9,8 +9,8 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::context::NodeContext;
-use super::groups::Groups;
+use crate::context::NodeContext;
+use crate::wiring::groups::Groups;
 
 const TASK: TaskKind =
     TaskKind { name: "upgrade", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };
@@ -28,7 +28,7 @@ fn can_finish(state: &State) -> bool {
 }
 
 /// Starts watching.
-pub(super) fn watch(context: &NodeContext, groups: &Groups) {
+pub(crate) fn watch(context: &NodeContext, groups: &Groups) {
     let (setting, mut automatic) = watch::channel(false);
     context
         .settings
