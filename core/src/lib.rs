@@ -27,3 +27,5 @@ pub mod reloadable;
 pub mod time;
 pub mod trace;
 pub mod transaction;
+
+pub use hub_types::backoff;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use hub_core::backoff::Backoff;
 use hub_core::id::ServiceName;
 use message_hub_client::{self as client, Call, Client, source};
 use serde::Deserialize;
@@ -238,7 +239,7 @@ async fn send_one(client: Client, number: u64, traffic: Arc<Traffic>) {
     let Ok(key) = source::request_key() else { return };
     let began = source::instant();
     let mut turn = None;
-    let mut pause = INITIAL_BACKOFF;
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         let call = Call::post("/api/v1/messages").json(body.clone()).key(Some(key.clone()));
         let error = match client.send(call).await.and_then(|answer| answer.json::<Accepted>()) {
@@ -254,8 +255,8 @@ async fn send_one(client: Client, number: u64, traffic: Arc<Traffic>) {
             turn = Some(traffic.throttle.lock().await);
         }
         let asked = problem.and_then(|problem| problem.retry_after_ms).map(Duration::from_millis);
-        tokio::time::sleep(asked.map_or(pause, |asked| asked.max(INITIAL_BACKOFF))).await;
-        pause = (pause * 2).min(MAX_BACKOFF);
+        tokio::time::sleep(asked.map_or(backoff.current(), |asked| asked.max(INITIAL_BACKOFF))).await;
+        backoff.advance();
         traffic.counters.repeated.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hub_core::backoff::Backoff;
 use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::time::Timestamp;
@@ -14,7 +15,7 @@ use super::Filter;
 use crate::watch::{Outage, is_transient};
 use crate::{Exit, Failure, Output, output, time_args};
 
-/// The shortest and the longest pause between two polls.
+/// The shortest and the longest interval between two polls.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// Messages in a page, and the most pages in one poll.
@@ -132,7 +133,7 @@ impl Watch {
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         let mut tracker = ChangeTracker::default();
         let mut outage = Outage::default();
-        let mut interval = MIN_POLL_INTERVAL;
+        let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         loop {
             let polled = match self.id {
                 Some(id) => fetch_message(client, id).await.map(|item| vec![item]),
@@ -171,9 +172,12 @@ impl Watch {
                 tracker.oldest = tracker.states.keys().next().copied();
                 tracker.started = true;
             }
-            interval =
-                if news { MIN_POLL_INTERVAL } else { interval.saturating_mul(2).min(MAX_POLL_INTERVAL) };
-            tokio::time::sleep(interval).await;
+            if news {
+                backoff.reset();
+            } else {
+                backoff.advance();
+            }
+            tokio::time::sleep(backoff.current()).await;
         }
     }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
 use hub_core::error::{chain, code};
+use hub_types::backoff::Backoff;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, IF_MATCH, RETRY_AFTER};
 use hyper::{HeaderMap, Method, Request};
 use url::Url;
@@ -21,7 +22,7 @@ const MAX_SERVER_WAIT: Duration = Duration::from_secs(60);
 /// Longer timeouts count as this one: the clock cannot express every moment after now.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// The shortest pause before the nodes are asked again. It doubles each time, up to `MAX_BACKOFF`.
+/// The first backoff before the nodes are asked again. It doubles each time, up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
@@ -226,14 +227,14 @@ impl Client {
                 None => String::new(),
             };
             let mut failures = Failures::default();
-            let mut backoff = INITIAL_BACKOFF;
+            let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
             loop {
                 let wait = match self.try_all_nodes(&call, &key, deadline, &mut failures).await? {
                     RoundOutcome::Done(answer) => return Ok(answer),
                     RoundOutcome::Retry(retry_after)
                         if call.is_write() && self.retry_policy == RetryPolicy::UntilTimeout =>
                     {
-                        retry_after.max(backoff)
+                        retry_after.max(backoff.current())
                     }
                     RoundOutcome::Retry(_) | RoundOutcome::Unreachable => {
                         return Err(failures.into_error(key, self.urls.len()));
@@ -243,11 +244,11 @@ impl Client {
                 if wait >= left {
                     return Err(failures.into_error(key, self.urls.len()));
                 }
-                if let Some(on_retry) = self.on_retry.filter(|_| backoff == INITIAL_BACKOFF) {
+                if let Some(on_retry) = self.on_retry.filter(|_| backoff.is_first()) {
                     on_retry(&format!("{}\ntrying again for up to {} s", failures.reason(), left.as_secs()));
                 }
                 tokio::time::sleep(wait).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                backoff.advance();
             }
         })
     }

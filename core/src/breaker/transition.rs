@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Closed, Config, Mode, Phase, Record, State, Vote};
+use crate::backoff::Backoff;
 use crate::hash::StableHash;
 use crate::id::{NodeId, ServiceName};
 use crate::time::Timestamp;
@@ -154,9 +155,8 @@ pub struct Context<'a> {
 /// jitter. The jitter depends on service and epoch, so that targets that failed together do not all come back together.
 #[must_use]
 pub fn open_duration(service: &ServiceName, epoch: u64, trips: u32, config: &Config) -> Duration {
-    let most = config.max_open().as_millis();
-    let doubled = config.reset_timeout().as_millis() << trips.saturating_sub(1).min(32);
-    let base = u64::try_from(doubled.min(most)).unwrap_or(u64::MAX);
+    let delay = Backoff::new(config.reset_timeout(), config.max_open()).delay(trips.saturating_sub(1));
+    let base = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
     let spread = StableHash::default().text(service.as_str()).number(epoch).finish() % 201;
     Duration::from_millis(base.saturating_add(base.saturating_mul(spread) / 1_000))
 }

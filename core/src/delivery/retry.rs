@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::backoff::Backoff;
+
 /// How a service wants failed deliveries repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryPolicy {
@@ -40,8 +42,9 @@ impl RetryPolicy {
     /// The widest wait before retry `n` (0 for the first): `min(cap, base * 2^n)`.
     #[must_use]
     pub fn max_backoff(&self, n: u32) -> Duration {
-        let step = u64::from(self.base_ms).saturating_mul(1_u64.checked_shl(n).unwrap_or(u64::MAX).max(1));
-        Duration::from_millis(step.min(u64::from(self.cap_ms)))
+        let base = Duration::from_millis(self.base_ms.into());
+        let cap = Duration::from_millis(self.cap_ms.into());
+        Backoff::new(base, cap).delay(n)
     }
 
     /// The longest `Retry-After` that is honoured: five minutes, or `cap_ms` if it is shorter than that, or longer than an hour.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::backoff::Backoff;
 use crate::breaker::{CallSample, Cause, Config, Window};
 use crate::delivery::Evidence;
 use crate::registry::Instance;
@@ -104,7 +105,7 @@ struct Ejected {
 
 /// How long an instance stays out after being left out `times` times.
 fn ejection_time(times: u32) -> Duration {
-    BASE_EJECTION_TIME.saturating_mul(1 << times.saturating_sub(1).min(16)).min(MAX_EJECTION_TIME)
+    Backoff::new(BASE_EJECTION_TIME, MAX_EJECTION_TIME).delay(times.saturating_sub(1))
 }
 
 /// The breaker's settings as they apply to one instance among others.

@@ -1,1 +1,3 @@
 //! The types that the hub shares with its clients: ids, error codes, and the bodies of requests and responses.
+
+pub mod backoff;

@@ -1,4 +1,4 @@
-//! The supervisor: connects, runs the parts, and starts again after any failure, with growing pauses.
+//! The supervisor: connects, runs the parts, and starts again after any failure, with backoff.
 
 use std::collections::{HashSet, VecDeque};
 use std::pin::pin;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use hub_core::backoff::Backoff;
 use hub_core::port::{DeliveryQueue, QueueSignal};
 use lapin::Connection;
 use tokio_util::sync::CancellationToken;
@@ -21,9 +22,9 @@ use super::publisher::Publisher;
 use super::sweeper::{EmptyReports, Sweeper};
 use super::topology::Topology;
 
-/// The pause after the first failure.
+/// The backoff after the first failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-/// The longest pause.
+/// The longest backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// A connection that lasted this long was healthy: the next failure counts as the first.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
@@ -96,7 +97,7 @@ impl Service {
 
     async fn supervise(&mut self, drain: &CancellationToken, stop: &CancellationToken) {
         let shared = Arc::clone(&self.shared);
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         while !stop.is_cancelled() {
             let begun = shared.now();
             let ended = self.run_session(drain, stop).await;
@@ -105,19 +106,18 @@ impl Service {
             let Err(error) = ended else { return };
             shared.health.record_disconnect(&error, shared.now());
             if shared.now().saturating_duration_since(begun) >= BACKOFF_RESET_AFTER {
-                backoff = INITIAL_BACKOFF;
+                backoff.reset();
             }
-            if backoff == INITIAL_BACKOFF {
+            if backoff.is_first() {
                 tracing::warn!(error = %chain(&error), "no connection to RabbitMQ; messages are still accepted");
             } else {
                 tracing::debug!(error = %chain(&error), "no connection to RabbitMQ");
             }
             tokio::select! {
-                () = tokio::time::sleep(shared.jittered(backoff)) => {}
+                () = tokio::time::sleep(shared.jittered(backoff.next_delay())) => {}
                 () = self.drive_pending() => {}
                 () = stop.cancelled() => {}
             }
-            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+use hub_core::backoff::Backoff;
 use hub_core::id::MessageId;
 use hub_core::limit::{LimitDecision, LimitRequest};
 use hub_core::message::Record;
@@ -123,21 +124,23 @@ impl Service {
 
 impl Inner {
     async fn supervise(&self) {
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             while let Err(fault) = self.client.health_check(HEALTH_CHECK_TIMEOUT).await {
                 self.fall_back(&fault);
                 self.reconnect();
-                self.sleep_with_jitter(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                self.sleep_with_jitter(backoff.next_delay()).await;
             }
             self.switch_to_shared();
             let shared_since = self.clock.instant();
             self.monitor_until_failure().await;
-            let sound = self.clock.instant().saturating_duration_since(shared_since) >= BACKOFF_RESET_AFTER;
-            backoff = if sound { INITIAL_BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
+            if self.clock.instant().saturating_duration_since(shared_since) >= BACKOFF_RESET_AFTER {
+                backoff.reset();
+            } else {
+                backoff.advance();
+            }
             self.reconnect();
-            self.sleep_with_jitter(backoff).await;
+            self.sleep_with_jitter(backoff.current()).await;
         }
     }
 
@@ -160,10 +163,10 @@ impl Inner {
         }
     }
 
-    /// Sleeps for `pause` and up to a quarter more, so that the nodes do not all come back at once.
-    async fn sleep_with_jitter(&self, backoff: Duration) {
-        let quarter = u64::try_from(backoff.as_millis() / 4).unwrap_or(0);
-        tokio::time::sleep(backoff + Duration::from_millis(self.ids.random_below(quarter))).await;
+    /// Sleeps for `delay` and up to a quarter more, so that the nodes do not all come back at once.
+    async fn sleep_with_jitter(&self, delay: Duration) {
+        let quarter = u64::try_from(delay.as_millis() / 4).unwrap_or(0);
+        tokio::time::sleep(delay + Duration::from_millis(self.ids.random_below(quarter))).await;
     }
 }
 

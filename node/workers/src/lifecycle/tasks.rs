@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use hub_core::backoff::Backoff;
 use hub_core::error::chain;
 use hub_core::port::Clock;
 use parking_lot::Mutex;
@@ -163,7 +164,7 @@ impl Tasks {
         let tasks = self.clone();
         self.track(kind, async move {
             let tokens = tasks.tokens(kind.stage);
-            let mut wait = INITIAL_RESTART_BACKOFF;
+            let mut backoff = Backoff::new(INITIAL_RESTART_BACKOFF, MAX_RESTART_BACKOFF);
             loop {
                 let started = tasks.0.clock.instant();
                 let Err(error) = tasks.run_guarded(kind, make(tokens.clone())).await else { return };
@@ -172,13 +173,12 @@ impl Tasks {
                     return;
                 }
                 if tasks.0.clock.instant().saturating_duration_since(started) >= BACKOFF_RESET_AFTER {
-                    wait = INITIAL_RESTART_BACKOFF;
+                    backoff.reset();
                 }
                 tokio::select! {
                     () = tokens.soft.cancelled() => return,
-                    () = tokio::time::sleep(wait) => {}
+                    () = tokio::time::sleep(backoff.next_delay()) => {}
                 }
-                wait = (wait * 2).min(MAX_RESTART_BACKOFF);
                 tasks.0.restarts.with_label_values(&[kind.name]).inc();
             }
         });

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use hub_core::backoff::Backoff;
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::port::{DeliveryQueue, IdSource, StoreError};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -19,8 +20,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A batch that fails for this long is reported. An election or a new connection takes less time.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
-/// The longest pause between tries.
-const MAX_BACKOFF_MS: u64 = 1_000;
+/// The backoff between tries.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Writes results until the last attempt has ended and everything is written.
 pub(super) struct Settler {
@@ -92,7 +93,7 @@ impl Settler {
     /// `repeated`: an earlier try may have written some of them.
     async fn write(&self, mut batch: Vec<Settlement>, mut repeated: bool) {
         let started = self.shared.clock.instant();
-        let mut pause_ms = 20;
+        let mut backoff = RETRY_BACKOFF;
         let mut reported = false;
         let mut failing = None;
         loop {
@@ -123,8 +124,7 @@ impl Settler {
             }
             repeated |= matches!(error, StoreError::Unknown(_));
             failing.get_or_insert_with(|| RetryGuard::start(&self.shared));
-            self.back_off(pause_ms).await;
-            pause_ms = (pause_ms * 2).min(MAX_BACKOFF_MS);
+            self.sleep_with_jitter(backoff.next_delay()).await;
             // The store grants claims, but does not take these results. It has ended their claims meanwhile.
             let lapsed = self.shared.pending_results.expired_through();
             let (void, rest) = batch.into_iter().partition(|result| result.claim.lease_end <= lapsed);
@@ -145,10 +145,12 @@ impl Settler {
             .is_some_and(|first| self.shared.pending_results.record_rejection(&first.claim, error, now))
     }
 
-    async fn back_off(&self, ms: u64) {
-        let pause = Duration::from_millis(ms / 2 + self.ids.random_below(ms / 2 + 1));
+    /// Sleeps for between half and all of `delay`, or until the node aborts.
+    async fn sleep_with_jitter(&self, delay: Duration) {
+        let half_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX) / 2;
+        let jittered = Duration::from_millis(half_ms + self.ids.random_below(half_ms + 1));
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(jittered) => {}
             () = self.abort.cancelled() => {}
         }
     }

@@ -4,14 +4,15 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use hub_core::backoff::Backoff;
 use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::port::RetryScope;
 use hub_core::time::Timestamp;
 
-/// The time between two turns of a service, at first and at most.
-const GAPS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(300)];
-/// A service that had no turn for this long starts with the first gap again.
+/// The time between two rounds of a service.
+const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
+/// A service that had no turn for this long starts with the initial backoff again.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(900);
 
 /// A service whose retries become due now.
@@ -35,8 +36,8 @@ struct Progress {
     triggers: Triggers,
     /// How many messages the current turn has made due so far.
     expedited: u64,
-    /// The last turn that made messages due, and the gap after it.
-    last: Option<(Timestamp, Duration)>,
+    /// The last turn that made messages due, and the backoff after it.
+    last: Option<(Timestamp, Backoff)>,
 }
 
 /// The result for all services.
@@ -75,7 +76,7 @@ impl Plan {
             if !is_ordered && triggers.recovery <= progress.triggers.recovery {
                 continue;
             }
-            let free_at = progress.last.map_or(now, |(last, gap)| last.plus(gap));
+            let free_at = progress.last.map_or(now, |(last, backoff)| last.plus(backoff.current()));
             if is_ordered || free_at <= now {
                 let retries = if is_ordered { RetryScope::All } else { RetryScope::Planned };
                 rounds.push(Round { service: service.clone(), retries, triggers });
@@ -109,9 +110,13 @@ impl Plan {
         let messages = std::mem::take(&mut progress.expedited) + u64::from(count);
         if messages > 0 {
             tracing::info!(%service, messages, "the service is back: its retries are due now");
-            let [first, most] = GAPS;
-            let again = progress.last.filter(|(last, _)| now.since(*last) < BACKOFF_RESET_AFTER);
-            progress.last = Some((now, again.map_or(first, |(_, gap)| (gap * 2).min(most))));
+            match &mut progress.last {
+                Some((last, backoff)) if now.since(*last) < BACKOFF_RESET_AFTER => {
+                    *last = now;
+                    backoff.advance();
+                }
+                _ => progress.last = Some((now, ROUND_BACKOFF)),
+            }
         }
     }
 }

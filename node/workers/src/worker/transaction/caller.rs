@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::backoff::Backoff;
 use hub_core::breaker::{CallSample as Seen, CallSubject, Gate, Mode};
 use hub_core::control::State;
 use hub_core::delivery::{Evidence, TargetResponse};
@@ -153,7 +154,7 @@ impl ParticipantCaller {
     }
 
     async fn request_vote(&self, task: &BranchTask) -> Vote {
-        let mut pause = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_VOTE_BACKOFF);
         let mut call = Some(Call::Prepare);
         let mut unclear_responses = UnclearResponses::default();
         let mut has_failed = false;
@@ -177,13 +178,13 @@ impl ParticipantCaller {
                 Prepared::Working => None,
                 Prepared::Unknown => Some(Call::Prepare),
             };
-            self.back_off(&mut pause, MAX_VOTE_BACKOFF, retry_after).await;
+            self.back_off(&mut backoff, retry_after).await;
         }
     }
 
     /// Sends a participant the decision until it has acknowledged it.
     pub(super) async fn send_decision(&self, task: &BranchTask, decision: Call) -> BranchEnd {
-        let mut pause = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_DECISION_BACKOFF);
         let mut call = Some(decision);
         let mut unclear_responses = UnclearResponses::default();
         loop {
@@ -209,14 +210,14 @@ impl ParticipantCaller {
                 Phase2Result::Unknown => Some(decision),
             };
             // A participant keeps its locks until it has the decision, so it gets no longer pause even if it asks for one.
-            self.back_off(&mut pause, MAX_DECISION_BACKOFF, None).await;
+            self.back_off(&mut backoff, None).await;
         }
     }
 
     /// Asks a participant for the outcome that it knows, until it answers; `None` if it knows none. The cluster may have lost the
     /// decision.
     pub(super) async fn query_outcome(&self, task: &BranchTask) -> Option<Outcome> {
-        let mut pause = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_DECISION_BACKOFF);
         let mut has_failed = false;
         let mut unclear = 0;
         loop {
@@ -239,7 +240,7 @@ impl ParticipantCaller {
                      `message-hub transactions rollback` ends it without the answer"
                 );
             }
-            self.back_off(&mut pause, MAX_DECISION_BACKOFF, None).await;
+            self.back_off(&mut backoff, None).await;
         }
     }
 
@@ -270,12 +271,12 @@ impl ParticipantCaller {
         called.map_or(CallResult::NoResponse("not_registered"), |called| called.response)
     }
 
-    /// Waits before a call is repeated: for as long as the participant `asked`, and then for the usual pause.
-    async fn back_off(&self, pause: &mut Duration, max: Duration, requested: Option<Duration>) {
-        let spread = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
-        let own = *pause / 2 + Duration::from_micros(self.ids.random_below(spread) / 2);
-        tokio::time::sleep(requested.unwrap_or_default().saturating_add(own)).await;
-        *pause = (*pause * 2).min(max);
+    /// Waits before a call is repeated: for as long as the participant `requested`, and then for the usual backoff.
+    async fn back_off(&self, backoff: &mut Backoff, requested: Option<Duration>) {
+        let delay = backoff.next_delay();
+        let spread = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
+        let jittered = delay / 2 + Duration::from_micros(self.ids.random_below(spread) / 2);
+        tokio::time::sleep(requested.unwrap_or_default().saturating_add(jittered)).await;
     }
 
     /// Calls a participant; asks for its status if `call` is `None`.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use hub_core::backoff::Backoff;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::port::{HeldMessage, HoldResolution, StoreError};
 use hub_core::time::Timestamp;
@@ -16,10 +17,8 @@ use hub_core::transaction::{BranchState, CallResult};
 use super::caller::ParticipantCaller;
 use super::driver::Ports;
 
-/// The first pause before a sender that has not decided is asked again; it doubles each time.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
-/// The longest pause.
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// The backoff before a sender that has not decided is asked again.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(300));
 /// Maximum decisions in one write.
 const WRITE_BATCH: usize = 500;
 /// Time limit for one write.
@@ -58,9 +57,9 @@ struct Undecided {
     revision: u64,
     /// What the sender answered.
     response: CallResult,
-    /// When to ask again, and the pause after that.
+    /// When to ask again, and the backoff after that.
     due: Timestamp,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// The end of a question or of a write.
@@ -167,10 +166,9 @@ impl<'a> CheckBacks<'a> {
         if self.undecided.get(&held.id).is_none_or(|last| last.response != response) {
             tracing::warn!(message = %held.id, sender = %held.sender, answer = ?response, "a held message is waiting for its sender's decision");
         }
-        let pause = self.last_attempt(held).map_or(INITIAL_BACKOFF, |last| last.pause);
-        let due = self.ports.clock.now().plus(pause);
-        self.undecided
-            .insert(held.id, Undecided { revision, response, due, pause: (pause * 2).min(MAX_BACKOFF) });
+        let mut backoff = self.last_attempt(held).map_or(RETRY_BACKOFF, |last| last.backoff);
+        let due = self.ports.clock.now().plus(backoff.next_delay());
+        self.undecided.insert(held.id, Undecided { revision, response, due, backoff });
         self.in_progress.remove(&held.id);
     }
 

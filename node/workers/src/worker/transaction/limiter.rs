@@ -1,20 +1,19 @@
 //! The calls to one participant: how many at a time, and how they get past an open breaker. A breaker may stay open for minutes
 //! after the participant is back, and all that time the participants would keep the transaction's locks. So one call at a time
-//! is tried despite the breaker, with short pauses, and as soon as one succeeds the others follow.
+//! is tried despite the breaker, with a short backoff, and as soon as one succeeds the others follow.
 
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
+use hub_core::backoff::Backoff;
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 /// Maximum calls of one kind at a time, from the node that leads.
 const MAX_CONCURRENT_CALLS: u16 = 100;
 /// How often to check whether the slow start allows more calls by now, if none of them ends.
 const SLOW_START_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause after a failed attempt; it doubles each time.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
-/// The longest pause.
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// The backoff after a failed attempt.
+const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// The calls to one participant, by kind. A participant may be unable to vote until a decision frees a lock, so no decision waits
 /// behind calls for votes.
@@ -34,8 +33,8 @@ pub(super) struct CallLimiter {
     in_flight: AtomicU16,
     /// Wakes the next caller, because a place is free.
     released: Notify,
-    /// The pause before the next attempt. The caller that tries holds the lock until the answer arrives.
-    probe_lock: Mutex<Duration>,
+    /// The number of attempts that have failed in a row. The caller that tries holds the lock until the answer arrives.
+    probe_lock: Mutex<u32>,
     /// Whether the last attempt succeeded.
     last_succeeded: AtomicBool,
 }
@@ -54,7 +53,7 @@ impl Drop for CallSlot<'_> {
 pub(super) struct BreakerBypass<'a> {
     limiter: &'a CallLimiter,
     /// `None` if any number of calls may be tried.
-    probe_guard: Option<MutexGuard<'a, Duration>>,
+    probe_guard: Option<MutexGuard<'a, u32>>,
 }
 
 impl CallLimiter {
@@ -81,7 +80,7 @@ impl CallLimiter {
         if self.last_succeeded.load(Ordering::Acquire) {
             return BreakerBypass { limiter: self, probe_guard: None };
         }
-        tokio::time::sleep(*guard).await;
+        tokio::time::sleep(probe_delay(*guard)).await;
         BreakerBypass { limiter: self, probe_guard: Some(guard) }
     }
 }
@@ -95,14 +94,15 @@ impl BreakerBypass<'_> {
     /// Records whether the participant answered.
     pub(super) fn finish(self, succeeded: bool) {
         self.limiter.last_succeeded.store(succeeded, Ordering::Release);
-        if let Some(mut pause) = self.probe_guard {
-            *pause = if succeeded { Duration::ZERO } else { after_failure(*pause) };
+        if let Some(mut failures) = self.probe_guard {
+            *failures = if succeeded { 0 } else { failures.saturating_add(1) };
         }
     }
 }
 
-fn after_failure(pause: Duration) -> Duration {
-    (pause * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF)
+/// The delay before an attempt that follows this many failed ones.
+fn probe_delay(failures: u32) -> Duration {
+    failures.checked_sub(1).map_or(Duration::ZERO, |retry| PROBE_BACKOFF.delay(retry))
 }
 
 #[cfg(test)]
@@ -132,10 +132,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_tries_with_pauses_until_it_goes_well() {
+    async fn one_tries_with_backoff_until_it_goes_well() {
         let limiter = CallLimiter::default();
-        for pause in [0, 50, 100, 200] {
-            assert_eq!(limiter.probe_lock.lock().await.as_millis(), pause);
+        for delay_ms in [0, 50, 100, 200] {
+            assert_eq!(probe_delay(*limiter.probe_lock.lock().await).as_millis(), delay_ms);
             let guard = limiter.bypass_breaker().await;
             assert!(limiter.bypass_breaker().now_or_never().is_none(), "one at a time");
             guard.finish(false);
@@ -156,8 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_the_longest() {
-        let pauses = std::iter::successors(Some(Duration::ZERO), |pause| Some(after_failure(*pause)));
-        assert_eq!(pauses.take(20).last(), Some(MAX_BACKOFF));
+    fn the_backoff_grows_to_its_maximum() {
+        assert_eq!(probe_delay(19), Duration::from_secs(2));
     }
 }
