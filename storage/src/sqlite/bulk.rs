@@ -3,9 +3,11 @@
 
 use std::sync::{Arc, OnceLock};
 
-use sqlx::sqlite::SqliteArguments;
+use hub_core::id::MessageId;
+use sqlx::sqlite::{SqliteArguments, SqliteRow};
 use sqlx::{AssertSqlSafe, Sqlite, SqliteConnection};
 
+use super::column::blob;
 use super::error::DbError;
 
 /// Maximum number of rows in one statement.
@@ -16,35 +18,36 @@ pub(super) type Query = sqlx::query::Query<'static, Sqlite, SqliteArguments>;
 
 /// A statement whose middle part repeats once for each row.
 pub(super) struct BulkStatement {
+    /// Names the statement in errors.
     during: &'static str,
-    head: &'static str,
-    row: &'static str,
+    head: String,
+    row: String,
     tail: &'static str,
     texts: [OnceLock<Arc<str>>; MAX_ROWS],
 }
 
 impl BulkStatement {
-    /// The statement is `head`, then `row` for each row, separated by commas, then `tail`. `during` names it in errors.
-    pub(super) const fn new(
-        during: &'static str,
-        head: &'static str,
-        row: &'static str,
-        tail: &'static str,
-    ) -> Self {
+    /// `{head}(?,?),(?,?),…{tail}`, with `width` parameters for each row.
+    pub(super) fn values(during: &'static str, head: String, width: usize, tail: &'static str) -> Self {
+        Self::new(during, head, format!("({})", vec!["?"; width].join(",")), tail)
+    }
+
+    /// `{insert_into} (a, b) VALUES (?,?),(?,?),…`
+    pub(super) fn insert(during: &'static str, insert_into: &str, columns: &[&str]) -> Self {
+        Self::values(during, format!("{insert_into} ({}) VALUES ", columns.join(", ")), columns.len(), "")
+    }
+
+    /// `{head} IN (?,?,…)`
+    pub(super) fn in_list(during: &'static str, head: &str) -> Self {
+        Self::new(during, format!("{head} IN ("), "?".to_owned(), ")")
+    }
+
+    fn new(during: &'static str, head: String, row: String, tail: &'static str) -> Self {
         Self { during, head, row, tail, texts: [const { OnceLock::new() }; MAX_ROWS] }
     }
 
     fn build(&self, rows: usize) -> Arc<str> {
-        let mut text = String::with_capacity(self.head.len() + rows * (self.row.len() + 1) + self.tail.len());
-        text.push_str(self.head);
-        for row in 0..rows {
-            if row > 0 {
-                text.push(',');
-            }
-            text.push_str(self.row);
-        }
-        text.push_str(self.tail);
-        text.into()
+        format!("{}{}{}", self.head, vec![self.row.as_str(); rows].join(","), self.tail).into()
     }
 
     fn query(&self, rows: usize) -> Query {
@@ -55,20 +58,18 @@ impl BulkStatement {
         sqlx::query(AssertSqlSafe(text))
     }
 
-    /// Runs the statement for all `items`; returns how many rows changed.
+    /// Runs the statement for all `items`.
     pub(super) async fn execute<T: Sync>(
         &self,
         connection: &mut SqliteConnection,
         items: &[T],
         bind: impl Fn(Query, &T) -> Query + Send,
-    ) -> Result<u64, DbError> {
-        let mut changed = 0;
+    ) -> Result<(), DbError> {
         for chunk in items.chunks(MAX_ROWS) {
             let query = chunk.iter().fold(self.query(chunk.len()), &bind);
-            changed +=
-                query.execute(&mut *connection).await.map_err(DbError::sql(self.during))?.rows_affected();
+            query.execute(&mut *connection).await.map_err(DbError::sql(self.during))?;
         }
-        Ok(changed)
+        Ok(())
     }
 
     /// Runs the statement for all `items`; returns the resulting rows.
@@ -77,7 +78,7 @@ impl BulkStatement {
         connection: &mut SqliteConnection,
         items: &[T],
         bind: impl Fn(Query, &T) -> Query + Send,
-    ) -> Result<Vec<sqlx::sqlite::SqliteRow>, DbError> {
+    ) -> Result<Vec<SqliteRow>, DbError> {
         let mut rows = Vec::new();
         for chunk in items.chunks(MAX_ROWS) {
             let query = chunk.iter().fold(self.query(chunk.len()), &bind);
@@ -85,4 +86,9 @@ impl BulkStatement {
         }
         Ok(rows)
     }
+}
+
+/// Binds the rows of a statement that takes a list of ids.
+pub(super) fn bind_id(query: Query, id: &MessageId) -> Query {
+    query.bind(blob(*id))
 }

@@ -1,19 +1,12 @@
 //! Opens the database: connections, schema, and the checks that come before any use.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
-use hub_core::id::ServiceName;
-use hub_core::port::AppliedMark;
-use hub_core::time::Timestamp;
 use sqlx::sqlite::{SqliteAutoVacuum, SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{ConnectOptions, Connection, SqliteConnection};
 
-use super::apply::{Counters, MachineState};
 use super::error::DbError;
-use super::row::{self, Checksum};
 
 /// "MHUB": distinguishes our files from other SQLite databases.
 const APPLICATION_ID: i64 = 0x4D48_5542;
@@ -28,11 +21,14 @@ const MIGRATIONS: [&str; 4] = [
 /// the others nothing.
 const CREATE_RETRY_INDEX: &str = "CREATE INDEX IF NOT EXISTS deliveries_retry ON deliveries (target, priority, due, id) \
      WHERE status = 'retrying'";
+/// Adds the second copy of each key to a table of an earlier version. That version ignores the column if it opens the database
+/// again.
+const ADD_TWIN_COLUMN: &str = "ALTER TABLE idempotency ADD COLUMN twin BLOB";
 /// Maximum size for a full check at start, which reads every page and compares every index with its table. Larger files are
 /// checked while the node runs ([`super::Reader`]), so that a start does not take minutes.
 const MAX_FULL_CHECK_BYTES: u64 = 32 << 20;
 /// Number of pages in the write-ahead log after which a commit itself writes them back. This happens only if
-/// [`super::write_back`] cannot keep up.
+/// [`super::wal_checkpoint`] cannot keep up.
 const AUTOCHECKPOINT_PAGES: u32 = 32_000;
 
 /// Size of a page, in bytes.
@@ -144,7 +140,7 @@ async fn migrate(connection: &mut SqliteConnection) -> Result<(), DbError> {
     let twins =
         pragma(connection, "SELECT count(*) FROM pragma_table_info('idempotency') WHERE name = 'twin'");
     if twins.await? == 0 {
-        sqlx::raw_sql(row::ADD_TWIN_COLUMN).execute(connection).await.map_err(DbError::sql(during))?;
+        sqlx::raw_sql(ADD_TWIN_COLUMN).execute(connection).await.map_err(DbError::sql(during))?;
     }
     Ok(())
 }
@@ -175,94 +171,4 @@ pub(super) async fn run_integrity_check(
     let found: Vec<String> =
         sqlx::query_scalar(check).fetch_all(connection).await.map_err(DbError::sql(during))?;
     if found.iter().all(|line| line == "ok") { Ok(()) } else { Err(DbError::Corrupt(found.join("; "))) }
-}
-
-fn machine_checksum(mark: &AppliedMark, machine: &MachineState) -> i64 {
-    let mut sum = Checksum::new();
-    sum.int(mark.index.cast_signed()).bytes(&mark.opaque).int(machine.clock.as_millis());
-    sum.int(machine.next_seq).int(machine.late_settles.cast_signed());
-    sum.0.into()
-}
-
-/// Reads the applied mark and the part of the state that stays in memory.
-pub(super) async fn read_state(
-    connection: &mut SqliteConnection,
-) -> Result<(AppliedMark, MachineState), DbError> {
-    let (mark, machine) = read_mark(connection).await?;
-    Ok((mark, MachineState { backlog: read_counters(connection).await?, ..machine }))
-}
-
-/// Reads the applied mark, and the state without counters.
-pub(super) async fn read_mark(
-    connection: &mut SqliteConnection,
-) -> Result<(AppliedMark, MachineState), DbError> {
-    let during = "reading the applied mark";
-    let found = sqlx::query("SELECT applied, opaque, clock, next_seq, late_settles, checksum FROM machine")
-        .fetch_optional(connection)
-        .await
-        .map_err(DbError::sql(during))?
-        .ok_or_else(|| DbError::Corrupt("the applied mark is missing".to_owned()))?;
-    let mark = AppliedMark {
-        index: row::get::<i64>(&found, 0, "applied")?.cast_unsigned(),
-        opaque: Bytes::from(row::get::<Vec<u8>>(&found, 1, "opaque")?),
-    };
-    let machine = MachineState {
-        clock: Timestamp::from_millis(row::get(&found, 2, "clock")?),
-        next_seq: row::get(&found, 3, "next_seq")?,
-        late_settles: row::get::<i64>(&found, 4, "late_settles")?.cast_unsigned(),
-        ..MachineState::default()
-    };
-    let stored: i64 = row::get(&found, 5, "checksum")?;
-    let fresh = mark == AppliedMark::default() && machine.next_seq == 1;
-    if stored != machine_checksum(&mark, &machine) && !(fresh && stored == 0) {
-        return Err(DbError::Corrupt("the applied mark does not match its checksum".to_owned()));
-    }
-    Ok((mark, machine))
-}
-
-/// Reads the counters of all targets.
-pub(super) async fn read_counters(
-    connection: &mut SqliteConnection,
-) -> Result<BTreeMap<ServiceName, Counters>, DbError> {
-    let rows = sqlx::query(
-        "SELECT target, depth, in_flight, accepted_total, delivered_total, dead_letters, bytes FROM backlog",
-    )
-    .fetch_all(connection)
-    .await
-    .map_err(DbError::sql("reading the counters"))?;
-    rows.iter().map(|found| Ok((row::service(found, 0, "target")?, counters(found, 1)?))).collect()
-}
-
-/// Reads counters from six columns that start at `at`.
-pub(super) fn counters(found: &sqlx::sqlite::SqliteRow, at: usize) -> Result<Counters, DbError> {
-    let one = |column: usize| row::get::<i64>(found, at + column, "counter").map(i64::cast_unsigned);
-    Ok(Counters {
-        depth: one(0)?,
-        in_flight: one(1)?,
-        accepted_total: one(2)?,
-        delivered_total: one(3)?,
-        dead_letters: one(4)?,
-        bytes: one(5)?,
-    })
-}
-
-/// Stores the applied mark in the caller's transaction.
-pub(super) async fn write_state(
-    connection: &mut SqliteConnection,
-    mark: &AppliedMark,
-    machine: &MachineState,
-) -> Result<(), DbError> {
-    sqlx::query(
-        "UPDATE machine SET applied = ?, opaque = ?, clock = ?, next_seq = ?, late_settles = ?, checksum = ?",
-    )
-    .bind(mark.index.cast_signed())
-    .bind(mark.opaque.to_vec())
-    .bind(machine.clock.as_millis())
-    .bind(machine.next_seq)
-    .bind(machine.late_settles.cast_signed())
-    .bind(machine_checksum(mark, machine))
-    .execute(connection)
-    .await
-    .map_err(DbError::sql("writing the applied mark"))?;
-    Ok(())
 }

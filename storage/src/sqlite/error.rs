@@ -68,7 +68,11 @@ impl DbError {
     }
 
     pub(crate) fn column(name: &'static str) -> impl FnOnce(sqlx::Error) -> Self {
-        move |source| Self::Corrupt(format!("column {name}: {source}"))
+        move |source| match source {
+            // A mistake in the query says nothing about the data.
+            sqlx::Error::ColumnNotFound(_) => Self::Sql { during: "reading a column", source },
+            _ => Self::Corrupt(format!("column {name}: {source}")),
+        }
     }
 }
 

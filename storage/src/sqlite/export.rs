@@ -4,6 +4,7 @@
 //! message is due again, unless it may still be held.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
@@ -16,79 +17,84 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{Connection, SqliteConnection};
 use uuid::Uuid;
 
-use super::bulk::BulkStatement;
+use super::bulk::{BulkStatement, bind_id};
+use super::column;
 use super::damaged::DamagedMessages;
 use super::database;
 use super::error::DbError;
 use super::folder::DatabaseFolder;
-use super::read::{read_audit, read_hold};
-use super::record::{id_of, read_attempt, read_message};
 use super::repair;
-use super::row::{self, DeliveryRow, KeyRow, UNREPORTED_ERROR, blob, key_columns, open_columns};
+use super::table::deliveries::{self, DeliveryRow, UNREPORTED_ERROR};
+use super::table::idempotency::{self, KeyRow};
+use super::table::messages::{self, read_message, readable_id};
+use super::table::{self, archive, attempts, held};
 use crate::copy::{
     ArchivedRow, Batch, CopyProgress, CumulativeTotals, DeliveryState, StoredKey, StoredMessage, Totals,
 };
 
-/// Maximum number of messages, and approximate maximum of bytes, in one part of a copy. A part always has room for one
+/// Maximum number of messages, and approximate maximum of bytes, in one batch. A batch always has room for one
 /// message.
 const MAX_BATCH_MESSAGES: u32 = 1_000;
 const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Approximate size of a message and of an attempt, without their texts.
 const MESSAGE_OVERHEAD: usize = 300;
 const ATTEMPT_OVERHEAD: usize = 500;
-/// Maximum number of keys in one part.
+/// Maximum number of keys in one batch.
 const MAX_BATCH_KEYS: u32 = 2_000;
-
-const SELECT_MESSAGES: &str = concat!(
-    "SELECT m.seq, m.id, m.sender_service, m.target_service, m.message_type, m.content, m.metadata, m.priority, \
-     m.created_at, m.expires_at, m.max_retries, m.traceparent, m.checksum, m.correlation_id, m.deliver_at, \
-     m.too_old_at, m.status, m.processed_at, m.retry_count, m.attempt, m.may_have_arrived, m.dead_reason, \
-     m.error_message, m.last_request, ",
-    open_columns!(),
-    ", h.id IS NOT NULL, h.transaction_id, h.check_path, h.check_at FROM messages m LEFT JOIN deliveries d ON d.id = m.id \
-     LEFT JOIN held h ON h.id = m.id WHERE m.seq > ? ORDER BY m.seq LIMIT ?"
-);
-/// Where the columns of the delivery row and of the hold begin.
-const OPEN_AT: usize = 24;
-const HOLD_AT: usize = 43;
-
-static SELECT_ATTEMPTS: BulkStatement = BulkStatement::new(
-    "reading attempts",
-    "SELECT a.number, a.node, a.started_at, a.duration_ms, a.outcome, a.http_status, a.instance, a.error_class, \
-     a.response, a.id FROM attempts a WHERE a.id IN (",
-    "?",
-    ")",
-);
-
-macro_rules! keys {
-    ($where:literal) => {
-        concat!(
-            "SELECT i.caller, i.key, ",
-            key_columns!(),
-            " FROM idempotency i ",
-            $where,
-            " ORDER BY i.caller, i.key LIMIT "
-        )
-    };
-}
-const KEYS_FROM: &str = concat!(keys!(""), "? OFFSET ?");
-const KEYS_AFTER: &str = concat!(keys!("WHERE (i.caller, i.key) > (?, ?)"), "?");
-
-/// Maximum number of audit records in one part.
+/// Maximum number of audit records in one batch.
 const MAX_BATCH_AUDITS: u32 = 1_000;
-const AUDITS_AFTER: &str = "SELECT a.id, a.at, a.actor, a.action, a.target, a.reason FROM audit a \
-     WHERE ?1 IS NULL OR a.id > ?1 ORDER BY a.id LIMIT ?2";
-
-/// Maximum number of rows of the archive in one part.
+/// Maximum number of rows of the archive in one batch.
 const MAX_BATCH_ARCHIVED: u32 = 1_000;
-const ARCHIVED_AFTER: &str =
-    "SELECT a.id, a.ended_at, a.record FROM archive a WHERE ?1 IS NULL OR a.id > ?1 ORDER BY a.id LIMIT ?2";
 
-const TOTALS: &str = "SELECT (SELECT count(*) FROM messages), (SELECT count(*) FROM deliveries), \
-     (SELECT count(*) FROM messages m INDEXED BY messages_dead WHERE m.status = 'dead_letter'), \
-     (SELECT count(*) FROM idempotency)";
-const CUMULATIVE_TOTALS: &str =
-    "SELECT b.target, b.accepted_total, b.delivered_total FROM backlog b ORDER BY b.target";
+static SELECT_MESSAGES: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT {}, {}, {} FROM messages m LEFT JOIN deliveries d ON d.id = m.id LEFT JOIN held h ON h.id = m.id \
+         WHERE m.seq > ? ORDER BY m.seq LIMIT +?",
+        messages::select_all(),
+        deliveries::select_all(),
+        held::select_all()
+    )
+});
+
+static SELECT_ATTEMPTS: LazyLock<BulkStatement> = LazyLock::new(|| {
+    let head = format!("SELECT {} FROM attempts a WHERE a.id", attempts::select_all());
+    BulkStatement::in_list("reading attempts", &head)
+});
+
+static KEYS_FROM: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT {} FROM idempotency i ORDER BY i.caller, i.key LIMIT +? OFFSET ?",
+        idempotency::select_all()
+    )
+});
+
+static KEYS_AFTER: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT {} FROM idempotency i WHERE (i.caller, i.key) > (?, ?) ORDER BY i.caller, i.key LIMIT +?",
+        idempotency::select_all()
+    )
+});
+
+static AUDITS_AFTER: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT {} FROM audit a WHERE ?1 IS NULL OR a.id > ?1 ORDER BY a.id LIMIT +?2",
+        table::audit::select_all()
+    )
+});
+
+static ARCHIVED_AFTER: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT {} FROM archive a WHERE ?1 IS NULL OR a.id > ?1 ORDER BY a.id LIMIT +?2",
+        archive::select_all()
+    )
+});
+
+const TOTALS: &str = "SELECT (SELECT count(*) FROM messages) AS messages, (SELECT count(*) FROM deliveries) AS open, \
+     (SELECT count(*) FROM messages m INDEXED BY messages_dead WHERE m.status = 'dead_letter') AS dead_letters, \
+     (SELECT count(*) FROM idempotency) AS keys";
+
+const CUMULATIVE_TOTALS: &str = "SELECT b.target AS target, b.accepted_total AS accepted, b.delivered_total AS delivered \
+     FROM backlog b ORDER BY b.target";
 
 /// Iterates over a database that is not being written to.
 pub struct Export {
@@ -107,11 +113,15 @@ impl Export {
     pub async fn open(folder: &Path) -> Result<Self, DbError> {
         let folder = DatabaseFolder::open(folder)?;
         let mut connection = database::open_writer(&folder.database()).await?;
-        let (mark, machine) = database::read_mark(&mut connection).await?;
+        let (mark, machine) = table::machine::read_mark(&mut connection).await?;
         let during = "counting messages";
-        let found = sqlx::query(TOTALS).fetch_one(&mut connection).await.map_err(DbError::sql(during))?;
-        let one = |column| row::get::<i64>(&found, column, "count").map(i64::cast_unsigned);
-        let totals = Totals { messages: one(0)?, open: one(1)?, dead_letters: one(2)?, keys: one(3)? };
+        let row = sqlx::query(TOTALS).fetch_one(&mut connection).await.map_err(DbError::sql(during))?;
+        let totals = Totals {
+            messages: column::unsigned(&row, "messages")?,
+            open: column::unsigned(&row, "open")?,
+            dead_letters: column::unsigned(&row, "dead_letters")?,
+            keys: column::unsigned(&row, "keys")?,
+        };
         Ok(Self { connection, mark, clock: machine.clock, totals, damaged: DamagedMessages::default() })
     }
 
@@ -147,7 +157,7 @@ impl Export {
         self.damaged.all()
     }
 
-    /// The size of the database without the damaged messages, to check a copy of which `done` was written. If the copy is not
+    /// The size of the database without the damaged messages, to check a copy of which `progress` was written. If the copy is not
     /// complete, counts all intact messages again, because an earlier run may have left some out as well.
     ///
     /// # Errors
@@ -194,11 +204,13 @@ impl Export {
         let mut bytes = 0;
         let mut without_delivery = Vec::new();
         {
-            let mut rows =
-                sqlx::query(SELECT_MESSAGES).bind(after).bind(MAX_BATCH_MESSAGES).fetch(&mut self.connection);
-            while let Some(found) = rows.try_next().await.map_err(DbError::sql(during))? {
-                last = Some(row::get(&found, 0, "seq")?);
-                let (stored, open) = match (read(&found), id_of(&found, 1)) {
+            let mut rows = sqlx::query(SELECT_MESSAGES.as_str())
+                .bind(after)
+                .bind(MAX_BATCH_MESSAGES)
+                .fetch(&mut self.connection);
+            while let Some(row) = rows.try_next().await.map_err(DbError::sql(during))? {
+                last = Some(column::get(&row, "seq")?);
+                let (stored, delivery) = match (read(&row), readable_id(&row)) {
                     (Ok(read), _) => read,
                     (Err(fault), Some(id)) => {
                         self.damaged.report(id, &fault);
@@ -207,10 +219,11 @@ impl Export {
                     (Err(fault), None) => return Err(fault),
                 };
                 // A claim is not copied. Its attempt may have reached the target, so record it.
-                let interrupted =
-                    open.as_ref().and_then(|open| Some(open.lease?.unreported_attempt(open.attempt)));
+                let interrupted = delivery
+                    .as_ref()
+                    .and_then(|delivery| Some(delivery.lease?.unreported_attempt(delivery.attempt)));
                 batch.attempts.extend(interrupted.map(|attempt| (stored.message.id, attempt)));
-                let stored = StoredMessage { delivery: open.map(delivery_state), ..stored };
+                let stored = StoredMessage { delivery: delivery.map(delivery_state), ..stored };
                 // Its delivery row is missing or damaged.
                 if stored.delivery.is_none() && stored.hold.is_none() && stored.status.is_open() {
                     without_delivery.push(batch.messages.len());
@@ -226,8 +239,8 @@ impl Export {
         for index in without_delivery.into_iter().rev() {
             let Some(stored) = batch.messages.get_mut(index) else { continue };
             let id = stored.message.id;
-            if let Some(open) = repair::renewed(&mut self.connection, id, self.clock).await? {
-                stored.delivery = Some(delivery_state(open));
+            if let Some(delivery) = repair::rebuilt_delivery(&mut self.connection, id, self.clock).await? {
+                stored.delivery = Some(delivery_state(delivery));
             } else {
                 let why = "nothing shows whether the held message was released";
                 self.damaged.report(id, &DbError::Corrupt(why.to_owned()));
@@ -240,11 +253,10 @@ impl Export {
     /// Reads the attempts of these messages. Damaged ones are left out.
     async fn read_attempts(&mut self, batch: &mut Batch) -> Result<(), DbError> {
         let ids: Vec<MessageId> = batch.messages.iter().map(|stored| stored.message.id).collect();
-        let rows =
-            SELECT_ATTEMPTS.fetch(&mut self.connection, &ids, |query, id| query.bind(blob(*id))).await?;
-        for found in &rows {
-            let id = row::message_id(row::get(found, 9, "id")?)?;
-            match read_attempt(found) {
+        let rows = SELECT_ATTEMPTS.fetch(&mut self.connection, &ids, bind_id).await?;
+        for row in &rows {
+            let id = column::message_id(row, "id")?;
+            match attempts::read(row) {
                 Ok(attempt) => batch.attempts.push((id, attempt)),
                 Err(error) => tracing::error!(%id, %error, "an attempt is damaged"),
             }
@@ -254,7 +266,7 @@ impl Export {
 
     /// Keys after the first `count`.
     pub(crate) async fn keys_from(&mut self, count: u64) -> Result<Vec<StoredKey>, DbError> {
-        let query = sqlx::query(KEYS_FROM).bind(MAX_BATCH_KEYS).bind(count.cast_signed());
+        let query = sqlx::query(KEYS_FROM.as_str()).bind(MAX_BATCH_KEYS).bind(count.cast_signed());
         let rows = query.fetch_all(&mut self.connection).await.map_err(DbError::sql("reading keys"))?;
         rows.iter().map(read_key).collect()
     }
@@ -264,7 +276,7 @@ impl Export {
         &mut self,
         (caller, key): &(String, String),
     ) -> Result<Vec<StoredKey>, DbError> {
-        let query = sqlx::query(KEYS_AFTER).bind(caller).bind(key).bind(MAX_BATCH_KEYS);
+        let query = sqlx::query(KEYS_AFTER.as_str()).bind(caller).bind(key).bind(MAX_BATCH_KEYS);
         let rows = query.fetch_all(&mut self.connection).await.map_err(DbError::sql("reading keys"))?;
         rows.iter().map(read_key).collect()
     }
@@ -272,30 +284,23 @@ impl Export {
     /// Audit records after the one with this id.
     pub(crate) async fn audits(&mut self, after: Option<Uuid>) -> Result<Vec<audit::Record>, DbError> {
         let after = after.map(|id| id.as_bytes().to_vec());
-        let rows = sqlx::query(AUDITS_AFTER)
+        let rows = sqlx::query(AUDITS_AFTER.as_str())
             .bind(after)
             .bind(MAX_BATCH_AUDITS)
             .fetch_all(&mut self.connection)
             .await;
-        rows.map_err(DbError::sql("reading the audit log"))?.iter().map(read_audit).collect()
+        rows.map_err(DbError::sql("reading the audit log"))?.iter().map(table::audit::read).collect()
     }
 
     /// Rows of the archive after the one with this id.
     pub(crate) async fn archived(&mut self, after: Option<Uuid>) -> Result<Vec<ArchivedRow>, DbError> {
         let after = after.map(|id| id.as_bytes().to_vec());
-        let rows = sqlx::query(ARCHIVED_AFTER)
+        let rows = sqlx::query(ARCHIVED_AFTER.as_str())
             .bind(after)
             .bind(MAX_BATCH_ARCHIVED)
             .fetch_all(&mut self.connection)
             .await;
-        let ended = |found: &SqliteRow| {
-            Ok(ArchivedRow {
-                id: row::message_id(row::get(found, 0, "id")?)?.0,
-                ended_at: row::time(found, 1, "ended_at")?,
-                record: row::get(found, 2, "record")?,
-            })
-        };
-        rows.map_err(DbError::sql("reading the archive"))?.iter().map(ended).collect()
+        rows.map_err(DbError::sql("reading the archive"))?.iter().map(archive::read).collect()
     }
 
     /// The totals of each target that cannot be counted from the rows. Leaves out targets whose name is damaged.
@@ -303,81 +308,100 @@ impl Export {
         let rows = sqlx::query(CUMULATIVE_TOTALS).fetch_all(&mut self.connection).await;
         let rows = rows.map_err(DbError::sql("reading the counters"))?;
         let mut totals = Vec::with_capacity(rows.len());
-        for found in &rows {
-            let target = match row::service(found, 0, "target") {
+        for row in &rows {
+            let target = match column::parse(row, "target") {
                 Ok(target) => target,
                 Err(fault) => {
                     tracing::warn!(%fault, "the totals of a service are left out");
                     continue;
                 }
             };
-            let count = |column| row::get::<i64>(found, column, "counter").map(i64::cast_unsigned);
-            totals.push(CumulativeTotals { target, accepted: count(1)?, delivered: count(2)? });
+            totals.push(CumulativeTotals {
+                target,
+                accepted: column::unsigned(row, "accepted")?,
+                delivered: column::unsigned(row, "delivered")?,
+            });
         }
         Ok(totals)
     }
 }
 
 fn estimated_size(stored: &StoredMessage) -> usize {
-    let attempts = stored.delivery.as_ref().map_or(stored.attempt, |waits| waits.attempt);
+    let attempts = stored.delivery.as_ref().map_or(stored.attempt, |delivery| delivery.attempt);
     let texts = stored.message.content.len() + stored.message.metadata.as_ref().map_or(0, |text| text.len());
     MESSAGE_OVERHEAD + texts + usize::try_from(attempts).unwrap_or(0).saturating_mul(ATTEMPT_OVERHEAD)
 }
 
 /// Reads a message, and its delivery row unless that is damaged.
-fn read(found: &SqliteRow) -> Result<(StoredMessage, Option<DeliveryRow>), DbError> {
-    let message = read_message(found, 1)?;
-    let request: Option<&[u8]> = row::get(found, 23, "last_request")?;
+fn read(row: &SqliteRow) -> Result<(StoredMessage, Option<DeliveryRow>), DbError> {
+    let message = read_message(row)?;
     let stored = StoredMessage {
-        seq: row::get(found, 0, "seq")?,
+        seq: column::get(row, "seq")?,
         message,
-        correlation_id: row::text(found, 13, "correlation_id")?,
-        deliver_at: row::optional_time(found, 14, "deliver_at")?,
-        too_old_at: row::time(found, 15, "too_old_at")?,
-        status: row::status(found, 16)?,
-        processed_at: row::optional_time(found, 17, "processed_at")?,
-        retry_count: row::get(found, 18, "retry_count")?,
-        attempt: row::get(found, 19, "attempt")?,
-        may_have_arrived: row::get(found, 20, "may_have_arrived")?,
-        dead_reason: row::text(found, 21, "dead_reason")?,
-        error: row::text(found, 22, "error_message")?,
-        last_request: request
-            .map(Uuid::from_slice)
-            .transpose()
-            .map_err(|error| DbError::Corrupt(format!("column last_request: {error}")))?,
+        correlation_id: column::optional_text(row, "correlation_id")?,
+        deliver_at: column::optional_time(row, "deliver_at")?,
+        too_old_at: column::time(row, "too_old_at")?,
+        status: column::parse(row, "status")?,
+        processed_at: column::optional_time(row, "processed_at")?,
+        retry_count: column::get(row, "retry_count")?,
+        attempt: column::get(row, "attempt")?,
+        may_have_arrived: column::get(row, "may_have_arrived")?,
+        dead_reason: column::optional_text(row, "dead_reason")?,
+        error: column::optional_text(row, "error_message")?,
+        last_request: column::optional_uuid(row, "last_request")?,
         delivery: None,
-        hold: if row::get(found, HOLD_AT, "held")? { Some(read_hold(found, HOLD_AT + 1)?) } else { None },
+        hold: held::read_joined_hold(row)?,
     };
-    let open = DeliveryRow::read(found, OPEN_AT).unwrap_or_else(|fault| {
+    let delivery = deliveries::read(row).unwrap_or_else(|fault| {
         tracing::warn!(%fault, "the message is due again");
         None
     });
-    Ok((stored, open))
+    Ok((stored, delivery))
 }
 
 /// The delivery state of an open message after its claim, if any, was removed.
-fn delivery_state(open: DeliveryRow) -> DeliveryState {
-    let claimed = open.lease.is_some();
-    let status = open.status.after(Transition::Release, open.retry_count > 0);
+fn delivery_state(delivery: DeliveryRow) -> DeliveryState {
+    let ends_at = delivery.ends_at();
+    let DeliveryRow {
+        status,
+        due,
+        attempt,
+        retry_count,
+        may_have_arrived,
+        lease,
+        error,
+        // These are part of `ends_at`.
+        expires_at: _,
+        too_old_at: _,
+        // The message has these.
+        id: _,
+        seq: _,
+        target: _,
+        priority: _,
+        created_at: _,
+        bytes: _,
+    } = delivery;
+    let claimed = lease.is_some();
     DeliveryState {
-        status: status.unwrap_or(open.status),
-        due: open.due,
-        ends_at: open.ends_at(),
-        attempt: open.attempt,
-        retry_count: open.retry_count,
-        may_have_arrived: open.may_have_arrived || claimed,
-        error: if claimed { Some(UNREPORTED_ERROR.into()) } else { open.error },
+        status: status.after(Transition::Release, retry_count > 0).unwrap_or(status),
+        due,
+        ends_at,
+        attempt,
+        retry_count,
+        may_have_arrived: may_have_arrived || claimed,
+        error: if claimed { Some(UNREPORTED_ERROR.into()) } else { error },
     }
 }
 
-fn read_key(found: &SqliteRow) -> Result<StoredKey, DbError> {
-    let row = KeyRow::read(found, 2)?;
+fn read_key(row: &SqliteRow) -> Result<StoredKey, DbError> {
+    let KeyRow { fingerprint, message, accepted_at, stored_at } = idempotency::read(row)?;
+    let (caller, key) = idempotency::read_scoped_key(row)?;
     Ok(StoredKey {
-        caller: row::get(found, 0, "caller")?,
-        key: row::get(found, 1, "key")?,
-        fingerprint: row.fingerprint.0.to_vec(),
-        message: row.message.0,
-        accepted_at: row.accepted_at,
-        stored_at: row.stored_at,
+        caller,
+        key,
+        fingerprint: fingerprint.0.to_vec(),
+        message: message.0,
+        accepted_at,
+        stored_at,
     })
 }

@@ -6,6 +6,8 @@
 
 mod apply;
 mod bulk;
+mod checksum;
+mod column;
 pub mod command;
 mod damaged;
 mod database;
@@ -18,9 +20,9 @@ mod read;
 mod record;
 mod recount;
 mod repair;
-mod row;
 mod snapshot;
 mod store;
+mod table;
 #[cfg(test)]
 mod tests;
 mod vacuum;

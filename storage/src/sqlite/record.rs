@@ -1,45 +1,65 @@
-//! Reads messages and attempts from the rows of queries.
+//! Reads messages by their ids, for delivery or display, and reports those that are damaged.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
-use hub_core::delivery::AttemptOutcome;
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::{Attempt, ClaimHolder, Message, Record};
+use hub_core::message::{ClaimHolder, Message, Record};
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
-use super::bulk::BulkStatement;
+use super::bulk::{BulkStatement, bind_id};
+use super::column::{self, blob};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
-use super::row::{self, blob};
+use super::table::messages::{self, read_message, readable_id};
+use super::table::{attempts, prefixed_list, select_list};
 
-static SELECT_RECORDS: BulkStatement = BulkStatement::new(
-    "reading messages",
-    "SELECT m.id, m.sender_service, m.target_service, m.message_type, m.content, m.metadata, m.priority, \
-     m.created_at, m.expires_at, m.max_retries, m.traceparent, m.checksum, m.status, m.retry_count, m.processed_at, \
-     m.error_message, m.dead_reason, m.deliver_at, d.status, d.retry_count, d.error_message, d.due, d.owner, \
-     d.lease_end \
-     FROM messages m LEFT JOIN deliveries d ON d.id = m.id WHERE m.id IN (",
-    "?",
-    ")",
-);
+static SELECT_MESSAGES: LazyLock<BulkStatement> = LazyLock::new(|| {
+    let head = format!("SELECT {} FROM messages m WHERE m.id", messages::select_message());
+    BulkStatement::in_list("reading messages", &head)
+});
 
-/// Selects the columns for [`read_message`] from the row itself. Through an index, the id would be that of the index.
-pub(super) const SELECT_BY_SEQ: &str = "SELECT m.id, m.sender_service, m.target_service, m.message_type, m.content, m.metadata, \
-     m.priority, m.created_at, m.expires_at, m.max_retries, m.traceparent, m.checksum \
-     FROM messages m NOT INDEXED WHERE m.seq = ?";
+/// Selects what [`read_record`] reads.
+static SELECT_RECORDS: LazyLock<BulkStatement> = LazyLock::new(|| {
+    let state = ["status", "retry_count", "error_message", "processed_at", "dead_reason", "deliver_at"];
+    let delivery = ["status", "retry_count", "error_message", "due", "owner", "lease_end"];
+    let head = format!(
+        "SELECT {}, {}, {} FROM messages m LEFT JOIN deliveries d ON d.id = m.id WHERE m.id",
+        messages::select_message(),
+        select_list("m", &state),
+        prefixed_list("d", &delivery)
+    );
+    BulkStatement::in_list("reading messages", &head)
+});
 
-const SELECT_ATTEMPTS: &str = "SELECT a.number, a.node, a.started_at, a.duration_ms, a.outcome, a.http_status, \
-     a.instance, a.error_class, a.response FROM attempts a WHERE a.id = ? ORDER BY a.number";
+static SELECT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| {
+    format!("SELECT {} FROM attempts a WHERE a.id = ? ORDER BY a.number", attempts::select_all())
+});
 
-const OUTCOMES: [AttemptOutcome; 6] = [
-    AttemptOutcome::Delivered,
-    AttemptOutcome::Failed,
-    AttemptOutcome::Rejected,
-    AttemptOutcome::NotSent,
-    AttemptOutcome::NoAnswer,
-    AttemptOutcome::HubFault,
-];
+fn read_record(row: &SqliteRow) -> Result<Record, DbError> {
+    let message = read_message(row)?;
+    let owner = column::get::<Option<i64>>(row, "d.owner")?;
+    let lease_end = column::optional_time(row, "d.lease_end")?;
+    let holder = |(owner, until): (i64, _)| ClaimHolder { node: NodeId(owner.cast_unsigned()), until };
+    // While a message has a delivery row, that row has its state.
+    let (status, retry_count, error_message) = match column::get::<Option<&str>>(row, "d.status")? {
+        Some(_) => ("d.status", "d.retry_count", "d.error_message"),
+        None => ("status", "retry_count", "error_message"),
+    };
+    Ok(Record {
+        message,
+        status: column::parse(row, status)?,
+        retry_count: column::get(row, retry_count)?,
+        processed_at: column::optional_time(row, "processed_at")?,
+        error_message: column::optional_text(row, error_message)?,
+        dead_reason: column::optional_text(row, "dead_reason")?,
+        deliver_at: column::optional_time(row, "deliver_at")?,
+        retry_at: column::optional_time(row, "d.due")?.filter(|_| owner.is_none()),
+        holder: owner.zip(lease_end).map(holder),
+        attempts: Vec::new(),
+    })
+}
 
 /// Reads those of `ids` that exist and are intact, by id. Damaged ones are omitted and recorded in `damaged`, so that they do
 /// not hold up the others.
@@ -48,22 +68,17 @@ pub(super) async fn messages(
     ids: &[MessageId],
     damaged: &DamagedMessages,
 ) -> Result<HashMap<MessageId, Message>, DbError> {
-    let rows = SELECT_RECORDS.fetch(connection, ids, |query, id| query.bind(blob(*id))).await?;
-    let intact = |found: &SqliteRow| match read_message(found, 0) {
+    let rows = SELECT_MESSAGES.fetch(connection, ids, bind_id).await?;
+    let intact = |row: &SqliteRow| match read_message(row) {
         Ok(message) => Some((message.id, message)),
         Err(error) => {
-            if let Some(id) = id_of(found, 0) {
+            if let Some(id) = readable_id(row) {
                 damaged.report(id, &error);
             }
             None
         }
     };
     Ok(rows.iter().filter_map(intact).collect())
-}
-
-/// The id in a column of a row that may be damaged.
-pub(super) fn id_of(found: &SqliteRow, column: usize) -> Option<MessageId> {
-    row::get(found, column, "id").and_then(row::message_id).ok()
 }
 
 /// Reads those of `ids` that exist and are intact, in any order and without attempts. If some are damaged, records them in
@@ -73,17 +88,17 @@ pub(super) async fn records(
     ids: &[MessageId],
     damaged: &DamagedMessages,
 ) -> Result<(Vec<Record>, Option<DbError>), DbError> {
-    let rows = SELECT_RECORDS.fetch(connection, ids, |query, id| query.bind(blob(*id))).await?;
+    let rows = SELECT_RECORDS.fetch(connection, ids, bind_id).await?;
     let mut intact = Vec::with_capacity(rows.len());
     let mut damage = None;
-    for found in &rows {
-        match (read_record(found), id_of(found, 0)) {
+    for row in &rows {
+        match (read_record(row), readable_id(row)) {
             (Ok(record), _) => intact.push(record),
-            (Err(fault), Some(id)) => {
-                damaged.report(id, &fault);
-                damage = Some(fault);
+            (Err(error), Some(id)) => {
+                damaged.report(id, &error);
+                damage = Some(error);
             }
-            (Err(fault), None) => return Err(fault),
+            (Err(error), None) => return Err(error),
         }
     }
     Ok((intact, damage))
@@ -96,95 +111,13 @@ pub(super) async fn with_attempts(
     damaged: &DamagedMessages,
 ) -> Result<Option<Record>, DbError> {
     let (mut found, damage) = records(connection, &[id], damaged).await?;
-    if let Some(fault) = damage {
-        return Err(fault);
+    if let Some(error) = damage {
+        return Err(error);
     }
     let Some(mut record) = found.pop() else { return Ok(None) };
-    let attempts = sqlx::query(SELECT_ATTEMPTS).bind(blob(id)).fetch_all(connection).await;
+    let attempts = sqlx::query(SELECT_ATTEMPTS.as_str()).bind(blob(id)).fetch_all(connection).await;
     let attempts: Result<_, _> =
-        attempts.map_err(DbError::sql("reading attempts"))?.iter().map(read_attempt).collect();
-    record.attempts = attempts.inspect_err(|fault| damaged.report(id, fault))?;
+        attempts.map_err(DbError::sql("reading attempts"))?.iter().map(attempts::read).collect();
+    record.attempts = attempts.inspect_err(|error| damaged.report(id, error))?;
     Ok(Some(record))
-}
-
-/// Reads the sender's part of a message and its checksum from twelve columns that start at `at`, in the order of [`SELECT_RECORDS`].
-pub(super) fn read_message(found: &SqliteRow, at: usize) -> Result<Message, DbError> {
-    let (message, stored) = read_unchecked(found, at)?;
-    if i64::from(checksum(&message)) == stored {
-        Ok(message)
-    } else {
-        Err(DbError::Corrupt(format!("message {} does not match its checksum", message.id)))
-    }
-}
-
-/// The same, but returns the stored checksum instead of comparing it.
-pub(super) fn read_unchecked(found: &SqliteRow, at: usize) -> Result<(Message, i64), DbError> {
-    let message = Message {
-        id: row::message_id(row::get(found, at, "id")?)?,
-        sender: row::service(found, at + 1, "sender_service")?,
-        target: row::service(found, at + 2, "target_service")?,
-        message_type: row::get::<&str>(found, at + 3, "message_type")?.into(),
-        content: row::get::<&str>(found, at + 4, "content")?.into(),
-        metadata: row::text(found, at + 5, "metadata")?,
-        priority: row::priority(found, at + 6)?,
-        created_at: row::time(found, at + 7, "created_at")?,
-        expires_at: row::optional_time(found, at + 8, "expires_at")?,
-        max_retries: row::get(found, at + 9, "max_retries")?,
-        traceparent: row::text(found, at + 10, "traceparent")?,
-    };
-    Ok((message, row::get(found, at + 11, "checksum")?))
-}
-
-pub(super) fn checksum(message: &Message) -> u32 {
-    row::envelope_checksum(
-        &[message.sender.as_str(), message.target.as_str(), &message.message_type, &message.content],
-        message.metadata.as_deref(),
-        message.traceparent.as_deref(),
-        message.id,
-        message.created_at,
-    )
-}
-
-fn read_record(found: &SqliteRow) -> Result<Record, DbError> {
-    let message = read_message(found, 0)?;
-    let open = row::get::<Option<&str>>(found, 18, "status")?.is_some();
-    let owner = row::get::<Option<i64>>(found, 22, "owner")?;
-    let lease_end = row::optional_time(found, 23, "lease_end")?;
-    let holder = |(owner, until): (i64, _)| ClaimHolder { node: NodeId(owner.cast_unsigned()), until };
-    let (status, retry_count, error) = if open { (18, 19, 20) } else { (12, 13, 15) };
-    Ok(Record {
-        message,
-        status: row::status(found, status)?,
-        retry_count: row::get(found, retry_count, "retry_count")?,
-        processed_at: row::optional_time(found, 14, "processed_at")?,
-        error_message: row::text(found, error, "error_message")?,
-        dead_reason: row::text(found, 16, "dead_reason")?,
-        deliver_at: row::optional_time(found, 17, "deliver_at")?,
-        retry_at: row::optional_time(found, 21, "due")?.filter(|_| owner.is_none()),
-        holder: owner.zip(lease_end).map(holder),
-        attempts: Vec::new(),
-    })
-}
-
-/// Reads an attempt from nine columns, in the order of [`SELECT_ATTEMPTS`].
-pub(super) fn read_attempt(found: &SqliteRow) -> Result<Attempt, DbError> {
-    let word: &str = row::get(found, 4, "outcome")?;
-    let outcome = OUTCOMES.into_iter().find(|outcome| outcome.as_str() == word);
-    let instance = match row::get::<Option<&str>>(found, 6, "instance")? {
-        Some(text) => Some(
-            text.parse().map_err(|error| DbError::Corrupt(format!("column instance: {text:?} {error}")))?,
-        ),
-        None => None,
-    };
-    Ok(Attempt {
-        number: row::get(found, 0, "number")?,
-        node: NodeId(row::get::<i64>(found, 1, "node")?.cast_unsigned()),
-        instance,
-        started_at: row::time(found, 2, "started_at")?,
-        duration_ms: row::get(found, 3, "duration_ms")?,
-        outcome: outcome.ok_or_else(|| DbError::Corrupt(format!("column outcome: {word:?}")))?,
-        http_status: row::get(found, 5, "http_status")?,
-        error_class: row::text(found, 7, "error_class")?,
-        response: row::text(found, 8, "response")?,
-    })
 }

@@ -6,33 +6,40 @@
 //! judged by a wrong counter has already made this node differ from the others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use hub_core::id::ServiceName;
 use sqlx::SqliteConnection;
 
-use super::apply::{Counters, MachineState, write_counters};
-use super::database;
+use super::apply::MachineState;
+use super::column;
 use super::error::DbError;
 use super::repair::check_deliveries;
-use super::row;
+use super::table::backlog::{self, Counters};
+use super::table::messages::SIZE;
 
-/// The columns are those of [`database::counters`]. The totals cannot be counted.
-const COUNT_ROWS: &str = "SELECT c.target, sum(c.depth), sum(c.in_flight), 0, 0, sum(c.dead), sum(c.bytes) FROM \
+/// The columns are those of [`backlog::read`]. The totals cannot be counted.
+const COUNT_ROWS: &str = "SELECT c.target AS target, sum(c.depth) AS depth, sum(c.bytes) AS bytes, \
+     sum(c.in_flight) AS in_flight, 0 AS accepted_total, 0 AS delivered_total, sum(c.dead) AS dead_letters FROM \
      (SELECT d.target, count(*) AS depth, count(d.owner) AS in_flight, 0 AS dead, sum(d.bytes) AS bytes FROM deliveries d \
       GROUP BY d.target \
       UNION ALL SELECT m.target_service, 0, 0, count(*), 0 FROM messages m INDEXED BY messages_dead \
       WHERE m.status = 'dead_letter' GROUP BY m.target_service) c GROUP BY c.target";
 
 /// Dead letters by target, from the other index that leads to them. Statuses are literals, or SQLite would not use the index.
-const COUNT_DEAD_LETTERS: &str = "SELECT m.target_service, count(*) FROM messages m INDEXED BY messages_rare \
+const COUNT_DEAD_LETTERS: &str = "SELECT m.target_service AS target_service, count(*) AS count \
+     FROM messages m INDEXED BY messages_rare \
      WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = 'dead_letter' \
      GROUP BY m.target_service";
 
-/// Corrects the sizes in the open rows of a target. Their checksums do not cover them.
-const CORRECT_SIZES: &str = "UPDATE deliveries SET bytes = s.bytes FROM \
-     (SELECT d.id, octet_length(m.content) + coalesce(octet_length(m.metadata), 0) AS bytes FROM deliveries d \
-      JOIN messages m ON m.seq = d.seq WHERE d.target = ?1) s \
-     WHERE deliveries.id = s.id AND deliveries.bytes <> s.bytes";
+/// Corrects the sizes in the delivery rows of a target. Their checksums do not cover them.
+static CORRECT_SIZES: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "UPDATE deliveries SET bytes = s.bytes FROM \
+         (SELECT d.id, {SIZE} AS bytes FROM deliveries d JOIN messages m ON m.seq = d.seq WHERE d.target = ?1) s \
+         WHERE deliveries.id = s.id AND deliveries.bytes <> s.bytes"
+    )
+});
 
 type Counts = BTreeMap<ServiceName, Counters>;
 
@@ -46,7 +53,8 @@ pub(super) async fn recount(
         return Ok(());
     }
     for (target, _) in &wrong {
-        let corrected = sqlx::query(CORRECT_SIZES).bind(target.as_str()).execute(&mut *connection).await;
+        let corrected =
+            sqlx::query(CORRECT_SIZES.as_str()).bind(target.as_str()).execute(&mut *connection).await;
         corrected.map_err(DbError::sql("correcting the sizes of messages"))?;
     }
     let mut changed = BTreeSet::new();
@@ -55,7 +63,7 @@ pub(super) async fn recount(
         machine.backlog.insert(target.clone(), right);
         changed.insert(target);
     }
-    write_counters(connection, machine, &mut changed).await
+    backlog::upsert(connection, &machine.backlog, changed).await
 }
 
 /// The right counters of each target whose counters are wrong. Fails if the rows are damaged: the counts would be wrong then, and
@@ -116,15 +124,12 @@ async fn dead_letters(connection: &mut SqliteConnection) -> Result<BTreeMap<Serv
         .fetch_all(connection)
         .await
         .map_err(DbError::sql("counting dead letters"))?;
-    let read = |found| {
-        let count = row::get::<i64>(found, 1, "count").ok()?;
-        Some((row::service(found, 0, "target_service").ok()?, count.cast_unsigned()))
-    };
+    let read = |row| Some((column::parse(row, "target_service").ok()?, column::unsigned(row, "count").ok()?));
     Ok(rows.iter().filter_map(read).collect())
 }
 
 async fn count(connection: &mut SqliteConnection) -> Result<Counts, DbError> {
     let rows =
         sqlx::query(COUNT_ROWS).fetch_all(connection).await.map_err(DbError::sql("counting messages"))?;
-    rows.iter().map(|found| Ok((row::service(found, 0, "target")?, database::counters(found, 1)?))).collect()
+    rows.iter().map(backlog::read).collect()
 }

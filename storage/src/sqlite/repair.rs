@@ -3,6 +3,7 @@
 //! would differ from those of the others.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use futures::TryStreamExt;
 use hub_core::id::MessageId;
@@ -12,45 +13,50 @@ use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Connection, SqliteConnection};
 
-use super::apply::write_deliveries;
+use super::column::{self, blob};
 use super::database;
 use super::error::DbError;
 use super::folder::DatabaseFolder;
-use super::record::id_of;
-use super::row::{self, DeliveryRow, blob, open_columns};
+use super::table::deliveries::{self, DeliveryRow};
+use super::table::messages::{self, SIZE, readable_id};
+use super::table::{self, backlog};
 
 const DURING: &str = "repairing the database";
 
 /// The error message of an open message whose row was rebuilt.
 const REBUILT_ERROR: &str = "the record of its delivery was damaged: it may have arrived before";
 
-const SELECT_DELIVERIES: &str = concat!("SELECT ", open_columns!(), " FROM deliveries d");
-/// The id of the message with a sequence number, if another id belongs to no message.
-const SELECT_ORIGINAL_ID: &str =
-    "SELECT m.id FROM messages m WHERE m.seq = ?1 AND NOT EXISTS (SELECT 1 FROM messages x WHERE x.id = ?2)";
+static SELECT_DELIVERIES: LazyLock<String> =
+    LazyLock::new(|| format!("SELECT {} FROM deliveries d", deliveries::select_all()));
 
-/// Open messages that are not held.
-macro_rules! open_messages {
-    ($which:literal) => {
-        concat!(
-            "SELECT m.id, m.seq, m.target_service, m.priority, m.created_at, m.deliver_at, m.expires_at, m.too_old_at, \
-             max(m.attempt, coalesce((SELECT max(a.number) FROM attempts a WHERE a.id = m.id), 0)), \
-             octet_length(m.content) + coalesce(octet_length(m.metadata), 0) FROM messages m \
-             WHERE m.status IN ('pending', 'held') AND NOT EXISTS (SELECT 1 FROM held h WHERE h.id = m.id) AND ",
-            $which
-        )
-    };
+/// The id of the message with a sequence number, if another id belongs to no message.
+const SELECT_ORIGINAL_ID: &str = "SELECT m.id AS id FROM messages m WHERE m.seq = ?1 AND NOT EXISTS (SELECT 1 FROM messages x WHERE x.id = ?2)";
+
+/// Selects what [`read`] reads, of open messages that are not held.
+fn select_open_messages(condition: &str) -> String {
+    format!(
+        "SELECT {}, max(m.attempt, coalesce((SELECT max(a.number) FROM attempts a WHERE a.id = m.id), 0)) AS attempt, \
+         {SIZE} AS bytes FROM messages m \
+         WHERE m.status IN ('pending', 'held') AND NOT EXISTS (SELECT 1 FROM held h WHERE h.id = m.id) AND {condition}",
+        messages::select_scheduling()
+    )
 }
+
 /// After its release, a message is still `held` in `messages`. Only its row in `deliveries` shows that it was released.
-const BY_ID: &str = open_messages!(
-    "m.id = ?1 AND (m.status <> 'held' OR EXISTS (SELECT 1 FROM deliveries d WHERE d.id = m.id) \
-     OR EXISTS (SELECT 1 FROM deliveries d WHERE d.seq = m.seq))"
-);
+static SELECT_BY_ID: LazyLock<String> = LazyLock::new(|| {
+    select_open_messages(
+        "m.id = ?1 AND (m.status <> 'held' OR EXISTS (SELECT 1 FROM deliveries d WHERE d.id = m.id) \
+         OR EXISTS (SELECT 1 FROM deliveries d WHERE d.seq = m.seq))",
+    )
+});
+
 /// A row with a damaged id still has the sequence number of its message, and vice versa.
-const WITHOUT_ROW: &str = open_messages!(
-    "(m.id = ?1 OR m.seq = ?2) AND NOT EXISTS (SELECT 1 FROM deliveries d WHERE d.id = m.id) \
-     ORDER BY m.id = ?1 DESC LIMIT 1"
-);
+static SELECT_WITHOUT_DELIVERY: LazyLock<String> = LazyLock::new(|| {
+    select_open_messages(
+        "(m.id = ?1 OR m.seq = ?2) AND NOT EXISTS (SELECT 1 FROM deliveries d WHERE d.id = m.id) \
+         ORDER BY m.id = ?1 DESC LIMIT 1",
+    )
+});
 
 /// What a repair has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +67,7 @@ pub struct RepairReport {
     pub rebuilt: Vec<MessageId>,
 }
 
-/// Repairs the current database of the folder, which no node may use. Unless `act` is set, only finds out what a repair would do,
+/// Repairs the current database of the folder, which no node may use. Unless `commit` is set, only finds out what a repair would do,
 /// and changes nothing.
 ///
 /// # Errors
@@ -78,8 +84,8 @@ pub async fn repair(folder: &Path, commit: bool) -> Result<RepairReport, DbError
 }
 
 async fn repair_database(connection: &mut SqliteConnection, path: &Path) -> Result<RepairReport, DbError> {
-    let (applied, machine) = database::read_mark(connection).await?;
-    match database::read_counters(connection).await {
+    let (applied, machine) = table::machine::read_mark(connection).await?;
+    match backlog::load(connection).await {
         Err(DbError::Corrupt(reason)) => {
             tracing::warn!(%reason, "the counters are damaged: the next start counts again");
             run(connection, "DELETE FROM backlog").await?;
@@ -129,12 +135,12 @@ async fn rebuild_deliveries(
     }
     let mut rebuilt = Vec::with_capacity(damaged.len());
     for (id, seq) in &damaged {
-        let found = sqlx::query(WITHOUT_ROW).bind(id.as_slice()).bind(*seq);
-        let found = found.fetch_optional(&mut *connection).await.map_err(DbError::sql(DURING))?;
-        if let Some(found) = found {
-            let delivery = read(&found, clock)?;
+        let query = sqlx::query(SELECT_WITHOUT_DELIVERY.as_str()).bind(id.as_slice()).bind(*seq);
+        let row = query.fetch_optional(&mut *connection).await.map_err(DbError::sql(DURING))?;
+        if let Some(row) = row {
+            let delivery = read(&row, clock)?;
             rebuilt.push(delivery.id);
-            write_deliveries(connection, &[delivery]).await?;
+            deliveries::upsert(connection, &[delivery]).await?;
         }
     }
     Ok(rebuilt)
@@ -143,20 +149,20 @@ async fn rebuild_deliveries(
 /// Fails if the row of an open message is damaged. Names the message by its sequence number if the id is what is wrong.
 pub(super) async fn check_deliveries(connection: &mut SqliteConnection) -> Result<(), DbError> {
     let during = "checking open messages";
-    let mut rows = sqlx::query(SELECT_DELIVERIES).fetch(&mut *connection);
-    let (found, fault) = loop {
-        let Some(found) = rows.try_next().await.map_err(DbError::sql(during))? else { return Ok(()) };
-        if let Err(fault) = DeliveryRow::read(&found, 0) {
-            break (found, fault);
+    let mut rows = sqlx::query(SELECT_DELIVERIES.as_str()).fetch(&mut *connection);
+    let (row, fault) = loop {
+        let Some(row) = rows.try_next().await.map_err(DbError::sql(during))? else { return Ok(()) };
+        if let Err(fault) = deliveries::read(&row) {
+            break (row, fault);
         }
     };
     drop(rows);
     let named =
         sqlx::query(SELECT_ORIGINAL_ID)
-            .bind(row::get::<i64>(&found, 1, "seq")?)
-            .bind(row::get::<&[u8]>(&found, 0, "id")?);
+            .bind(column::get::<i64>(&row, "d.seq")?)
+            .bind(column::get::<&[u8]>(&row, "d.id")?);
     let named = named.fetch_optional(connection).await.map_err(DbError::sql(during))?;
-    Err(match named.and_then(|named| id_of(&named, 0)) {
+    Err(match named.and_then(|named| readable_id(&named)) {
         Some(id) => DbError::Corrupt(format!(
             "the record of waiting message {id} has a damaged id (on a lone node, `message-hub cluster recover` repairs it)"
         )),
@@ -167,47 +173,47 @@ pub(super) async fn check_deliveries(connection: &mut SqliteConnection) -> Resul
 /// The ids and sequence numbers in the damaged rows of open messages.
 async fn damaged_rows(connection: &mut SqliteConnection) -> Result<Vec<(Vec<u8>, Option<i64>)>, DbError> {
     let mut damaged = Vec::new();
-    let mut rows = sqlx::query(SELECT_DELIVERIES).fetch(connection);
-    while let Some(found) = rows.try_next().await.map_err(DbError::sql(DURING))? {
-        if let Err(fault) = DeliveryRow::read(&found, 0) {
+    let mut rows = sqlx::query(SELECT_DELIVERIES.as_str()).fetch(connection);
+    while let Some(row) = rows.try_next().await.map_err(DbError::sql(DURING))? {
+        if let Err(fault) = deliveries::read(&row) {
             tracing::warn!(%fault, "an open message has a damaged row");
-            damaged.push((row::get::<&[u8]>(&found, 0, "id")?.to_vec(), row::get(&found, 1, "seq").ok()));
+            damaged.push((column::get::<&[u8]>(&row, "d.id")?.to_vec(), column::get(&row, "d.seq").ok()));
         }
     }
     Ok(damaged)
 }
 
 /// Rebuilds the row of an open message without writing it; `None` if the message has ended, or may still be held.
-pub(super) async fn renewed(
+pub(super) async fn rebuilt_delivery(
     connection: &mut SqliteConnection,
     id: MessageId,
     clock: Timestamp,
 ) -> Result<Option<DeliveryRow>, DbError> {
-    let found = sqlx::query(BY_ID).bind(blob(id)).fetch_optional(connection).await;
-    found.map_err(DbError::sql("reading an open message"))?.map(|found| read(&found, clock)).transpose()
+    let row = sqlx::query(SELECT_BY_ID.as_str()).bind(blob(id)).fetch_optional(connection).await;
+    row.map_err(DbError::sql("reading an open message"))?.map(|row| read(&row, clock)).transpose()
 }
 
 /// Builds the row of an open message. Only the damaged row showed how often it was retried and whether it may have arrived, so
 /// this one assumes no retries, and that it may have arrived.
-fn read(found: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
-    let created_at = row::time(found, 4, "created_at")?;
-    let deliver_at = row::optional_time(found, 5, "deliver_at")?;
-    let lifetime = row::time(found, 7, "too_old_at")?.since(created_at);
+fn read(row: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
+    let created_at = column::time(row, "created_at")?;
+    let deliver_at = column::optional_time(row, "deliver_at")?;
+    let lifetime = column::time(row, "too_old_at")?.since(created_at);
     Ok(DeliveryRow {
-        id: row::message_id(row::get(found, 0, "id")?)?,
-        seq: row::get(found, 1, "seq")?,
-        target: row::service(found, 2, "target_service")?,
-        priority: row::priority(found, 3)?,
+        id: column::message_id(row, "id")?,
+        seq: column::get(row, "seq")?,
+        target: column::parse(row, "target_service")?,
+        priority: column::priority(row, "priority")?,
         status: Status::Pending,
         created_at,
         due: deliver_at.map_or(clock, |at| at.max(clock)),
-        expires_at: row::optional_time(found, 6, "expires_at")?,
+        expires_at: column::optional_time(row, "expires_at")?,
         too_old_at: clock.plus(lifetime),
-        attempt: row::get(found, 8, "attempt")?,
+        attempt: column::get(row, "attempt")?,
         retry_count: 0,
         may_have_arrived: true,
         lease: None,
         error: Some(REBUILT_ERROR.into()),
-        bytes: row::get::<i64>(found, 9, "bytes")?.cast_unsigned(),
+        bytes: column::unsigned(row, "bytes")?,
     })
 }

@@ -11,7 +11,7 @@ use sqlx::{Connection, SqliteConnection};
 use super::database;
 use super::error::DbError;
 use super::folder::DatabaseFolder;
-use super::recount;
+use super::{recount, table};
 
 /// Free disk space that a copy leaves to the node, which a full disk would stop.
 const DISK_RESERVE: u64 = 64 << 20;
@@ -44,7 +44,7 @@ pub(super) async fn export(database: &Path, dir: &Path) -> Result<SnapshotFile, 
     source.close().await.map_err(DbError::sql(during))?;
     copied.map_err(DbError::sql(during))?;
     let mut copy = connect(&temp.0, true).await?;
-    let (mark, _) = database::read_state(&mut copy).await?;
+    let (mark, _) = table::machine::read_state(&mut copy).await?;
     copy.close().await.map_err(DbError::sql(during))?;
     let from = temp.0.clone();
     let (bytes, crc32c) = blocking(during, move || {
@@ -94,7 +94,7 @@ pub(super) async fn receive(folder: &DatabaseFolder, file: &SnapshotFile) -> Res
     }
     let mut copy = connect(&folder.temp_path(), true).await?;
     database::check(&mut copy, &folder.temp_path()).await?;
-    let (mark, machine) = database::read_state(&mut copy).await?;
+    let (mark, machine) = table::machine::read_state(&mut copy).await?;
     recount::compare(&mut copy, &machine).await?;
     copy.close().await.map_err(DbError::sql(during))?;
     if mark != file.mark {

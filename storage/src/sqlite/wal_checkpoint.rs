@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use sqlx::{ConnectOptions, Row, SqliteConnection};
+use sqlx::{ConnectOptions, SqliteConnection};
 use tokio::sync::oneshot;
 use tokio_util::task::TaskTracker;
 
-use super::database;
 use super::error::DbError;
+use super::{column, database};
 
 /// A pass begins after this many commits or commands; each writes at least about one page. The numbers are small because the
 /// replicated log on the same disk cannot be synced before the write-ahead log.
@@ -165,8 +165,11 @@ pub(super) async fn checkpoint(connection: &mut SqliteConnection) -> Result<Chec
         .fetch_one(connection)
         .await
         .map_err(DbError::sql(DURING))?;
-    let column = |at: usize| row.try_get::<i64, _>(at).map_err(DbError::column("wal_checkpoint"));
-    Ok(CheckpointResult { busy: column(0)? != 0, pages: column(1)?, copied: column(2)? })
+    Ok(CheckpointResult {
+        busy: column::get(&row, "busy")?,
+        pages: column::get(&row, "log")?,
+        copied: column::get(&row, "checkpointed")?,
+    })
 }
 
 #[cfg(test)]

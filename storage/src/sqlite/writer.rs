@@ -25,13 +25,14 @@ use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
 use super::apply::{self, Effects, MachineState, WorkingSet};
+use super::column;
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
 use super::database;
 use super::error::DbError;
 use super::record;
 use super::recount::recount;
-use super::row;
+use super::table::{self, backlog};
 use super::vacuum::{FreeBytes, Vacuum};
 use super::wal_checkpoint::{self, WalCheckpointer};
 
@@ -44,7 +45,7 @@ const MAX_TRANSACTION_BYTES: usize = 8 << 20;
 /// Number of targets that are looked up at a time. Between two such steps, entries can be applied.
 const TARGETS_PER_STEP: usize = 64;
 
-const EXPIRED: &str = "SELECT DISTINCT d.target FROM deliveries d INDEXED BY deliveries_lease \
+const EXPIRED: &str = "SELECT DISTINCT d.target AS target FROM deliveries d INDEXED BY deliveries_lease \
      WHERE d.owner IS NOT NULL AND d.lease_end <= ?";
 const NEXT_EXPIRY: &str = "SELECT min(d.lease_end) FROM deliveries d INDEXED BY deliveries_lease \
      WHERE d.owner IS NOT NULL AND d.lease_end > ?";
@@ -127,7 +128,7 @@ impl Writer {
         damaged: DamagedMessages,
     ) -> Result<Self, DbError> {
         let mut connection = database::open_writer(path).await?;
-        let (mark, mut machine) = database::read_state(&mut connection).await?;
+        let (mark, mut machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut machine).await?;
         let vacuum = Vacuum::new(free_bytes);
         vacuum.measure(&mut connection).await?;
@@ -222,8 +223,7 @@ impl Writer {
         let mut state = self.lock_flushed().await?;
         let rows = sqlx::query(EXPIRED).bind(now.as_millis()).fetch_all(&mut state.connection).await;
         let targets = rows.map_err(DbError::sql(during))?;
-        let targets =
-            targets.iter().map(|found| row::service(found, 0, "target")).collect::<Result<_, _>>()?;
+        let targets = targets.iter().map(|row| column::parse(row, "target")).collect::<Result<_, _>>()?;
         let next =
             sqlx::query_scalar(NEXT_EXPIRY).bind(now.as_millis()).fetch_one(&mut state.connection).await;
         let next: Option<i64> = next.map_err(DbError::sql(during))?;
@@ -411,8 +411,8 @@ impl State {
         // Between two transactions, a repair or a copy may change any row.
         let mut set = std::mem::take(&mut self.set);
         set.flush(&mut self.connection).await?;
-        apply::write_counters(&mut self.connection, &self.machine, &mut set.dirty_counters).await?;
-        database::write_state(&mut self.connection, &self.mark, &self.machine).await?;
+        backlog::upsert(&mut self.connection, &self.machine.backlog, set.dirty_counters).await?;
+        table::machine::write_mark(&mut self.connection, &self.mark, &self.machine).await?;
         let commit = sqlx::query("COMMIT").execute(&mut self.connection);
         commit.await.map_err(DbError::sql("committing the applied entries"))?;
         self.progress.visible.store(self.progress.applied(), Ordering::Release);
@@ -427,7 +427,7 @@ impl State {
         self.checkpointer.wait_idle().await?;
         self.checkpointer = WalCheckpointer::open(path)?;
         let mut connection = database::open_writer(path).await?;
-        (self.mark, self.machine) = database::read_state(&mut connection).await?;
+        (self.mark, self.machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut self.machine).await?;
         self.vacuum.measure(&mut connection).await?;
         Ok(std::mem::replace(&mut self.connection, connection))

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::invariant;
-use hub_core::message::{NewMessage, Priority, Status, Transition};
-use hub_core::port::{Backlog, BacklogLimits};
+use hub_core::message::{Status, Transition};
+use hub_core::port::BacklogLimits;
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use uuid::Uuid;
@@ -16,33 +16,9 @@ use super::Effects;
 use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;
 use crate::sqlite::error::DbError;
-use crate::sqlite::row::{DeliveryRow, Lease, UNREPORTED_ERROR};
-
-/// A target's counters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::sqlite) struct Counters {
-    pub(in crate::sqlite) depth: u64,
-    pub(in crate::sqlite) bytes: u64,
-    pub(in crate::sqlite) in_flight: u64,
-    pub(in crate::sqlite) accepted_total: u64,
-    pub(in crate::sqlite) delivered_total: u64,
-    pub(in crate::sqlite) dead_letters: u64,
-}
-
-impl Counters {
-    /// The counters for display, without the age of the oldest message.
-    pub(in crate::sqlite) const fn backlog(self) -> Backlog {
-        Backlog {
-            depth: self.depth,
-            bytes: self.bytes,
-            in_flight: self.in_flight,
-            oldest: None,
-            accepted_total: self.accepted_total,
-            delivered_total: self.delivered_total,
-            dead_letters: self.dead_letters,
-        }
-    }
-}
+use crate::sqlite::table::backlog::Counters;
+use crate::sqlite::table::deliveries::{DeliveryRow, Lease, UNREPORTED_ERROR};
+use crate::sqlite::table::messages::{MessageState, RowUpdate};
 
 /// Decreases a counter. A counter that is too low is a bug, but it must not wrap around and refuse everything.
 pub(super) fn decrease(counter: &mut u64, by: u64) {
@@ -63,47 +39,6 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) backlog: BTreeMap<ServiceName, Counters>,
     /// The waiting times of targets that were looked up.
     pub(in crate::sqlite) first_due_bounds: HashMap<ServiceName, FirstDueBound>,
-}
-
-/// The changing columns of `messages`, and what a replay needs.
-#[derive(Clone, Debug)]
-pub(super) struct MessageState {
-    pub(super) target: ServiceName,
-    pub(super) priority: Priority,
-    pub(super) created_at: Timestamp,
-    pub(super) deliver_at: Option<Timestamp>,
-    pub(super) expires_at: Option<Timestamp>,
-    pub(super) too_old_at: Timestamp,
-    pub(super) status: Status,
-    pub(super) attempt: u32,
-    pub(super) retry_count: u32,
-    pub(super) may_have_arrived: bool,
-    pub(super) dead_reason: Option<Arc<str>>,
-    pub(super) error: Option<Arc<str>>,
-    pub(super) last_request: Option<Uuid>,
-    /// The size of the message. For a stored message it is known only if it is held or a dead letter, because these may still
-    /// be delivered.
-    pub(super) bytes: u64,
-}
-
-/// The status in the row of a new message in `messages`.
-pub(super) const fn initial_status(message: &NewMessage) -> Status {
-    if message.hold.is_some() { Status::Held } else { Status::Pending }
-}
-
-/// An update of the changing columns of `messages`.
-#[derive(Clone, Debug)]
-pub(super) struct RowUpdate {
-    pub(super) seq: i64,
-    pub(super) status: Status,
-    pub(super) processed_at: Option<Timestamp>,
-    pub(super) retry_count: u32,
-    pub(super) attempt: u32,
-    pub(super) may_have_arrived: bool,
-    pub(super) dead_reason: Option<Arc<str>>,
-    pub(super) error: Option<Arc<str>>,
-    /// Left unchanged if `None`.
-    pub(super) last_request: Option<Uuid>,
 }
 
 /// One message of the working set.
@@ -134,9 +69,6 @@ impl FinalState {
     }
 }
 
-/// The scope of an idempotency key: caller and key.
-pub(in crate::sqlite) type ScopedKey = (String, String);
-
 /// Everything that the commands of one batch work on.
 pub(super) struct Applier<'a> {
     pub(super) connection: &'a mut SqliteConnection,
@@ -162,6 +94,11 @@ impl Applier<'_> {
             change(counters);
             debug_assert_eq!(invariant::backlog(&counters.backlog()), Ok(()), "{target}");
         }
+    }
+
+    /// Writes all changes so far, so that later queries see them.
+    pub(super) async fn flush(&mut self) -> Result<(), DbError> {
+        self.set.flush(self.connection).await
     }
 
     /// Adds a row found by a query to the set, unless the set has a newer one.

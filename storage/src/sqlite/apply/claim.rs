@@ -1,7 +1,7 @@
-//! The life of a claim: granted, then settled or lapsed.
+//! The life of a claim: granted, then settled or expired.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
@@ -11,9 +11,10 @@ use hub_core::time::Timestamp;
 
 use super::Grant;
 use super::applier::{Applier, FinalState};
+use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{ClaimDue, ClaimOne, GrantedClaim};
 use crate::sqlite::error::DbError;
-use crate::sqlite::row::{self, DeliveryRow, Lease, blob, open_columns};
+use crate::sqlite::table::deliveries::{self, Lease};
 
 /// Maximum number of expired leases that one command handles.
 const MAX_EXPIRED_LEASES: u32 = 1_000;
@@ -23,24 +24,26 @@ const MAX_ENDED_MESSAGES: usize = 1_000;
 
 /// Due messages of a target, by the time they became due. The query covers one range of one priority at a time, so that it
 /// walks that part of the index and stops. A sort would read the whole backlog, which may be millions of messages.
-const SELECT_DUE: &str = concat!(
-    "SELECT ",
-    open_columns!(),
-    " FROM deliveries d INDEXED BY deliveries_due ",
-    "WHERE d.target = ?1 AND d.priority = ?2 AND d.owner IS NULL AND d.due >= ?3 AND d.due < ?4 ",
-    "ORDER BY d.due, d.id LIMIT ?5"
-);
+static SELECT_DUE: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT {} FROM deliveries d INDEXED BY deliveries_due \
+         WHERE d.target = ?1 AND d.priority = ?2 AND d.owner IS NULL AND d.due >= ?3 AND d.due < ?4 \
+         ORDER BY d.due, d.id LIMIT +?5",
+        deliveries::select_all()
+    )
+});
 
-const SELECT_EXPIRED_LEASES: &str = concat!(
-    "SELECT ",
-    open_columns!(),
-    " FROM deliveries d INDEXED BY deliveries_lease ",
-    "WHERE d.owner IS NOT NULL AND d.lease_end <= ?1 ORDER BY d.lease_end, d.id LIMIT ?2"
-);
+static SELECT_EXPIRED_LEASES: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT {} FROM deliveries d INDEXED BY deliveries_lease \
+         WHERE d.owner IS NOT NULL AND d.lease_end <= ?1 ORDER BY d.lease_end, d.id LIMIT +?2",
+        deliveries::select_all()
+    )
+});
 
 /// When the first due message of each priority of a target became due.
-const SELECT_FIRST_DUE: &str = "SELECT p.priority, (SELECT min(d.due) FROM deliveries d INDEXED BY deliveries_due \
-      WHERE d.target = ?1 AND d.priority = p.priority AND d.owner IS NULL AND d.due <= ?2) FROM \
+const SELECT_FIRST_DUE: &str = "SELECT p.priority AS priority, (SELECT min(d.due) FROM deliveries d INDEXED BY deliveries_due \
+      WHERE d.target = ?1 AND d.priority = p.priority AND d.owner IS NULL AND d.due <= ?2) AS due FROM \
      (SELECT 9 AS priority UNION ALL SELECT 8 UNION ALL SELECT 7 UNION ALL SELECT 6 UNION ALL SELECT 5 \
       UNION ALL SELECT 4 UNION ALL SELECT 3 UNION ALL SELECT 2 UNION ALL SELECT 1 UNION ALL SELECT 0) p";
 
@@ -48,7 +51,7 @@ const SELECT_FIRST_DUE: &str = "SELECT p.priority, (SELECT min(d.due) FROM deliv
 struct ClaimProgress {
     owner: NodeId,
     term: u64,
-    lift: Duration,
+    aging_interval: Duration,
     /// How many more messages it may end.
     end_budget: usize,
     granted: Vec<GrantedClaim>,
@@ -73,12 +76,12 @@ impl Applier<'_> {
         let mut progress = ClaimProgress {
             owner,
             term,
-            lift: aging_interval,
+            aging_interval,
             end_budget: MAX_ENDED_MESSAGES,
             granted: Vec::new(),
         };
-        for (target, (count, lease)) in wants {
-            self.claim_for_target(&target, count, lease, &mut progress).await?;
+        for (target, (count, duration)) in wants {
+            self.claim_for_target(&target, count, duration, &mut progress).await?;
         }
         self.report_grant(request, owner, term, &progress.granted);
         Ok(progress.granted)
@@ -86,13 +89,13 @@ impl Applier<'_> {
 
     /// Claims the message that the command names, if it is due and unclaimed.
     pub(super) fn claim_by_id(&mut self, claim: ClaimOne, request: RequestId) -> Vec<GrantedClaim> {
-        let ClaimOne { owner, term, message, lease } = claim;
+        let ClaimOne { owner, term, message, lease: duration } = claim;
         let clock = self.clock();
         let delivery = self.set.messages.get(&message).and_then(|cached| cached.delivery.as_ref());
         let mut granted = Vec::new();
         if delivery.is_some_and(|delivery| delivery.lease.is_none() && delivery.due <= clock) {
-            let hold = Lease { owner, term, claimed_at: clock, lease_end: clock.plus(lease) };
-            granted.extend(self.claim_one(message, hold, &mut 1));
+            let lease = Lease { owner, term, claimed_at: clock, lease_end: clock.plus(duration) };
+            granted.extend(self.claim_one(message, lease, &mut 1));
         }
         self.report_grant(request, owner, term, &granted);
         granted
@@ -117,9 +120,8 @@ impl Applier<'_> {
 
     /// Removes claims whose leases have expired; returns how many.
     pub(super) async fn expire_leases(&mut self, limit: u32) -> Result<usize, DbError> {
-        let expired = self
-            .load_deliveries(sqlx::query(SELECT_EXPIRED_LEASES).bind(self.clock().as_millis()).bind(limit))
-            .await?;
+        let query = sqlx::query(SELECT_EXPIRED_LEASES.as_str()).bind(self.clock().as_millis()).bind(limit);
+        let expired = self.load_deliveries(query).await?;
         for id in &expired {
             self.expire_lease(*id);
         }
@@ -130,7 +132,7 @@ impl Applier<'_> {
         &mut self,
         target: &ServiceName,
         count: u32,
-        lease: Duration,
+        duration: Duration,
         progress: &mut ClaimProgress,
     ) -> Result<(), DbError> {
         let clock = self.clock();
@@ -142,16 +144,16 @@ impl Applier<'_> {
         if waiting == 0 || count == 0 {
             return Ok(());
         }
-        let hold = Lease {
+        let lease = Lease {
             owner: progress.owner,
             term: progress.term,
             claimed_at: clock,
-            lease_end: clock.plus(lease),
+            lease_end: clock.plus(duration),
         };
         let mut left = count;
-        for range in priority_ranges(&self.first_due(target).await?, progress.lift, clock) {
+        for range in priority_ranges(&self.first_due(target).await?, progress.aging_interval, clock) {
             while left > 0 {
-                let due = sqlx::query(SELECT_DUE)
+                let due = sqlx::query(SELECT_DUE.as_str())
                     .bind(target.as_str().to_owned())
                     .bind(range.priority.get())
                     .bind(range.from.as_millis())
@@ -160,7 +162,7 @@ impl Applier<'_> {
                 let found = self.load_deliveries(due).await?;
                 let before = progress.end_budget;
                 for id in &found {
-                    if let Some(one) = self.claim_one(*id, hold, &mut progress.end_budget) {
+                    if let Some(one) = self.claim_one(*id, lease, &mut progress.end_budget) {
                         progress.granted.push(one);
                         left -= 1;
                     }
@@ -179,10 +181,10 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Claims one message. If no attempt may start any more, ends the message instead, as far as `endings` allows.
-    fn claim_one(&mut self, id: MessageId, hold: Lease, end_budget: &mut usize) -> Option<GrantedClaim> {
+    /// Claims one message. If no attempt may start any more, ends the message instead, as far as `end_budget` allows.
+    fn claim_one(&mut self, id: MessageId, lease: Lease, end_budget: &mut usize) -> Option<GrantedClaim> {
         let delivery = self.set.messages.get(&id)?.delivery.as_ref()?;
-        if delivery.expires_at.is_some_and(|expires| expires <= hold.claimed_at) {
+        if delivery.expires_at.is_some_and(|expires| expires <= lease.claimed_at) {
             let status = delivery.status.after(Transition::Expire, false).unwrap_or(Status::Expired);
             if let Some(left) = end_budget.checked_sub(1) {
                 *end_budget = left;
@@ -192,10 +194,10 @@ impl Applier<'_> {
         }
         let attempt = delivery.attempt.saturating_add(1);
         let retry_count = delivery.retry_count;
-        self.grant_lease(id, attempt, hold).then_some(GrantedClaim {
+        self.grant_lease(id, attempt, lease).then_some(GrantedClaim {
             message: id,
             attempt,
-            lease_end: hold.lease_end,
+            lease_end: lease.lease_end,
             retry_count,
         })
     }
@@ -208,28 +210,12 @@ impl Applier<'_> {
             .await
             .map_err(DbError::sql("looking for due messages"))?;
         let mut first = Vec::new();
-        for found in &rows {
-            if let Some(due) = row::optional_time(found, 1, "due")? {
-                first.push((row::priority(found, 0)?, due));
+        for row in &rows {
+            if let Some(due) = column::optional_time(row, "due")? {
+                first.push((column::priority(row, "priority")?, due));
             }
         }
         Ok(first)
-    }
-
-    /// Adds the open rows found by a query to the set. The query must return the columns `open_columns!`.
-    pub(super) async fn load_deliveries(
-        &mut self,
-        query: crate::sqlite::bulk::Query,
-    ) -> Result<Vec<MessageId>, DbError> {
-        let rows =
-            query.fetch_all(&mut *self.connection).await.map_err(DbError::sql("looking for messages"))?;
-        let mut ids = Vec::with_capacity(rows.len());
-        for row in &rows {
-            if let Some(delivery) = DeliveryRow::read(row, 0)? {
-                ids.push(self.cache_delivery(delivery));
-            }
-        }
-        Ok(ids)
     }
 
     /// Returns `true` for each settlement that took effect, now or earlier (if it is a repeat).
@@ -252,7 +238,7 @@ impl Applier<'_> {
         let delivery = self.set.messages.get(&claim.message).and_then(|cached| cached.delivery.as_ref());
         delivery.is_some_and(|delivery| {
             delivery.attempt == claim.attempt
-                && delivery.lease.is_some_and(|hold| (hold.owner, hold.term) == (claim.owner, claim.term))
+                && delivery.lease.is_some_and(|lease| (lease.owner, lease.term) == (claim.owner, claim.term))
         })
     }
 
@@ -306,7 +292,7 @@ impl Applier<'_> {
         true
     }
 
-    /// Whether the attempt's row shows that it was already settled: the answer was lost, and this is a repeat.
+    /// Whether the attempt's row shows that it was already settled: the reply was lost, and this is a repeat.
     async fn is_already_settled(&mut self, settlement: &Settlement) -> Result<bool, DbError> {
         let id = settlement.claim.message;
         let claim = &settlement.claim;
@@ -321,14 +307,16 @@ impl Applier<'_> {
         if let Some((_, other)) = waiting {
             return Ok(same(other.node.0, other.started_at.as_millis(), other.outcome.as_str()));
         }
-        let found = sqlx::query("SELECT node, started_at, outcome FROM attempts WHERE id = ? AND number = ?")
+        let query = "SELECT node AS node, started_at AS started_at, outcome AS outcome FROM attempts \
+             WHERE id = ? AND number = ?";
+        let row = sqlx::query(query)
             .bind(blob(id))
             .bind(claim.attempt)
             .fetch_optional(&mut *self.connection)
             .await
             .map_err(DbError::sql("reading an attempt"))?;
-        let Some(found) = found else { return Ok(false) };
-        let node: i64 = row::get(&found, 0, "node")?;
-        Ok(same(node.cast_unsigned(), row::get(&found, 1, "started_at")?, row::get(&found, 2, "outcome")?))
+        let Some(row) = row else { return Ok(false) };
+        let node = column::unsigned(&row, "node")?;
+        Ok(same(node, column::get(&row, "started_at")?, column::get(&row, "outcome")?))
     }
 }

@@ -6,20 +6,22 @@ use hub_core::id::MessageId;
 use hub_core::message::{Status, Transition};
 use hub_core::time::Timestamp;
 
-use super::applier::{Applier, RowUpdate};
+use super::applier::Applier;
+use crate::sqlite::column;
 use crate::sqlite::command::{HoldDecision, PruneArchive};
 use crate::sqlite::error::DbError;
-use crate::sqlite::row::{self, DeliveryRow};
+use crate::sqlite::table::deliveries::DeliveryRow;
+use crate::sqlite::table::messages::RowUpdate;
 
 /// Held messages that have expired.
-const SELECT_EXPIRED: &str = "SELECT h.id FROM held h INDEXED BY held_end \
-     WHERE h.expires_at IS NOT NULL AND h.expires_at <= ?1 ORDER BY h.expires_at, h.id LIMIT ?2";
+const SELECT_EXPIRED: &str = "SELECT h.id AS id FROM held h INDEXED BY held_end \
+     WHERE h.expires_at IS NOT NULL AND h.expires_at <= ?1 ORDER BY h.expires_at, h.id LIMIT +?2";
 
 const SELECT_NEXT_EXPIRY: &str =
     "SELECT min(h.expires_at) FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL";
 
 const PRUNE_ARCHIVE: &str = "DELETE FROM archive WHERE id IN (SELECT a.id FROM archive a INDEXED BY archive_age \
-     WHERE a.ended_at < ?1 ORDER BY a.ended_at, a.id LIMIT ?2)";
+     WHERE a.ended_at < ?1 ORDER BY a.ended_at, a.id LIMIT +?2)";
 
 impl Applier<'_> {
     /// Releases or drops a held message. Returns its status afterwards; `None` if there is no such message.
@@ -99,7 +101,7 @@ impl Applier<'_> {
         let ended = sqlx::query(SELECT_EXPIRED).bind(self.clock().as_millis()).bind(limit);
         let rows = ended.fetch_all(&mut *self.connection).await;
         let rows = rows.map_err(DbError::sql("looking for held messages that have expired"))?;
-        let ids = rows.iter().map(|found| row::message_id(row::get(found, 0, "id")?));
+        let ids = rows.iter().map(|row| column::message_id(row, "id"));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
         let unknown: Vec<_> = ids.iter().copied().filter(|id| !self.set.messages.contains_key(id)).collect();
         self.load_messages(&unknown).await?;

@@ -8,11 +8,12 @@ use hub_core::message::{NewMessage, Status};
 use hub_core::port::{AcceptRefusal, Accepted, BacklogLimits};
 use hub_core::time::Timestamp;
 
-use super::applier::{Applier, CachedMessage, MessageState, initial_status};
-use super::rows::scoped_key;
+use super::applier::{Applier, CachedMessage};
 use crate::sqlite::command::{Insert, Item};
 use crate::sqlite::error::DbError;
-use crate::sqlite::row::{DeliveryRow, KEY_LIFETIME, KeyRow, Lease};
+use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
+use crate::sqlite::table::idempotency::{KEY_LIFETIME, KeyRow, scoped_key};
+use crate::sqlite::table::messages::MessageState;
 
 /// The load of the earlier messages in a batch.
 #[derive(Clone, Copy, Default)]
@@ -214,27 +215,6 @@ impl Applier<'_> {
         };
         self.set.keys.insert(name.clone(), row);
         self.set.new_keys.push(name);
-    }
-}
-
-impl MessageState {
-    fn new(message: &NewMessage) -> Self {
-        Self {
-            target: message.target.clone(),
-            priority: message.priority,
-            created_at: message.created_at,
-            deliver_at: message.deliver_at,
-            expires_at: message.expires_at,
-            too_old_at: message.too_old_at,
-            status: initial_status(message),
-            attempt: 0,
-            retry_count: 0,
-            may_have_arrived: false,
-            dead_reason: None,
-            error: None,
-            last_request: None,
-            bytes: message.bytes(),
-        }
     }
 }
 

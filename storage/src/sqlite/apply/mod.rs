@@ -3,12 +3,10 @@
 
 mod applier;
 mod claim;
-mod expedite;
 mod held;
 mod insert;
+mod load;
 mod operator;
-mod overlay;
-mod rows;
 mod sweep;
 mod working_set;
 
@@ -26,8 +24,7 @@ use self::applier::Applier;
 use super::command::{Command, Item, Reply};
 use super::error::DbError;
 
-pub(super) use applier::{Counters, MachineState, ScopedKey};
-pub(super) use rows::{find_keys, scoped_key, write_counters, write_deliveries};
+pub(super) use applier::MachineState;
 pub(super) use working_set::WorkingSet;
 
 /// The effects of applied entries on the delivery queue of this node.
@@ -80,8 +77,8 @@ impl Effects {
     }
 }
 
-/// Applies entries inside the caller's transaction. Before it ends, [`WorkingSet::flush`] and [`write_counters`] must write the
-/// changes.
+/// Applies entries inside the caller's transaction. Before it ends, the caller must flush the working set and write the
+/// counters that have changed.
 pub(super) async fn entries(
     connection: &mut SqliteConnection,
     machine: &mut MachineState,

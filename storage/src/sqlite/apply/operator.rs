@@ -1,12 +1,15 @@
-//! Commands of senders and operators on a message: cancel, replay, discard. A repeated request gets the same answer.
+//! Commands of senders and operators on a message: cancel, replay, discard, expedite. A repeated request to cancel, replay or
+//! discard gets the same reply.
 
 use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{Status, Transition};
 use hub_core::port::{CancelOutcome, DeadLetterOutcome};
 
-use super::applier::{Applier, FinalState, RowUpdate, decrease};
+use super::applier::{Applier, FinalState, decrease};
+use crate::sqlite::column::blob;
 use crate::sqlite::error::DbError;
-use crate::sqlite::row::{DeliveryRow, blob};
+use crate::sqlite::table::deliveries::DeliveryRow;
+use crate::sqlite::table::messages::RowUpdate;
 
 impl Applier<'_> {
     pub(super) async fn cancel(
@@ -147,5 +150,33 @@ impl Applier<'_> {
         self.mark_dirty(id);
         self.update_counters(&target, |counters| decrease(&mut counters.dead_letters, 1));
         DeadLetterOutcome::Done(next)
+    }
+
+    /// Makes a message due now. Returns `false` and changes nothing if it does not wait for a retry.
+    pub(super) fn make_due(&mut self, id: MessageId) -> bool {
+        let clock = self.clock();
+        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+            return false;
+        };
+        if delivery.status != Status::Retrying || delivery.due <= clock {
+            return false;
+        }
+        let target = delivery.target.clone();
+        let due = delivery.due;
+        self.machine.record_not_waiting(&target, due);
+        self.update_delivery(id, |delivery| delivery.due = clock);
+        self.record_waiting(&target, clock, clock);
+        true
+    }
+
+    /// Like [`Self::make_due`], and gives the message one retry back, so that the early attempt uses none.
+    pub(super) fn expedite(&mut self, id: MessageId) -> bool {
+        let made_due = self.make_due(id);
+        if made_due {
+            self.update_delivery(id, |delivery| {
+                delivery.retry_count = delivery.retry_count.saturating_sub(1)
+            });
+        }
+        made_due
     }
 }

@@ -1,5 +1,7 @@
 //! Ends messages that have expired or are too old, and deletes data past its retention.
 
+use std::sync::LazyLock;
+
 use hub_core::delivery::DeadReason;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Transition};
@@ -8,36 +10,39 @@ use hub_core::time::Timestamp;
 
 use super::applier::{Applier, FinalState, decrease};
 use crate::sqlite::bulk::BulkStatement;
+use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{PruneAudit, Sweep};
 use crate::sqlite::error::DbError;
-use crate::sqlite::row::{self, KEY_LIFETIME, blob, open_columns};
+use crate::sqlite::table::deliveries;
+use crate::sqlite::table::idempotency::KEY_LIFETIME;
 
-const SELECT_OVERDUE: &str = concat!(
-    "SELECT ",
-    open_columns!(),
-    " FROM deliveries d INDEXED BY deliveries_end ",
-    "WHERE d.owner IS NULL AND d.ends_at <= ?1 ORDER BY d.ends_at, d.id LIMIT ?2"
-);
+static SELECT_OVERDUE: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT {} FROM deliveries d INDEXED BY deliveries_end \
+         WHERE d.owner IS NULL AND d.ends_at <= ?1 ORDER BY d.ends_at, d.id LIMIT +?2",
+        deliveries::select_all()
+    )
+});
 
-const SELECT_PRUNABLE: &str = "SELECT m.seq, m.id FROM messages m INDEXED BY messages_final \
+const SELECT_PRUNABLE: &str = "SELECT m.seq AS seq, m.id AS id FROM messages m INDEXED BY messages_final \
      WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at <= ?1 \
-     ORDER BY m.processed_at, m.seq LIMIT ?2";
+     ORDER BY m.processed_at, m.seq LIMIT +?2";
 
 const PRUNE_KEYS: &str = "DELETE FROM idempotency WHERE (caller, key) IN (SELECT i.caller, i.key \
      FROM idempotency i INDEXED BY idempotency_age WHERE i.stored_at <= ?1 \
-     ORDER BY i.stored_at, i.caller, i.key LIMIT ?2)";
+     ORDER BY i.stored_at, i.caller, i.key LIMIT +?2)";
 
 /// Ids begin with the time.
 const PRUNE_AUDIT: &str =
-    "DELETE FROM audit WHERE id IN (SELECT a.id FROM audit a WHERE a.id < ?1 ORDER BY a.id LIMIT ?2)";
+    "DELETE FROM audit WHERE id IN (SELECT a.id FROM audit a WHERE a.id < ?1 ORDER BY a.id LIMIT +?2)";
 
 const SELECT_NEXT_END: &str =
     "SELECT min(d.ends_at) FROM deliveries d INDEXED BY deliveries_end WHERE d.owner IS NULL";
 
-static DELETE_MESSAGES: BulkStatement =
-    BulkStatement::new("deleting old messages", "DELETE FROM messages WHERE seq IN (", "?", ")");
-static DELETE_ATTEMPTS: BulkStatement =
-    BulkStatement::new("deleting old attempts", "DELETE FROM attempts WHERE id IN (", "?", ")");
+static DELETE_MESSAGES: LazyLock<BulkStatement> =
+    LazyLock::new(|| BulkStatement::in_list("deleting old messages", "DELETE FROM messages WHERE seq"));
+static DELETE_ATTEMPTS: LazyLock<BulkStatement> =
+    LazyLock::new(|| BulkStatement::in_list("deleting old attempts", "DELETE FROM attempts WHERE id"));
 
 impl Applier<'_> {
     pub(super) async fn sweep(&mut self, sweep: Sweep) -> Result<SweepReport, DbError> {
@@ -45,9 +50,8 @@ impl Applier<'_> {
         self.flush().await?;
         let expired_leases = self.expire_leases(sweep.limit).await?;
         self.flush().await?;
-        let ended = self
-            .load_deliveries(sqlx::query(SELECT_OVERDUE).bind(clock.as_millis()).bind(sweep.limit))
-            .await?;
+        let overdue = sqlx::query(SELECT_OVERDUE.as_str()).bind(clock.as_millis()).bind(sweep.limit);
+        let ended = self.load_deliveries(overdue).await?;
         let mut report = SweepReport::default();
         for id in &ended {
             self.end_overdue(*id, &sweep, &mut report);
@@ -81,11 +85,11 @@ impl Applier<'_> {
             }
             return;
         }
-        let gone = sweep.unregistered.contains(&delivery.target);
-        let reason = if gone { DeadReason::NoTarget } else { DeadReason::TooOld };
+        let unregistered = sweep.unregistered.contains(&delivery.target);
+        let reason = if unregistered { DeadReason::NoTarget } else { DeadReason::TooOld };
         if let Some(status) = delivery.status.after(Transition::DeadLetter, false) {
-            let ending = FinalState { reason: Some(reason.as_str()), ..FinalState::new(status) };
-            report.dead_lettered += u64::from(status == Status::DeadLetter && self.end(id, ending));
+            let final_state = FinalState { reason: Some(reason.as_str()), ..FinalState::new(status) };
+            report.dead_lettered += u64::from(status == Status::DeadLetter && self.end(id, final_state));
         }
     }
 
@@ -97,9 +101,9 @@ impl Applier<'_> {
             .await
             .map_err(DbError::sql("looking for old messages"))?;
         let mut old = Vec::with_capacity(rows.len());
-        for found in &rows {
-            let seq: i64 = row::get(found, 0, "seq")?;
-            old.push((seq, row::message_id(row::get(found, 1, "id")?)?));
+        for row in &rows {
+            let seq: i64 = column::get(row, "seq")?;
+            old.push((seq, column::message_id(row, "id")?));
         }
         self.delete(&old).await?;
         Ok(old.len())
@@ -140,7 +144,7 @@ impl Applier<'_> {
     pub(super) async fn prune_audit(&mut self, old: PruneAudit) -> Result<(), DbError> {
         self.flush().await?;
         let done = sqlx::query(PRUNE_AUDIT)
-            .bind(row::first_id_at(old.before))
+            .bind(column::first_id_at(old.before))
             .bind(old.limit)
             .execute(&mut *self.connection)
             .await;

@@ -1,17 +1,21 @@
 //! The working set: the messages that recent entries have touched, and the changes that are not in the database yet.
 //!
 //! It outlives a batch of entries, so most entries are answered without a call to the database. A message that is accepted and
-//! delivered between two writes costs one row in `messages`, and none in `deliveries`.
+//! delivered between two writes costs one row in `messages`, and none in `deliveries`. A reader of a single message
+//! sees the changes in the set, and so causes neither a write nor a commit.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use hub_core::audit;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Attempt, NewMessage};
+use hub_core::message::{Attempt, ClaimHolder, HoldKind, NewMessage, Record, Status};
+use sqlx::SqliteConnection;
 
-use super::applier::{CachedMessage, ScopedKey};
+use super::applier::CachedMessage;
 use crate::sqlite::command::ArchiveEntry;
-use crate::sqlite::row::KeyRow;
+use crate::sqlite::error::DbError;
+use crate::sqlite::table::idempotency::{self, KeyRow, ScopedKey};
+use crate::sqlite::table::messages::{self, PendingInsert, initial_status};
+use crate::sqlite::table::{archive, attempts, audit, deliveries, held};
 
 /// With this many unwritten changes, it is time to write them. More would let more messages end before they are written, but
 /// the next entry may have to wait for the write.
@@ -35,7 +39,7 @@ pub(in crate::sqlite) struct WorkingSet {
     pub(super) inserts: Vec<(i64, NewMessage)>,
     pub(super) attempts: Vec<(MessageId, Attempt)>,
     pub(super) new_keys: Vec<ScopedKey>,
-    pub(super) audits: Vec<audit::Record>,
+    pub(super) audits: Vec<hub_core::audit::Record>,
     /// Messages that are no longer held.
     pub(super) ended_holds: Vec<MessageId>,
     pub(super) archived: Vec<ArchiveEntry>,
@@ -56,11 +60,115 @@ impl WorkingSet {
         self.unwritten() >= FLUSH_THRESHOLD
     }
 
+    /// Writes all changes so far, so that later queries see them.
+    pub(in crate::sqlite) async fn flush(
+        &mut self,
+        connection: &mut SqliteConnection,
+    ) -> Result<(), DbError> {
+        let inserts = std::mem::take(&mut self.inserts);
+        self.max_id = inserts.iter().map(|(_, message)| Some(message.id)).fold(self.max_id, Ord::max);
+        self.written.extend(inserts.iter().map(|(_, message)| &message.id).chain(&self.dirty));
+
+        // A message that has already ended is inserted with its end.
+        let mut take_update = |id| self.messages.get_mut(&id).and_then(|cached| cached.update.take());
+        let new_messages: Vec<PendingInsert<'_>> = inserts
+            .iter()
+            .map(|(seq, message)| PendingInsert { seq: *seq, message, update: take_update(message.id) })
+            .collect();
+        let mut updates = Vec::new();
+        let mut open = Vec::new();
+        let mut closed = Vec::new();
+        for id in std::mem::take(&mut self.dirty) {
+            let Some(cached) = self.messages.get_mut(&id) else { continue };
+            cached.dirty = false;
+            updates.extend(cached.update.take());
+            match &cached.delivery {
+                Some(row) => {
+                    debug_assert_eq!(row.lease.is_some(), row.status == Status::Delivering, "{row:?}");
+                    open.push(row.clone());
+                }
+                None if cached.delivery_stored => closed.push(id),
+                None => {}
+            }
+            cached.delivery_stored = cached.delivery.is_some();
+        }
+        let holds: Vec<(&NewMessage, &HoldKind)> =
+            inserts.iter().filter_map(|(_, message)| Some((message, message.hold.as_ref()?))).collect();
+        let keys: Vec<(ScopedKey, KeyRow)> = std::mem::take(&mut self.new_keys)
+            .into_iter()
+            .filter_map(|key| self.keys.get(&key).copied().map(|row| (key, row)))
+            .collect();
+
+        messages::insert(connection, &new_messages).await?;
+        messages::update(connection, &updates).await?;
+        deliveries::delete(connection, &closed).await?;
+        deliveries::upsert(connection, &open).await?;
+        attempts::upsert(connection, &std::mem::take(&mut self.attempts)).await?;
+        idempotency::upsert(connection, &keys).await?;
+        audit::insert(connection, &std::mem::take(&mut self.audits)).await?;
+        // In this order, because a message inserted in this batch may already have been released.
+        held::insert(connection, &holds).await?;
+        held::delete(connection, &std::mem::take(&mut self.ended_holds)).await?;
+        archive::insert(connection, &std::mem::take(&mut self.archived)).await
+    }
+
     /// Forgets what the next entries are unlikely to need: all but the claimed messages. Everything must be written.
     pub(in crate::sqlite) fn trim(&mut self) {
         debug_assert!(self.is_flushed());
         self.messages
             .retain(|_, cached| cached.delivery.as_ref().is_some_and(|delivery| delivery.lease.is_some()));
         self.keys.clear();
+    }
+
+    /// Whether the message may differ from its committed state.
+    pub(in crate::sqlite) fn has_changed(&self, id: MessageId) -> bool {
+        self.messages.contains_key(&id) || self.written.contains(&id)
+    }
+
+    /// A message that the database does not have yet, as it was accepted.
+    pub(in crate::sqlite) fn unwritten_record(&self, id: MessageId) -> Option<Record> {
+        let seq = self.messages.get(&id)?.seq;
+        let at = self.inserts.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
+        let (_, message) = self.inserts.get(at)?;
+        Some(Record {
+            message: message.to_message(),
+            status: initial_status(message),
+            retry_count: 0,
+            processed_at: None,
+            error_message: None,
+            dead_reason: None,
+            deliver_at: message.deliver_at,
+            retry_at: None,
+            holder: None,
+            attempts: Vec::new(),
+        })
+    }
+
+    /// The record as it will be after the next write.
+    pub(in crate::sqlite) fn overlay(&self, mut record: Record) -> Record {
+        let id = record.message.id;
+        let Some(cached) = self.messages.get(&id).filter(|cached| cached.dirty) else { return record };
+        if let Some(update) = &cached.update {
+            record.status = update.status;
+            record.retry_count = update.retry_count;
+            record.processed_at = update.processed_at;
+            record.error_message.clone_from(&update.error);
+            record.dead_reason.clone_from(&update.dead_reason);
+        }
+        let delivery = cached.delivery.as_ref();
+        if let Some(delivery) = delivery {
+            record.status = delivery.status;
+            record.retry_count = delivery.retry_count;
+            record.error_message.clone_from(&delivery.error);
+        }
+        let lease = delivery.and_then(|delivery| delivery.lease);
+        record.holder = lease.map(|lease| ClaimHolder { node: lease.owner, until: lease.lease_end });
+        record.retry_at = delivery.filter(|_| lease.is_none()).map(|delivery| delivery.due);
+        for (_, attempt) in self.attempts.iter().filter(|(of, _)| *of == id) {
+            record.attempts.retain(|other| other.number != attempt.number);
+            record.attempts.push(attempt.clone());
+        }
+        record.attempts.sort_by_key(|attempt| attempt.number);
+        record
     }
 }

@@ -1,20 +1,25 @@
 //! Compares indexes with their tables. An index that has lost an entry hides a row, and no other check finds that in a large
 //! database.
 
-use std::time::Duration;
+use std::sync::LazyLock;
 
 use sqlx::Sqlite;
 
 use super::Reader;
+use super::scrub::{SELECT_MESSAGE_BY_SEQ, STEP_DELAY};
 use crate::sqlite::error::DbError;
-use crate::sqlite::record::{SELECT_BY_SEQ, read_message};
-use crate::sqlite::row::{DeliveryRow, open_columns};
+use crate::sqlite::table::{deliveries, messages};
 
-/// Pause between two steps, so that other reads can proceed.
-pub(super) const STEP_DELAY: Duration = Duration::from_millis(20);
+static SELECT_DELIVERY_BY_SEQ: LazyLock<String> = LazyLock::new(|| {
+    format!("SELECT {} FROM deliveries d NOT INDEXED WHERE d.seq = ?", deliveries::select_all())
+});
 
-const SELECT_DELIVERY_BY_SEQ: &str =
-    concat!("SELECT ", open_columns!(), " FROM deliveries d NOT INDEXED WHERE d.seq = ?");
+/// The rows that have a checksum.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CheckedRow {
+    Delivery,
+    Message,
+}
 
 /// The indexes of one table.
 struct Table {
@@ -22,8 +27,8 @@ struct Table {
     /// Selects the last of the next 500 rows to compare. `None` for a table that holds only open messages, which is compared at
     /// once.
     step: Option<&'static str>,
-    /// Reads a row by its number. `None` for a table whose rows have no checksum.
-    row: Option<&'static str>,
+    /// `None` for a table whose rows have no checksum.
+    row: Option<CheckedRow>,
 }
 
 /// An index that can be rebuilt from its table.
@@ -167,15 +172,15 @@ static MESSAGES: [Index; 7] = [
 
 /// All tables with indexes but `idempotency`, whose rows have no numbers ([`Reader::scrub_keys`]).
 static TABLES: [Table; 4] = [
-    Table { indexes: &DELIVERIES, step: None, row: Some(SELECT_DELIVERY_BY_SEQ) },
+    Table { indexes: &DELIVERIES, step: None, row: Some(CheckedRow::Delivery) },
     Table { indexes: &HELD, step: None, row: None },
     Table { indexes: &ARCHIVE, step: step!("archive"), row: None },
-    Table { indexes: &MESSAGES, step: step!("messages"), row: Some(SELECT_BY_SEQ) },
+    Table { indexes: &MESSAGES, step: step!("messages"), row: Some(CheckedRow::Message) },
 ];
 
 impl Reader {
     /// Finds indexes that lack entries of intact rows. The entry of a damaged row may be correct, so it does not count. Like
-    /// [`Self::look_through`], forces no commits, unless it restores an id.
+    /// [`Self::scrub_messages`], forces no commits, unless it restores an id.
     pub(in crate::sqlite) async fn incomplete_indexes(&self) -> Result<Vec<&'static Index>, DbError> {
         let mut incomplete = Vec::new();
         for table in &TABLES {
@@ -210,8 +215,8 @@ impl Reader {
             };
             let found = query.fetch_all(&self.pool()).await;
             let found = found.map_err(DbError::sql("comparing indexes with their tables"))?;
-            let known = incomplete.iter().any(|known| std::ptr::eq(*known, index));
-            if !known && self.any_intact(&found, table.row).await? {
+            let is_listed = incomplete.iter().any(|listed| std::ptr::eq(*listed, index));
+            if !is_listed && self.any_intact(&found, table.row).await? {
                 incomplete.push(index);
             }
         }
@@ -225,24 +230,27 @@ impl Reader {
         rebuilt.map(drop).map_err(DbError::sql("rebuilding an index"))
     }
 
-    async fn any_intact(&self, numbers: &[i64], row: Option<&'static str>) -> Result<bool, DbError> {
-        let Some(query) = row else { return Ok(!numbers.is_empty()) };
+    async fn any_intact(&self, numbers: &[i64], kind: Option<CheckedRow>) -> Result<bool, DbError> {
+        let Some(kind) = kind else { return Ok(!numbers.is_empty()) };
+        let query = match kind {
+            CheckedRow::Delivery => SELECT_DELIVERY_BY_SEQ.as_str(),
+            CheckedRow::Message => SELECT_MESSAGE_BY_SEQ.as_str(),
+        };
         for number in numbers {
-            let found = sqlx::query(query).bind(number).fetch_optional(&self.pool()).await;
+            let row = sqlx::query(query).bind(number).fetch_optional(&self.pool()).await;
             // The message may have ended in the meantime.
-            let Some(found) = found.map_err(DbError::sql("reading a row that an index lacks"))? else {
+            let Some(row) = row.map_err(DbError::sql("reading a row that an index lacks"))? else {
                 continue;
             };
-            let read = if query == SELECT_DELIVERY_BY_SEQ {
-                DeliveryRow::read(&found, 0).map(drop)
-            } else {
-                read_message(&found, 0).map(drop)
+            let read = match kind {
+                CheckedRow::Delivery => deliveries::read(&row).map(drop),
+                CheckedRow::Message => messages::read_message(&row).map(drop),
             };
             match read {
                 Ok(()) => return Ok(true),
                 Err(error) => tracing::error!(%error, "a row of the message database is damaged"),
             }
-            if query == SELECT_BY_SEQ {
+            if kind == CheckedRow::Message {
                 // Before an index is rebuilt with the wrong id, and hides the message.
                 self.restore_id(*number).await?;
             }

@@ -1,6 +1,7 @@
-//! Lists messages by running the walks of [`listing`](crate::list) on SQLite's indexes.
+//! Lists messages by running the scans of [`listing`](crate::listing) on SQLite's indexes.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, Filter, Page};
@@ -8,10 +9,11 @@ use sqlx::{QueryBuilder, Sqlite, SqliteConnection};
 
 use super::Reader;
 use crate::listing::{IndexScan, PageCandidates, ScanResult, ScanState, plan_scans};
-use crate::sqlite::bulk::BulkStatement;
+use crate::sqlite::bulk::{BulkStatement, bind_id};
+use crate::sqlite::column::{self, blob};
 use crate::sqlite::error::DbError;
 use crate::sqlite::record::records;
-use crate::sqlite::row::{self, blob};
+use crate::sqlite::table::messages::SIZE;
 
 impl Reader {
     /// Reads one page, newest first, without attempts.
@@ -38,24 +40,21 @@ impl Reader {
 }
 
 /// Reads only the sizes, because the content may be spread over many pages of the database.
-static SELECT_SIZES: BulkStatement = BulkStatement::new(
-    "sizing messages",
-    "SELECT m.id, octet_length(m.content) + coalesce(octet_length(m.metadata), 0) FROM messages m WHERE m.id IN (",
-    "?",
-    ")",
-);
+static SELECT_SIZES: LazyLock<BulkStatement> = LazyLock::new(|| {
+    BulkStatement::in_list(
+        "sizing messages",
+        &format!("SELECT m.id AS id, {SIZE} AS size FROM messages m WHERE m.id"),
+    )
+});
 
 async fn sizes(
     connection: &mut SqliteConnection,
     ids: &[MessageId],
 ) -> Result<HashMap<MessageId, usize>, DbError> {
     let mut sizes = HashMap::with_capacity(ids.len());
-    for found in &SELECT_SIZES.fetch(connection, ids, |query, id| query.bind(blob(*id))).await? {
-        let bytes: i64 = row::get(found, 1, "size")?;
-        sizes.insert(
-            row::message_id(row::get(found, 0, "id")?)?,
-            usize::try_from(bytes).unwrap_or(usize::MAX),
-        );
+    for row in &SELECT_SIZES.fetch(connection, ids, bind_id).await? {
+        let bytes: i64 = column::get(row, "size")?;
+        sizes.insert(column::message_id(row, "id")?, usize::try_from(bytes).unwrap_or(usize::MAX));
     }
     Ok(sizes)
 }
@@ -76,22 +75,21 @@ impl IndexScan {
                 .fetch_all(&mut *connection)
                 .await
                 .map_err(DbError::sql("walking over messages"))?;
-            let step = rows.iter().map(|found| {
-                Ok((row::message_id(row::get(found, 0, "id")?)?, row::get::<bool>(found, 1, "hit")?))
-            });
+            let step =
+                rows.iter().map(|row| Ok((column::message_id(row, "id")?, column::get::<bool>(row, "hit")?)));
             if let Some(found) = state.step(step.collect::<Result<_, DbError>>()?) {
                 return Ok(found);
             }
         }
     }
 
-    /// Selects the next ids of this walk, each with whether the rest of the filter matches.
+    /// Selects the next ids of this scan, each with whether the rest of the filter matches.
     fn query(&self, filter: &Filter, state: &ScanState) -> QueryBuilder<Sqlite> {
         let mut query = QueryBuilder::new("SELECT ");
         let (id, table) = self.source();
-        query.push(id).push(", (1 = 1");
+        query.push(id).push(" AS id, (1 = 1");
         self.push_filter(filter, &mut query);
-        query.push(")").push(table);
+        query.push(") AS hit").push(table);
         self.push_index_condition(&mut query);
         if let Some(from) = state.from {
             query.push(" AND ").push(id).push(" < ").push_bind(blob(from));
@@ -99,7 +97,7 @@ impl IndexScan {
         if let Some(until) = state.until {
             query.push(" AND ").push(id).push(" >= ").push_bind(blob(until));
         }
-        query.push(" ORDER BY ").push(id).push(" DESC LIMIT ").push_bind(state.batch_size);
+        query.push(" ORDER BY ").push(id).push(" DESC LIMIT +").push_bind(state.batch_size);
         query
     }
 
@@ -127,7 +125,7 @@ impl IndexScan {
         }
     }
 
-    /// Adds the walk's condition on its index. Statuses are written as literals, because otherwise SQLite does not use a
+    /// Adds the scan's condition on its index. Statuses are written as literals, because otherwise SQLite does not use a
     /// partial index.
     fn push_index_condition(&self, query: &mut QueryBuilder<Sqlite>) {
         match self {
@@ -154,7 +152,7 @@ impl IndexScan {
         };
     }
 
-    /// Adds every condition of the filter. Repeating those that the walk already guarantees costs nothing.
+    /// Adds every condition of the filter. Repeating those that the scan already guarantees costs nothing.
     fn push_filter(&self, filter: &Filter, query: &mut QueryBuilder<Sqlite>) {
         if let Some(status) = filter.status {
             let column = match self {

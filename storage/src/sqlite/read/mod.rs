@@ -1,40 +1,33 @@
 //! Reads the state applied on this node, using separate connections.
 
 mod audit;
-mod count;
-mod dead_groups;
+mod counts;
+mod dead_letters;
 mod held;
 mod indexes;
 mod integrity;
 mod keys;
 mod list;
 mod queue;
-mod record;
-mod replace;
-mod restore_id;
-mod retention;
-mod scheduled;
+mod scrub;
 
-pub(super) use audit::record as read_audit;
-pub(super) use held::read_hold;
-
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::id::ServiceName;
-use hub_core::message::QueueStats;
-use hub_core::port::Backlog;
+use hub_core::id::{MessageId, ServiceName};
+use hub_core::message::{QueueStats, Record};
 use hub_core::time::Timestamp;
 use parking_lot::RwLock;
-use sqlx::sqlite::{SqlitePool, SqlitePoolOptions, SqliteRow};
+use sqlx::sqlite::{SqlitePool, SqlitePoolOptions};
 use sqlx::{ConnectOptions, SqliteConnection};
 use tokio::sync::SetOnce;
 
 use super::damaged::DamagedMessages;
 use super::database;
 use super::error::DbError;
-use super::row;
+use super::record::with_attempts;
 use super::vacuum::FreeBytes;
 use super::writer::{PausedWriter, Writer};
 
@@ -52,46 +45,12 @@ pub struct Reader {
     damaged: DamagedMessages,
 }
 
-/// The counters of targets `b`; `$claimed` is the age of the oldest claimed message.
-macro_rules! backlog_query {
-    ($claimed:literal) => {
-        concat!(
-            "SELECT b.target, b.depth, b.in_flight, b.accepted_total, b.delivered_total, b.dead_letters, b.bytes, \
-             (SELECT d.created_at FROM deliveries d INDEXED BY deliveries_target \
-              WHERE d.target = b.target AND d.owner IS NULL ORDER BY d.id LIMIT 1), ",
-            $claimed,
-            " FROM backlog b"
-        )
-    };
-}
-
-/// No index leads from a target to its claimed messages. So this reads all of them once, instead of once for each target.
-const BACKLOGS: &str = concat!(
-    backlog_query!("c.oldest"),
-    " LEFT JOIN (SELECT d.target, min(d.created_at) AS oldest FROM deliveries d INDEXED BY deliveries_lease \
-      WHERE d.owner IS NOT NULL GROUP BY d.target) c ON c.target = b.target ORDER BY b.target"
-);
-const BACKLOG: &str = concat!(
-    backlog_query!(
-        "CASE WHEN b.in_flight > 0 THEN (SELECT min(d.created_at) FROM deliveries d INDEXED BY deliveries_lease \
-          WHERE d.owner IS NOT NULL AND d.target = b.target) END"
-    ),
-    " WHERE b.target = ?"
-);
-
 fn pool(path: &Path, connections: u32) -> SqlitePool {
     SqlitePoolOptions::new()
         .max_connections(connections)
         .test_before_acquire(false)
         .acquire_timeout(Duration::from_secs(10))
         .connect_lazy_with(database::options(path).read_only(true).pragma("cache_size", "-4096"))
-}
-
-fn backlog(found: &SqliteRow) -> Result<Backlog, DbError> {
-    let waiting = row::optional_time(found, 7, "created_at")?;
-    let claimed = row::optional_time(found, 8, "created_at")?;
-    let oldest = waiting.into_iter().chain(claimed).min();
-    Ok(Backlog { oldest, ..database::counters(found, 1)?.backlog() })
 }
 
 impl Reader {
@@ -115,6 +74,24 @@ impl Reader {
             Some(writer) => writer.clock().await,
             None => Timestamp::EPOCH,
         }
+    }
+
+    /// One message with its attempts. Senders often ask for a message that they have just sent, so this forces no commit: the
+    /// writer answers if the message has changes that readers do not see yet.
+    ///
+    /// # Errors
+    /// The database cannot be read, or the message is damaged.
+    pub async fn record(&self, id: MessageId) -> Result<Option<Record>, DbError> {
+        if let Some(writer) = &self.writer
+            && let ControlFlow::Break(changed) = writer.record(id).await?
+        {
+            return Ok(changed);
+        }
+        let during = "reading a message";
+        let mut transaction = self.pool().begin().await.map_err(DbError::sql(during))?;
+        let record = with_attempts(&mut transaction, id, self.damaged()).await?;
+        transaction.commit().await.map_err(DbError::sql(during))?;
+        Ok(record)
     }
 
     /// The individual messages found to be damaged.
@@ -147,8 +124,8 @@ impl Reader {
     }
 
     /// Records damage.
-    pub(super) fn report_damage(&self, fault: &DbError) {
-        if let DbError::Corrupt(reason) = fault {
+    pub(super) fn report_damage(&self, error: &DbError) {
+        if let DbError::Corrupt(reason) = error {
             tracing::error!(%reason, "the message database is damaged; this node stops");
             // The first reason is kept.
             let _first = self.damage.set(reason.clone());
@@ -202,25 +179,6 @@ impl Reader {
 
     fn pool(&self) -> SqlitePool {
         self.pool.read().clone()
-    }
-
-    /// One target's counters.
-    pub(super) async fn backlog(&self, target: &ServiceName) -> Result<Backlog, DbError> {
-        let found = sqlx::query(BACKLOG)
-            .bind(target.as_str())
-            .fetch_optional(&self.up_to_date_pool().await?)
-            .await
-            .map_err(DbError::sql("reading a backlog"))?;
-        found.map_or_else(|| Ok(Backlog::default()), |found| backlog(&found))
-    }
-
-    /// The counters of all targets.
-    pub(super) async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, DbError> {
-        let rows = sqlx::query(BACKLOGS)
-            .fetch_all(&self.up_to_date_pool().await?)
-            .await
-            .map_err(DbError::sql("reading backlogs"))?;
-        rows.iter().map(|found| Ok((row::service(found, 0, "target")?, backlog(found)?))).collect()
     }
 }
 

@@ -8,12 +8,12 @@ use hub_core::port::RetryScope;
 use hub_core::time::Timestamp;
 
 use super::Reader;
+use crate::sqlite::column;
 use crate::sqlite::error::DbError;
-use crate::sqlite::row;
 
-const ENDED_TARGETS: &str = "SELECT e.target, sum(e.old) FROM (SELECT d.target, \
+const ENDED_TARGETS: &str = "SELECT e.target AS target, sum(e.old) AS old FROM (SELECT d.target, \
       d.expires_at IS NULL OR d.expires_at > ?1 AS old FROM deliveries d \
-     INDEXED BY deliveries_end WHERE d.owner IS NULL AND d.ends_at <= ?1 ORDER BY d.ends_at, d.id LIMIT ?2) e \
+     INDEXED BY deliveries_end WHERE d.owner IS NULL AND d.ends_at <= ?1 ORDER BY d.ends_at, d.id LIMIT +?2) e \
      GROUP BY e.target";
 
 const ANY_WORK: &str = "SELECT \
@@ -23,20 +23,21 @@ const ANY_WORK: &str = "SELECT \
      OR EXISTS (SELECT 1 FROM messages m INDEXED BY messages_final \
       WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at <= ?2) \
      OR EXISTS (SELECT 1 FROM idempotency i INDEXED BY idempotency_age WHERE i.stored_at <= ?3) \
-     OR EXISTS (SELECT 1 FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL AND h.expires_at <= ?1), \
-     (SELECT min(d.ends_at) FROM deliveries d INDEXED BY deliveries_end WHERE d.owner IS NULL), \
-     (SELECT min(h.expires_at) FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL)";
+     OR EXISTS (SELECT 1 FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL AND h.expires_at <= ?1) \
+      AS has_work, \
+     (SELECT min(d.ends_at) FROM deliveries d INDEXED BY deliveries_end WHERE d.owner IS NULL) AS ends_at, \
+     (SELECT min(h.expires_at) FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL) AS expires_at";
 
 /// Messages of a target that wait for a later retry, walked priority by priority in the order in which they are due.
-const RETRIES: &str = "SELECT d.id FROM (SELECT 9 AS priority UNION ALL SELECT 8 UNION ALL SELECT 7 UNION ALL SELECT 6 \
+const RETRIES: &str = "SELECT d.id AS id FROM (SELECT 9 AS priority UNION ALL SELECT 8 UNION ALL SELECT 7 UNION ALL SELECT 6 \
       UNION ALL SELECT 5 UNION ALL SELECT 4 UNION ALL SELECT 3 UNION ALL SELECT 2 UNION ALL SELECT 1 \
       UNION ALL SELECT 0) p CROSS JOIN deliveries d INDEXED BY deliveries_retry \
      WHERE d.target = ?1 AND d.priority = p.priority AND d.status = 'retrying' AND d.due > ?2 \
       AND (?3 OR NOT EXISTS (SELECT 1 FROM attempts a WHERE a.id = d.id AND a.number = d.attempt AND a.error_class = ?4)) \
-     LIMIT ?5";
+     LIMIT +?5";
 
 /// The newest due message of a target that has not failed yet.
-const UNTRIED: &str = "SELECT d.id FROM deliveries d INDEXED BY deliveries_target \
+const UNTRIED: &str = "SELECT d.id AS id FROM deliveries d INDEXED BY deliveries_target \
      WHERE d.target = ?1 AND d.owner IS NULL AND d.due <= ?2 AND d.error_message IS NULL \
       AND (d.expires_at IS NULL OR d.expires_at > ?2) ORDER BY d.id DESC LIMIT 1";
 
@@ -84,13 +85,13 @@ impl Reader {
         target: &ServiceName,
         now: Timestamp,
     ) -> Result<Option<MessageId>, DbError> {
-        let found = sqlx::query(UNTRIED)
+        let row = sqlx::query(UNTRIED)
             .bind(target.as_str())
             .bind(now.as_millis())
             .fetch_optional(&self.up_to_date_pool().await?)
             .await
             .map_err(DbError::sql("looking for a message that has not failed"))?;
-        found.map(|found| row::message_id(row::get(&found, 0, "id")?)).transpose()
+        row.map(|row| column::message_id(&row, "id")).transpose()
     }
 
     /// Up to `limit` messages of a target that wait for a retry after `now`.
@@ -110,7 +111,7 @@ impl Reader {
             .fetch_all(&self.up_to_date_pool().await?)
             .await
             .map_err(DbError::sql("looking for retries"))?;
-        rows.iter().map(|found| row::message_id(row::get(found, 0, "id")?)).collect()
+        rows.iter().map(|row| column::message_id(row, "id")).collect()
     }
 
     /// The messages that a sweep at `now` would end, among the first `limit` messages.
@@ -123,15 +124,15 @@ impl Reader {
     ) -> Result<SweepPreview, DbError> {
         let during = "looking for messages to sweep";
         let pool = self.up_to_date_pool().await?;
-        let found = sqlx::query(ANY_WORK)
+        let row = sqlx::query(ANY_WORK)
             .bind(now.as_millis())
             .bind(now.minus(retention).as_millis())
             .bind(now.minus(key_lifetime).as_millis())
             .fetch_one(&pool)
             .await
             .map_err(DbError::sql(during))?;
-        let has_work: bool = row::get(&found, 0, "work")?;
-        let ends = [row::optional_time(&found, 1, "ends_at")?, row::optional_time(&found, 2, "expires_at")?];
+        let has_work: bool = column::get(&row, "has_work")?;
+        let ends = [column::optional_time(&row, "ends_at")?, column::optional_time(&row, "expires_at")?];
         let next = ends.into_iter().flatten().min();
         let mut targets = Vec::new();
         if has_work {
@@ -141,9 +142,8 @@ impl Reader {
                 .fetch_all(&pool)
                 .await
                 .map_err(DbError::sql(during))?;
-            for found in &rows {
-                let old: i64 = row::get(found, 1, "old")?;
-                targets.push((row::service(found, 0, "target")?, old.cast_unsigned()));
+            for row in &rows {
+                targets.push((column::parse(row, "target")?, column::unsigned(row, "old")?));
             }
         }
         Ok(SweepPreview { has_work, targets, next })

@@ -30,7 +30,7 @@ use hub_core::reloadable::Reloadable;
 use super::command::{Command, Insert, Item, Reply, Sweep};
 use super::feed::Feed;
 use super::read::Reader;
-use super::row::KEY_LIFETIME;
+use super::table::idempotency::KEY_LIFETIME;
 
 pub use disk::{DiskGuard, DiskLimit};
 pub use service::StoreService;

@@ -17,7 +17,7 @@ use crate::sqlite::error::DbError;
 use crate::sqlite::folder::DatabaseFolder;
 use crate::sqlite::read::Reader;
 use crate::sqlite::recount::recount;
-use crate::sqlite::{Export, RepairReport, SqliteMachine, database, record, repair};
+use crate::sqlite::{Export, RepairReport, SqliteMachine, database, record, repair, table};
 
 #[tokio::test]
 async fn a_flipped_byte_is_noticed_or_harmless() {
@@ -179,7 +179,7 @@ async fn a_counter_of_dead_letters_stays_if_an_index_has_lost_them() {
     let path = DatabaseFolder::open(folder.path()).unwrap().database();
     empty_index(&path, "messages_dead").await;
     let mut connection = database::connect(&path).await.unwrap();
-    let (_, mut ledger) = database::read_state(&mut connection).await.unwrap();
+    let (_, mut ledger) = table::machine::read_state(&mut connection).await.unwrap();
     recount(&mut connection, &mut ledger).await.unwrap();
     assert_eq!(ledger.backlog[&target].dead_letters, 1);
 }
@@ -435,6 +435,45 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
     let later = Record { status: Status::Expired, ..whole.clone() };
     reader.replace(&later).await.unwrap();
     assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), whole, "its end follows the log");
+}
+
+/// All columns of a message, as SQL literals.
+async fn stored_columns(machine: &SqliteMachine, seq: i64) -> Vec<(String, String)> {
+    let mut paused = machine.writer().pause().await.unwrap();
+    let names = sqlx::query_scalar("SELECT name FROM pragma_table_info('messages') ORDER BY name");
+    let names: Vec<String> = names.fetch_all(paused.connection()).await.unwrap();
+    let mut columns = Vec::new();
+    for name in names {
+        let query = sqlx::AssertSqlSafe(format!("SELECT quote({name}) FROM messages WHERE seq = {seq}"));
+        columns.push((name, sqlx::query_scalar(query).fetch_one(paused.connection()).await.unwrap()));
+    }
+    columns
+}
+
+/// A new column fails here until a repair restores it, or until it is listed as one that a replica does not have.
+#[tokio::test]
+async fn a_replica_restores_every_column_that_it_has() {
+    let folder = tempfile::tempdir().unwrap();
+    let machine = five_messages(folder.path()).await;
+    let replica = machine.reader().record(id(3)).await.unwrap().unwrap();
+    let before = stored_columns(&machine, 3).await;
+
+    let mut paused = machine.writer().pause().await.unwrap();
+    let damage = "SELECT group_concat(name || ' = CAST(77 AS ' || type || ')') FROM pragma_table_info('messages') \
+                  WHERE name NOT IN ('seq', 'id')";
+    let damage: String = sqlx::query_scalar(damage).fetch_one(paused.connection()).await.unwrap();
+    let damage = sqlx::AssertSqlSafe(format!("UPDATE messages SET {damage} WHERE seq = 3"));
+    sqlx::query(damage).execute(paused.connection()).await.unwrap();
+    drop(paused);
+
+    machine.reader().replace(&replica).await.unwrap();
+    let after = stored_columns(&machine, 3).await;
+    let still_damaged: Vec<&str> =
+        before.iter().filter(|column| !after.contains(column)).map(|(name, _)| name.as_str()).collect();
+    assert_eq!(
+        still_damaged,
+        ["attempt", "correlation_id", "last_request", "may_have_arrived", "too_old_at"]
+    );
 }
 
 /// Five messages, of which the row of the third has a flipped bit in its id. The indexes have the true id.

@@ -1,0 +1,164 @@
+//! Reads the rows that commands need into the working set, in bulk.
+
+use std::collections::HashSet;
+use std::sync::LazyLock;
+
+use hub_core::id::MessageId;
+use hub_core::port::Entry;
+use uuid::Uuid;
+
+use super::applier::{Applier, CachedMessage};
+use super::working_set::WorkingSet;
+use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
+use crate::sqlite::column;
+use crate::sqlite::command::Command;
+use crate::sqlite::error::DbError;
+use crate::sqlite::table::deliveries;
+use crate::sqlite::table::idempotency::{self, ScopedKey, scoped_key};
+use crate::sqlite::table::messages::MessageState;
+
+/// Only delivery rows, which are enough to settle, expedite or claim.
+static SELECT_DELIVERIES: LazyLock<BulkStatement> = LazyLock::new(|| {
+    let head = format!("SELECT {} FROM deliveries d WHERE d.id", deliveries::select_all());
+    BulkStatement::in_list("reading open messages", &head)
+});
+
+/// Messages with their delivery rows: for inserts (which nearly always find nothing) and for operators' commands.
+static SELECT_MESSAGES: LazyLock<BulkStatement> = LazyLock::new(|| {
+    let head = format!(
+        "SELECT {}, {} FROM messages m LEFT JOIN deliveries d ON d.id = m.id WHERE m.id",
+        MessageState::select(),
+        deliveries::select_all()
+    );
+    BulkStatement::in_list("reading messages", &head)
+});
+
+const SELECT_MAX_ID: &str =
+    "SELECT max(id) FROM (SELECT max(id) AS id FROM messages UNION ALL SELECT max(id) FROM deliveries)";
+
+/// The rows that a batch of entries touches.
+#[derive(Default)]
+struct ReadSet {
+    messages: Vec<MessageId>,
+    deliveries: Vec<MessageId>,
+    keys: Vec<ScopedKey>,
+}
+
+impl ReadSet {
+    fn of(entries: &[Entry<Command>]) -> Self {
+        let mut reads = Self::default();
+        let mut seen = HashSet::new();
+        let mut settled = Vec::new();
+        let mut keys = HashSet::new();
+        for submitted in entries.iter().flat_map(|entry| &entry.commands) {
+            match &submitted.command {
+                Command::Insert(insert) => {
+                    for item in &insert.items {
+                        reads.messages.extend(seen.insert(item.message.id).then_some(item.message.id));
+                        if let Some(key) = &item.message.idempotency {
+                            let name = scoped_key(key);
+                            reads.keys.extend(keys.insert(name.clone()).then_some(name));
+                        }
+                    }
+                }
+                Command::Cancel(id) | Command::Replay(id) | Command::Discard(id) => {
+                    reads.messages.extend(seen.insert(*id).then_some(*id));
+                }
+                Command::Settle(all) => settled.extend(all.iter().map(|one| one.claim.message)),
+                Command::MakeDue(ids) | Command::Expedite(ids) => settled.extend(ids),
+                Command::ClaimOne(claim) => settled.push(claim.message),
+                Command::DropDeadLetters(ids) => {
+                    reads.messages.extend(ids.iter().copied().filter(|id| seen.insert(*id)));
+                }
+                Command::EndHold(hold_ends) => {
+                    let fresh =
+                        hold_ends.iter().map(|decision| decision.message).filter(|id| seen.insert(*id));
+                    reads.messages.extend(fresh);
+                }
+                Command::Claim(_)
+                | Command::Sweep(_)
+                | Command::Audit(_)
+                | Command::PruneAudit(_)
+                | Command::Archive(_)
+                | Command::PruneArchive(_) => {}
+            }
+        }
+        reads.deliveries.extend(settled.into_iter().filter(|id| seen.insert(*id)));
+        reads
+    }
+}
+
+impl Applier<'_> {
+    /// Reads the rows that `entries` touch and that the set lacks.
+    pub(super) async fn load(&mut self, entries: &[Entry<Command>]) -> Result<(), DbError> {
+        let ReadSet { mut messages, mut deliveries, mut keys } = ReadSet::of(entries);
+        // Of these, the set has only the delivery row. They are read again.
+        let partial =
+            |set: &WorkingSet, id| set.messages.get(id).is_some_and(|cached| cached.state.is_none());
+        let again: Vec<MessageId> = messages.iter().filter(|id| partial(self.set, id)).copied().collect();
+        if !again.is_empty() {
+            self.flush().await?;
+            for id in &again {
+                self.set.messages.remove(id);
+            }
+        }
+        let max_id = self.max_id().await?;
+        let is_missing = |id: &MessageId| *id <= max_id && !self.set.messages.contains_key(id);
+        messages.retain(is_missing);
+        deliveries.retain(is_missing);
+        keys.retain(|name| !self.set.keys.contains_key(name));
+        for row in &SELECT_DELIVERIES.fetch(self.connection, &deliveries, bind_id).await? {
+            if let Some(delivery) = deliveries::read(row)? {
+                self.cache_delivery(delivery);
+            }
+        }
+        self.load_messages(&messages).await?;
+        self.set.keys.extend(idempotency::find(self.connection, &keys).await?);
+        Ok(())
+    }
+
+    /// An id that no message in the database exceeds.
+    async fn max_id(&mut self) -> Result<MessageId, DbError> {
+        if let Some(max_id) = self.set.max_id {
+            return Ok(max_id);
+        }
+        let found =
+            sqlx::query_scalar::<_, Option<Vec<u8>>>(SELECT_MAX_ID).fetch_one(&mut *self.connection).await;
+        let found = found.map_err(DbError::sql("looking for the newest message"))?;
+        // If the id is damaged, every message is looked up.
+        let max_id = found.map_or(Uuid::nil(), |bytes| Uuid::from_slice(&bytes).unwrap_or(Uuid::max()));
+        Ok(*self.set.max_id.insert(MessageId(max_id)))
+    }
+
+    /// Reads messages with their delivery rows. None of them may already be in the set.
+    pub(super) async fn load_messages(&mut self, ids: &[MessageId]) -> Result<(), DbError> {
+        for row in &SELECT_MESSAGES.fetch(self.connection, ids, bind_id).await? {
+            let id = column::message_id(row, "id")?;
+            let state = MessageState::read(row)?;
+            let delivery = deliveries::read(row)?;
+            let cached = CachedMessage {
+                seq: column::get(row, "seq")?,
+                state: Some(state),
+                delivery_stored: delivery.is_some(),
+                delivery,
+                dirty: false,
+                update: None,
+            };
+            self.set.messages.insert(id, cached);
+        }
+        Ok(())
+    }
+
+    /// Adds the delivery rows that a query finds to the set. The query must select [`deliveries::select_all`].
+    pub(super) async fn load_deliveries(&mut self, query: Query) -> Result<Vec<MessageId>, DbError> {
+        let rows =
+            query.fetch_all(&mut *self.connection).await.map_err(DbError::sql("looking for messages"))?;
+        let mut ids = Vec::with_capacity(rows.len());
+        for row in &rows {
+            if let Some(delivery) = deliveries::read(row)? {
+                ids.push(self.cache_delivery(delivery));
+            }
+        }
+        Ok(ids)
+    }
+}

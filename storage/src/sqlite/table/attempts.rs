@@ -1,0 +1,104 @@
+//! The table `attempts`: the attempts to deliver each message, as they ended.
+
+use std::sync::LazyLock;
+
+use hub_core::delivery::AttemptOutcome;
+use hub_core::id::{MessageId, NodeId};
+use hub_core::message::Attempt;
+use sqlx::SqliteConnection;
+use sqlx::sqlite::SqliteRow;
+
+use super::{assignments, select_list};
+use crate::sqlite::bulk::{BulkStatement, Query};
+use crate::sqlite::column::{self, blob};
+use crate::sqlite::error::DbError;
+
+/// In the order of [`bind`].
+pub(super) const COLUMNS: &[&str] = &[
+    "id",
+    "number",
+    "node",
+    "started_at",
+    "duration_ms",
+    "outcome",
+    "http_status",
+    "instance",
+    "error_class",
+    "response",
+];
+
+const OUTCOMES: [AttemptOutcome; 6] = [
+    AttemptOutcome::Delivered,
+    AttemptOutcome::Failed,
+    AttemptOutcome::Rejected,
+    AttemptOutcome::NotSent,
+    AttemptOutcome::NoAnswer,
+    AttemptOutcome::HubFault,
+];
+
+/// Selects all columns of an attempt `a`.
+pub(in crate::sqlite) fn select_all() -> String {
+    select_list("a", COLUMNS)
+}
+
+pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Attempt, DbError> {
+    let name: &str = column::get(row, "outcome")?;
+    let outcome = OUTCOMES.into_iter().find(|outcome| outcome.as_str() == name);
+    Ok(Attempt {
+        number: column::get(row, "number")?,
+        node: NodeId(column::unsigned(row, "node")?),
+        instance: column::optional_parse(row, "instance")?,
+        started_at: column::time(row, "started_at")?,
+        duration_ms: column::get(row, "duration_ms")?,
+        outcome: outcome.ok_or_else(|| DbError::Corrupt(format!("column outcome: {name:?}")))?,
+        http_status: column::get(row, "http_status")?,
+        error_class: column::optional_text(row, "error_class")?,
+        response: column::optional_text(row, "response")?,
+    })
+}
+
+fn bind(query: Query, id: MessageId, attempt: &Attempt) -> Query {
+    let Attempt {
+        number,
+        node,
+        instance,
+        started_at,
+        duration_ms,
+        outcome,
+        http_status,
+        error_class,
+        response,
+    } = attempt;
+    query
+        .bind(blob(id))
+        .bind(i64::from(*number))
+        .bind(node.0.cast_signed())
+        .bind(started_at.as_millis())
+        .bind(i64::from(*duration_ms))
+        .bind(outcome.as_str())
+        .bind(http_status.map(i64::from))
+        .bind(instance.as_ref().map(|instance| instance.as_str().to_owned()))
+        .bind(error_class.clone())
+        .bind(response.clone())
+}
+
+pub(in crate::sqlite) async fn upsert(
+    connection: &mut SqliteConnection,
+    attempts: &[(MessageId, Attempt)],
+) -> Result<(), DbError> {
+    static UPSERT: LazyLock<BulkStatement> =
+        LazyLock::new(|| BulkStatement::insert("writing attempts", "REPLACE INTO attempts", COLUMNS));
+    UPSERT.execute(connection, attempts, |query, (id, attempt)| bind(query, *id, attempt)).await
+}
+
+/// Overwrites an attempt with what another node has. It adds no row: that node may have applied more of the log.
+pub(in crate::sqlite) async fn overwrite(
+    connection: &mut SqliteConnection,
+    id: MessageId,
+    attempt: &Attempt,
+) -> sqlx::Result<()> {
+    static OVERWRITE: LazyLock<String> =
+        LazyLock::new(|| format!("UPDATE attempts SET {} WHERE id = ? AND number = ?", assignments(COLUMNS)));
+    let query = bind(sqlx::query(OVERWRITE.as_str()), id, attempt).bind(blob(id)).bind(attempt.number);
+    query.execute(connection).await.map(drop)
+}

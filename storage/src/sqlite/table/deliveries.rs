@@ -1,0 +1,235 @@
+//! The table `deliveries`: one narrow row for each open message that is not held.
+
+use std::sync::{Arc, LazyLock};
+
+use hub_core::delivery::AttemptOutcome;
+use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::message::{Attempt, Priority, Status};
+use hub_core::time::Timestamp;
+use sqlx::SqliteConnection;
+use sqlx::sqlite::SqliteRow;
+
+use super::prefixed_list;
+use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
+use crate::sqlite::checksum::Checksum;
+use crate::sqlite::column::{self, blob};
+use crate::sqlite::error::DbError;
+
+/// In the order of [`bind`].
+pub(super) const COLUMNS: &[&str] = &[
+    "id",
+    "seq",
+    "target",
+    "priority",
+    "status",
+    "created_at",
+    "due",
+    "expires_at",
+    "too_old_at",
+    "ends_at",
+    "attempt",
+    "retry_count",
+    "may_have_arrived",
+    "owner",
+    "term",
+    "claimed_at",
+    "lease_end",
+    "error_message",
+    "checksum",
+    "bytes",
+];
+
+/// The error message of an attempt whose node did not report the outcome.
+pub(in crate::sqlite) const UNREPORTED_ERROR: &str =
+    "the node that made the attempt did not report how it ended";
+
+/// The owner of a claim, and its duration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::sqlite) struct Lease {
+    pub(in crate::sqlite) owner: NodeId,
+    pub(in crate::sqlite) term: u64,
+    pub(in crate::sqlite) claimed_at: Timestamp,
+    pub(in crate::sqlite) lease_end: Timestamp,
+}
+
+impl Lease {
+    /// The record of this claim's attempt if its outcome is unknown.
+    pub(in crate::sqlite) fn unreported_attempt(&self, number: u32) -> Attempt {
+        Attempt {
+            number,
+            node: self.owner,
+            instance: None,
+            started_at: self.claimed_at,
+            duration_ms: u32::try_from(self.lease_end.since(self.claimed_at).as_millis()).unwrap_or(u32::MAX),
+            outcome: AttemptOutcome::NoAnswer,
+            http_status: None,
+            error_class: Some("lease_expired".into()),
+            response: None,
+        }
+    }
+}
+
+/// The row of an open message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::sqlite) struct DeliveryRow {
+    pub(in crate::sqlite) id: MessageId,
+    pub(in crate::sqlite) seq: i64,
+    pub(in crate::sqlite) target: ServiceName,
+    pub(in crate::sqlite) priority: Priority,
+    pub(in crate::sqlite) status: Status,
+    pub(in crate::sqlite) created_at: Timestamp,
+    pub(in crate::sqlite) due: Timestamp,
+    pub(in crate::sqlite) expires_at: Option<Timestamp>,
+    pub(in crate::sqlite) too_old_at: Timestamp,
+    /// Number of the last claimed attempt.
+    pub(in crate::sqlite) attempt: u32,
+    pub(in crate::sqlite) retry_count: u32,
+    pub(in crate::sqlite) may_have_arrived: bool,
+    pub(in crate::sqlite) lease: Option<Lease>,
+    pub(in crate::sqlite) error: Option<Arc<str>>,
+    /// Its size in its target's backlog.
+    pub(in crate::sqlite) bytes: u64,
+}
+
+impl DeliveryRow {
+    /// When the message ends if it is still waiting then.
+    pub(in crate::sqlite) fn ends_at(&self) -> Timestamp {
+        self.expires_at.map_or(self.too_old_at, |expires| expires.min(self.too_old_at))
+    }
+
+    /// The checksum over everything that decides what happens to the message; its size does not. Stored checksums must stay
+    /// valid, so a new field may count only when it is set.
+    fn checksum(&self) -> u32 {
+        let Self {
+            id,
+            seq,
+            target,
+            priority,
+            status,
+            created_at,
+            due,
+            expires_at,
+            too_old_at,
+            attempt,
+            retry_count,
+            may_have_arrived,
+            lease,
+            error,
+            bytes: _,
+        } = self;
+        let mut sum = Checksum::new();
+        sum.bytes(id.0.as_bytes()).int(*seq).text(target.as_str());
+        sum.int(priority.get().into()).text(status.as_str());
+        sum.int(created_at.as_millis()).int(due.as_millis());
+        sum.option(expires_at.map(Timestamp::as_millis)).int(too_old_at.as_millis());
+        sum.int(i64::from(*attempt)).int(i64::from(*retry_count)).int(i64::from(*may_have_arrived));
+        if let Some(Lease { owner, term, claimed_at, lease_end }) = lease {
+            sum.int(owner.0.cast_signed()).int(term.cast_signed());
+            sum.int(claimed_at.as_millis()).int(lease_end.as_millis());
+        }
+        sum.text(error.as_deref().unwrap_or_default());
+        sum.0
+    }
+}
+
+/// Selects all columns of a row `d`. Their names begin with `d.`.
+pub(in crate::sqlite) fn select_all() -> String {
+    prefixed_list("d", COLUMNS)
+}
+
+/// Reads a row, and checks it against its checksum; `None` if an outer join found nothing.
+pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Option<DeliveryRow>, DbError> {
+    let Some(id) = column::optional_uuid(row, "d.id")?.map(MessageId) else { return Ok(None) };
+    let lease = match column::get::<Option<i64>>(row, "d.owner")? {
+        Some(owner) => Some(Lease {
+            owner: NodeId(owner.cast_unsigned()),
+            term: column::unsigned(row, "d.term")?,
+            claimed_at: column::time(row, "d.claimed_at")?,
+            lease_end: column::time(row, "d.lease_end")?,
+        }),
+        None => None,
+    };
+    let delivery = DeliveryRow {
+        id,
+        seq: column::get(row, "d.seq")?,
+        target: column::parse(row, "d.target")?,
+        priority: column::priority(row, "d.priority")?,
+        status: column::parse(row, "d.status")?,
+        created_at: column::time(row, "d.created_at")?,
+        due: column::time(row, "d.due")?,
+        expires_at: column::optional_time(row, "d.expires_at")?,
+        too_old_at: column::time(row, "d.too_old_at")?,
+        attempt: column::get(row, "d.attempt")?,
+        retry_count: column::get(row, "d.retry_count")?,
+        may_have_arrived: column::get(row, "d.may_have_arrived")?,
+        lease,
+        error: column::optional_text(row, "d.error_message")?,
+        bytes: column::unsigned(row, "d.bytes")?,
+    };
+    if i64::from(delivery.checksum()) != column::get::<i64>(row, "d.checksum")? {
+        return Err(DbError::Corrupt(format!(
+            "the record of waiting message {id} does not match its checksum (on a lone node, `message-hub cluster recover` \
+             repairs it)"
+        )));
+    }
+    Ok(Some(delivery))
+}
+
+fn bind(query: Query, delivery: &DeliveryRow) -> Query {
+    let DeliveryRow {
+        id,
+        seq,
+        target,
+        priority,
+        status,
+        created_at,
+        due,
+        expires_at,
+        too_old_at,
+        attempt,
+        retry_count,
+        may_have_arrived,
+        lease,
+        error,
+        bytes,
+    } = delivery;
+    query
+        .bind(blob(*id))
+        .bind(*seq)
+        .bind(target.as_str().to_owned())
+        .bind(priority.get())
+        .bind(status.as_str())
+        .bind(created_at.as_millis())
+        .bind(due.as_millis())
+        .bind(expires_at.map(Timestamp::as_millis))
+        .bind(too_old_at.as_millis())
+        .bind(delivery.ends_at().as_millis())
+        .bind(i64::from(*attempt))
+        .bind(i64::from(*retry_count))
+        .bind(i64::from(*may_have_arrived))
+        .bind(lease.map(|lease| lease.owner.0.cast_signed()))
+        .bind(lease.map(|lease| lease.term.cast_signed()))
+        .bind(lease.map(|lease| lease.claimed_at.as_millis()))
+        .bind(lease.map(|lease| lease.lease_end.as_millis()))
+        .bind(error.clone())
+        .bind(i64::from(delivery.checksum()))
+        .bind(bytes.cast_signed())
+}
+
+pub(in crate::sqlite) async fn upsert(
+    connection: &mut SqliteConnection,
+    deliveries: &[DeliveryRow],
+) -> Result<(), DbError> {
+    static UPSERT: LazyLock<BulkStatement> =
+        LazyLock::new(|| BulkStatement::insert("writing open messages", "REPLACE INTO deliveries", COLUMNS));
+    UPSERT.execute(connection, deliveries, bind).await
+}
+
+pub(in crate::sqlite) async fn delete(
+    connection: &mut SqliteConnection,
+    ids: &[MessageId],
+) -> Result<(), DbError> {
+    static DELETE: LazyLock<BulkStatement> =
+        LazyLock::new(|| BulkStatement::in_list("closing messages", "DELETE FROM deliveries WHERE id"));
+    DELETE.execute(connection, ids, bind_id).await
+}

@@ -1,0 +1,83 @@
+//! The table `machine`: one row that says how far the log was applied.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use hub_core::port::AppliedMark;
+use sqlx::SqliteConnection;
+
+use super::{assignments, backlog, select_list};
+use crate::sqlite::apply::MachineState;
+use crate::sqlite::checksum::Checksum;
+use crate::sqlite::column;
+use crate::sqlite::error::DbError;
+
+/// In the order of [`write_mark`].
+pub(super) const COLUMNS: &[&str] = &["applied", "opaque", "clock", "next_seq", "late_settles", "checksum"];
+
+fn checksum(mark: &AppliedMark, machine: &MachineState) -> i64 {
+    let mut sum = Checksum::new();
+    sum.int(mark.index.cast_signed()).bytes(&mark.opaque).int(machine.clock.as_millis());
+    sum.int(machine.next_seq).int(machine.late_settles.cast_signed());
+    sum.0.into()
+}
+
+/// Reads the applied mark and the part of the state that stays in memory.
+pub(in crate::sqlite) async fn read_state(
+    connection: &mut SqliteConnection,
+) -> Result<(AppliedMark, MachineState), DbError> {
+    let (mark, machine) = read_mark(connection).await?;
+    Ok((mark, MachineState { backlog: backlog::load(connection).await?, ..machine }))
+}
+
+/// Reads the applied mark, and the state without counters.
+pub(in crate::sqlite) async fn read_mark(
+    connection: &mut SqliteConnection,
+) -> Result<(AppliedMark, MachineState), DbError> {
+    static SELECT: LazyLock<String> =
+        LazyLock::new(|| format!("SELECT {} FROM machine", select_list("machine", COLUMNS)));
+    let row = sqlx::query(SELECT.as_str())
+        .fetch_optional(connection)
+        .await
+        .map_err(DbError::sql("reading the applied mark"))?
+        .ok_or_else(|| DbError::Corrupt("the applied mark is missing".to_owned()))?;
+    let mark = AppliedMark {
+        index: column::unsigned(&row, "applied")?,
+        opaque: Bytes::from(column::get::<Vec<u8>>(&row, "opaque")?),
+    };
+    let machine = MachineState {
+        clock: column::time(&row, "clock")?,
+        next_seq: column::get(&row, "next_seq")?,
+        late_settles: column::unsigned(&row, "late_settles")?,
+        ..MachineState::default()
+    };
+    let stored: i64 = column::get(&row, "checksum")?;
+    let fresh = mark == AppliedMark::default() && machine.next_seq == 1;
+    if stored != checksum(&mark, &machine) && !(fresh && stored == 0) {
+        return Err(DbError::Corrupt("the applied mark does not match its checksum".to_owned()));
+    }
+    Ok((mark, machine))
+}
+
+/// Stores the applied mark, and the state without counters, in the caller's transaction.
+pub(in crate::sqlite) async fn write_mark(
+    connection: &mut SqliteConnection,
+    mark: &AppliedMark,
+    machine: &MachineState,
+) -> Result<(), DbError> {
+    static UPDATE: LazyLock<String> =
+        LazyLock::new(|| format!("UPDATE machine SET {}", assignments(COLUMNS)));
+    let AppliedMark { index, opaque } = mark;
+    let MachineState { clock, next_seq, late_settles, backlog: _, first_due_bounds: _ } = machine;
+    sqlx::query(UPDATE.as_str())
+        .bind(index.cast_signed())
+        .bind(opaque.to_vec())
+        .bind(clock.as_millis())
+        .bind(*next_seq)
+        .bind(late_settles.cast_signed())
+        .bind(checksum(mark, machine))
+        .execute(connection)
+        .await
+        .map_err(DbError::sql("writing the applied mark"))?;
+    Ok(())
+}
