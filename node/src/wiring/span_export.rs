@@ -6,7 +6,6 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::Tracer;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use tokio::sync::Mutex;
 
 use crate::ca_certs::read_ca_file;
 use crate::context::NodeContext;
@@ -29,17 +28,14 @@ pub(super) fn start(context: &NodeContext, node: NodeId) -> Result<Option<Arc<dy
     })?;
     let Some(options) = read else { return Ok(None) };
     let authorities = read_ca_file("tracing.ca_file", settings.ca_file.as_deref())?;
-    let built =
-        options.build(authorities.as_deref().map(str::as_bytes), Arc::clone(&context.ids), &context.registry);
-    let (recorder, exporter) =
-        built.map_err(|error| config_error("it cannot be set up".to_owned()).with_source(error))?;
-    let exporter = Arc::new(Mutex::new(exporter));
-    context.tasks.spawn_restarting(TASK, move |tokens| {
-        let exporter = Arc::clone(&exporter);
-        async move {
-            exporter.lock().await.run(node.to_string(), tokens.soft).await;
-            Ok(())
-        }
+    let authorities = authorities.as_deref().map(str::as_bytes);
+    let (recorder, exporter) = options
+        .build(node.to_string(), authorities, Arc::clone(&context.ids), &context.registry)
+        .map_err(|error| config_error("it cannot be set up".to_owned()).with_source(error))?;
+    context.tasks.spawn_once(TASK, |tokens| async move {
+        tokens.soft.cancelled().await;
+        exporter.shutdown().await;
+        Ok(())
     });
     Ok(Some(Arc::new(recorder)))
 }

@@ -3,15 +3,14 @@
 //! [`Settings`] says where the collector is. [`Options::build`] creates the [`Recorder`], with which the hub begins spans,
 //! and the [`BatchExporter`], which sends them to the collector.
 
-mod collector;
-mod courier;
+mod client;
+mod exporter;
 mod recorder;
 mod settings;
 
 #[cfg(test)]
 mod tests;
 
-pub use collector::BuildError;
-pub use courier::BatchExporter;
+pub use exporter::{BatchExporter, BuildError};
 pub use recorder::Recorder;
 pub use settings::{InvalidSetting, Options, Settings};

@@ -13,8 +13,8 @@ use opentelemetry::trace::{
 use opentelemetry::{Context, InstrumentationScope, KeyValue};
 use opentelemetry_sdk::trace::{Sampler, SamplingDecision, ShouldSample, SpanData, SpanEvents, SpanLinks};
 use parking_lot::Mutex;
-use prometheus::IntCounter;
-use tokio::sync::mpsc;
+
+use crate::exporter::SpanQueue;
 
 /// About as many attributes as a span gets, so that their list does not grow step by step.
 const TYPICAL_ATTRIBUTES: usize = 8;
@@ -24,22 +24,7 @@ pub struct Recorder {
     pub(crate) sampler: Sampler,
     pub(crate) ids: Arc<dyn IdSource>,
     pub(crate) scope: InstrumentationScope,
-    pub(crate) queue: Queue,
-}
-
-/// Where ended spans wait for the courier.
-#[derive(Clone)]
-pub(crate) struct Queue {
-    pub(crate) spans: mpsc::Sender<SpanData>,
-    pub(crate) dropped: IntCounter,
-}
-
-impl Queue {
-    fn push(&self, span: SpanData) {
-        if self.spans.try_send(span).is_err() {
-            self.dropped.inc();
-        }
-    }
+    pub(crate) queue: Arc<SpanQueue>,
 }
 
 impl Recorder {
@@ -112,7 +97,7 @@ impl Tracer for Recorder {
         }
         let parent = above.map_or(SpanId::INVALID, |above| above.span_id());
         let data = Mutex::new(Some(self.span_data(name, kind, own, parent)));
-        Arc::new(RecordingSpan { context, data, queue: self.queue.clone() })
+        Arc::new(RecordingSpan { context, data, queue: Arc::clone(&self.queue) })
     }
 
     fn transaction(&self, id: u128) -> Arc<str> {
@@ -187,7 +172,7 @@ struct RecordingSpan {
     context: Arc<str>,
     /// `None` once the span has ended.
     data: Mutex<Option<SpanData>>,
-    queue: Queue,
+    queue: Arc<SpanQueue>,
 }
 
 impl RecordingSpan {

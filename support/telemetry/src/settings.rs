@@ -78,8 +78,9 @@ impl Settings<'_> {
         let mut mistakes = Vec::new();
         let mut take = |setting, detail| mistakes.push(InvalidSetting { setting, detail });
         let base = parse_endpoint(url).map_err(|detail| take(setting, detail)).ok();
-        let protocol = protocol(self.protocol, base.as_ref()).map_err(|detail| take("protocol", detail)).ok();
-        let headers = headers(self.headers).map_err(|detail| take("headers", detail)).ok();
+        let protocol =
+            parse_protocol(self.protocol, base.as_ref()).map_err(|detail| take("protocol", detail)).ok();
+        let headers = parse_headers(self.headers).map_err(|detail| take("headers", detail)).ok();
         let resource = self.resource().map_err(|detail| take("resource_attributes", detail)).ok();
         let sampler = self.sampler().map_err(|(setting, detail)| take(setting, detail)).ok();
         let (Some(base), Some(protocol), Some(headers), Some(resource), Some(sampler)) =
@@ -146,7 +147,7 @@ fn parse_endpoint(url: &str) -> Result<Uri, String> {
     uri.ok_or_else(|| INVALID_URL.to_owned())
 }
 
-fn protocol(name: Option<&str>, base: Option<&Uri>) -> Result<Protocol, String> {
+fn parse_protocol(name: Option<&str>, base: Option<&Uri>) -> Result<Protocol, String> {
     match name {
         Some("grpc") => Ok(Protocol::Grpc),
         Some("http/protobuf") => Ok(Protocol::Http),
@@ -157,7 +158,7 @@ fn protocol(name: Option<&str>, base: Option<&Uri>) -> Result<Protocol, String> 
 }
 
 /// Header values may be secrets, so no error shows one.
-fn headers(text: Option<&str>) -> Result<HeaderMap, String> {
+fn parse_headers(text: Option<&str>) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
     for (name, value) in parse_pairs(text)? {
         let name = HeaderName::from_str(&name).map_err(|_| "has an invalid header name".to_owned())?;

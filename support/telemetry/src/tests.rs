@@ -1,4 +1,4 @@
-//! Settings as operators write them, contexts that are passed on, and a collector that does not answer.
+//! Settings as operators write them, contexts that are passed on, and collectors that work, fail or do not answer.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,16 +11,21 @@ use hub_core::id::{MessageId, RequestId};
 use hub_core::port::{IdSource, SpanKind, Tracer};
 use hub_core::time::Timestamp;
 use hub_core::trace::TraceContext;
+use hub_tls::{Files, Mode, PortKind, Tls};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceResponse,
+};
+use opentelemetry_sdk::Resource;
 use prometheus::Registry;
+use prost::Message;
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
 
-use super::collector::Collector;
+use super::client::OtlpClient;
 use super::settings::Protocol;
 use super::*;
 
@@ -53,8 +58,9 @@ fn settings(endpoint: &str) -> Settings<'_> {
 fn build(settings: Settings<'_>) -> (Recorder, BatchExporter, Registry) {
     let options = settings.validate().unwrap().unwrap();
     let registry = Registry::new();
-    let (recorder, courier) = options.build(None, Arc::new(SequentialIds::default()), &registry).unwrap();
-    (recorder, courier, registry)
+    let ids = Arc::new(SequentialIds::default());
+    let (recorder, exporter) = options.build("1".into(), None, ids, &registry).unwrap();
+    (recorder, exporter, registry)
 }
 
 fn count(registry: &Registry, result: &str) -> u64 {
@@ -125,7 +131,7 @@ fn headers_and_names_are_taken_as_written() {
         (&"Basic eDp5".parse().unwrap(), &"a".parse().unwrap())
     );
     assert!(!format!("{options:?}").contains("eDp5"), "it is a secret");
-    let resource = opentelemetry_sdk::Resource::builder_empty().with_attributes(options.resource).build();
+    let resource = Resource::builder_empty().with_attributes(options.resource).build();
     let value = |key: &'static str| resource.get(&key.into()).unwrap().to_string();
     assert_eq!(
         (value("service.name"), value("deployment.environment.name")),
@@ -133,9 +139,9 @@ fn headers_and_names_are_taken_as_written() {
     );
 }
 
-#[test]
-fn a_span_stands_between_its_parent_and_what_follows() {
-    let (recorder, _courier, _registry) = build(settings("http://127.0.0.1:9"));
+#[tokio::test]
+async fn a_span_stands_between_its_parent_and_what_follows() {
+    let (recorder, _exporter, _registry) = build(settings("http://127.0.0.1:9"));
     let span = recorder.begin("a".into(), SpanKind::Server, Some(SAMPLED)).context();
     let parent = TraceContext::parse(SAMPLED).unwrap();
     let own = TraceContext::parse(&span).unwrap();
@@ -147,17 +153,17 @@ fn a_span_stands_between_its_parent_and_what_follows() {
     assert_eq!(TraceContext::parse(&first).unwrap().flags(), 1);
 }
 
-#[test]
-fn a_trace_that_is_not_sampled_is_not_sampled_further_on() {
-    let (recorder, _courier, _registry) =
+#[tokio::test]
+async fn a_trace_that_is_not_sampled_is_not_sampled_further_on() {
+    let (recorder, _exporter, _registry) =
         build(Settings { sampler: Some("parentbased_always_off"), ..settings("http://127.0.0.1:9") });
     let first = recorder.begin("a".into(), SpanKind::Server, None).context();
     assert_eq!(TraceContext::parse(&first).unwrap().flags(), 0);
     assert_eq!(TraceContext::parse(&recorder.transaction(7)).unwrap().flags(), 0);
 }
 
-#[test]
-fn nodes_agree_on_the_share_of_transactions() {
+#[tokio::test]
+async fn nodes_agree_on_the_share_of_transactions() {
     let share = || Settings {
         sampler: Some("parentbased_traceidratio"),
         sampler_arg: Some("0.25"),
@@ -179,18 +185,15 @@ fn nodes_agree_on_the_share_of_transactions() {
 #[tokio::test]
 async fn a_collector_that_never_answers_costs_a_bounded_number_of_spans_and_no_time() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (recorder, mut courier, registry) =
-        build(settings(&format!("http://{}", silent.local_addr().unwrap())));
-    let stop = CancellationToken::new();
-    let carried = courier.run("1".into(), stop.clone());
+    let (recorder, exporter, registry) = build(settings(&format!("http://{}", silent.local_addr().unwrap())));
     let worked = async {
         for _ in 0..20_000 {
             drop(recorder.begin("a".into(), SpanKind::Client, Some(SAMPLED)));
         }
         assert!(count(&registry, "dropped") >= 20_000 - 4_096 - 512);
-        stop.cancel();
+        exporter.shutdown().await;
     };
-    tokio::time::timeout(Duration::from_secs(5), async { tokio::join!(worked, carried) }).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(5), worked).await.unwrap();
     assert_eq!(count(&registry, "sent"), 0);
 }
 
@@ -215,10 +218,8 @@ async fn respond_with(listener: TcpListener, statuses: [u16; 3]) {
 async fn spans_wait_for_a_collector_that_is_busy_and_not_for_one_that_refuses() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let (recorder, mut courier, registry) =
+    let (recorder, exporter, registry) =
         build(Settings { protocol: Some("http/protobuf"), ..settings(&url) });
-    let stop = CancellationToken::new();
-    let carried = courier.run("1".into(), stop.clone());
     let record = async |spans: u64, result: &str| {
         for _ in 0..spans {
             drop(recorder.begin("a".into(), SpanKind::Client, Some(SAMPLED)));
@@ -230,9 +231,9 @@ async fn spans_wait_for_a_collector_that_is_busy_and_not_for_one_that_refuses() 
     let worked = async {
         record(1, "sent").await;
         record(2, "dropped").await;
-        stop.cancel();
+        exporter.shutdown().await;
     };
-    let all = async { tokio::join!(respond_with(listener, [503, 200, 401]), worked, carried) };
+    let all = async { tokio::join!(respond_with(listener, [503, 200, 401]), worked) };
     tokio::time::timeout(Duration::from_secs(60), all).await.unwrap();
     assert_eq!((count(&registry, "sent"), count(&registry, "dropped")), (1, 2));
 }
@@ -242,12 +243,98 @@ async fn a_connection_that_has_died_in_silence_is_replaced() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let options = settings(&url).validate().unwrap().unwrap();
-    let collector = Collector::new(&options, None, Duration::from_millis(50)).unwrap();
-    let calls = async { while collector.send(Bytes::new()).await.is_err() {} };
+    let client =
+        OtlpClient::new(&options, None, &Resource::builder_empty().build(), Duration::from_millis(50))
+            .unwrap();
+    let calls = async { while client.export(Vec::new()).await.is_err() {} };
     // Both connections stay open, and nobody reads from them.
     let accepted = async { (listener.accept().await.unwrap(), listener.accept().await.unwrap()) };
     tokio::select! {
         () = calls => panic!("nobody answered"),
         both = tokio::time::timeout(Duration::from_secs(30), accepted) => drop(both.unwrap()),
+    }
+}
+
+#[tokio::test]
+async fn spans_that_wait_are_sent_at_shutdown_and_rejected_ones_count_as_dropped() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (recorder, exporter, registry) =
+        build(Settings { protocol: Some("http/protobuf"), headers: Some("key=a%2520b"), ..settings(&url) });
+    let service = service_fn(|request: Request<Incoming>| async move {
+        assert_eq!(request.uri(), "/v1/traces");
+        assert_eq!(request.headers()["content-type"], "application/x-protobuf");
+        assert_eq!(request.headers()["key"], "a%20b", "it is decoded once");
+        request.into_body().collect().await.unwrap();
+        let partial = ExportTracePartialSuccess { rejected_spans: 1, ..Default::default() };
+        let reply = ExportTraceServiceResponse { partial_success: Some(partial) };
+        Ok::<_, Infallible>(Response::new(Full::<Bytes>::from(reply.encode_to_vec())))
+    });
+    let collector = async {
+        let (stream, _) = listener.accept().await.unwrap();
+        http1::Builder::new().serve_connection(TokioIo::new(stream), service).await.unwrap();
+    };
+    for _ in 0..3 {
+        drop(recorder.begin("a".into(), SpanKind::Client, Some(SAMPLED)));
+    }
+    tokio::select! {
+        () = collector => {}
+        () = exporter.shutdown() => {}
+    }
+    assert_eq!((count(&registry, "sent"), count(&registry, "dropped")), (2, 1));
+}
+
+/// Also pins the text in which the library passes on a gRPC status.
+#[tokio::test]
+async fn grpc_failures_over_tls_say_why_and_whether_to_retry() {
+    let dir = tempfile::tempdir().unwrap();
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let certificate = identity.cert.pem();
+    let files =
+        Files { certificate: dir.path().join("cert"), key: dir.path().join("key"), authorities: None };
+    std::fs::write(&files.certificate, &certificate).unwrap();
+    std::fs::write(&files.key, identity.signing_key.serialize_pem()).unwrap();
+    let tls = Tls::open(Mode::Require, PortKind::Clients, files).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+
+    // It responds with the status that the request's header asks for.
+    let service = service_fn(|request: Request<Incoming>| async move {
+        let status = request.headers()["status"].clone();
+        request.into_body().collect().await.unwrap();
+        let response =
+            Response::builder().header("content-type", "application/grpc").header("grpc-status", status);
+        response.body(Full::<Bytes>::default())
+    });
+    let collector = async {
+        loop {
+            let (stream, _) = listener.accept().await.unwrap();
+            if let Ok(stream) = tls.accept(stream).await {
+                // A client may end its connection in any way.
+                let server = http2::Builder::new(TokioExecutor::new());
+                let _ended = server.serve_connection(TokioIo::new(stream), service).await;
+            }
+        }
+    };
+    let calls = async {
+        let trusted = Some(certificate.as_bytes());
+        for (authorities, headers, reason, is_retryable) in [
+            (trusted, "status=14", "it answers Unavailable", true),
+            (trusted, "status=8", "it answers ResourceExhausted", true),
+            (trusted, "status=16", "it answers Unauthenticated", false),
+            (trusted, "status=2", "it answers Unknown", false),
+            (None, "status=14", "invalid peer certificate", true),
+        ] {
+            let options = Settings { headers: Some(headers), ..settings(&url) }.validate().unwrap().unwrap();
+            let resource = Resource::builder_empty().build();
+            let client = OtlpClient::new(&options, authorities, &resource, Duration::from_secs(30)).unwrap();
+            let error = client.export(Vec::new()).await.unwrap_err();
+            assert!(error.reason.contains(reason), "{error:?}");
+            assert_eq!(error.is_retryable, is_retryable, "{error:?}");
+        }
+    };
+    tokio::select! {
+        () = collector => {}
+        ended = tokio::time::timeout(Duration::from_secs(60), calls) => ended.unwrap(),
     }
 }
