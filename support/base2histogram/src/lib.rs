@@ -1,6 +1,9 @@
-//! Histograms for openraft and its log. This crate replaces the published one of the same name, which keeps the limits of all
+//! A stand-in for the published `base2histogram`, which openraft and its log use. The published crate keeps the limits of all
 //! buckets for sixteen resolutions in memory: 27 MB in every process, of which one part in four thousand is used. This crate
 //! computes the limits instead.
+//!
+//! Remove it, with its entry in `[patch.crates-io]`, once the published crate builds only the table that it uses, or once no
+//! dependency needs it.
 
 use std::fmt;
 use std::marker::PhantomData;
