@@ -167,7 +167,7 @@ impl Cluster {
                 leaders.push(view.groups.all().map(|group| group.leader).collect::<Vec<_>>());
             }
             leaders.dedup();
-            let agreed = matches!(leaders.as_slice(), [led] if led.iter().all(Option::is_some));
+            let agreed = matches!(leaders.as_slice(), [is_leader] if is_leader.iter().all(Option::is_some));
             anyhow::ensure!(agreed, "leaders: {leaders:?}");
             Ok(Some(()))
         })
@@ -219,9 +219,9 @@ impl Cluster {
 
     async fn leader_of(&self, of: impl Fn(&Groups) -> anyhow::Result<Option<u64>>) -> anyhow::Result<usize> {
         wait::until("a leader is known", READY_TIMEOUT, async || {
-            let looks = (0..self.nodes.len())
+            let requests = (0..self.nodes.len())
                 .map(|index| tokio::time::timeout(Duration::from_secs(2), self.view(index)));
-            let mut views: FuturesUnordered<_> = looks.collect();
+            let mut views: FuturesUnordered<_> = requests.collect();
             let mut named: Vec<String> = Vec::new();
             while let Some(view) = views.next().await {
                 let Ok(Ok(view)) = view else { continue };
@@ -255,8 +255,8 @@ impl Cluster {
     pub async fn kill_control_leader(&mut self) -> anyhow::Result<usize> {
         let leader = self.control_leader().await?;
         let before = self.view(leader).await?;
-        let led = before.groups.control.leader == Some(before.node_id);
-        anyhow::ensure!(led, "node {leader} does not lead any more: {before:?}");
+        let is_leader = before.groups.control.leader == Some(before.node_id);
+        anyhow::ensure!(is_leader, "node {leader} does not lead any more: {before:?}");
         self.kill(leader).await?;
         let other = (leader + 1) % self.nodes.len();
         wait::until("another node leads", READY_TIMEOUT, async || {

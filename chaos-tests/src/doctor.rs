@@ -48,12 +48,12 @@ pub async fn run_doctor(data: &Path, environment: &[(&'static str, String)]) -> 
         .kill_on_drop(true)
         .output()
         .await?;
-    let told = String::from_utf8(output.stdout)?;
+    let stdout = String::from_utf8(output.stdout)?;
     let aside = String::from_utf8(output.stderr)?;
     anyhow::ensure!(aside.is_empty(), "it prints more than its findings: {aside}");
-    let findings: Vec<Finding> = serde_json::from_str(&told).with_context(|| told.clone())?;
+    let findings: Vec<Finding> = serde_json::from_str(&stdout).with_context(|| stdout.clone())?;
     let failing = findings.iter().any(|finding| finding.status == "failing");
-    anyhow::ensure!(output.status.code() == Some(i32::from(failing)), "{}: {told}", output.status);
+    anyhow::ensure!(output.status.code() == Some(i32::from(failing)), "{}: {stdout}", output.status);
     let helpless = findings.iter().find(|finding| finding.is_problem() && finding.cure.is_none());
     anyhow::ensure!(helpless.is_none(), "no cure: {helpless:?}");
     Ok(findings)

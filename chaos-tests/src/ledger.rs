@@ -22,7 +22,7 @@ pub enum Expectation {
     Either,
 }
 
-/// Promises by message id, and the counters of the senders.
+/// Expectations by message id, and the counters of the senders.
 #[derive(Debug, Default)]
 pub struct Ledger {
     expectations: Mutex<HashMap<String, Expectation>>,
@@ -31,7 +31,7 @@ pub struct Ledger {
     retries: AtomicUsize,
 }
 
-/// The result of all promises.
+/// The result of all expectations.
 #[derive(Clone, Debug, Default)]
 pub struct LedgerReport {
     /// Messages that the hub answered with 2xx.
@@ -61,12 +61,12 @@ impl Drop for PendingRequest<'_> {
 }
 
 impl Ledger {
-    /// Records a promise; a later one replaces it.
+    /// Records an expectation; a later one replaces it.
     pub fn set_expectation(&self, id: &str, expectation: Expectation) {
         self.expectations.lock().insert(id.to_owned(), expectation);
     }
 
-    /// A copy of all promises.
+    /// A copy of all expectations.
     pub fn expectations(&self) -> HashMap<String, Expectation> {
         self.expectations.lock().clone()
     }
@@ -114,7 +114,7 @@ impl Ledger {
         self.retries.load(Ordering::Relaxed)
     }
 
-    /// Compares the promises with what arrived at any of these receivers.
+    /// Compares the expectations with what arrived at any of these receivers.
     pub fn report(&self, receivers: &[&Receiver]) -> LedgerReport {
         let expectations = self.expectations();
         let arrivals: HashMap<_, _> = receivers.iter().flat_map(|receiver| receiver.arrivals()).collect();

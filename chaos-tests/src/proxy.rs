@@ -1,4 +1,4 @@
-//! The wires between nodes: proxies that delay what passes, cut connections, and refuse new ones.
+//! Proxies between nodes that delay what passes, cut connections, and refuse new ones.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::address;
 
-/// The port of every wire. Each has an address of its own.
+/// The port of every proxy. Each has an address of its own.
 const PORT: u16 = 25_000;
 /// Data is delayed by up to three times this.
 const DELAY: Duration = Duration::from_millis(5);
@@ -30,12 +30,12 @@ pub struct FaultProxy {
     refuses: watch::Sender<bool>,
     cuts: watch::Sender<()>,
     open: Arc<AtomicUsize>,
-    /// Ends with the wire.
+    /// Ends with the proxy.
     _work: JoinSet<()>,
 }
 
 impl FaultProxy {
-    /// A wire to the node with this number, which need not run yet.
+    /// A proxy to the node with this number, which need not run yet.
     #[must_use]
     pub fn to(number: u8) -> Self {
         let address = SocketAddr::from((address::loopback(100 + number), PORT));

@@ -15,7 +15,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,7 +25,7 @@ use crate::address;
 /// The host of all receivers of a test; each has its own port.
 const HOST: u8 = 9;
 
-/// The type of the messages that a receiver answers with 500, whatever its mood.
+/// The type of the messages that a receiver answers with 500, whatever its behavior.
 pub const POISON: &str = "chaos.poison";
 
 /// How a receiver answers.
@@ -39,7 +39,7 @@ pub enum Behavior {
     Flaps,
     /// Never.
     Hangs,
-    /// With success, but only after its mood has changed.
+    /// With success, but only after its behavior has changed.
     Holds,
 }
 
@@ -71,7 +71,7 @@ struct Records {
     rejected: HashMap<String, usize>,
     /// Message ids of deliveries that have arrived but are not answered yet.
     in_flight: Vec<String>,
-    /// When the first unsuccessful call since the last change of mood arrived.
+    /// When the first unsuccessful call since the last change of behavior arrived.
     first_rejection: Option<Instant>,
     /// Calls since the last reset of the count.
     calls: CallStats,
@@ -88,12 +88,6 @@ pub struct CallStats {
     pub accepted: usize,
     /// Maximum number at the same time.
     pub peak: usize,
-}
-
-impl State {
-    fn records(&self) -> MutexGuard<'_, Records> {
-        self.records.lock()
-    }
 }
 
 /// An unanswered delivery, and how often its message had arrived when this was recorded.
@@ -153,44 +147,44 @@ impl Receiver {
 
     /// Sets how it answers from now on.
     pub fn set_behavior(&self, behavior: Behavior) {
-        self.state.records().first_rejection = None;
+        self.state.records.lock().first_rejection = None;
         self.state.behavior.send_replace(behavior);
     }
 
-    /// When the first unsuccessful call since the last change of mood arrived.
+    /// When the first unsuccessful call since the last change of behavior arrived.
     pub fn first_rejection(&self) -> Option<Instant> {
-        self.state.records().first_rejection
+        self.state.records.lock().first_rejection
     }
 
     /// Resets the count of calls, unless one is in progress.
     pub fn reset_calls(&self) -> Option<()> {
-        let mut records = self.state.records();
+        let mut records = self.state.records.lock();
         records.in_flight.is_empty().then(|| records.calls = CallStats::default())
     }
 
     /// Calls since the last reset.
     pub fn calls(&self) -> CallStats {
-        self.state.records().calls
+        self.state.records.lock().calls
     }
 
     /// Calls that were not deliveries: health checks.
     pub fn health_checks(&self) -> usize {
-        self.state.records().checks
+        self.state.records.lock().checks
     }
 
     /// How often this message was answered with success.
     pub fn accepted(&self, id: &str) -> usize {
-        self.state.records().accepted.get(id).copied().unwrap_or_default()
+        self.state.records.lock().accepted.get(id).copied().unwrap_or_default()
     }
 
     /// A copy of the successful deliveries: message id, and how often.
     pub fn all_accepted(&self) -> HashMap<String, usize> {
-        self.state.records().accepted.clone()
+        self.state.records.lock().accepted.clone()
     }
 
     /// How often this message has arrived without being refused: it was accepted, or may have been.
     pub fn not_rejected(&self, id: &str) -> usize {
-        let records = self.state.records();
+        let records = self.state.records.lock();
         let refused = records.rejected.get(id).copied().unwrap_or_default();
         records.arrivals.get(id).map_or(0, Vec::len).saturating_sub(refused)
     }
@@ -202,19 +196,19 @@ impl Receiver {
 
     /// How many deliveries have arrived but are not answered yet.
     pub fn in_flight(&self) -> usize {
-        self.state.records().in_flight.len()
+        self.state.records.lock().in_flight.len()
     }
 
     /// Deliveries that have arrived but are not answered yet.
     pub fn in_flight_deliveries(&self) -> Vec<InFlightDelivery> {
-        let records = self.state.records();
+        let records = self.state.records.lock();
         let arrived = |id: &String| records.arrivals.get(id).map_or(0, Vec::len);
         records.in_flight.iter().map(|id| InFlightDelivery { id: id.clone(), arrived: arrived(id) }).collect()
     }
 
     /// How many of these messages have arrived again since then.
     pub fn redelivered(&self, noted: &[InFlightDelivery]) -> usize {
-        let records = self.state.records();
+        let records = self.state.records.lock();
         let again = |one: &&InFlightDelivery| {
             records.arrivals.get(&one.id).is_some_and(|all| all.len() > one.arrived)
         };
@@ -223,17 +217,17 @@ impl Receiver {
 
     /// How many different messages have arrived.
     pub fn distinct(&self) -> usize {
-        self.state.records().arrivals.len()
+        self.state.records.lock().arrivals.len()
     }
 
     /// How often this message has arrived.
     pub fn arrived(&self, id: &str) -> usize {
-        self.state.records().arrivals.get(id).map_or(0, Vec::len)
+        self.state.records.lock().arrivals.get(id).map_or(0, Vec::len)
     }
 
     /// A copy of all arrivals: message id to the attempts, in order.
     pub fn arrivals(&self) -> HashMap<String, Vec<u32>> {
-        self.state.records().arrivals.clone()
+        self.state.records.lock().arrivals.clone()
     }
 
     /// Changes how long an answer takes.
@@ -262,7 +256,7 @@ struct InFlightGuard(Arc<State>, String);
 
 impl InFlightGuard {
     fn new(state: &Arc<State>, id: String, attempt: u32) -> Self {
-        let mut records = state.records();
+        let mut records = state.records.lock();
         records.arrivals.entry(id.clone()).or_default().push(attempt);
         records.in_flight.push(id.clone());
         records.calls.total += 1;
@@ -272,7 +266,7 @@ impl InFlightGuard {
 
     /// How to answer this call.
     fn behavior(&self, is_poison: bool) -> Behavior {
-        let mut records = self.0.records();
+        let mut records = self.0.records.lock();
         let behavior = match *self.0.behavior.borrow() {
             _ if is_poison => Behavior::Rejects(500, None),
             Behavior::Flaps if !records.calls.total.is_multiple_of(3) => Behavior::Rejects(503, None),
@@ -288,19 +282,19 @@ impl InFlightGuard {
     }
 
     fn accept(&self) {
-        let mut records = self.0.records();
+        let mut records = self.0.records.lock();
         *records.accepted.entry(self.1.clone()).or_default() += 1;
         records.calls.accepted += 1;
     }
 
     fn reject(&self) {
-        *self.0.records().rejected.entry(self.1.clone()).or_default() += 1;
+        *self.0.records.lock().rejected.entry(self.1.clone()).or_default() += 1;
     }
 }
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        let mut records = self.0.records();
+        let mut records = self.0.records.lock();
         if let Some(at) = records.in_flight.iter().position(|id| *id == self.1) {
             records.in_flight.swap_remove(at);
         }
@@ -313,7 +307,7 @@ async fn handle(request: Request<Incoming>, state: Arc<State>) -> Result<Respons
     let attempt = header("hub-attempt").and_then(|number| number.parse().ok()).unwrap_or_default();
     let in_flight = header("idempotency-key").map(|id| InFlightGuard::new(&state, id, attempt));
     if in_flight.is_none() {
-        state.records().checks += 1;
+        state.records.lock().checks += 1;
     }
     let is_poison = header("ce-type").is_some_and(|kind| kind == POISON);
     let behavior = in_flight.as_ref().map_or(Behavior::Healthy, |call| call.behavior(is_poison));

@@ -94,12 +94,12 @@ impl Servers {
 pub enum Backends {
     /// In their own containers.
     Own(Box<Servers>),
-    /// Places on the servers that all tests share: the store, and the environment variables with which a node uses all of them.
+    /// Namespaces on the servers that all tests share: the store, and the environment variables with which a node uses all of them.
     Shared(Namespace, Vec<(&'static str, String)>),
 }
 
 impl Backends {
-    /// Finds places on the shared servers, or starts servers if this run is to have its own.
+    /// Finds namespaces on the shared servers, or starts servers if this run is to have its own.
     ///
     /// # Errors
     /// As [`Servers::launch`].

@@ -146,9 +146,9 @@ impl Disk {
     /// The switch cannot be written.
     pub fn block_port(&self, port: u16) -> anyhow::Result<()> {
         let new = self.home.join("cut-way");
-        let place = self.faults().join(BLOCKED_PORT_FILE);
+        let port_file = self.faults().join(BLOCKED_PORT_FILE);
         fs::write(&new, port.to_string())?;
-        Ok(fs::rename(new, place)?)
+        Ok(fs::rename(new, port_file)?)
     }
 
     /// Allows connections again.

@@ -21,7 +21,7 @@ pub async fn until<T>(
     mut check: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
 ) -> anyhow::Result<T> {
     let mut last = None;
-    let looking = async {
+    let polling = async {
         loop {
             #[expect(clippy::disallowed_methods, reason = "the pause follows real time")]
             let began = Instant::now();
@@ -35,7 +35,7 @@ pub async fn until<T>(
             tokio::time::sleep(pause.clamp(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1)).await;
         }
     };
-    match tokio::time::timeout(limit, looking).await {
+    match tokio::time::timeout(limit, polling).await {
         Ok(seen) => Ok(seen),
         Err(late) => match last {
             Some(error) => Err(error).with_context(|| format!("not within {limit:?}: {what}")),

@@ -117,7 +117,7 @@ impl GroupOptions {
             // `quorum_loss_probe_interval` stays unset: it would cost a healthy leader its leadership after a pause of 400 ms.
             // `group::check_quorum` does the same safely.
             // A follower whose folder is an older copy is sent the log again, and does not vote until it has caught up
-            // (group/recall.rs).
+            // (`group::log_regression_guard`).
             allow_log_reversion: Some(true),
             ..Config::default()
         };

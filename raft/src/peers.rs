@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, Trouble};
 use hub_core::time::{ClockSample, Timestamp};
@@ -49,30 +48,30 @@ impl Peers {
     #[must_use]
     pub fn live(&self) -> BTreeSet<NodeId> {
         let now = self.transport.inner.clock.instant();
-        let heard = self.statuses.lock();
-        let lately = heard
+        let statuses = self.statuses.lock();
+        let recent = statuses
             .iter()
-            .filter(|(_, heard)| now.saturating_duration_since(heard.received_at) < LIVENESS_TIMEOUT);
-        lately.map(|(node, _)| *node).collect()
+            .filter(|(_, status)| now.saturating_duration_since(status.received_at) < LIVENESS_TIMEOUT);
+        recent.map(|(node, _)| *node).collect()
     }
 
     /// How long ago a node last answered; `None` if it has not answered yet.
     #[must_use]
     pub fn last_seen_ago(&self, node: NodeId) -> Option<Duration> {
         let now = self.transport.inner.clock.instant();
-        self.statuses.lock().get(&node).map(|heard| now.saturating_duration_since(heard.received_at))
+        self.statuses.lock().get(&node).map(|status| now.saturating_duration_since(status.received_at))
     }
 
     /// Index of the last entry that a node has applied in each group, as last reported.
     #[must_use]
     pub fn applied(&self, node: NodeId) -> BTreeMap<String, u64> {
-        self.statuses.lock().get(&node).map(|heard| heard.applied.clone()).unwrap_or_default()
+        self.statuses.lock().get(&node).map(|status| status.applied.clone()).unwrap_or_default()
     }
 
     /// Index of the last entry in a node's log of each group, as last reported.
     #[must_use]
     pub fn logged(&self, node: NodeId) -> BTreeMap<String, u64> {
-        self.statuses.lock().get(&node).map(|heard| heard.logged.clone()).unwrap_or_default()
+        self.statuses.lock().get(&node).map(|status| status.logged.clone()).unwrap_or_default()
     }
 
     /// A node's mode of encryption between nodes, as last reported; `None` if it has not answered yet.
@@ -81,7 +80,7 @@ impl Peers {
         if node == self.transport.node() {
             return Some(self.transport.inner.tls_mode());
         }
-        self.statuses.lock().get(&node).map(|heard| heard.tls)
+        self.statuses.lock().get(&node).map(|status| status.tls)
     }
 
     /// Why the latest connection to a node failed, if the node runs but the TLS handshake failed.
@@ -93,7 +92,7 @@ impl Peers {
     /// What is wrong with another node, as last reported.
     #[must_use]
     pub fn troubles(&self, node: NodeId) -> Vec<Trouble> {
-        self.statuses.lock().get(&node).map(|heard| heard.troubles.clone()).unwrap_or_default()
+        self.statuses.lock().get(&node).map(|status| status.troubles.clone()).unwrap_or_default()
     }
 
     /// Polls all members; `members` lists them.
@@ -108,8 +107,8 @@ impl Peers {
     /// Asks these nodes now. Returns those that answer, are not about to stop, and take part in at least as many groups as this
     /// node.
     pub async fn probe_available(&self, nodes: Vec<NodeId>) -> BTreeSet<NodeId> {
-        let asked = nodes.into_iter().map(|node| async move { self.poll(node).await.then_some(node) });
-        futures::future::join_all(asked).await.into_iter().flatten().collect()
+        let requests = nodes.into_iter().map(|node| async move { self.poll(node).await.then_some(node) });
+        futures::future::join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Tells the other nodes, when they ask, that this one is about to stop.
@@ -131,15 +130,15 @@ impl Peers {
         let received_at = self.transport.inner.clock.instant();
         let tls = reply.tls.parse().unwrap_or_default();
         self.transport.inner.record_tls_mode(node, tls);
-        let told = |pb::Trouble { check, detail, failing }| Trouble { check, detail, failing };
-        let troubles = reply.troubles.into_iter().map(told).collect();
+        let trouble_from_proto = |pb::Trouble { check, detail, failing }| Trouble { check, detail, failing };
+        let troubles = reply.troubles.into_iter().map(trouble_from_proto).collect();
         self.statuses.lock().insert(node, PeerStatus { received_at, applied, logged, tls, troubles });
         votes
     }
 
     /// The current wall-clock times of the live nodes that answer within `limit`.
-    pub fn sample_clocks(&self, limit: Duration) -> BoxFuture<'_, Vec<ClockSample>> {
-        Box::pin(async move { self.sample_clocks_of(self.live(), limit).await })
+    pub async fn sample_clocks(&self, limit: Duration) -> Vec<ClockSample> {
+        self.sample_clocks_of(self.live(), limit).await
     }
 
     /// The current wall-clock times of those of `nodes` that answer within `limit`.
@@ -148,8 +147,8 @@ impl Peers {
         nodes: impl IntoIterator<Item = NodeId>,
         limit: Duration,
     ) -> Vec<ClockSample> {
-        let asked = nodes.into_iter().map(|node| self.sample_clock(node, limit));
-        futures::future::join_all(asked).await.into_iter().flatten().collect()
+        let requests = nodes.into_iter().map(|node| self.sample_clock(node, limit));
+        futures::future::join_all(requests).await.into_iter().flatten().collect()
     }
 
     async fn sample_clock(&self, node: NodeId, limit: Duration) -> Option<ClockSample> {

@@ -2,7 +2,6 @@
 
 use std::future::Future;
 
-use futures::future::BoxFuture;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::TaskTracker;
 
@@ -20,11 +19,6 @@ impl Tasks {
 
     /// Runs `work` until it ends or the tasks are stopped.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.run(Box::pin(work));
-    }
-
-    /// Boxed, because what runs a task is large, and would be compiled again for each of them.
-    fn run(&self, work: BoxFuture<'static, ()>) {
         let cancel = self.cancel.clone();
         self.tracker.spawn(async move {
             tokio::select! {

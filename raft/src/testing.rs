@@ -29,9 +29,9 @@ use crate::type_config::C;
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Repeats the question until the answer is yes.
-pub(crate) async fn wait_until(what: &str, mut ask: impl AsyncFnMut() -> bool) {
+pub(crate) async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = SystemClock.instant() + TEST_TIMEOUT;
-    while !ask().await {
+    while !condition().await {
         assert!(SystemClock.instant() < deadline, "{what} did not happen");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

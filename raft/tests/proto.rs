@@ -36,11 +36,11 @@ fn generated_code_is_up_to_date() -> anyhow::Result<()> {
     generator.compile_fds(files)?;
     let mut fresh = fs::read_to_string(made.path().join(format!("{PACKAGE}.rs")))?;
     writeln!(fresh, "unary_service! {{\n    \"{PACKAGE}.Hub\", Hub, HubClient, HubServer;\n{calls}}}")?;
-    let kept = folder.join("hub_raft.rs");
+    let checked_in = folder.join("hub_raft.rs");
     if std::env::var_os(UPDATE).is_some() {
-        fs::write(&kept, &fresh)?;
+        fs::write(&checked_in, &fresh)?;
     }
-    let same = fs::read_to_string(&kept)? == fresh;
+    let same = fs::read_to_string(&checked_in)? == fresh;
     assert!(same, "hub_raft.proto has changed: run `{UPDATE}=1 cargo test -p hub-raft --test proto`");
     Ok(())
 }

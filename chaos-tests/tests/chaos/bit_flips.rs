@@ -60,8 +60,8 @@ fn flipped_bits_show_nothing_wrong_and_lose_nothing() -> anyhow::Result<()> {
             let victim = round % 3;
             let node = cluster.nodes.get_mut(victim).context("a node")?;
             node.stop().await?;
-            let place = flip(&node.data(), &mut rng)?;
-            let what = || format!("bit {place} of the database of node {} was flipped", victim + 1);
+            let position = flip(&node.data(), &mut rng)?;
+            let what = || format!("bit {position} of the database of node {} was flipped", victim + 1);
             cluster.nodes.get_mut(victim).context("a node")?.launch(&[])?;
             replaced += wait_for_recovery(&mut cluster).await.with_context(what)?;
             let newest = || contents.iter().rev().take(MESSAGES);
@@ -110,11 +110,11 @@ async fn send(
 /// Flips one bit of the message database. Returns its position.
 fn flip(data: &Path, rng: &mut Rng) -> anyhow::Result<u64> {
     let file = File::options().read(true).write(true).open(database(data)?)?;
-    let place = rng.below(file.metadata()?.len() * 8);
+    let position = rng.below(file.metadata()?.len() * 8);
     let mut byte = [0];
-    file.read_exact_at(&mut byte, place / 8)?;
-    file.write_all_at(&[byte[0] ^ (1 << (place % 8))], place / 8)?;
-    Ok(place)
+    file.read_exact_at(&mut byte, position / 8)?;
+    file.write_all_at(&[byte[0] ^ (1 << (position % 8))], position / 8)?;
+    Ok(position)
 }
 
 fn database(data: &Path) -> anyhow::Result<PathBuf> {

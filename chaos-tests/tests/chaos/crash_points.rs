@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::support::{DELIVERY_TIMEOUT, TARGETS, accepted, finish_and_verify, receiver};
 
-/// After this many cuts, the books are checked and a new node takes over. Each cut copies all files, which keep growing.
+/// After this many cuts, the ledger is checked and a new node takes over. Each cut copies all files, which keep growing.
 const CUTS_PER_NODE: usize = 20;
 const SENDERS: usize = 48;
 

@@ -33,9 +33,9 @@ fn a_healthy_leader_stays() -> anyhow::Result<()> {
 async fn leader_stays(dir: &TestDir) -> anyhow::Result<()> {
     let proxies: Vec<FaultProxy> = (1..=NODES).map(FaultProxy::to).collect();
     let library = shim::compile(dir.path())?;
-    let nodes = proxies.iter().zip(1..).map(|(wire, number)| {
+    let nodes = proxies.iter().zip(1..).map(|(proxy, number)| {
         let mut node = Node::new(number, &library, dir.path(), &[])?;
-        node.set_env("MESSAGE_HUB_RAFT__ADVERTISE", &wire.address().to_string());
+        node.set_env("MESSAGE_HUB_RAFT__ADVERTISE", &proxy.address().to_string());
         anyhow::Ok(node)
     });
     let cluster = Cluster::from_nodes(nodes.collect::<Result<_, _>>()?).await?;
@@ -71,21 +71,21 @@ async fn leaders_and_terms(cluster: &Cluster) -> anyhow::Result<[(Option<u64>, u
 async fn inject_fault(cluster: &Cluster, proxies: &[FaultProxy], round: usize) -> anyhow::Result<()> {
     let at = round / 3 % proxies.len();
     let node = cluster.nodes.get(at).context("a node")?;
-    let wire = proxies.get(at).context("a wire")?;
+    let proxy = proxies.get(at).context("a wire")?;
     match round % 3 {
         0 => {
             node.freeze().await?;
             tokio::time::sleep(FREEZE_DURATION).await;
             node.thaw()?;
         }
-        1 => anyhow::ensure!(wire.drop_connections() > 0, "nothing was connected"),
+        1 => anyhow::ensure!(proxy.drop_connections() > 0, "nothing was connected"),
         // The next node loses its connections while this one refuses new ones, so it takes this one for dead.
         _ => {
-            wire.set_refusing(true);
+            proxy.set_refusing(true);
             let next = proxies.get((at + 1) % proxies.len()).context("a wire")?;
             anyhow::ensure!(next.drop_connections() > 0, "nothing was connected");
             tokio::time::sleep(FREEZE_DURATION).await;
-            wire.set_refusing(false);
+            proxy.set_refusing(false);
         }
     }
     tokio::time::sleep(FAULT_INTERVAL).await;

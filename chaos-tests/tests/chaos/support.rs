@@ -79,7 +79,7 @@ pub(crate) async fn statuses(
     ledger: &Ledger,
 ) -> anyhow::Result<BTreeMap<String, (Expectation, Option<String>)>> {
     let urls = cluster.urls()?;
-    let looks = ledger.expectations().into_iter().enumerate().map(|(index, (id, expectation))| {
+    let lookups = ledger.expectations().into_iter().enumerate().map(|(index, (id, expectation))| {
         let url = urls.get(index % urls.len()).cloned().unwrap_or_default();
         let client = cluster.client.clone();
         async move {
@@ -87,7 +87,7 @@ pub(crate) async fn statuses(
             anyhow::Ok((id, (expectation, status)))
         }
     });
-    stream::iter(looks).buffer_unordered(64).try_collect().await
+    stream::iter(lookups).buffer_unordered(64).try_collect().await
 }
 
 async fn status(client: &Client, url: &str, id: &str) -> anyhow::Result<Option<String>> {

@@ -171,7 +171,7 @@ impl<M: StateMachine> Batcher<M> {
     }
 }
 
-/// Puts proposals back into the queue after a short pause.
+/// Puts proposals back into the queue after a short backoff.
 pub(super) fn retry_later<M: StateMachine>(core: &Arc<Core<M>>, proposals: Vec<Proposal<M::Command>>) {
     let Some(first) = proposals.first() else { return };
     // Taken from the request's id, so that not all nodes ask the new leader at the same moment.

@@ -60,12 +60,12 @@ impl<M: StateMachine> Core<M> {
         };
         let me = self.transport.node().0;
         let others: BTreeSet<u64> = sets.iter().flatten().copied().filter(|voter| *voter != me).collect();
-        let asked = others.into_iter().map(|voter| async move {
+        let probes = others.into_iter().map(|voter| async move {
             let client = self.transport.inner.client(NodeId(voter));
             let response = tokio::time::timeout(limit, client.wall_clock(pb::WallClockRequest {})).await;
             matches!(response, Ok(Ok(_))).then_some(voter)
         });
-        let reached: BTreeSet<u64> = join_all(asked).await.into_iter().flatten().chain([me]).collect();
+        let reached: BTreeSet<u64> = join_all(probes).await.into_iter().flatten().chain([me]).collect();
         sets.iter().all(|voters| voters.intersection(&reached).count() > voters.len() / 2)
     }
 }

@@ -95,11 +95,11 @@ impl<M: StateMachine> Core<M> {
     fn leader_contact_recorder(&self) -> impl Fn(&AppendEntriesRequest<C>) + Send + 'static + use<M> {
         let servers = self.raft.server_metrics();
         let clock = Arc::clone(&self.clock);
-        let heard = Arc::clone(&self.leader_contact);
+        let contact = Arc::clone(&self.leader_contact);
         move |request| {
             let known = servers.borrow_watched().vote;
             if request.vote.is_committed() && request.vote >= known {
-                heard.record(clock.instant());
+                contact.record(clock.instant());
             }
         }
     }
@@ -146,17 +146,17 @@ impl<M: StateMachine> Core<M> {
             let bytes = submitted.command.size_hint();
             let write_state = Arc::new(WriteState::default());
             let waiter = Waiter { write_state: Arc::clone(&write_state), reply, deadline, forwarded: true };
-            let place = self.limiter.try_acquire(bytes);
+            let permit = self.limiter.try_acquire(bytes);
             if self.is_stopped() {
                 waiter.complete(ProposalOutcome::Rejected(ProposeError::Stopped));
-            } else if place.is_none() {
+            } else if permit.is_none() {
                 waiter.complete(ProposalOutcome::Rejected(ProposeError::Overloaded));
             } else if let Err(closed) = self.queue.send(QueueItem::Single(Proposal { submitted, waiter })) {
                 drop(closed);
             }
             let response = async move {
                 let ended = tokio::time::timeout_at(deadline.into(), outcome).await;
-                drop(place);
+                drop(permit);
                 match ended {
                     Ok(outcome) => outcome_to_proto(outcome),
                     Err(_) if write_state.cancel() => {
@@ -179,7 +179,7 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<C>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<C>, Status>> {
-        let hear = self.leader_contact_recorder();
+        let record_contact = self.leader_contact_recorder();
         let headroom = self.transport.headroom().clone();
         let at_end = self.transport.headroom().clone();
         let vote_hold = Arc::clone(&self.vote_hold);
@@ -189,11 +189,11 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
             let checked = vote_hold.check_leader(&request.vote).map_err(|refusal| deposed.set(refusal));
             futures::future::ready(checked.is_ok())
         });
-        let taken = requests.inspect(hear).take_while(move |request| {
+        let taken = requests.inspect(record_contact).take_while(move |request| {
             futures::future::ready(request.entries.is_empty() || disk_full_error(&headroom).is_none())
         });
         let responses = self.raft.append(taken.boxed()).map(|result| result.map_err(fatal_status));
-        // The error makes the leader pause.
+        // The error makes the leader back off.
         let refusal = async move { was_deposed.get().cloned().or_else(|| disk_full_error(&at_end)).map(Err) };
         responses.chain(futures::stream::once(refusal).filter_map(futures::future::ready)).boxed()
     }

@@ -18,10 +18,10 @@ use super::core::Core;
 
 /// Time limit for a new connection. A host that is down does not refuse it, but does not answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
-/// Number of tries, and the pause between them: a dying process closes its connections one after the other.
+/// Number of tries, and the backoff between them: a dying process closes its connections one after the other.
 const CONNECT_ATTEMPTS: usize = 5;
 const CONNECT_BACKOFF: Duration = Duration::from_millis(5);
-/// Pause before the other voters are asked again, because they may notice the death later.
+/// Backoff before the other voters are asked again, because they may notice the death later.
 const CAMPAIGN_BACKOFF: Duration = Duration::from_millis(20);
 /// Each voter begins this much later than the one before, so that they do not split the votes.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(60);
@@ -74,8 +74,8 @@ impl<M: StateMachine> Core<M> {
         loop {
             let now = self.clock.instant();
             let known = self.current_leadership();
-            let led = known.leader.is_some_and(|leader| leader != old);
-            if led
+            let has_new_leader = known.leader.is_some_and(|leader| leader != old);
+            if has_new_leader
                 || now >= begin + FAILOVER_TIMEOUT
                 || self.transport.inner.connected.is_connected(old)
                 || self.leader_contact.last_contact() > begin
@@ -87,11 +87,11 @@ impl<M: StateMachine> Core<M> {
                 (term, next) = (known.term, now + ELECTION_TIMEOUT);
             }
             let vote = self.raft.server_metrics().borrow_watched().vote;
-            let mut asked = self.raft.expire_lease(vote, old.0).await;
-            if asked.is_ok() && now >= next && !self.vote_hold.is_held() {
-                asked = self.raft.campaign().await;
+            let mut result = self.raft.expire_lease(vote, old.0).await;
+            if result.is_ok() && now >= next && !self.vote_hold.is_held() {
+                result = self.raft.campaign().await;
             }
-            if asked.is_err() {
+            if result.is_err() {
                 return;
             }
             tokio::time::sleep(CAMPAIGN_BACKOFF).await;

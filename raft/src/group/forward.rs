@@ -35,16 +35,16 @@ impl<M: StateMachine> Core<M> {
             timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
         };
         let client = self.transport.inner.client(leader);
-        let answered = tokio::select! {
-            answered = tokio::time::timeout(limit, client.propose(request)) => Some(answered),
+        let forwarded = tokio::select! {
+            forwarded = tokio::time::timeout(limit, client.propose(request)) => Some(forwarded),
             () = self.leader_replaced(leader), if self.options.retry_indeterminate => None,
         };
         drop(permit);
-        let Some(answered) = answered else {
+        let Some(forwarded) = forwarded else {
             self.mark_indeterminate(batch, "the leader was replaced before it answered");
             return;
         };
-        match answered {
+        match forwarded {
             Ok(Ok(reply)) => self.complete_forwarded(batch, reply.results),
             // The connection was never established.
             Ok(Err(status)) if find_cause::<tonic::ConnectError>(&status).is_some() => {

@@ -156,12 +156,12 @@ impl<M: StateMachine> Core<M> {
             self.clock.instant().saturating_duration_since(self.leader_contact.last_contact()) < limit;
         let leader = known.leader.filter(|leader| is_heard && *leader != self.transport.node());
         if let Some(leader) = leader
-            && let Some(asked) = self.leader_contact.try_begin_probe()
+            && let Some(probe) = self.leader_contact.try_begin_probe()
         {
             let core = Arc::clone(self);
             self.tasks.spawn(async move {
                 core.probe_leader(leader, known.term, limit).await;
-                drop(asked);
+                drop(probe);
             });
         }
     }
@@ -196,7 +196,7 @@ pub(super) async fn watch_leadership<M: StateMachine>(
     core: Arc<Core<M>>,
     reported: watch::Sender<Leadership>,
 ) {
-    let patience = leader_timeout(core.options.profile);
+    let contact_timeout = leader_timeout(core.options.profile);
     let mut servers = core.raft.server_metrics();
     let mut applied = core.applied.clone();
     let mut seen = Leadership::default();
@@ -211,17 +211,17 @@ pub(super) async fn watch_leadership<M: StateMachine>(
         }
         let led_not_ready = known.leader == Some(core.transport.node()) && !known.ready;
         let confirmed_at = core.confirmed_at(known.term).map_or(instant, |at| at.max(since));
-        let left = patience.saturating_sub(instant.saturating_duration_since(confirmed_at));
+        let left = contact_timeout.saturating_sub(instant.saturating_duration_since(confirmed_at));
         let is_lost = left.is_zero();
         core.leader_contact.quorum_lost.store(is_lost, Ordering::Relaxed);
         let nobody = Leadership { term: known.term, ..Leadership::default() };
         publish_leadership(&core, &reported, if is_lost { nobody } else { known });
-        core.spawn_leader_probe(known, patience / 4);
+        core.spawn_leader_probe(known, contact_timeout / 4);
         let alive = tokio::select! {
             changed = servers.changed() => changed.is_ok(),
             changed = applied.changed(), if led_not_ready => changed.is_ok(),
             () = core.leader_contact.resigned_changed.notified() => true,
-            () = tokio::time::sleep(if is_lost { patience / 32 } else { left.min(patience / 4) }) => true,
+            () = tokio::time::sleep(if is_lost { contact_timeout / 32 } else { left.min(contact_timeout / 4) }) => true,
         };
         // openraft reports a failure before it closes its channels.
         if let Some(reason) = core.fatal_error() {
@@ -269,11 +269,11 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "the test needs some instant")]
     fn what_was_heard_last_counts() {
         let begin = Instant::now();
-        let heard = LeaderContact::new(begin);
-        assert_eq!(heard.last_contact(), begin);
-        heard.record(begin + Duration::from_secs(2));
-        heard.record(begin + Duration::from_secs(1));
-        assert_eq!(heard.last_contact(), begin + Duration::from_secs(2));
+        let contact = LeaderContact::new(begin);
+        assert_eq!(contact.last_contact(), begin);
+        contact.record(begin + Duration::from_secs(2));
+        contact.record(begin + Duration::from_secs(1));
+        assert_eq!(contact.last_contact(), begin + Duration::from_secs(2));
     }
 
     #[test]
@@ -309,10 +309,10 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the test needs some instant")]
     fn there_is_one_question_at_a_time() {
-        let heard = Arc::new(LeaderContact::new(Instant::now()));
-        let asked = heard.try_begin_probe();
-        assert!(asked.is_some() && heard.try_begin_probe().is_none());
-        drop(asked);
-        assert!(heard.try_begin_probe().is_some());
+        let contact = Arc::new(LeaderContact::new(Instant::now()));
+        let probe = contact.try_begin_probe();
+        assert!(probe.is_some() && contact.try_begin_probe().is_none());
+        drop(probe);
+        assert!(contact.try_begin_probe().is_some());
     }
 }

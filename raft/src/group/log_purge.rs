@@ -46,7 +46,7 @@ struct SizePressure {
     over_hard_limit: Option<PurgeableChunks>,
     /// The files whose space the disk lacks. They stay while followers lack their entries: a copy of the state needs more.
     disk_shortfall: Option<PurgeableChunks>,
-    /// The disk may have no room for a checkpoint, so none is made for `shortfall`.
+    /// The disk may have no room for a checkpoint, so none is made for `disk_shortfall`.
     is_disk_full: bool,
 }
 

@@ -40,8 +40,8 @@ pub(super) struct RequiredPosition {
 
 impl RequiredPosition {
     /// Holds the vote if this node's log, which ends at `last`, is too short.
-    pub(super) fn apply(self, group: &str, hold: &VoteHold, last: Option<LogId>) {
-        hold.require(self.required, last);
+    pub(super) fn apply(self, group: &str, vote_hold: &VoteHold, last: Option<LogId>) {
+        vote_hold.require(self.required, last);
         // Any node that was away is behind. Only a lost acknowledgement proves an old copy.
         if self.matched > last {
             tracing::warn!(

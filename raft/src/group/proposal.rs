@@ -42,7 +42,7 @@ impl WriteState {
         let _unless_moved_on = self.0.compare_exchange(SENT, WAITING, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// Records that the proposal may have been written. Only a reply can remove this doubt later.
+    /// Records that the proposal may have been written. Only a reply can settle it later.
     pub(super) fn mark_indeterminate(&self) {
         let _unless_moved_on =
             self.0.compare_exchange(SENT, INDETERMINATE, Ordering::AcqRel, Ordering::Acquire);
@@ -93,7 +93,7 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
-    /// Reports the outcome. If an earlier attempt is in doubt, a refusal of this one does not remove the doubt.
+    /// Reports the outcome. If an earlier attempt is indeterminate, it stays so even if this one is rejected.
     pub(super) fn complete(self, outcome: ProposalOutcome) {
         let outcome = match outcome {
             ProposalOutcome::Rejected(error) if self.write_state.is_indeterminate() => {
@@ -151,8 +151,8 @@ impl ProposalLimiter {
         let count = self.count.fetch_add(1, Ordering::Relaxed);
         let total = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.gauge.inc();
-        let place = ProposalPermit { limiter: Arc::clone(self), bytes };
-        (count < self.max_count && total < *self.max_bytes.get()).then_some(place)
+        let permit = ProposalPermit { limiter: Arc::clone(self), bytes };
+        (count < self.max_count && total < *self.max_bytes.get()).then_some(permit)
     }
 }
 
@@ -200,7 +200,7 @@ impl ReadableKinds {
     }
 }
 
-fn reply<R: Reply>(index: u64, bytes: &Bytes) -> Result<Committed<R>, ProposeError> {
+fn decode_reply<R: Reply>(index: u64, bytes: &Bytes) -> Result<Committed<R>, ProposeError> {
     match R::decode(bytes) {
         Ok(reply) => Ok(Committed { index, reply }),
         // The command was written; only its reply cannot be read.
@@ -226,7 +226,7 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
         if core.leader_contact.is_quorum_lost() {
             return Err(ProposeError::NoLeader);
         }
-        let Some(_place) = core.limiter.try_acquire(bytes) else { return Err(ProposeError::Overloaded) };
+        let Some(_permit) = core.limiter.try_acquire(bytes) else { return Err(ProposeError::Overloaded) };
         let write_state = Arc::new(WriteState::default());
         let (response, outcome) = oneshot::channel();
         let waiter =
@@ -238,7 +238,7 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
         let ended = tokio::time::timeout_at(deadline.into(), outcome).await;
         timer.observe_duration();
         let error = match ended {
-            Ok(Ok(ProposalOutcome::Applied { index, reply: bytes })) => return reply(index, &bytes),
+            Ok(Ok(ProposalOutcome::Applied { index, reply: bytes })) => return decode_reply(index, &bytes),
             Ok(Ok(ProposalOutcome::Rejected(error))) => error,
             Ok(Ok(ProposalOutcome::NotLeader(_))) => ProposeError::NoLeader,
             Ok(Ok(ProposalOutcome::Indeterminate(reason))) => ProposeError::Unknown(reason),
@@ -271,7 +271,7 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
             return Err(ProposeError::LeadershipMoved);
         }
         let bytes = proposals.iter().map(|proposal| proposal.command.size_hint()).sum();
-        let Some(_place) = core.limiter.try_acquire(bytes) else { return Err(ProposeError::Overloaded) };
+        let Some(_permit) = core.limiter.try_acquire(bytes) else { return Err(ProposeError::Overloaded) };
         let write_state = Arc::new(WriteState::default());
         let (response, outcome) = oneshot::channel();
         let item = AtomicProposal {
@@ -284,7 +284,7 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
             return Err(ProposeError::Stopped);
         }
         match tokio::time::timeout_at(deadline.into(), outcome).await {
-            Ok(Ok(Ok((index, replies)))) => replies.iter().map(|bytes| reply(index, bytes)).collect(),
+            Ok(Ok(Ok((index, replies)))) => replies.iter().map(|bytes| decode_reply(index, bytes)).collect(),
             Ok(Ok(Err(error))) => Err(error),
             Ok(Err(_)) if write_state.cancel() => Err(ProposeError::Stopped),
             Err(_) if write_state.cancel() => Err(ProposeError::LeadershipMoved),
@@ -300,9 +300,9 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
         *self.core.leadership.borrow()
     }
 
-    async fn leadership_changed(&self, seen: Leadership) -> Leadership {
+    async fn leadership_changed(&self, previous: Leadership) -> Leadership {
         let mut leadership = self.core.leadership.clone();
-        let changed = leadership.wait_for(|now| *now != seen).await.map(|now| *now);
+        let changed = leadership.wait_for(|now| *now != previous).await.map(|now| *now);
         match changed {
             Ok(now) => now,
             // The group has ended, so the leadership will not change again.

@@ -13,7 +13,6 @@ use crate::proto as pb;
 
 /// Time limit of one quorum check.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before the next attempt.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Readers waiting for the next quorum check, and whether one is running.
@@ -26,22 +25,16 @@ struct ReadQueueState {
     readers: Vec<oneshot::Sender<Result<u64, ReadError>>>,
 }
 
-impl ReadIndexQueue {
-    fn state(&self) -> parking_lot::MutexGuard<'_, ReadQueueState> {
-        self.0.lock()
-    }
-}
-
 impl<M: StateMachine> Core<M> {
     /// The index that must be applied before a read. Waits for a quorum check that begins after the call.
     async fn read_index(self: &Arc<Self>, deadline: Instant) -> Result<u64, ReadError> {
         let (reader, response) = oneshot::channel();
-        let ask = {
-            let mut waiting = self.reads.state();
+        let starts_round = {
+            let mut waiting = self.reads.0.lock();
             waiting.readers.push(reader);
             !std::mem::replace(&mut waiting.in_flight, true)
         };
-        if ask {
+        if starts_round {
             let core = Arc::clone(self);
             self.tasks.spawn(async move { core.run_read_index_rounds().await });
         }
@@ -58,7 +51,7 @@ impl<M: StateMachine> Core<M> {
             // Requests that have already arrived join this check.
             tokio::task::yield_now().await;
             let readers = {
-                let mut waiting = self.reads.state();
+                let mut waiting = self.reads.0.lock();
                 waiting.readers.retain(|reader| !reader.is_closed());
                 waiting.in_flight = !waiting.readers.is_empty();
                 std::mem::take(&mut waiting.readers)
@@ -69,7 +62,7 @@ impl<M: StateMachine> Core<M> {
             let response = self.request_read_index().await;
             // Wait for an election to end. Readers enforce their own deadlines.
             if matches!(response, Err(ReadError::NoLeader)) && !self.leader_contact.is_quorum_lost() {
-                self.reads.state().readers.extend(readers);
+                self.reads.0.lock().readers.extend(readers);
                 tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
             }
@@ -102,8 +95,8 @@ impl<M: StateMachine> Core<M> {
         if self.leader_contact.is_quorum_lost() {
             return Err(ReadError::NoLeader);
         }
-        let asked = tokio::time::timeout(limit, self.raft.read_index()).await;
-        asked.ok().flatten().ok_or(ReadError::NoLeader)
+        let result = tokio::time::timeout(limit, self.raft.read_index()).await;
+        result.ok().flatten().ok_or(ReadError::NoLeader)
     }
 
     async fn remote_read_index(&self, leader: NodeId) -> Result<u64, ReadError> {
@@ -112,8 +105,8 @@ impl<M: StateMachine> Core<M> {
             group: self.options.name.to_string(),
             timeout_ms: u32::try_from(READ_INDEX_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
         };
-        let asked = tokio::time::timeout(READ_INDEX_TIMEOUT, client.read_index(request)).await;
-        let reply = asked.map_err(|_| ReadError::NoLeader)?.map_err(|_| ReadError::NoLeader)?;
+        let result = tokio::time::timeout(READ_INDEX_TIMEOUT, client.read_index(request)).await;
+        let reply = result.map_err(|_| ReadError::NoLeader)?.map_err(|_| ReadError::NoLeader)?;
         match reply.result {
             Some(pb::read_index_reply::Result::LogId(id)) => Ok(id.index),
             _ => Err(ReadError::NoLeader),

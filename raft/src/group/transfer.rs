@@ -54,13 +54,13 @@ impl<M: StateMachine> Core<M> {
             return Err(ClusterError::Unsafe("there is no other voter".to_owned()));
         }
         let mut leadership = self.leadership.clone();
-        for heir in candidates.iter().cycle() {
+        for candidate in candidates.iter().cycle() {
             let now = self.clock.instant();
             if now >= deadline {
                 break;
             }
-            let asked = self.raft.transfer_leader(heir.0).await;
-            asked.map_err(|_| ClusterError::Propose(hub_core::port::ProposeError::Stopped))?;
+            let result = self.raft.transfer_leader(candidate.0).await;
+            result.map_err(|_| ClusterError::Propose(hub_core::port::ProposeError::Stopped))?;
             let moved = leadership.wait_for(|seen| seen.leader.is_some_and(|leader| leader != me));
             if let Ok(Ok(seen)) =
                 tokio::time::timeout_at(deadline.min(now + ATTEMPT_TIMEOUT).into(), moved).await
@@ -86,8 +86,8 @@ impl<M: StateMachine> Core<M> {
         };
         let client = self.transport.inner.client(leader);
         let unfinished = |reason: String| ClusterError::Unfinished(reason);
-        let answered = tokio::time::timeout_at(deadline.into(), client.transfer_leader(request)).await;
-        let reply = answered
+        let response = tokio::time::timeout_at(deadline.into(), client.transfer_leader(request)).await;
+        let reply = response
             .map_err(|_| unfinished("the leader did not answer in time".to_owned()))?
             .map_err(|status| unfinished(status.message().to_owned()))?;
         if reply.leader == 0 { Err(unfinished(reply.error)) } else { Ok(NodeId(reply.leader)) }

@@ -75,8 +75,8 @@ impl Rebuild {
         let (applied, _) = self.applied()?;
         let vote = shared.read().log_state().vote().copied().map(Vote::from);
         let term = |id: &LogId| id.committed_leader_id().term;
-        let seen = [last.as_ref().map(term), vote.map(|vote| vote.leader_id().term)];
-        let term = (seen.into_iter().flatten().max().unwrap_or(0) / RECOVERY_TERMS + 1) * RECOVERY_TERMS;
+        let terms = [last.as_ref().map(term), vote.map(|vote| vote.leader_id().term)];
+        let term = (terms.into_iter().flatten().max().unwrap_or(0) / RECOVERY_TERMS + 1) * RECOVERY_TERMS;
         let entry = log_id(term, node.0, last.as_ref().map_or(0, |id| id.index() + 1));
         let nodes = BTreeMap::from([(node.0, NodeAddr::default())]);
         let only = Membership::new(vec![BTreeSet::from([node.0])], nodes)

@@ -130,19 +130,19 @@ impl LogHandle {
         if all <= most {
             return None;
         }
-        let mut surplus = None;
+        let mut purgeable = None;
         let mut left = all;
         for file in log.stat().closed_chunks {
             if left <= rest {
                 break;
             }
             left = left.saturating_sub(file.size);
-            surplus = file
+            purgeable = file
                 .log_state
                 .last()
                 .map(|last| PurgeableChunks { last_index: last.index, bytes: all - left });
         }
-        surplus
+        purgeable
     }
 
     /// The oldest files that hold `bytes` together, or all that can be deleted if they hold less.

@@ -9,9 +9,9 @@ pub(super) struct DowntimeTracker(BTreeMap<u64, Instant>);
 
 impl DowntimeTracker {
     /// Records a check by the leader: the nodes in the group, and those that answer.
-    pub(super) fn observe(&mut self, now: Instant, nodes: &BTreeSet<u64>, answering: &BTreeSet<u64>) {
-        self.0.retain(|node, _| nodes.contains(node) && !answering.contains(node));
-        for node in nodes.difference(answering) {
+    pub(super) fn observe(&mut self, now: Instant, nodes: &BTreeSet<u64>, responsive: &BTreeSet<u64>) {
+        self.0.retain(|node, _| nodes.contains(node) && !responsive.contains(node));
+        for node in nodes.difference(responsive) {
             self.0.entry(*node).or_insert(now);
         }
     }
@@ -43,16 +43,16 @@ mod tests {
         let at = |seconds| begin + Duration::from_secs(seconds);
         let ten = Duration::from_secs(10);
         let all = BTreeSet::from([1, 2, 3]);
-        let well = BTreeSet::from([1, 2]);
-        let mut silence = DowntimeTracker::default();
-        silence.observe(at(0), &all, &well);
-        silence.observe(at(9), &all, &well);
-        assert!(silence.down_for(at(9), ten).is_empty());
-        assert_eq!(silence.down_for(at(10), ten), BTreeSet::from([3]));
-        silence.observe(at(11), &all, &all);
-        silence.observe(at(12), &all, &well);
-        assert!(silence.down_for(at(20), ten).is_empty(), "it has answered in the meantime");
-        silence.reset();
-        assert!(silence.down_for(at(99), ten).is_empty());
+        let healthy = BTreeSet::from([1, 2]);
+        let mut downtime = DowntimeTracker::default();
+        downtime.observe(at(0), &all, &healthy);
+        downtime.observe(at(9), &all, &healthy);
+        assert!(downtime.down_for(at(9), ten).is_empty());
+        assert_eq!(downtime.down_for(at(10), ten), BTreeSet::from([3]));
+        downtime.observe(at(11), &all, &all);
+        downtime.observe(at(12), &all, &healthy);
+        assert!(downtime.down_for(at(20), ten).is_empty(), "it has answered in the meantime");
+        downtime.reset();
+        assert!(downtime.down_for(at(99), ten).is_empty());
     }
 }

@@ -135,25 +135,25 @@ impl JoinClient {
     /// # Errors
     /// The node does not answer, or refuses this one.
     pub async fn probe(&self, peer: &str, limit: Duration) -> Result<ProbedNode, JoinError> {
-        let asked = tokio::time::timeout(limit, async {
+        let result = tokio::time::timeout(limit, async {
             let channel = join_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await?;
             let reply = HubClient::new(channel).status(pb::StatusRequest {}).await;
             reply.map_err(|status| unavailable(&status))
         });
-        let reply = asked.await.map_err(|_| JoinError::Unavailable("no answer in time".to_owned()))??;
+        let reply = result.await.map_err(|_| JoinError::Unavailable("no answer in time".to_owned()))??;
         let cluster = Some(id_from_bytes(&reply.cluster)).filter(|cluster| *cluster != 0);
         Ok(ProbedNode { cluster, node: NodeId(reply.node), generation: reply.generation })
     }
 
-    /// Asks a node without a cluster to wait for the one that `founder` creates. `false` if it does not agree.
+    /// Asks a node without a cluster to wait for the one that `founder` bootstraps. `false` if it does not agree.
     pub async fn promise(&self, peer: &str, founder: &str, limit: Duration) -> bool {
-        let asked = tokio::time::timeout(limit, async {
+        let result = tokio::time::timeout(limit, async {
             let channel =
                 join_channel(peer, (&self.key, &self.tls), NodeId(0), self.boot, (0, 0)).await.ok()?;
             let request = pb::PromiseRequest { founder: founder.to_owned() };
             HubClient::new(channel).promise(request).await.ok()
         });
-        asked.await.ok().flatten().is_some_and(|reply| reply.given)
+        result.await.ok().flatten().is_some_and(|reply| reply.given)
     }
 
     /// Asks the node at `peer` for admission, or for readmission under a new address.
@@ -163,31 +163,36 @@ impl JoinClient {
     pub async fn join(
         &self,
         peer: &str,
-        card: &JoinRequest,
+        join_request: &JoinRequest,
         limit: Duration,
     ) -> Result<JoinResponse, JoinError> {
-        let asked = tokio::time::timeout(limit, async {
-            let node = card.node.unwrap_or_default();
-            let cluster = card.cluster.unwrap_or(0);
-            let channel =
-                join_channel(peer, (&self.key, &self.tls), node, self.boot, (cluster, card.generation))
-                    .await?;
+        let result = tokio::time::timeout(limit, async {
+            let node = join_request.node.unwrap_or_default();
+            let cluster = join_request.cluster.unwrap_or(0);
+            let channel = join_channel(
+                peer,
+                (&self.key, &self.tls),
+                node,
+                self.boot,
+                (cluster, join_request.generation),
+            )
+            .await?;
             let request = pb::JoinRequest {
                 node: node.0,
-                incarnation: id_to_bytes(card.incarnation),
-                raft_addr: card.raft_addr.clone(),
-                rest_url: card.rest_url.clone(),
-                version: card.version.clone(),
-                cluster: card.cluster.map(id_to_bytes).unwrap_or_default(),
+                incarnation: id_to_bytes(join_request.incarnation),
+                raft_addr: join_request.raft_addr.clone(),
+                rest_url: join_request.rest_url.clone(),
+                version: join_request.version.clone(),
+                cluster: join_request.cluster.map(id_to_bytes).unwrap_or_default(),
                 hops: 0,
                 timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
-                database: card.database,
-                database_id: card.database_id.map(id_to_bytes).unwrap_or_default(),
+                database: join_request.database,
+                database_id: join_request.database_id.map(id_to_bytes).unwrap_or_default(),
             };
             let reply = HubClient::new(channel).join(request).await;
             reply.map_err(|status| unavailable(&status))
         });
-        let reply = asked.await.map_err(|_| JoinError::Unavailable("no answer in time".to_owned()))??;
+        let reply = result.await.map_err(|_| JoinError::Unavailable("no answer in time".to_owned()))??;
         match reply.result {
             Some(pb::join_reply::Result::Joined(joined)) => Ok(JoinResponse {
                 node: NodeId(joined.node),

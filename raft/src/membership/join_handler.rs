@@ -135,7 +135,7 @@ impl JoinHandler {
         pb::JoinReply { result: Some(pb::join_reply::Result::Joined(joined)) }
     }
 
-    /// Adds a new node as a learner; it becomes a voter later. If this fails, the keeper does it.
+    /// Adds a new node as a learner; it becomes a voter later. If this fails, the reconciler does it.
     async fn add_learner(&self, node: NodeId, address: &str, limit: Duration) -> Result<(), String> {
         let core = &self.control.core;
         if node == core.transport.node() || core.status().has_member(node) {

@@ -25,7 +25,7 @@ use crate::type_config::{LeaderId, Membership, Metrics, NodeAddr};
 
 /// How often the membership is checked while neither members nor leader change.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The pause after a check.
+/// The least time between two checks.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 /// Time limit for one change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -93,7 +93,7 @@ struct NodeLiveness {
 }
 
 impl ReconcilerOptions {
-    /// Starts admitting nodes. The caller must run the returned keeper, which checks the membership whenever `members` wakes.
+    /// Starts admitting nodes. The caller must run the returned reconciler, which checks the membership whenever `members` wakes.
     #[must_use]
     pub fn build<M: StateMachine>(
         self,
@@ -312,8 +312,8 @@ fn is_responsive(metrics: &Metrics, node: u64) -> bool {
 
 /// Whether the node has answered a heartbeat within this time.
 fn acked_within(metrics: &Metrics, node: u64, within: Duration) -> bool {
-    let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&node).copied().flatten());
-    heard.is_some_and(|at| at.elapsed() < within)
+    let acked_at = metrics.heartbeat.as_ref().and_then(|acked_at| acked_at.get(&node).copied().flatten());
+    acked_at.is_some_and(|at| at.elapsed() < within)
 }
 
 /// The nodes that answer and whose logs are caught up, as seen by the leader; empty on other nodes.
@@ -384,8 +384,8 @@ async fn apply_change<M: StateMachine>(group: &Group<M>, change: Option<Membersh
         MembershipChange::Remove(id) => ChangeMembers::RemoveNodes(BTreeSet::from([*id])),
     };
     let name = &group.core.options.name;
-    let asked = group.core.raft.change_membership(members);
-    match tokio::time::timeout(CHANGE_TIMEOUT, asked).await {
+    let request = group.core.raft.change_membership(members);
+    match tokio::time::timeout(CHANGE_TIMEOUT, request).await {
         Ok(Ok(_)) => tracing::info!(group = %name, ?change, "membership changed"),
         Ok(Err(error)) => tracing::debug!(group = %name, ?change, %error, "membership did not change"),
         Err(_) => tracing::warn!(group = %name, ?change, "membership did not change in time"),
@@ -427,11 +427,11 @@ mod tests {
             let Reply::Admitted(id) = done.reply else { panic!("{done:?}") };
             last = id;
         }
-        let keeper: MembershipReconciler<MemoryState<Toy>> =
+        let reconciler: MembershipReconciler<MemoryState<Toy>> =
             ReconcilerOptions::default().build(&transport, &control, None, &view, view.subscribe());
         let term = control.leadership().term;
         for (term, left) in [(term - 1, 2), (term, 1)] {
-            keeper.remove_member(term, last, "it has been silent for too long").await;
+            reconciler.remove_member(term, last, "it has been silent for too long").await;
             assert_eq!(view.view().members.len(), left, "term {term}");
         }
         transport.shutdown().await;

@@ -49,7 +49,7 @@ pub(crate) struct Network {
     pub(crate) force_purge_index: watch::Receiver<u64>,
 }
 
-/// A client of one group for one node, on one lane.
+/// A client of one group for one node, for one class of traffic.
 pub(crate) struct PeerClient {
     network: Network,
     target: NodeId,
@@ -165,8 +165,8 @@ impl NetStreamAppend<C> for PeerClient {
             if self.lane == TrafficClass::Heartbeat {
                 return Ok(self.send_sequentially(input, option.hard_ttl()));
             }
-            // Take a request before connecting: after a node was unreachable, openraft pauses in this call. If the connection
-            // were refused first, openraft would retry without a pause for as long as the node is away.
+            // Take a request before connecting: after a node was unreachable, openraft backs off in this call. If the connection
+            // were refused first, openraft would retry without a backoff for as long as the node is away.
             let Some(first) = input.next().await else { return Ok(futures::stream::empty().boxed()) };
             let matched = first.prev_log_id.as_ref().map(LogId::index);
             let group = Arc::clone(&self.network.group);
@@ -240,22 +240,22 @@ impl<'s> AppendStream<'s> {
     fn responses(self) -> ResponseStream<'s> {
         let responses = futures::stream::unfold(Some(self), |stream| async move {
             let mut stream = stream?;
-            let answer = tokio::select! {
+            let next_response = tokio::select! {
                 // An answer that has arrived may show that the follower has those entries by now.
                 biased;
-                answer = stream.responses.next() => answer?,
+                next_response = stream.responses.next() => next_response?,
                 () = purge_forced(&mut stream.force_purge_index, stream.matched) => {
                     Err(RPCError::Network(NetworkError::from_string("the follower is too far behind")))
                 }
             };
-            let next = match &answer {
+            let next = match &next_response {
                 Ok(Ok(matched)) => {
                     stream.matched = matched.as_ref().map(LogId::index);
                     Some(stream)
                 }
                 _ => None,
             };
-            Some((answer, next))
+            Some((next_response, next))
         });
         responses.boxed()
     }
@@ -466,8 +466,8 @@ mod tests {
         // Repeated, because a choice at random between the answer and the purge would often be right.
         for _ in 0..16 {
             let (_requests, appending) = silent(&force_purge_index);
-            let answer = futures::stream::iter([Ok(Ok(Some(log_id(1, 1, 9))))]);
-            let responses = answer.chain(futures::stream::pending()).boxed();
+            let next_response = futures::stream::iter([Ok(Ok(Some(log_id(1, 1, 9))))]);
+            let responses = next_response.chain(futures::stream::pending()).boxed();
             let mut responses = AppendStream { responses, ..appending }.responses();
             force_purge_index.send_replace(9);
             assert!(matches!(responses.next().await, Some(Ok(Ok(Some(_))))));

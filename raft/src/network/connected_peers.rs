@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use hub_core::id::NodeId;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +16,7 @@ pub(super) struct ConnectedPeer {
 
 /// The connected nodes.
 pub(crate) struct ConnectedPeers {
-    nodes: Mutex<HashMap<NodeId, ConnectedPeer>>,
+    pub(super) nodes: Mutex<HashMap<NodeId, ConnectedPeer>>,
     /// Changes when the last connection from a node has ended.
     disconnects: watch::Sender<()>,
 }
@@ -26,14 +26,9 @@ impl ConnectedPeers {
         Self { nodes: Mutex::default(), disconnects: watch::Sender::new(()) }
     }
 
-    /// All nodes with connections. None comes or goes while the result exists.
-    pub(super) fn nodes(&self) -> MutexGuard<'_, HashMap<NodeId, ConnectedPeer>> {
-        self.nodes.lock()
-    }
-
     /// Records that a connection has ended.
     pub(super) fn connection_closed(&self, node: NodeId) {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         if let Some(found) = nodes.get_mut(&node) {
             found.connections = found.connections.saturating_sub(1);
             if found.connections == 0 {
@@ -45,7 +40,7 @@ impl ConnectedPeers {
 
     /// Whether a node has a connection to this one.
     pub(crate) fn is_connected(&self, node: NodeId) -> bool {
-        self.nodes().contains_key(&node)
+        self.nodes.lock().contains_key(&node)
     }
 
     /// Changes whenever a node has closed its last connection to this one.

@@ -64,7 +64,7 @@ impl Dialer<'_> {
         }
     }
 
-    /// If the keys differ, asks again for the clean form: the difference may be only in the characters around the key.
+    /// If the keys differ, asks again for the trimmed form: the difference may be only in the characters around the key.
     async fn attempt(&self, address: &str, protocol: WireProtocol) -> Result<Stream, HandshakeError> {
         let differing = match self.connect(address, protocol, KeyForm::Verbatim).await {
             Err(error @ HandshakeError::Refused(Refusal::WrongKey)) => error,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hub_core::id::NodeId;
 use hub_core::log_throttle::LogThrottle;
 use hub_tls::{Mode, Tls, WireProtocol};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::handshake::HandshakeError;
 use super::transport::TransportInner;
@@ -31,26 +31,18 @@ impl PeerTlsState {
         Self { tls, plain: Mutex::default(), failures: Mutex::default(), log_limiter: LogThrottle::default() }
     }
 
-    fn plain(&self) -> MutexGuard<'_, HashMap<NodeId, Instant>> {
-        self.plain.lock()
-    }
-
-    fn failures(&self) -> MutexGuard<'_, HashMap<NodeId, String>> {
-        self.failures.lock()
-    }
-
     /// Whether a node recently spoke only plain text.
     pub(super) fn was_plaintext(&self, node: NodeId, now: Instant) -> bool {
-        self.plain().get(&node).is_some_and(|at| now.saturating_duration_since(*at) < PLAINTEXT_TTL)
+        self.plain.lock().get(&node).is_some_and(|at| now.saturating_duration_since(*at) < PLAINTEXT_TTL)
     }
 
     /// Records a successful handshake with a node.
     pub(super) fn record_success(&self, node: NodeId, protocol: WireProtocol, now: Instant) {
-        self.failures().remove(&node);
+        self.failures.lock().remove(&node);
         if self.tls.mode() != Mode::Allow {
             return;
         }
-        let mut plain = self.plain();
+        let mut plain = self.plain.lock();
         match protocol {
             WireProtocol::Tls => drop(plain.remove(&node)),
             WireProtocol::Plain => {
@@ -68,10 +60,10 @@ impl PeerTlsState {
 
     /// Records a failed connection to a node, which may come back with other settings.
     pub(super) fn record_failure(&self, node: NodeId, error: &HandshakeError, now: Instant) {
-        self.plain().remove(&node);
+        self.plain.lock().remove(&node);
         match error {
-            HandshakeError::Tls(reason) => self.failures().insert(node, reason.clone()),
-            _ => self.failures().remove(&node),
+            HandshakeError::Tls(reason) => self.failures.lock().insert(node, reason.clone()),
+            _ => self.failures.lock().remove(&node),
         };
         if !matches!(error, HandshakeError::Tls(_) | HandshakeError::NoTls) {
             return;
@@ -91,13 +83,13 @@ impl TransportInner {
 
     /// Why the latest connection to a node failed, if the node runs but the TLS handshake failed.
     pub(crate) fn tls_failure(&self, node: NodeId) -> Option<String> {
-        self.encryption.failures().get(&node).cloned()
+        self.encryption.failures.lock().get(&node).cloned()
     }
 
     /// Records another node's mode. If it could only speak plain text before, reconnects, so that future traffic is
     /// encrypted.
     pub(crate) fn record_tls_mode(&self, node: NodeId, mode: Mode) {
-        if mode != Mode::Off && self.encryption.plain().remove(&node).is_some() {
+        if mode != Mode::Off && self.encryption.plain.lock().remove(&node).is_some() {
             self.disconnect(node);
         }
     }

@@ -1,7 +1,7 @@
 //! How two nodes authenticate each other before a connection carries any data.
 //!
 //! ```text
-//! caller → hello:   magic, purpose, from, to, boot, cluster, generation, nonce A
+//! caller → hello:   magic, role, from, to, boot, cluster, generation, nonce A
 //! server → proof:   nonce B, HMAC("server", transcript)
 //! caller → proof:   HMAC("caller", transcript)
 //! server → verdict: code, HMAC("verdict", transcript + code)
@@ -29,7 +29,7 @@ const HELLO_SIZE: usize = 4 + 1 + 8 + 8 + 16 + 16 + 8 + NONCE_SIZE;
 const PROOF_SIZE: usize = 32;
 /// How an HTTP server begins its answer to a hello. A node begins with random bytes.
 const HTTP_PREFIX: &[u8] = b"HTTP/1.";
-/// Added to the purpose by a caller that did not recognise the written form of the server's key. Earlier versions refuse it.
+/// Added to the role by a caller that did not recognise the verbatim form of the server's key. Earlier versions refuse it.
 const TRIMMED_KEY_FLAG: u8 = 0x80;
 
 /// What the caller wants.
@@ -264,14 +264,14 @@ pub(super) async fn server_handshake<S: AsyncRead + AsyncWrite + Unpin>(
         stream.flush().await?;
         let mut proof = [0; PROOF_SIZE];
         stream.read_exact(&mut proof).await.map_err(|error| match error.kind() {
-            // The caller may still recognise the clean form of the key.
+            // The caller may still recognise the trimmed form of the key.
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if !may_ask_again => {
                 HandshakeError::Unauthenticated
             }
             _ => error.into(),
         })?;
         if !key.verify(b"caller", &transcript, &proof) {
-            // Send nothing to a stranger: it already knows that the keys differ.
+            // Send nothing to a caller with another key: it already knows that the keys differ.
             return Err(Refusal::WrongKey.into());
         }
         let verdict = authorize(&hello);
@@ -314,17 +314,17 @@ mod tests {
 
     #[tokio::test]
     async fn both_sides_learn_who_the_other_is() {
-        let (called, answered) = meet("key", "key", Ok(())).await;
+        let (called, server_result) = meet("key", "key", Ok(())).await;
         called.unwrap();
-        assert_eq!(answered.unwrap(), hello());
+        assert_eq!(server_result.unwrap(), hello());
     }
 
     #[tokio::test]
     async fn another_key_is_refused_by_both() {
-        let (called, answered) = meet("key", "other", Ok(())).await;
+        let (called, server_result) = meet("key", "other", Ok(())).await;
         assert!(matches!(called, Err(HandshakeError::Refused(Refusal::WrongKey))));
-        assert!(answered.is_err());
-        assert!(matches!(answered, Err(HandshakeError::Unauthenticated)), "the called node knows why");
+        assert!(server_result.is_err());
+        assert!(matches!(server_result, Err(HandshakeError::Unauthenticated)), "the called node knows why");
     }
 
     #[tokio::test]
@@ -346,12 +346,12 @@ mod tests {
             for (caller, server) in [(&before, &after), (&after, &before), (&after, &after)] {
                 let (mut left, mut right) = tokio::io::duplex(1_024);
                 let hello = hello();
-                let (called, answered) = tokio::join!(
+                let (called, server_result) = tokio::join!(
                     client_handshake(&mut left, (caller, KeyForm::Verbatim), &hello, b""),
                     server_handshake(&mut right, server, b"", |_| Ok(()))
                 );
                 called.unwrap();
-                assert_eq!(answered.unwrap(), hello);
+                assert_eq!(server_result.unwrap(), hello);
             }
         }
     }
@@ -362,7 +362,7 @@ mod tests {
         let clean = key("key");
         let quoted = key("'key'").trimmed(key("key"));
         let ended = key("key\r").trimmed(key("key"));
-        // An earlier version knows only the written form.
+        // An earlier version knows only the verbatim form.
         let earlier = key("'key'");
         for (caller, server, form) in [
             (&earlier, &quoted, KeyForm::Verbatim),
@@ -374,21 +374,21 @@ mod tests {
         ] {
             let (mut left, mut right) = tokio::io::duplex(1_024);
             let hello = hello();
-            let (called, answered) = tokio::join!(
+            let (called, server_result) = tokio::join!(
                 client_handshake(&mut left, (caller, form), &hello, b""),
                 server_handshake(&mut right, server, b"", |_| Ok(()))
             );
             called.unwrap();
-            assert_eq!(answered.unwrap(), hello);
+            assert_eq!(server_result.unwrap(), hello);
         }
     }
 
     #[tokio::test]
     async fn every_refusal_reaches_the_caller() {
         for refusal in Refusal::ALL {
-            let (called, answered) = meet("key", "key", Err(refusal)).await;
+            let (called, server_result) = meet("key", "key", Err(refusal)).await;
             assert!(matches!(called, Err(HandshakeError::Refused(got)) if got == refusal));
-            assert!(matches!(answered, Err(HandshakeError::Refused(got)) if got == refusal));
+            assert!(matches!(server_result, Err(HandshakeError::Refused(got)) if got == refusal));
         }
     }
 
@@ -397,12 +397,12 @@ mod tests {
         let (mut left, mut right) = tokio::io::duplex(1_024);
         let key = ClusterKey::new(b"key");
         let hello = hello();
-        let (called, answered) = tokio::join!(
+        let (called, server_result) = tokio::join!(
             client_handshake(&mut left, (&key, KeyForm::Verbatim), &hello, b"one connection"),
             server_handshake(&mut right, &key, b"another", |_| Ok(()))
         );
         assert!(matches!(called, Err(HandshakeError::Refused(Refusal::WrongKey))));
-        assert!(answered.is_err());
+        assert!(server_result.is_err());
     }
 
     #[tokio::test]
@@ -413,7 +413,7 @@ mod tests {
         let stale = key.own(KeyForm::Verbatim).sign(b"caller", &transcript);
         left.write_all(&transcript).await.unwrap();
         left.write_all(&stale).await.unwrap();
-        let answered = server_handshake(&mut right, &key, b"", |_| Ok(())).await;
-        assert!(matches!(answered, Err(HandshakeError::Refused(Refusal::WrongKey))));
+        let server_result = server_handshake(&mut right, &key, b"", |_| Ok(())).await;
+        assert!(matches!(server_result, Err(HandshakeError::Refused(Refusal::WrongKey))));
     }
 }

@@ -27,8 +27,8 @@ impl HeadroomTracker {
     }
 
     /// Sets this node's disk space.
-    pub fn set(&self, room: DiskHeadroom) {
-        self.own.send_if_modified(|known| std::mem::replace(known, room) != room);
+    pub fn set(&self, headroom: DiskHeadroom) {
+        self.own.send_if_modified(|known| std::mem::replace(known, headroom) != headroom);
     }
 
     /// Sets how many bytes this node's disk lacks of the space that should stay free. The groups shorten their logs by as much.

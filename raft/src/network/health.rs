@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 
 use super::transport::Transport;
 use crate::proto as pb;
-use crate::proto::check_reply::Health as Said;
+use crate::proto::check_reply::Health as ProtoHealth;
 use crate::proto::heartbeat_reply::Result as Heard;
 
 /// Asks other nodes. Cheap to clone.
@@ -108,21 +108,21 @@ pub(super) fn checks_from_reply(
     }
 }
 
-const fn health_to_proto(seen: Option<Health>) -> Said {
-    match seen {
-        None => Said::CannotSay,
-        Some(Health::Passing) => Said::Passing,
-        Some(Health::Warning) => Said::Warning,
-        Some(Health::Critical) => Said::Critical,
+const fn health_to_proto(health: Option<Health>) -> ProtoHealth {
+    match health {
+        None => ProtoHealth::CannotSay,
+        Some(Health::Passing) => ProtoHealth::Passing,
+        Some(Health::Warning) => ProtoHealth::Warning,
+        Some(Health::Critical) => ProtoHealth::Critical,
     }
 }
 
-const fn health_from_proto(said: Said) -> Option<Health> {
-    match said {
-        Said::CannotSay => None,
-        Said::Passing => Some(Health::Passing),
-        Said::Warning => Some(Health::Warning),
-        Said::Critical => Some(Health::Critical),
+const fn health_from_proto(reported: ProtoHealth) -> Option<Health> {
+    match reported {
+        ProtoHealth::CannotSay => None,
+        ProtoHealth::Passing => Some(Health::Passing),
+        ProtoHealth::Warning => Some(Health::Warning),
+        ProtoHealth::Critical => Some(Health::Critical),
     }
 }
 
@@ -149,11 +149,11 @@ pub(super) async fn handle_check_request(
     responses: &dyn HealthResponder,
     request: &pb::CheckRequest,
 ) -> pb::CheckReply {
-    let seen = match (request.service.parse(), request.instance.parse()) {
+    let health = match (request.service.parse(), request.instance.parse()) {
         (Ok(service), Ok(instance)) => responses.check(&service, &instance, &request.url).await,
         _ => None,
     };
-    pb::CheckReply { health: health_to_proto(seen).into() }
+    pb::CheckReply { health: health_to_proto(health).into() }
 }
 
 #[cfg(test)]

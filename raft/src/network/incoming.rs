@@ -76,7 +76,7 @@ pub(super) async fn accept(
                 continue;
             }
         };
-        let Ok(place) = Arc::clone(&addresses).try_acquire_owned() else {
+        let Ok(handshake_permit) = Arc::clone(&addresses).try_acquire_owned() else {
             tracing::warn!("too many unauthenticated connections, closing one");
             continue;
         };
@@ -87,7 +87,7 @@ pub(super) async fn accept(
                 Ok(stream) => drop(proven.send(Ok(stream)).await),
                 Err(error) => log_rejection(&transport, address, &error),
             }
-            drop(place);
+            drop(handshake_permit);
         });
     }
 }
@@ -121,15 +121,15 @@ async fn authenticate(
     let mut stream = accepted.map_err(|_| HandshakeError::Timeout)??;
     let binding = stream.channel_binding()?;
     let protocol = stream.protocol();
-    let mut entered = None;
+    let mut admitted = None;
     let judge = |hello: &handshake::Hello| {
         if !tls.mode().accepts(protocol) {
             return Err(Refusal::NotEncrypted);
         }
-        entered = Some(ConnectionGuard::new(transport, hello)?);
+        admitted = Some(ConnectionGuard::new(transport, hello)?);
         Ok(())
     };
     handshake::server_handshake(&mut stream, &transport.key, &binding, judge).await?;
-    let (guard, ended) = entered.ok_or(HandshakeError::Timeout)?;
+    let (guard, ended) = admitted.ok_or(HandshakeError::Timeout)?;
     Ok(CancellableStream::new(stream, ended, guard))
 }

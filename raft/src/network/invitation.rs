@@ -11,7 +11,7 @@ use super::dial::join_channel;
 use super::transport::TransportInner;
 use crate::proto::{self as pb, HubClient};
 
-/// Time limit for one invitation, and the pause after it.
+/// Time limit for one invitation, and the backoff after it.
 const INVITE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sent by a cluster that expects one of its members here.

@@ -10,7 +10,7 @@ pub(super) struct Secret(hmac::Key);
 /// proves its own and accepts both.
 ///
 /// Each key may have two forms: the text as written, perhaps with blanks or quotes around it, and the clean key. A node
-/// proves the written form, which earlier versions know, unless its caller asks for the clean one.
+/// proves the verbatim form, which earlier versions know, unless its caller asks for the trimmed one.
 #[derive(Clone)]
 pub struct ClusterKey {
     own: Secret,
@@ -56,13 +56,13 @@ impl ClusterKey {
         self
     }
 
-    /// Adds `clean` as the clean form of this key.
+    /// Adds `trimmed` as the trimmed form of this key.
     #[must_use]
-    pub fn trimmed(self, clean: Self) -> Self {
-        Self { trimmed: Some(clean.own), ..self }
+    pub fn trimmed(self, trimmed: Self) -> Self {
+        Self { trimmed: Some(trimmed.own), ..self }
     }
 
-    /// Whether the clean form differs from the written one.
+    /// Whether the trimmed form differs from the verbatim one.
     pub(super) const fn has_trimmed(&self) -> bool {
         self.trimmed.is_some()
     }

@@ -51,11 +51,11 @@ impl MessageReplicas for RepairRpc {
 
 /// Answers another node's request.
 pub(super) async fn handle_copy_request(
-    copies: &Arc<dyn MessageReplicas>,
+    replicas: &Arc<dyn MessageReplicas>,
     request: &pb::CopyRequest,
 ) -> pb::CopyReply {
     let record = match Uuid::from_slice(&request.message) {
-        Ok(id) => copies.fetch(MessageId(id)).await,
+        Ok(id) => replicas.fetch(MessageId(id)).await,
         Err(_) => None,
     };
     let record = record.and_then(|record| serde_json::to_vec(&record).ok());

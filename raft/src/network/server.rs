@@ -208,8 +208,8 @@ impl Hub for PeerService {
 
     async fn copy(&self, request: Request<pb::CopyRequest>) -> Result<pb::CopyReply, Status> {
         Self::require_member(&request)?;
-        let copies = self.transport.copies()?;
-        Ok(repair::handle_copy_request(&copies, &request.into_inner()).await)
+        let replicas = self.transport.repair_handler()?;
+        Ok(repair::handle_copy_request(&replicas, &request.into_inner()).await)
     }
 
     async fn promise(&self, request: Request<pb::PromiseRequest>) -> Result<pb::PromiseReply, Status> {

@@ -32,7 +32,7 @@ use crate::proto::raft_server::RaftServer;
 use crate::proto::{HubClient, HubServer, MAX_MESSAGE_SIZE};
 use crate::spawn::Tasks;
 
-/// Pause after a node has refused this one.
+/// Backoff after a node has refused this one.
 const REJECTION_BACKOFF: Duration = Duration::from_millis(250);
 
 /// How this node presents itself to others.
@@ -85,7 +85,7 @@ pub(crate) struct TransportInner {
     pub(super) join_service: OnceLock<Arc<dyn JoinService>>,
     health: Mutex<Option<Arc<dyn HealthResponder>>>,
     breakers: Mutex<Option<Arc<dyn BreakerView>>>,
-    copies: Mutex<Option<Arc<dyn MessageReplicas>>>,
+    replicas: Mutex<Option<Arc<dyn MessageReplicas>>>,
     pub(crate) headroom: HeadroomTracker,
     /// This node is about to stop.
     pub(crate) leaving: AtomicBool,
@@ -143,7 +143,7 @@ impl TransportOptions {
             join_service: OnceLock::new(),
             health: Mutex::default(),
             breakers: Mutex::default(),
-            copies: Mutex::default(),
+            replicas: Mutex::default(),
             headroom: HeadroomTracker::new(),
             leaving: AtomicBool::new(false),
             refusals: Mutex::default(),
@@ -205,8 +205,8 @@ impl TransportInner {
             let joins = hello.role == PeerRole::Joiner;
             return if joins { Ok(self.tasks.cancelled()) } else { Err(Refusal::Protocol) };
         }
-        // Lock the presence first, so that a node removed at this moment is found among those present.
-        let mut all = self.connected.nodes();
+        // Lock the connected nodes first, so that a node removed at this moment is found among them.
+        let mut all = self.connected.nodes.lock();
         if self.members.read().is_removed(hello.from) {
             return Err(Refusal::Removed);
         }
@@ -237,19 +237,19 @@ impl TransportInner {
 
     /// Sets the members of the cluster and the highest id ever assigned. Ends the connections of removed nodes.
     pub(crate) fn set_members(&self, highest_id: NodeId, ids: BTreeSet<NodeId>) {
-        let gate = KnownMembers { highest_id, ids };
-        let present = self.connected.nodes();
-        if *self.members.read() == gate {
+        let members = KnownMembers { highest_id, ids };
+        let present = self.connected.nodes.lock();
+        if *self.members.read() == members {
             return;
         }
-        if gate.is_removed(self.node) {
+        if members.is_removed(self.node) {
             self.expel(Refusal::Removed);
         }
-        let removed = present.iter().filter(|(node, _)| gate.is_removed(**node));
+        let removed = present.iter().filter(|(node, _)| members.is_removed(**node));
         removed.for_each(|(_, present)| present.cancel.cancel());
-        self.address_book.retain(|node| !gate.is_removed(node));
-        self.channels.lock().retain(|(to, _), _| !gate.is_removed(*to));
-        *self.members.write() = gate;
+        self.address_book.retain(|node| !members.is_removed(node));
+        self.channels.lock().retain(|(to, _), _| !members.is_removed(*to));
+        *self.members.write() = members;
     }
 
     /// Records that an admitted connection has ended.
@@ -335,9 +335,9 @@ impl TransportInner {
         breakers.ok_or_else(|| Status::unavailable("this node does not answer questions about targets yet"))
     }
 
-    pub(super) fn copies(&self) -> Result<Arc<dyn MessageReplicas>, Status> {
-        let copies = self.copies.lock().clone();
-        copies.ok_or_else(|| Status::unavailable("this node does not provide copies of messages"))
+    pub(super) fn repair_handler(&self) -> Result<Arc<dyn MessageReplicas>, Status> {
+        let replicas = self.replicas.lock().clone();
+        replicas.ok_or_else(|| Status::unavailable("this node does not provide copies of messages"))
     }
 
     /// What is wrong with this node.
@@ -450,8 +450,8 @@ impl Transport {
     }
 
     /// Sets the component that gives other nodes intact copies of messages, until shutdown.
-    pub fn set_repair_handler(&self, copies: Arc<dyn MessageReplicas>) {
-        *self.inner.copies.lock() = Some(copies);
+    pub fn set_repair_handler(&self, replicas: Arc<dyn MessageReplicas>) {
+        *self.inner.replicas.lock() = Some(replicas);
     }
 
     /// Sets the function that tells the other nodes what is wrong with this one. Can be called only once.
@@ -495,6 +495,6 @@ impl Transport {
         self.inner.channels.lock().clear();
         *self.inner.health.lock() = None;
         *self.inner.breakers.lock() = None;
-        *self.inner.copies.lock() = None;
+        *self.inner.replicas.lock() = None;
     }
 }

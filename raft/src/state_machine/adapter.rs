@@ -133,8 +133,8 @@ impl Adapter {
     /// A copy at least as new as the last applied entry or the last checkpoint, so that the log reaches back to it. It is
     /// written while something waits for it, and entries continue to be applied meanwhile.
     fn export_snapshot(&mut self) -> (SnapshotMeta, Export) {
-        let apart = self.parts.export_requested.swap(false, Ordering::AcqRel);
-        if !apart && let Some(copy) = self.latest.export() {
+        let is_export = self.parts.export_requested.swap(false, Ordering::AcqRel);
+        if !is_export && let Some(copy) = self.latest.export() {
             return copy;
         }
         let meta =
@@ -142,7 +142,7 @@ impl Adapter {
         let export = self.machine.get().export(&self.parts.snapshot_dir);
         let export = async move { Ok(Arc::new(TempSnapshot { file: export.await.map_err(Arc::new)? })) };
         let copy = (meta, export.boxed().shared());
-        if !apart {
+        if !is_export {
             self.latest.set_export(copy.clone());
         }
         copy

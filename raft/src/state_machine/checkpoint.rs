@@ -97,9 +97,9 @@ mod tests {
     }
 
     /// What openraft learns from a checkpoint that ends at this index, or without a promise.
-    async fn reported(kept: &LatestSnapshot, index: Option<u64>) -> SnapshotMeta {
+    async fn reported(snapshot_state: &LatestSnapshot, index: Option<u64>) -> SnapshotMeta {
         let rest = std::future::ready(Ok(index.map(|index| mark_from_meta(&meta(index))))).boxed();
-        SnapshotBuilder::new(Ok(rest), kept.clone(), FirstFault::default())
+        SnapshotBuilder::new(Ok(rest), snapshot_state.clone(), FirstFault::default())
             .build_snapshot()
             .await
             .unwrap()
@@ -108,14 +108,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_checkpoint_never_goes_back_and_only_a_newer_one_ends_the_copy() {
-        let kept = LatestSnapshot::default();
-        assert_eq!(reported(&kept, None).await.last_log_id, None);
-        kept.set_export((meta(5), std::future::pending().boxed().shared()));
+        let snapshot_state = LatestSnapshot::default();
+        assert_eq!(reported(&snapshot_state, None).await.last_log_id, None);
+        snapshot_state.set_export((meta(5), std::future::pending().boxed().shared()));
         for index in [Some(5), None, Some(4)] {
-            assert_eq!(reported(&kept, index).await, meta(5));
-            assert!(kept.export().is_some());
+            assert_eq!(reported(&snapshot_state, index).await, meta(5));
+            assert!(snapshot_state.export().is_some());
         }
-        assert_eq!(reported(&kept, Some(6)).await, meta(6));
-        assert!(kept.export().is_none());
+        assert_eq!(reported(&snapshot_state, Some(6)).await, meta(6));
+        assert!(snapshot_state.export().is_none());
     }
 }

@@ -98,20 +98,20 @@ impl<M: StateMachine> Encoded<M> {
             let text = "state machine returned the wrong number of entries";
             return Err(ApplyError::ReplyCountMismatch(text));
         }
-        let mut answered = ApplyOutput { replies: Vec::with_capacity(responses.len()), skipped: 0 };
+        let mut output = ApplyOutput { replies: Vec::with_capacity(responses.len()), skipped: 0 };
         for ((commands, skipped, is_wanted), replies) in wanted.into_iter().zip(responses) {
             if replies.len() != commands {
                 let text = "state machine returned the wrong number of replies";
                 return Err(ApplyError::ReplyCountMismatch(text));
             }
-            answered.skipped += skipped.iter().filter(|skipped| **skipped).count() as u64;
-            answered.replies.push(if is_wanted {
+            output.skipped += skipped.iter().filter(|skipped| **skipped).count() as u64;
+            output.replies.push(if is_wanted {
                 merge_skipped_replies(&skipped, replies)
             } else {
                 Replies::new()
             });
         }
-        Ok(answered)
+        Ok(output)
     }
 }
 

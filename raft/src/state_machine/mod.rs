@@ -5,13 +5,12 @@ mod checkpoint;
 mod encoded;
 mod mark;
 mod memory;
-mod single_member;
 mod snapshot;
 mod snapshot_format;
 
 pub(crate) use adapter::{Adapter, AdapterParts, AppliedReceiver};
 pub(crate) use encoded::Encoded;
+pub use mark::with_single_member;
 pub(crate) use mark::{mark_from_meta, read_mark};
 pub use memory::{MemoryOptions, MemoryState, View};
-pub use single_member::with_single_member;
 pub(crate) use snapshot::{Export, IncomingSnapshot, SnapshotSource, TempSnapshot};

@@ -1,4 +1,4 @@
-//! Tests of nodes that stop, return or lag behind, and of strangers.
+//! Tests of nodes that stop, return or lag behind, and of foreign nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +87,7 @@ async fn a_node_that_is_away_is_called_with_pauses() {
     let away = nodes.iter().map(Node::id).find(|id| *id != leader).unwrap();
     let plan = take(&mut nodes, away).stop().await;
     let calls = calls_in_two_seconds(&plan.card.raft_addr).await;
-    // Two groups send entries and heartbeats, each about ten times a second; without pauses there are thousands.
+    // Two groups send entries and heartbeats, each about ten times a second; without a backoff there are thousands.
     assert!((1..200).contains(&calls), "{calls} calls in two seconds");
     stop_all(nodes).await;
 }

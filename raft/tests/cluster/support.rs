@@ -49,11 +49,11 @@ pub(crate) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 's
 /// Repeats the question until there is an answer.
 pub(crate) async fn wait_until<T, F: Future<Output = Option<T>>>(
     what: &str,
-    mut ask: impl FnMut() -> F,
+    mut condition: impl FnMut() -> F,
 ) -> T {
     let deadline = deadline_in(TEST_TIMEOUT);
     loop {
-        if let Some(response) = ask().await {
+        if let Some(response) = condition().await {
             return response;
         }
         assert!(SystemClock.instant() < deadline, "{what} did not happen");

@@ -75,8 +75,8 @@ async fn a_node_tells_the_others_what_is_wrong_with_it() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = three_nodes(dir.path(), |_| {}).await;
     let trouble = Trouble { check: "disk".into(), detail: "too little".into(), failing: true };
-    let told = trouble.clone();
-    nodes[1].transport.set_troubles_source(Arc::new(move || vec![told.clone()]));
+    let reported = trouble.clone();
+    nodes[1].transport.set_troubles_source(Arc::new(move || vec![reported.clone()]));
     let peers = Peers::new(&nodes[0].transport);
     let others = vec![nodes[1].id(), nodes[2].id()];
     assert_eq!(peers.probe_available(others).await.len(), 2);
@@ -101,10 +101,10 @@ async fn a_removed_node_leaves_both_groups() {
     nodes[0].set("after", "value").await.unwrap();
     assert_eq!(nodes[1].count("after").await, 1);
     // No node admits it any more, and it learns this when it asks.
-    let asker = spawn(Peers::new(&nodes[2].transport).run(move || vec![NodeId(1)]));
+    let poller = spawn(Peers::new(&nodes[2].transport).run(move || vec![NodeId(1)]));
     let refused = tokio::time::timeout(TEST_TIMEOUT, nodes[2].transport.expelled()).await.unwrap();
     assert_eq!(refused, Refusal::Removed);
-    asker.abort();
+    poller.abort();
     let mut nodes = nodes;
     let plan = nodes.pop().unwrap().stop().await;
     for node in &nodes {

@@ -86,7 +86,7 @@ impl Kind {
         }
     }
 
-    /// The URL of `place` on the server behind `port`.
+    /// The URL of `namespace` on the server behind `port`.
     pub(crate) fn url(self, port: u16, namespace: &str) -> String {
         match self {
             Self::Postgres => format!("postgres://{LOGIN}:{LOGIN}@127.0.0.1:{port}/{namespace}"),

@@ -19,7 +19,7 @@ use crate::{Kind, probe};
 /// Time limit until a started server accepts connections, on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The pause between two checks.
+/// The time between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Another process may take a port after it was found free and before the engine uses it.

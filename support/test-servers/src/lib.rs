@@ -1,6 +1,6 @@
 //! PostgreSQL, RabbitMQ and Redis for tests, in containers made from the images of `deploy/images`.
 //!
-//! [`Server::launch`] gives a test its own server, which it may break. [`Namespace::on_shared`] gives it a place on the one
+//! [`Server::launch`] gives a test its own server, which it may break. [`Namespace::on_shared`] gives it a namespace on the one
 //! server that all tests of a run share, which costs much less. Tests need not clean up: a container is removed when its
 //! handle is dropped, and at the latest a second after its process has ended for any reason.
 

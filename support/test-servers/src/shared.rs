@@ -18,7 +18,7 @@ const LABEL: &str = "message-hub.shared";
 /// The number of databases in the shared Redis.
 const REDIS_DATABASES: &str = "4096";
 
-/// A test's own place on the shared server: a new, empty PostgreSQL database, RabbitMQ virtual host or Redis database. The
+/// A test's own namespace on the shared server: a new, empty PostgreSQL database, RabbitMQ virtual host or Redis database. The
 /// server must stay healthy: a test that stops it, flushes it or fills it up must launch its own.
 #[derive(Clone, Debug)]
 pub struct Namespace {
@@ -29,7 +29,7 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Creates a place on this run's shared server. The first caller starts the server, which lives as long as the test
+    /// Creates a namespace on this run's shared server. The first caller starts the server, which lives as long as the test
     /// runner.
     ///
     /// # Errors
@@ -117,7 +117,7 @@ async fn lock() -> anyhow::Result<File> {
     }
 }
 
-/// Creates a place and returns its name as written in a URL.
+/// Creates a namespace and returns its name as written in a URL.
 async fn create_namespace(engine: &Engine, kind: Kind, container: &str) -> anyhow::Result<String> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let process = Owner::current()?.label().replace(':', "_");

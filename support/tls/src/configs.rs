@@ -87,7 +87,10 @@ impl TlsConfigs {
             Verifiers::Peers { as_client, as_server } => {
                 let (own, intermediates) = self.chain.split_first()?;
                 let refused = as_client.verify_client_cert(own, intermediates, now).err();
-                refused.or_else(|| as_server.verify(own, intermediates, now).err()).as_ref().map(refusal)
+                refused
+                    .or_else(|| as_server.verify(own, intermediates, now).err())
+                    .as_ref()
+                    .map(describe_rejection)
             }
         }
     }
@@ -110,7 +113,7 @@ fn client_port_config(
     Ok(server)
 }
 
-fn refusal(error: &Error) -> String {
+fn describe_rejection(error: &Error) -> String {
     certificate_problem(error).map_or_else(|| error.to_string(), |problem| format!("it {problem}"))
 }
 
@@ -130,7 +133,7 @@ fn client_rejection_reason(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
         )) => Some("it is not valid for servers".to_owned()),
         // Some clients accept what this library does not.
-        Err(error) => certificate_problem(&error).map(|_| refusal(&error)),
+        Err(error) => certificate_problem(&error).map(|_| describe_rejection(&error)),
     }
 }
 

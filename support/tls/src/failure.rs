@@ -135,10 +135,10 @@ mod tests {
 
     #[test]
     fn it_says_whose_certificate_is_at_fault() {
-        let said = |error: Error| explain(&io::Error::new(ErrorKind::InvalidData, error)).unwrap();
-        let theirs = said(Error::InvalidCertificate(CertificateError::UnknownIssuer));
+        let explained = |error: Error| explain(&io::Error::new(ErrorKind::InvalidData, error)).unwrap();
+        let theirs = explained(Error::InvalidCertificate(CertificateError::UnknownIssuer));
         assert!(theirs.starts_with("the peer's certificate"), "{theirs}");
-        let ours = said(Error::AlertReceived(AlertDescription::UnknownCA));
+        let ours = explained(Error::AlertReceived(AlertDescription::UnknownCA));
         assert!(ours.contains("rejects this node's certificate"), "{ours}");
         assert_eq!(explain(&ErrorKind::UnexpectedEof.into()), None);
     }

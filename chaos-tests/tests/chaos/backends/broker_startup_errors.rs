@@ -27,8 +27,8 @@ impl Namespaces {
         self.environment_in(self.broker.name(), user, password)
     }
 
-    fn environment_in(&self, place: &str, user: &str, password: &str) -> [(&'static str, String); 2] {
-        let broker = format!("amqp://{user}:{password}@127.0.0.1:{}/{place}", self.broker.port());
+    fn environment_in(&self, virtual_host: &str, user: &str, password: &str) -> [(&'static str, String); 2] {
+        let broker = format!("amqp://{user}:{password}@127.0.0.1:{}/{virtual_host}", self.broker.port());
         [("DATABASE_URL", self.database.url().to_owned()), ("RABBITMQ_URL", broker)]
     }
 }
@@ -55,12 +55,12 @@ fn a_right_that_is_missing_at_the_broker_is_named() -> anyhow::Result<()> {
         pair.broker.admin().add_user(&poor, "hunter2").await?;
         let environment = pair.environment(&poor, "hunter2");
         hubs.refuses(&environment, "HUB-2024", "virtual host").await?;
-        for (lacking, says) in ["make", "write to", "read from"].into_iter().enumerate() {
+        for (lacking, expected) in ["make", "write to", "read from"].into_iter().enumerate() {
             let mut rights = MIN_PERMISSIONS;
             rights.get_mut(lacking).into_iter().for_each(|right| *right = "^$");
             pair.broker.admin().permit(&poor, rights).await?;
-            let says = format!("does not permit to {says} message-hub.");
-            hubs.refuses(&environment, "HUB-2025", &says).await?;
+            let expected = format!("does not permit to {expected} message-hub.");
+            hubs.refuses(&environment, "HUB-2025", &expected).await?;
         }
         pair.broker.admin().permit(&poor, MIN_PERMISSIONS).await?;
         let mut node = hubs.hub(&environment)?;
@@ -88,8 +88,8 @@ fn a_queue_that_is_another_is_named() -> anyhow::Result<()> {
         }
         let found = doctor::run_doctor(&node.data(), &environment).await?;
         anyhow::ensure!(!found.iter().any(doctor::Finding::is_problem), "{found:#?}");
-        let says = "2 of 2 services have their queue, each for up to 2000 ids; 0 messages wait in them";
-        anyhow::ensure!(found.iter().any(|finding| finding.found.contains(says)), "{found:#?}");
+        let expected = "2 of 2 services have their queue, each for up to 2000 ids; 0 messages wait in them";
+        anyhow::ensure!(found.iter().any(|finding| finding.found.contains(expected)), "{found:#?}");
         node.stop().await?;
 
         // Replace the queue with one that somebody might have declared by hand.

@@ -125,9 +125,9 @@ fn a_redis_that_wants_another_password_is_said_once_and_changes_nothing() -> any
             // The hub tries again about every second. If it logged each time, there would be several lines by now.
             tokio::time::sleep(Duration::from_secs(4)).await;
             let log = node.log()?;
-            let told: Vec<_> =
+            let problems: Vec<_> =
                 logged_problems(&log).into_iter().filter(|line| line.contains("redis")).collect();
-            let [one] = told.as_slice() else { anyhow::bail!("not one complaint: {told:#?}") };
+            let [one] = problems.as_slice() else { anyhow::bail!("not one complaint: {problems:#?}") };
             anyhow::ensure!(one.contains("password") && one.contains("REDIS_URL"), "{one}");
             let found = doctor::run_doctor(&node.data(), &environment).await?;
             let one = find_problem(&found, "redis")?;
@@ -171,19 +171,19 @@ fn a_database_that_takes_no_writes_is_waited_for() -> anyhow::Result<()> {
         sql(&server, "postgres", writable).await?;
         is_ready(&node).await?;
         let log = node.log()?;
-        let told = logged_problems(&log);
-        anyhow::ensure!(told.len() <= 8, "{} complaints: {told:#?}", told.len());
+        let problems = logged_problems(&log);
+        anyhow::ensure!(problems.len() <= 8, "{} complaints: {problems:#?}", problems.len());
         // A request can still use an old connection, and is refused. Its client repeats it.
         wait::until("messages are taken", STARTUP_TIMEOUT, async || hub.delivers("target").await.map(Some))
             .await
     })
 }
 
-pub(super) async fn is_not_ready(node: &Node, says: &str) -> anyhow::Result<()> {
+pub(super) async fn is_not_ready(node: &Node, expected: &str) -> anyhow::Result<()> {
     let client = Client::new("sender")?;
-    wait::until(&format!("the hub says: {says}"), STARTUP_TIMEOUT, async || {
+    wait::until(&format!("the hub says: {expected}"), STARTUP_TIMEOUT, async || {
         let response = client.get(&ready(node)?).await.context("no answer")?;
-        let fits = response.status == 503 && response.body.to_string().contains(says);
+        let fits = response.status == 503 && response.body.to_string().contains(expected);
         anyhow::ensure!(fits, "{response:?}");
         Ok(Some(()))
     })

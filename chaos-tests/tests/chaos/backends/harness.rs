@@ -210,7 +210,7 @@ impl Harness {
         Ok(rows.lines().filter_map(row).collect())
     }
 
-    /// Ends a scenario in which requests failed: waits until everything has ended, and compares the books.
+    /// Ends a scenario in which requests failed: waits until everything has ended, and checks the ledger.
     pub(crate) async fn finish(mut self) -> anyhow::Result<()> {
         self.stop_load().await;
         anyhow::ensure!(
@@ -221,7 +221,7 @@ impl Harness {
         self.verify(DRAIN_TIMEOUT * rounds).await
     }
 
-    /// Waits until everything has ended, and compares the books.
+    /// Waits until everything has ended, and checks the ledger.
     pub(crate) async fn verify(mut self, limit: Duration) -> anyhow::Result<()> {
         self.ledger.check_no_unexpected()?;
         self.wait_until_drained(limit).await?;

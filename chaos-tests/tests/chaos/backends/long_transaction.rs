@@ -71,7 +71,7 @@ async fn deliver_during_snapshot(harness: &Harness) -> anyhow::Result<(String, u
 
 /// Vacuums the table of open messages. Returns how many of its dead rows stay.
 async fn dead_rows_after_vacuum(harness: &Harness) -> anyhow::Result<usize> {
-    let told = harness.servers.postgres.sql("VACUUM (VERBOSE) deliveries").await?;
-    let (before, _) = told.split_once(" are dead but not yet removable").context("the output of VACUUM")?;
+    let output = harness.servers.postgres.sql("VACUUM (VERBOSE) deliveries").await?;
+    let (before, _) = output.split_once(" are dead but not yet removable").context("the output of VACUUM")?;
     Ok(before.rsplit(' ').next().context("a number")?.parse()?)
 }

@@ -151,8 +151,8 @@ pub(crate) async fn on_small_disk(server: &Server) -> anyhow::Result<()> {
 pub(crate) async fn full(harness: &mut Harness) -> anyhow::Result<()> {
     harness.wait_for_accepted(sizes::current().between).await?;
     let fill = format!("dd if=/dev/zero of={FILLER} bs=4k 2>&1 || true");
-    let told = harness.servers.postgres.exec(&["sh", "-c", &fill]).await?;
-    anyhow::ensure!(told.contains("No space left on device"), "the disk is not full: {told}");
+    let output = harness.servers.postgres.exec(&["sh", "-c", &fill]).await?;
+    anyhow::ensure!(output.contains("No space left on device"), "the disk is not full: {output}");
     let hubs = harness.cluster.nodes.len();
     for hub in 0..hubs {
         wait::until("a message is refused for lack of space", RECOVERY_TIMEOUT, async || {

@@ -97,8 +97,8 @@ pub(crate) async fn wiped(harness: &mut Harness) -> anyhow::Result<()> {
     };
     let (ids, depth) = build_backlog(harness, depth).await?;
     harness.servers.rabbitmq()?.wipe().await?;
-    let places = admin.virtual_hosts().await?;
-    anyhow::ensure!(places == ["/"], "this is still the old disk: {places:?}");
+    let virtual_hosts = admin.virtual_hosts().await?;
+    anyhow::ensure!(virtual_hosts == ["/"], "this is still the old disk: {virtual_hosts:?}");
     harness.receiver.set_delay(FAST_RESPONSE);
     harness.arrived(&ids).await?;
     harness.works().await?;

@@ -44,9 +44,9 @@ impl<'a> Hubs<'a> {
         &mut self,
         environment: &Environment,
         code: &str,
-        says: &str,
+        expected: &str,
     ) -> anyhow::Result<()> {
-        refuses(&mut self.hub(environment)?, environment, code, says).await
+        refuses(&mut self.hub(environment)?, environment, code, expected).await
     }
 }
 
@@ -56,18 +56,21 @@ pub(super) async fn refuses(
     node: &mut Node,
     environment: &Environment,
     code: &str,
-    says: &str,
+    expected: &str,
 ) -> anyhow::Result<()> {
     let before = node.log().map_or(0, |log| log.lines().count());
     node.launch(&[])?;
     let status = node.wait_exit(STARTUP_TIMEOUT).await?;
     let log = node.log()?;
     let lines: Vec<_> = log.lines().skip(before).collect();
-    let told = lines.join("\n");
-    anyhow::ensure!(!status.success(), "it ended successfully: {told}");
-    anyhow::ensure!(told.contains(code) && told.contains(says), "no {code} with {says:?}: {told}");
-    anyhow::ensure!(lines.len() <= MAX_LOG_LINES, "{} lines: {told}", lines.len());
-    assert_no_secrets(&told)?;
+    let logged = lines.join("\n");
+    anyhow::ensure!(!status.success(), "it ended successfully: {logged}");
+    anyhow::ensure!(
+        logged.contains(code) && logged.contains(expected),
+        "no {code} with {expected:?}: {logged}"
+    );
+    anyhow::ensure!(lines.len() <= MAX_LOG_LINES, "{} lines: {logged}", lines.len());
+    assert_no_secrets(&logged)?;
 
     let found = doctor::run_doctor(&node.data(), environment).await?;
     let complaints: Vec<_> = found.iter().filter(|finding| finding.is_problem()).collect();
@@ -79,10 +82,10 @@ pub(super) async fn refuses(
 }
 
 /// Checks that the text contains no password, and no panic or backtrace, which only developers can read.
-pub(super) fn assert_no_secrets(told: &str) -> anyhow::Result<()> {
+pub(super) fn assert_no_secrets(logged: &str) -> anyhow::Result<()> {
     let leaks: Vec<_> =
-        ["panicked", "stack backtrace", "hunter2"].into_iter().filter(|word| told.contains(word)).collect();
-    anyhow::ensure!(leaks.is_empty(), "it tells {leaks:?}: {told}");
+        ["panicked", "stack backtrace", "hunter2"].into_iter().filter(|word| logged.contains(word)).collect();
+    anyhow::ensure!(leaks.is_empty(), "it tells {leaks:?}: {logged}");
     Ok(())
 }
 
@@ -186,8 +189,9 @@ fn a_database_that_is_not_there_is_waited_for() -> anyhow::Result<()> {
         let ready = ready(&node)?;
         wait::until("the hub says what it waits for", STARTUP_TIMEOUT, async || {
             let response = client.get(&ready).await?;
-            let says = response.status == 503 && response.body.to_string().contains("waiting for PostgreSQL");
-            anyhow::ensure!(says, "{response:?}");
+            let expected =
+                response.status == 503 && response.body.to_string().contains("waiting for PostgreSQL");
+            anyhow::ensure!(expected, "{response:?}");
             Ok(Some(()))
         })
         .await?;
@@ -196,8 +200,8 @@ fn a_database_that_is_not_there_is_waited_for() -> anyhow::Result<()> {
         // The hub asks about every second. If it logged each time, there would be many lines by now.
         tokio::time::sleep(Duration::from_secs(10)).await;
         let log = node.log()?;
-        let told = logged_problems(&log);
-        anyhow::ensure!(told.len() <= complained + 2, "{} complaints: {told:#?}", told.len());
+        let logged = logged_problems(&log);
+        anyhow::ensure!(logged.len() <= complained + 2, "{} complaints: {logged:#?}", logged.len());
         server.start().await?;
         is_ready(&node).await?;
         anyhow::ensure!(node.is_running().context("its process")?, "it has ended");

@@ -11,7 +11,7 @@ use super::startup_errors::{STARTUP_TIMEOUT, is_ready, logged_problems};
 /// A message is refused within this time, although accepting one may take ten seconds.
 const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A hindrance: the command that causes it, the command that ends it, and what a hub says about it.
+/// A write blocker: the command that causes it, the command that ends it, and what a hub says about it.
 struct WriteBlocker<'a> {
     begin: &'a str,
     end: &'a str,
@@ -58,8 +58,8 @@ fn a_database_that_cannot_write_is_told_with_the_cause() -> anyhow::Result<()> {
             hub.delivers("target").await?;
         }
         let log = node.log()?;
-        let told = logged_problems(&log);
-        anyhow::ensure!(told.len() <= 12, "{} complaints: {told:#?}", told.len());
+        let problems = logged_problems(&log);
+        anyhow::ensure!(problems.len() <= 12, "{} complaints: {problems:#?}", problems.len());
         Ok(())
     })
 }

@@ -80,18 +80,18 @@ impl Harness {
         let cluster = Cluster::start_with(dir, 3, settings, &environment).await?;
         let healthy = Receiver::start(Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());
-        let arena = Self { cluster, servers, failing, healthy, ledger, load: None };
-        arena.register(FAILING, &arena.failing.url()).await?;
-        arena.register(HEALTHY, &arena.healthy.url()).await?;
-        for node in arena.nodes() {
+        let harness = Self { cluster, servers, failing, healthy, ledger, load: None };
+        harness.register(FAILING, &harness.failing.url()).await?;
+        harness.register(HEALTHY, &harness.healthy.url()).await?;
+        for node in harness.nodes() {
             wait::until("both are known", TRANSITION_TIMEOUT, async || {
-                arena.breaker(node, FAILING).await?;
-                arena.breaker(node, HEALTHY).await?;
+                harness.breaker(node, FAILING).await?;
+                harness.breaker(node, HEALTHY).await?;
                 Ok(Some(()))
             })
             .await?;
         }
-        Ok(arena)
+        Ok(harness)
     }
 
     /// Registers a service with a short timeout, and with a breaker that soon tries again.
@@ -150,7 +150,7 @@ impl Harness {
         self.get(node, &format!("messages/{id}")).await
     }
 
-    /// Waits until `holds` is true for the breaker of the sick target on each of these nodes. Returns their views.
+    /// Waits until `holds` is true for the breaker of the failing target on each of these nodes. Returns their views.
     pub(super) async fn wait_for_breaker(
         &self,
         nodes: impl Iterator<Item = usize> + Clone,
@@ -169,7 +169,7 @@ impl Harness {
         .await
     }
 
-    /// Waits until `holds` is true for the events of the sick target's breaker.
+    /// Waits until `holds` is true for the events of the failing target's breaker.
     pub(super) async fn wait_for_events(
         &self,
         node: usize,
@@ -298,11 +298,11 @@ impl Harness {
 
     /// The index of each node, by its id.
     pub(super) async fn node_indexes(&self) -> anyhow::Result<HashMap<u64, usize>> {
-        let mut places = HashMap::new();
+        let mut indexes = HashMap::new();
         for node in self.nodes() {
-            places.insert(self.cluster.view(node).await?.node_id, node);
+            indexes.insert(self.cluster.view(node).await?.node_id, node);
         }
-        Ok(places)
+        Ok(indexes)
     }
 }
 

@@ -46,9 +46,9 @@ async fn survives(dir: &TestDir, store: Store) -> anyhow::Result<()> {
 async fn replace_leader(harness: &mut Harness) -> anyhow::Result<usize> {
     let leader = harness.cluster.control_leader().await?;
     harness.cluster.kill(leader).await?;
-    let asked = (leader + 1) % harness.cluster.nodes.len();
+    let queried = (leader + 1) % harness.cluster.nodes.len();
     wait::until("another leads", Duration::from_secs(60), async || {
-        let view = harness.cluster.view(asked).await?;
+        let view = harness.cluster.view(queried).await?;
         let leads = view.groups.control.leader.context("nobody leads")?;
         let place = view.nodes.iter().find(|node| node.id == leads).map(|node| node.rest_url.clone());
         let dead = harness.cluster.nodes.get(leader).context("a node")?.url()?;
@@ -69,14 +69,16 @@ async fn killed_while_undecided(harness: &mut Harness) -> anyhow::Result<Vec<Str
     let mut sent = Vec::new();
     for round in 0..MAX_ATTEMPTS {
         let leader = harness.cluster.control_leader().await?;
-        let asked = (leader + 1) % harness.cluster.nodes.len();
-        let before = harness.breaker(asked, FAILING).await?.epoch;
+        let queried = (leader + 1) % harness.cluster.nodes.len();
+        let before = harness.breaker(queried, FAILING).await?.epoch;
         harness.failing.set_behavior(Behavior::Rejects(503, None));
         sent.extend(harness.post_many(harness.nodes(), FAILING, 3).await?);
-        let accused = |view: &Breaker| !view.votes.is_empty() || view.epoch > before;
-        harness.wait_for_breaker(asked..asked + 1, "a node has voted against the target", accused).await?;
+        let has_votes = |view: &Breaker| !view.votes.is_empty() || view.epoch > before;
+        harness
+            .wait_for_breaker(queried..queried + 1, "a node has voted against the target", has_votes)
+            .await?;
         harness.cluster.nodes.get(leader).context("a node")?.freeze().await?;
-        let view = harness.breaker(asked, FAILING).await?;
+        let view = harness.breaker(queried, FAILING).await?;
         if view.epoch == before && view.decide_at.is_some() {
             harness.cluster.kill(leader).await?;
             let others = harness.nodes().filter(|node| *node != leader);
@@ -128,14 +130,14 @@ enum Victim {
 
 /// Freezes a node while the target holds a probe. Returns the node, and the breaker at that moment.
 async fn stopped_while_held(harness: &Harness, victim: Victim) -> anyhow::Result<(usize, Breaker)> {
-    let places = harness.node_indexes().await?;
+    let indexes = harness.node_indexes().await?;
     let leader = harness.cluster.control_leader().await?;
     harness.failing.set_behavior(Behavior::Holds);
     wait::until("a node is frozen while the target holds a probe", TRANSITION_TIMEOUT, async || {
         let view = harness.breaker(0, FAILING).await?;
         let holder = view.probe.as_ref().context("no probe")?.node_id;
         anyhow::ensure!(harness.failing.in_flight() == 1, "it is not at the target yet");
-        let holder = *places.get(&holder).context("the holder is a node")?;
+        let holder = *indexes.get(&holder).context("the holder is a node")?;
         let place = if victim == Victim::Leader { leader } else { holder };
         let node = harness.cluster.nodes.get(place).context("a node")?;
         node.freeze().await?;
@@ -160,10 +162,10 @@ async fn killed_while_half_open(harness: &mut Harness, victim: Victim) -> anyhow
     harness.cluster.kill(place).await?;
     let others = harness.nodes().filter(|node| *node != place);
     harness.wait_for_breaker(others.clone(), "it moves on", |now| now.epoch > view.epoch).await?;
-    let asked = others.clone().next().context("another node")?;
+    let queried = others.clone().next().context("another node")?;
     if victim == Victim::Holder {
         // Nobody else may probe before the lease ends. Then another node does.
-        let events = harness.wait_for_events(asked, "another probe follows", |events| {
+        let events = harness.wait_for_events(queried, "another probe follows", |events| {
             events.since(view.epoch, "lease_ended") > 0 && events.since(view.epoch, "probe_granted") > 0
         });
         events.await?;

@@ -40,7 +40,7 @@ fn a_sick_target_is_left_alone_where_every_node_delivers() -> anyhow::Result<()>
     })
 }
 
-/// All illnesses in a long run, otherwise only these.
+/// All failure modes in a long run, otherwise only these.
 fn failure_modes(short: &'static [FailureMode]) -> &'static [FailureMode] {
     let all = &[HANGS, FailureMode::Away, ERRS, FLAPS];
     if sizes::current().every_illness { all } else { short }

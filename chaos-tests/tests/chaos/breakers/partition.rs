@@ -39,13 +39,13 @@ async fn partitioned(dir: &TestDir, store: Store) -> anyhow::Result<()> {
 
     let disk = harness.cluster.nodes.get(PARTITIONED).context("a node")?.disk().clone();
     disk.block_port(harness.failing.address().port())?;
-    let shunned = |view: &Breaker| view.is_locally_open(id);
-    harness.wait_for_breaker(harness.nodes(), "the node calls the target unhealthy", shunned).await?;
+    let is_locally_open = |view: &Breaker| view.is_locally_open(id);
+    harness.wait_for_breaker(harness.nodes(), "the node calls the target unhealthy", is_locally_open).await?;
     // The votes stay for a while: first undecided, then decided.
     let decided = |view: &Breaker| {
         let stand = |stand: &str| view.votes.iter().filter(|vote| vote.stand == stand).count();
-        let accused = view.votes.iter().any(|vote| vote.node_id == id && vote.stand == "unhealthy");
-        accused && stand("unhealthy") == 1 && stand("healthy") > 0 && view.decide_at.is_none()
+        let voted_unhealthy = view.votes.iter().any(|vote| vote.node_id == id && vote.stand == "unhealthy");
+        voted_unhealthy && stand("unhealthy") == 1 && stand("healthy") > 0 && view.decide_at.is_none()
     };
     let views = harness.wait_for_breaker(harness.nodes(), "the others have objected", decided).await?;
     print_line(format!("votes: {:?}", views.first().map(|view| &view.votes)))?;
@@ -72,7 +72,7 @@ async fn partitioned(dir: &TestDir, store: Store) -> anyhow::Result<()> {
     assert_backs_off(&tries, decided)?;
 
     disk.unblock_port()?;
-    harness.wait_for_breaker(harness.nodes(), "the node sends again", |view| !shunned(view)).await?;
+    harness.wait_for_breaker(harness.nodes(), "the node sends again", |view| !is_locally_open(view)).await?;
     delivers(&harness, id).await?;
     for node in harness.nodes() {
         let view = harness.breaker(node, FAILING).await?;

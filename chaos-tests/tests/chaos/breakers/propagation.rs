@@ -85,7 +85,7 @@ async fn trip(harness: &Harness) -> anyhow::Result<Vec<Duration>> {
     Ok(opened.into_iter().map(|at| at.saturating_duration_since(first)).collect())
 }
 
-/// The current index, and whether the sick target's breaker is open. With an `index`, waits up to ten seconds for a change since
+/// The current index, and whether the failing target's breaker is open. With an `index`, waits up to ten seconds for a change since
 /// then.
 async fn watch(harness: &Harness, node: usize, index: Option<u64>) -> anyhow::Result<(u64, bool)> {
     let since = index.map(|index| format!("&index={index}&wait=10")).unwrap_or_default();

@@ -31,8 +31,8 @@ fn what_is_in_doubt_drains_after_a_kill() -> anyhow::Result<()> {
             .try_collect()
             .await?;
         bank.kill().await?;
-        let asked = ids.iter().enumerate().map(|(number, id)| roll_back(&cluster, &urls, number, id));
-        let pending: Vec<bool> = stream::iter(asked).buffer_unordered(CONCURRENCY).try_collect().await?;
+        let rollbacks = ids.iter().enumerate().map(|(number, id)| roll_back(&cluster, &urls, number, id));
+        let pending: Vec<bool> = stream::iter(rollbacks).buffer_unordered(CONCURRENCY).try_collect().await?;
         anyhow::ensure!(pending.iter().all(|pending| *pending), "some ended without their participant");
 
         let leader = cluster.control_leader().await?;
@@ -49,8 +49,8 @@ fn what_is_in_doubt_drains_after_a_kill() -> anyhow::Result<()> {
         .await?;
         let took = began.elapsed();
         writeln!(io::stdout().lock(), "{count} transactions in doubt had ended {took:?} after the kill")?;
-        let books = bank.state(&cluster.client).await?;
-        anyhow::ensure!(books.branches.len() == count, "{} were told", books.branches.len());
+        let bank_state = bank.state(&cluster.client).await?;
+        anyhow::ensure!(bank_state.branches.len() == count, "{} were told", bank_state.branches.len());
         Ok(())
     })
 }

@@ -62,12 +62,12 @@ impl Harness {
         let sizes = sizes::current();
         let (kills, reign) = sizes.kills_in_turn;
         let (for_each_leader, _) = sizes.transfers;
-        let mut reigns = tokio::time::interval(reign);
+        let mut kill_interval = tokio::time::interval(reign);
         // On a busy machine, an election takes long. The next leader still gets its full time.
-        reigns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        reigns.tick().await;
+        kill_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        kill_interval.tick().await;
         for _ in 0..kills {
-            reigns.tick().await;
+            kill_interval.tick().await;
             let leader = self.cluster.kill_control_leader().await?;
             self.cluster.restart(leader).await?;
             self.transferred(for_each_leader).await?;
@@ -84,7 +84,7 @@ impl Harness {
 
     /// Waits until this many more transfers are committed.
     pub(super) async fn transferred(&self, count: usize) -> anyhow::Result<()> {
-        self.until("money moves", count, |told| told.ended_as("committed")).await
+        self.until("money moves", count, |observed| observed.ended_as("committed")).await
     }
 
     /// Waits until this many more transfers have ended, whatever the outcome.
@@ -94,7 +94,7 @@ impl Harness {
 
     /// Waits until this many more transfers are rolled back.
     pub(super) async fn aborted(&self, count: usize) -> anyhow::Result<()> {
-        self.until("transfers are rolled back", count, |told| told.ended_as("aborted")).await
+        self.until("transfers are rolled back", count, |observed| observed.ended_as("aborted")).await
     }
 
     async fn until(
@@ -103,15 +103,15 @@ impl Harness {
         count: usize,
         of: impl Fn(&ObservedOutcomes) -> usize,
     ) -> anyhow::Result<()> {
-        let told = self.observed()?;
-        let before = of(told);
+        let observed = self.observed()?;
+        let before = of(observed);
         #[expect(clippy::disallowed_methods, reason = "a test measures real time")]
         let began = Instant::now();
         wait::until(what, LOAD_TIMEOUT, async || {
-            if let Err(unexpected) = told.check_no_unexpected() {
+            if let Err(unexpected) = observed.check_no_unexpected() {
                 return Ok(Some(Err(unexpected)));
             }
-            let more = of(told) - before;
+            let more = of(observed) - before;
             anyhow::ensure!(more >= count, "{more} of {count}");
             Ok(Some(Ok(())))
         })
@@ -122,16 +122,16 @@ impl Harness {
 
     /// Checks everything that was promised once the last fault is over, and the outcomes again after all nodes have restarted.
     pub(super) async fn check(mut self) -> anyhow::Result<()> {
-        let told = self.transfers.take().context("clients are at work")?.finish().await;
-        told.check_no_unexpected()?;
-        anyhow::ensure!(told.retries() > 0, "no call had to be repeated: the faults did not happen");
-        let outcomes = told.outcomes();
+        let observed = self.transfers.take().context("clients are at work")?.finish().await;
+        observed.check_no_unexpected()?;
+        anyhow::ensure!(observed.retries() > 0, "no call had to be repeated: the faults did not happen");
+        let outcomes = observed.outcomes();
         let aborted = outcomes.values().filter(|outcome| **outcome == "aborted").count();
         writeln!(
             io::stdout().lock(),
             "{} transfers, {aborted} of them aborted, {} calls repeated",
             outcomes.len(),
-            told.retries()
+            observed.retries()
         )?;
         self.settled().await?;
         self.balanced(&outcomes).await?;
@@ -166,9 +166,9 @@ impl Harness {
         let mut money = 0;
         let mut states: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for bank in &self.banks {
-            let books = bank.state(&self.cluster.client).await?;
-            money += books.accounts.values().sum::<i64>();
-            for (transaction, _, state) in books.branches {
+            let bank_state = bank.state(&self.cluster.client).await?;
+            money += bank_state.accounts.values().sum::<i64>();
+            for (transaction, _, state) in bank_state.branches {
                 states.entry(transaction).or_default().insert(state);
             }
         }

@@ -74,24 +74,24 @@ async fn connect_pair(caller: &Tls, called: &Tls) -> (io::Result<Stream>, io::Re
 #[tokio::test]
 async fn nodes_of_one_authority_meet_under_any_name() {
     let authority = Authority::new();
-    let (called, answered) = connect_pair(&authority.node(Mode::Require), &authority.node(Mode::Allow)).await;
+    let (called, accepted) = connect_pair(&authority.node(Mode::Require), &authority.node(Mode::Allow)).await;
     let called = called.unwrap();
-    let answered = answered.unwrap();
-    assert_eq!((called.protocol(), answered.protocol()), (WireProtocol::Tls, WireProtocol::Tls));
+    let accepted = accepted.unwrap();
+    assert_eq!((called.protocol(), accepted.protocol()), (WireProtocol::Tls, WireProtocol::Tls));
     let binding = called.channel_binding().unwrap();
-    assert!(binding.len() == 32 && binding == answered.channel_binding().unwrap());
+    assert!(binding.len() == 32 && binding == accepted.channel_binding().unwrap());
 }
 
 #[tokio::test]
 async fn another_authority_is_refused_and_both_sides_say_why() {
     let ours = Authority::new().node(Mode::Allow);
     let theirs = Authority::new().node(Mode::Allow);
-    let (called, answered) = connect_pair(&ours, &theirs).await;
+    let (called, accepted) = connect_pair(&ours, &theirs).await;
     let called = called.unwrap_err();
-    let answered = answered.unwrap_err();
+    let accepted = accepted.unwrap_err();
     assert!(!is_silent_close(&called), "{called:?}");
     assert!(explain(&called).unwrap().contains("was not issued by"), "{called:?}");
-    assert!(explain(&answered).unwrap().contains("was not issued by"), "{answered:?}");
+    assert!(explain(&accepted).unwrap().contains("was not issued by"), "{accepted:?}");
 }
 
 #[tokio::test]
