@@ -65,8 +65,8 @@ pub(super) async fn read(
     deadline: Instant,
 ) -> Result<Option<Transaction>, PgError> {
     let rows = inner.reads.read("reading the archive", deadline, || sqlx::query(SELECT).bind(id.0)).await?;
-    let Some(found) = rows.first() else { return Ok(None) };
-    let read = transaction_from_bytes(row::get(found, 0)?);
+    let Some(row) = rows.first() else { return Ok(None) };
+    let read = transaction_from_bytes(row::scalar(row)?);
     read.map(Some).map_err(|error| PgError::Corrupt(format!("archived transaction {id}: {error}")))
 }
 
@@ -79,5 +79,5 @@ pub(super) async fn prune(
 ) -> Result<bool, PgError> {
     let query = sqlx::query(PRUNE).bind(row::millis(retention)).bind(i64::from(limit));
     let rows = inner.work.write("deleting old transactions", deadline, query).await?;
-    rows.first().map_or(Ok(false), |found| row::get(found, 0))
+    rows.first().map_or(Ok(false), row::scalar)
 }

@@ -1,5 +1,6 @@
 //! The audit log of operators' actions: each record is written once under its id, and read newest first.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,14 +8,13 @@ use async_trait::async_trait;
 use hub_core::audit::{Filter, Page, Record};
 use hub_core::port::{AuditLog, StoreError};
 use hub_core::time::Timestamp;
-use sqlx::Postgres;
-use sqlx::postgres::{PgArguments, PgRow};
-use sqlx::query::Query;
+use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use super::error::PgError;
 use super::pool_handle::PoolHandle;
 use super::store::Store;
+use super::tables::{PgQuery, array};
 use super::text::{Charset, sanitize};
 use super::{row, settle};
 
@@ -23,7 +23,7 @@ const INSERT: &str = "INSERT INTO audit (id, at, actor, action, target, reason) 
      SELECT a.id, hub_time(a.at), a.actor, a.action, a.target, a.reason \
      FROM UNNEST($1::uuid[], $2::int8[], $3::text[], $4::text[], $5::text[], $6::text[]) \
       AS a (id, at, actor, action, target, reason) ORDER BY a.id ON CONFLICT (id) DO NOTHING";
-const SELECT_PAGE: &str = "SELECT a.id, hub_millis(a.at), a.actor, a.action, a.target, a.reason FROM audit a \
+const SELECT_PAGE: &str = "SELECT a.id, hub_millis(a.at) AS at, a.actor, a.action, a.target, a.reason FROM audit a \
      WHERE ($1::uuid IS NULL OR a.id < $1) AND ($2::text IS NULL OR a.actor = $2) \
       AND ($3::text IS NULL OR a.action = $3) AND ($4::text IS NULL OR a.target = $4) \
       AND ($5::int8 IS NULL OR a.at >= hub_time($5)) AND ($6::int8 IS NULL OR a.at < hub_time($6)) \
@@ -33,19 +33,40 @@ const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT a.id FROM audit a \
       WHERE a.id < hub_id_at(hub_now() - $1 * interval '1 millisecond') ORDER BY a.id LIMIT $2 FOR UPDATE SKIP LOCKED), \
      gone AS (DELETE FROM audit a USING old o WHERE a.id = ANY (ARRAY[o.id]) RETURNING 1) SELECT count(*) FROM gone";
 
+/// A row of `audit`.
+struct AuditRow<'a> {
+    id: Uuid,
+    at: i64,
+    actor: Cow<'a, str>,
+    action: Cow<'a, str>,
+    target: Cow<'a, str>,
+    reason: Option<Cow<'a, str>>,
+}
+
+impl<'a> AuditRow<'a> {
+    fn new(record: &'a Record, charset: Charset) -> Self {
+        let Record { id, at, actor, action, target, reason } = record;
+        Self {
+            id: *id,
+            at: at.as_millis(),
+            actor: charset.sanitize(actor),
+            action: charset.sanitize(action),
+            target: charset.sanitize(target),
+            reason: reason.as_deref().map(|reason| charset.sanitize(reason)),
+        }
+    }
+}
+
 /// The statement that writes records.
-pub(super) fn insert(records: &[Record], charset: Charset) -> Query<'static, Postgres, PgArguments> {
-    let ids: Vec<Uuid> = records.iter().map(|record| record.id).collect();
-    let times: Vec<i64> = records.iter().map(|record| record.at.as_millis()).collect();
-    let texts = |of: fn(&Record) -> &str| -> Vec<String> {
-        records.iter().map(|record| charset.sanitize(of(record)).into_owned()).collect()
-    };
-    let actors = texts(|record| &record.actor);
-    let actions = texts(|record| &record.action);
-    let targets = texts(|record| &record.target);
-    let reasons: Vec<Option<String>> =
-        records.iter().map(|record| Some(charset.sanitize(record.reason.as_deref()?).into_owned())).collect();
-    sqlx::query(INSERT).bind(ids).bind(times).bind(actors).bind(actions).bind(targets).bind(reasons)
+pub(super) fn insert(records: &[Record], charset: Charset) -> PgQuery {
+    let rows: Vec<AuditRow<'_>> = records.iter().map(|record| AuditRow::new(record, charset)).collect();
+    sqlx::query(INSERT)
+        .bind(array(&rows, |row| row.id))
+        .bind(array(&rows, |row| row.at))
+        .bind(array(&rows, |row| &*row.actor))
+        .bind(array(&rows, |row| &*row.action))
+        .bind(array(&rows, |row| &*row.target))
+        .bind(array(&rows, |row| row.reason.as_deref()))
 }
 
 #[async_trait]
@@ -82,7 +103,7 @@ async fn prune(
 ) -> Result<bool, PgError> {
     let query = sqlx::query(PRUNE).bind(row::millis(retention)).bind(i64::from(limit));
     let rows = link.write("deleting old audit records", deadline, query).await?;
-    let gone = rows.first().map_or(Ok(0), |found| row::get::<i64>(found, 0))?;
+    let gone = rows.first().map_or(Ok(0), row::scalar::<i64>)?;
     Ok(gone >= i64::from(limit))
 }
 
@@ -106,17 +127,17 @@ async fn page(
             .bind(i64::from(limit) + 1)
     };
     let rows = link.read("reading the audit log", deadline, query).await?;
-    Ok(Page::from_overfetch(rows.iter().map(record).collect::<Result<_, _>>()?, limit))
+    Ok(Page::from_overfetch(rows.iter().map(read_record).collect::<Result<_, _>>()?, limit))
 }
 
-fn record(found: &PgRow) -> Result<Record, PgError> {
-    let text = |column| row::get::<&str>(found, column).map(Arc::from);
+fn read_record(row: &PgRow) -> Result<Record, PgError> {
+    let text = |column| row::get::<&str>(row, column).map(Arc::from);
     Ok(Record {
-        id: row::get(found, 0)?,
-        at: row::time(found, 1)?,
-        actor: text(2)?,
-        action: text(3)?,
-        target: text(4)?,
-        reason: row::text(found, 5)?,
+        id: row::get(row, "id")?,
+        at: row::time(row, "at")?,
+        actor: text("actor")?,
+        action: text("action")?,
+        target: text("target")?,
+        reason: row::text(row, "reason")?,
     })
 }

@@ -1,4 +1,4 @@
-//! The counters of each target. Each process adds to parts of its own, and a reader adds up all parts. [`super::read_load`] holds
+//! The counters of each target. Each process adds to parts of its own, and a reader adds up all parts. [`super::load`] holds
 //! what the flushers know of the counters.
 
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -26,7 +26,7 @@ macro_rules! sums {
               WHERE d.owner IS NULL AND d.id > '00000000-0000-0000-0000-000000000000' \
               AND (d.target, d.id) > (s.target, '00000000-0000-0000-0000-000000000000') \
               AND (d.target, d.id) < (s.target, 'ffffffff-ffff-ffff-ffff-ffffffffffff') \
-              ORDER BY d.target, d.id LIMIT 1) END, hub_millis(s.oldest_claimed) \
+              ORDER BY d.target, d.id LIMIT 1) END AS oldest_waiting, hub_millis(s.oldest_claimed) AS oldest_claimed \
              FROM (SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes, \
               sum(b.in_flight)::int8 AS in_flight, \
               sum(b.accepted_total)::int8 AS accepted_total, sum(b.delivered_total)::int8 AS delivered_total, \
@@ -45,7 +45,7 @@ pub(super) const SUM_ALL: &str = sums!("");
 pub(super) const SUM_ONE: &str = sums!("WHERE b.target = $1");
 
 /// Looks up each priority, so that the index skips the messages that are due.
-pub(super) const SCHEDULED: &str = "SELECT sum(x.count)::int8, coalesce(sum(x.bytes), 0)::int8 \
+pub(super) const SCHEDULED: &str = "SELECT sum(x.count)::int8 AS count, coalesce(sum(x.bytes), 0)::int8 AS bytes \
      FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT count(*), sum(d.bytes) AS bytes FROM deliveries d \
       WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
       AND d.due > (SELECT hub_now()) AND d.status = 'pending') AS x";
@@ -105,7 +105,7 @@ pub(super) async fn for_target(
     let rows = link
         .read("reading a backlog", deadline, || sqlx::query(SUM_ONE).bind(target.as_str().to_owned()))
         .await?;
-    rows.first().map_or_else(|| Ok(Backlog::default()), backlog)
+    rows.first().map_or_else(|| Ok(Backlog::default()), read_backlog)
 }
 
 /// One target's messages that are scheduled for later.
@@ -116,10 +116,10 @@ pub(super) async fn scheduled(
 ) -> Result<Scheduled, PgError> {
     let query = || sqlx::query(SCHEDULED).bind(target.as_str().to_owned());
     let rows = link.read("counting scheduled messages", deadline, query).await?;
-    let Some(found) = rows.first() else { return Ok(Scheduled::default()) };
+    let Some(row) = rows.first() else { return Ok(Scheduled::default()) };
     Ok(Scheduled {
-        count: row::get::<i64>(found, 0)?.cast_unsigned(),
-        bytes: row::get::<i64>(found, 1)?.cast_unsigned(),
+        count: row::get::<i64>(row, "count")?.cast_unsigned(),
+        bytes: row::get::<i64>(row, "bytes")?.cast_unsigned(),
     })
 }
 
@@ -129,20 +129,20 @@ pub(super) async fn for_all_targets(
     deadline: Instant,
 ) -> Result<Vec<(ServiceName, Backlog)>, PgError> {
     let rows = link.read("reading the backlogs", deadline, || sqlx::query(SUM_ALL)).await?;
-    rows.iter().map(|found| Ok((row::service(found, 0)?, backlog(found)?))).collect()
+    rows.iter().map(|row| Ok((row::service(row, "target")?, read_backlog(row)?))).collect()
 }
 
-fn backlog(found: &PgRow) -> Result<Backlog, PgError> {
-    let count = |column| row::get::<i64>(found, column).map(|count| u64::try_from(count).unwrap_or(0));
-    let oldest = [row::optional_time(found, 7)?, row::optional_time(found, 8)?];
+fn read_backlog(row: &PgRow) -> Result<Backlog, PgError> {
+    let count = |column| row::get::<i64>(row, column).map(|count| u64::try_from(count).unwrap_or(0));
+    let oldest = [row::optional_time(row, "oldest_waiting")?, row::optional_time(row, "oldest_claimed")?];
     Ok(Backlog {
-        depth: count(1)?,
-        bytes: count(6)?,
-        in_flight: count(2)?,
+        depth: count("depth")?,
+        bytes: count("bytes")?,
+        in_flight: count("in_flight")?,
         oldest: oldest.into_iter().flatten().min(),
-        accepted_total: count(3)?,
-        delivered_total: count(4)?,
-        dead_letters: count(5)?,
+        accepted_total: count("accepted_total")?,
+        delivered_total: count("delivered_total")?,
+        dead_letters: count("dead_letters")?,
     })
 }
 

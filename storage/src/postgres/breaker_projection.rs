@@ -13,10 +13,9 @@ use hub_core::time::Timestamp;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 
-use super::error::PgError;
 use super::pool::Pool;
 use super::pool_handle::PoolHandle;
-use super::row::get;
+use super::row;
 use super::setup::{self, SetupError};
 use crate::projection_json::{probe as probe_of, settings};
 
@@ -39,8 +38,8 @@ const RETAIN: &str = "WITH gone AS (DELETE FROM circuit_breaker_state c WHERE NO
       AND (c.generation, c.revision) <= ($3::int8, $2::int8)) \
      SELECT coalesce(max(revision), 0) FROM circuit_breaker_state WHERE generation = $3::int8 AND service_name = ANY ($1::text[])";
 /// The number of rows, the newest revision of this generation, and whether any row is of a later state.
-const INSPECT: &str = "SELECT count(*), coalesce(max(revision) FILTER (WHERE generation = $2::int8), 0), \
-      coalesce(bool_or((generation, revision) > ($2::int8, $1::int8)), false) FROM circuit_breaker_state";
+const INSPECT: &str = "SELECT count(*) AS count, coalesce(max(revision) FILTER (WHERE generation = $2::int8), 0) AS newest, \
+      coalesce(bool_or((generation, revision) > ($2::int8, $1::int8)), false) AS superseded FROM circuit_breaker_state";
 /// Another session may have locked the table: a copy then gives up soon and is written later. It does not wait for standbys
 /// either.
 pub(super) const SESSION_SETTINGS: &str = "SET lock_timeout = '1s'; SET synchronous_commit = local";
@@ -154,7 +153,7 @@ impl BreakerProjection for PgBreakerProjection {
             .write("removing copies of breakers", deadline, query)
             .await
             .map_err(projection_error)?;
-        let newest = rows.first().map_or(Ok(0), |row| get(row, 0)).map_err(projection_error)?;
+        let newest = rows.first().map_or(Ok(0), row::scalar).map_err(projection_error)?;
         self.written.store(newest, Ordering::Release);
         Ok(())
     }
@@ -175,9 +174,10 @@ impl BreakerProjection for PgBreakerProjection {
         let row = rows
             .first()
             .ok_or_else(|| ProjectionError::Failed("no answer to the check of copies".to_owned()))?;
-        let look = || Ok::<_, PgError>((get::<i64>(row, 0)?, get::<i64>(row, 1)?, get::<bool>(row, 2)?));
-        let (found, newest, later) = look().map_err(projection_error)?;
+        let row_count: i64 = row::get(row, "count").map_err(projection_error)?;
+        let newest: i64 = row::get(row, "newest").map_err(projection_error)?;
+        let superseded: bool = row::get(row, "superseded").map_err(projection_error)?;
         let written = self.written.load(Ordering::Acquire);
-        Ok(later || (usize::try_from(found) == Ok(count) && newest >= written))
+        Ok(superseded || (usize::try_from(row_count) == Ok(count) && newest >= written))
     }
 }

@@ -1,7 +1,7 @@
 //! Claims due messages, and ends claims whose leases have expired.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::Claim;
@@ -15,10 +15,12 @@ use sqlx::postgres::PgRow;
 use super::error::{PgError, execute_command, with_deadline};
 use super::inner::Inner;
 use super::signals::UnusedClaim;
+use super::tables::messages;
 use super::{clock_offset, row};
 
-pub(super) const CLAIM: &str = include_str!("sql/claim.sql");
-pub(super) const EXPIRE_LEASES: &str = include_str!("sql/lapse.sql");
+pub(super) static CLAIM: LazyLock<String> =
+    LazyLock::new(|| format!(include_str!("sql/claim.sql"), claimed_columns = claimed_columns()));
+pub(super) const EXPIRE_LEASES: &str = include_str!("sql/expire_leases.sql");
 /// Returns a row for each target with waiting messages, and one without a target for the first end of a lease.
 pub(super) const DUE: &str = include_str!("sql/due.sql");
 
@@ -63,7 +65,7 @@ impl LeaseScanner {
             return None;
         }
         state.last_scan = Some(now);
-        if state.last_full_scan.is_none_or(|whole| whole > now || now.since(whole) >= FULL_SCAN_INTERVAL) {
+        if state.last_full_scan.is_none_or(|last| last > now || now.since(last) >= FULL_SCAN_INTERVAL) {
             state.last_full_scan = Some(now);
             state.floor = 0;
         }
@@ -100,20 +102,20 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
     }
     let now = inner.ports.clock.moment();
     let Some(floor) = inner.lease_scanner.begin_scan(now.time) else { return Ok(0) };
-    let part = inner.shards.acquire();
-    let query = sqlx::query(EXPIRE_LEASES).bind(floor).bind(MAX_EXPIRED_PER_SCAN).bind(part.number);
+    let shard = inner.shards.acquire();
+    let query = sqlx::query(EXPIRE_LEASES).bind(floor).bind(MAX_EXPIRED_PER_SCAN).bind(shard.number);
     let query = query.bind(now.date.as_millis()).bind(clock_offset::cluster_lead(now));
     let rows = inner.work.write("ending leases", deadline, query).await;
     let rows = rows.inspect_err(|_| inner.lease_scanner.reset_interval())?;
-    inner.shards.release(part);
-    let mut lapsed = 0;
+    inner.shards.release(shard);
+    let mut expired = 0;
     let mut database_now = 0;
-    for found in &rows {
-        database_now = row::get(found, 0)?;
-        lapsed += row::get::<Option<i64>>(found, 2)?.unwrap_or(0);
+    for row in &rows {
+        database_now = row::get(row, "now")?;
+        expired += row::get::<Option<i64>>(row, "count")?.unwrap_or(0);
     }
-    inner.lease_scanner.finish_scan(database_now, lapsed < MAX_EXPIRED_PER_SCAN);
-    Ok(u64::try_from(lapsed).unwrap_or(0))
+    inner.lease_scanner.finish_scan(database_now, expired < MAX_EXPIRED_PER_SCAN);
+    Ok(u64::try_from(expired).unwrap_or(0))
 }
 
 /// Claims due messages, as described by the port.
@@ -132,16 +134,16 @@ pub(super) async fn claim(
     let counts: Vec<i64> = merged.values().map(|(count, _)| i64::from(*count)).collect();
     let leases: Vec<Duration> = merged.values().map(|(_, lease)| *lease).collect();
     let millis: Vec<i64> = leases.iter().copied().map(row::millis).collect();
-    let part = inner.shards.acquire();
-    let query = sqlx::query(CLAIM)
+    let shard = inner.shards.acquire();
+    let query = sqlx::query(CLAIM.as_str())
         .bind(targets)
         .bind(counts)
         .bind(millis)
         .bind(inner.ports.node.0.cast_signed())
-        .bind(part.number)
+        .bind(shard.number)
         .bind(row::millis(AGING_INTERVAL));
     let claimed = grant(inner, deadline, query, &leases).await?;
-    inner.shards.release(part);
+    inner.shards.release(shard);
     Ok(claimed)
 }
 
@@ -153,10 +155,18 @@ pub(super) async fn newest_untried(
 ) -> Result<Option<MessageId>, PgError> {
     let query = || sqlx::query(UNTRIED).bind(target.as_str());
     let rows = inner.work.read("looking for a message that has not failed", deadline, query).await?;
-    rows.first().map(|found| row::message_id(found, 0)).transpose()
+    rows.first().map(|row| row::message_id(row, "id")).transpose()
 }
 
-/// Runs a claiming statement. Its column 13 is the position in `leases`, counted from 1, of the message's lease.
+/// The select list of the claiming statements, from `claimed c` and `messages m`.
+pub(super) fn claimed_columns() -> String {
+    let message = messages::select_list();
+    format!(
+        "{message}, c.attempt, c.retry_count, c.ordinal, hub_millis(c.claimed_at) AS claimed_at, c.error_message"
+    )
+}
+
+/// Runs a claiming statement. Its column `ordinal` is the position in `leases`, counted from 1, of the message's lease.
 pub(super) async fn grant(
     inner: &Inner,
     deadline: Instant,
@@ -164,11 +174,11 @@ pub(super) async fn grant(
     leases: &[Duration],
 ) -> Result<Vec<Claimed>, StoreError> {
     let started = inner.ports.clock.now();
-    run_in_transaction(inner, deadline, query, |found| {
-        let place: i64 = row::get(found, 13)?;
-        let at = usize::try_from(place - 1).unwrap_or(usize::MAX);
+    run_in_transaction(inner, deadline, query, |row| {
+        let ordinal: i64 = row::get(row, "ordinal")?;
+        let at = usize::try_from(ordinal - 1).unwrap_or(usize::MAX);
         let lease = leases.get(at).copied().unwrap_or_default();
-        read(inner, found, started.plus(lease))
+        read_claimed(inner, row, started.plus(lease))
     })
     .await
 }
@@ -181,22 +191,22 @@ async fn run_in_transaction(
     read: impl Fn(&PgRow) -> Result<Claimed, PgError> + Send,
 ) -> Result<Vec<Claimed>, StoreError> {
     let during = "claiming messages";
-    let mut lease = inner.work.acquire(deadline).await?;
-    let connection = lease.connection();
+    let mut guard = inner.work.acquire(deadline).await?;
+    let connection = guard.connection();
     let granted = async {
         execute_command(connection, during, deadline, "BEGIN").await?;
         let rows = with_deadline(during, deadline, query.fetch_all(&mut *connection)).await?;
         let claimed = rows.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         // One statement makes all its claims at the same time.
-        let claimed_at = rows.first().map(|found| row::time(found, 14)).transpose()?;
+        let claimed_at = rows.first().map(|row| row::time(row, "claimed_at")).transpose()?;
         Ok((claimed, claimed_at))
     };
     let (claimed, claimed_at) = match granted.await {
         Ok(claimed) => claimed,
-        Err(fault) => return lease.release_after_transaction(Err(fault)).map_err(PgError::into_read_error),
+        Err(fault) => return guard.release_after_transaction(Err(fault)).map_err(PgError::into_read_error),
     };
     let committed = execute_command(connection, during, deadline, "COMMIT").await;
-    match lease.release_after_transaction(committed) {
+    match guard.release_after_transaction(committed) {
         Ok(_) => Ok(claimed),
         Err(fault) => {
             inner
@@ -209,17 +219,17 @@ async fn run_in_transaction(
 
 /// Reads a claimed message. `lease_end` is counted from before the request, so the lease never ends later on this node than in
 /// the database.
-fn read(inner: &Inner, found: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
-    let message = row::message(found)?;
+fn read_claimed(inner: &Inner, row: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
+    let message = messages::read(row)?;
     let claim = Claim {
         message: message.id,
         owner: inner.ports.node,
         term: 0,
-        attempt: row::count(found, 11)?,
+        attempt: row::count(row, "attempt")?,
         lease_end,
     };
-    let last_error = row::get::<Option<&str>>(found, 15)?.map(Arc::from);
-    Ok(Claimed { claim, message, retry_count: row::count(found, 12)?, last_error })
+    let last_error = row::text(row, "error_message")?;
+    Ok(Claimed { claim, message, retry_count: row::count(row, "retry_count")?, last_error })
 }
 
 /// Returns the targets with due messages, and when the next message becomes due, by this node's clock.
@@ -228,13 +238,13 @@ pub(super) async fn due(
     deadline: Instant,
 ) -> Result<(Vec<ServiceName>, Option<Timestamp>), PgError> {
     expire_leases(inner, deadline).await?;
-    let mut found = scan_due(inner, deadline).await?;
-    if found.has_expired_lease {
+    let mut scan = scan_due(inner, deadline).await?;
+    if scan.has_expired_lease {
         inner.lease_scanner.reset_interval();
         expire_leases(inner, deadline).await?;
-        found = scan_due(inner, deadline).await?;
+        scan = scan_due(inner, deadline).await?;
     }
-    Ok((found.due.into_iter().collect(), found.next))
+    Ok((scan.due.into_iter().collect(), scan.next))
 }
 
 /// Returns how long the first due message of each target has been waiting.
@@ -246,12 +256,12 @@ pub(super) async fn queue_delays(
     let rows =
         inner.reads.read("looking for the first waiting messages", deadline, || sqlx::query(DUE).bind(floor));
     let mut waits = Vec::new();
-    for found in &rows.await? {
-        let is_lease = row::get::<Option<&str>>(found, 1)?.is_none();
-        let now = row::time(found, 0)?;
-        let due = row::optional_time(found, 2)?;
+    for row in &rows.await? {
+        let is_lease = row::get::<Option<&str>>(row, "target")?.is_none();
+        let now = row::time(row, "now")?;
+        let due = row::optional_time(row, "at")?;
         if let Some(due) = due.filter(|due| !is_lease && *due <= now) {
-            waits.push((row::service(found, 1)?, now.since(due)));
+            waits.push((row::service(row, "target")?, now.since(due)));
         }
     }
     Ok(waits)
@@ -270,19 +280,19 @@ async fn scan_due(inner: &Inner, deadline: Instant) -> Result<DueScan, PgError> 
     let floor = inner.lease_scanner.floor();
     let now = inner.ports.clock.now();
     let rows = inner.work.read("looking for due messages", deadline, || sqlx::query(DUE).bind(floor)).await?;
-    let mut look = DueScan::default();
-    for found in &rows {
-        let database_now = row::time(found, 0)?;
-        let Some(at) = row::optional_time(found, 2)? else { continue };
-        let is_lease = row::get::<Option<&str>>(found, 1)?.is_none();
+    let mut scan = DueScan::default();
+    for row in &rows {
+        let database_now = row::time(row, "now")?;
+        let Some(at) = row::optional_time(row, "at")? else { continue };
+        let is_lease = row::get::<Option<&str>>(row, "target")?.is_none();
         if at > database_now {
             let at = now.plus(at.since(database_now));
-            look.next = Some(look.next.map_or(at, |first| first.min(at)));
+            scan.next = Some(scan.next.map_or(at, |first| first.min(at)));
         } else if is_lease {
-            look.has_expired_lease = true;
+            scan.has_expired_lease = true;
         } else {
-            look.due.insert(row::service(found, 1)?);
+            scan.due.insert(row::service(row, "target")?);
         }
     }
-    Ok(look)
+    Ok(scan)
 }

@@ -18,11 +18,12 @@ use super::row;
 
 /// Counts every attempt that the target may have seen, whether or not it answered.
 pub(super) const LOCK_DELIVERY: &str = "SELECT d.status, d.retry_count, d.may_have_arrived OR EXISTS (SELECT FROM attempts a \
-      WHERE a.id = $1 AND a.outcome NOT IN ('not_sent', 'hub_fault')), d.owner IS NOT NULL AND d.lease_end <= hub_now() \
+      WHERE a.id = $1 AND a.outcome NOT IN ('not_sent', 'hub_fault')) AS may_have_arrived, \
+     d.owner IS NOT NULL AND d.lease_end <= hub_now() AS lease_expired \
      FROM deliveries d WHERE d.id = $1 FOR UPDATE";
 pub(super) const LOCK_MESSAGE: &str = "SELECT m.status, m.may_have_arrived OR EXISTS (SELECT FROM attempts a \
-      WHERE a.id = $1 AND a.outcome NOT IN ('not_sent', 'hub_fault')), m.last_request, m.target_service, \
-     hub_millis(m.expires_at), hub_millis(hub_now()) FROM messages m WHERE m.id = $1 FOR UPDATE";
+      WHERE a.id = $1 AND a.outcome NOT IN ('not_sent', 'hub_fault')) AS may_have_arrived, m.last_request, \
+     hub_millis(m.expires_at) AS expires_at, hub_millis(hub_now()) AS now FROM messages m WHERE m.id = $1 FOR UPDATE";
 
 /// Removes a claim whose lease has expired; it is unknown what its node did. `$2` is the [`ClockOffset`].
 pub(super) const EXPIRE_LEASE: &str = "WITH noted AS (INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, error_class) \
@@ -213,23 +214,23 @@ async fn lock_rows(
     let before = clock.moment();
     let message = sqlx::query(LOCK_MESSAGE).bind(id.0).fetch_optional(&mut *connection);
     let Some(message) = with_deadline(during, deadline, message).await? else { return Ok(None) };
-    let there = row::time(&message, 5)?;
-    let clock_offset = ClockOffset::measure(before, there, clock.moment());
-    let read_open = |found: &PgRow| {
+    let database_now = row::time(&message, "now")?;
+    let clock_offset = ClockOffset::measure(before, database_now, clock.moment());
+    let read_open = |row: &PgRow| {
         Ok::<_, PgError>(LockedDelivery {
-            status: row::status(found, 0)?,
-            retried: row::get::<i32>(found, 1)? > 0,
-            may_have_arrived: row::get(found, 2)?,
-            lease_expired: row::get(found, 3)?,
+            status: row::status(row, "status")?,
+            retried: row::get::<i32>(row, "retry_count")? > 0,
+            may_have_arrived: row::get(row, "may_have_arrived")?,
+            lease_expired: row::get(row, "lease_expired")?,
         })
     };
     Ok(Some(LockedMessage {
         open: open.as_ref().map(read_open).transpose()?,
-        status: row::status(&message, 0)?,
-        may_have_arrived: row::get(&message, 1)?,
-        last_request: row::get(&message, 2)?,
-        expired: row::optional_time(&message, 4)?
-            .is_some_and(|end| end <= clock_offset.to_cluster_time(there)),
+        status: row::status(&message, "status")?,
+        may_have_arrived: row::get(&message, "may_have_arrived")?,
+        last_request: row::get(&message, "last_request")?,
+        expired: row::optional_time(&message, "expires_at")?
+            .is_some_and(|end| end <= clock_offset.to_cluster_time(database_now)),
         clock_offset,
     }))
 }

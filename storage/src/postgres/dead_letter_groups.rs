@@ -41,8 +41,8 @@ macro_rules! groups {
               SELECT m.target_service, m.dead_reason, m.error_message, m.processed_at, m.id \
               FROM newest n JOIN messages m ON m.id = ANY (ARRAY[n.id]) \
               WHERE $2::text IS NULL OR m.sender_service = $2 OR m.target_service = $2) \
-             SELECT l.target_service, l.dead_reason, l.error_message, count(*), hub_millis(min(l.processed_at)), \
-             hub_millis(max(l.processed_at)), max(l.id::text COLLATE \"C\")::uuid, hub_millis(hub_now()) \
+             SELECT l.target_service, l.dead_reason, l.error_message, count(*) AS count, hub_millis(min(l.processed_at)) AS oldest, \
+             hub_millis(max(l.processed_at)) AS newest, max(l.id::text COLLATE \"C\")::uuid AS example, hub_millis(hub_now()) AS now \
              FROM letters l GROUP BY 1, 2, 3 ORDER BY 4 DESC, 1, 2, 3"
         )
     };
@@ -78,21 +78,21 @@ pub(super) async fn dead_groups(
         Some(target) => sqlx::query(HAS_MORE_FOR_TARGET).bind(limit).bind(target.as_str()),
     };
     let more = link.read(during, deadline, more).await?;
-    let more = more.first().map_or(Ok(false), |found| row::get(found, 0))?;
-    let groups = groups.iter().map(|found| read_group(found, before, after)).collect::<Result<_, _>>()?;
+    let more = more.first().map_or(Ok(false), row::scalar)?;
+    let groups = groups.iter().map(|row| read_group(row, before, after)).collect::<Result<_, _>>()?;
     Ok(DeadGroups { groups, complete: !more })
 }
 
 /// `before` and `after`: this node's clock around the statement.
-fn read_group(found: &PgRow, before: Moment, after: Moment) -> Result<DeadGroup, PgError> {
-    let offset = ClockOffset::measure(before, row::time(found, 7)?, after);
+fn read_group(row: &PgRow, before: Moment, after: Moment) -> Result<DeadGroup, PgError> {
+    let offset = ClockOffset::measure(before, row::time(row, "now")?, after);
     Ok(DeadGroup {
-        target: row::service(found, 0)?,
-        reason: row::get::<&str>(found, 1)?.into(),
-        error: row::text(found, 2)?,
-        count: row::get::<i64>(found, 3)?.cast_unsigned(),
-        oldest: offset.to_cluster_time(row::time(found, 4)?),
-        newest: offset.to_cluster_time(row::time(found, 5)?),
-        example: row::message_id(found, 6)?,
+        target: row::service(row, "target_service")?,
+        reason: row::get::<&str>(row, "dead_reason")?.into(),
+        error: row::text(row, "error_message")?,
+        count: row::get::<i64>(row, "count")?.cast_unsigned(),
+        oldest: offset.to_cluster_time(row::time(row, "oldest")?),
+        newest: offset.to_cluster_time(row::time(row, "newest")?),
+        example: row::message_id(row, "example")?,
     })
 }

@@ -12,7 +12,7 @@ use super::pool_handle::PoolHandle;
 use super::row;
 
 /// Measures the columns as they are stored. To measure the texts themselves, the server would have to decompress large ones.
-pub(super) const SELECT_SIZES: &str = "SELECT e.id, pg_column_size(m.content)::int8 + coalesce(pg_column_size(m.metadata_text), 0) \
+pub(super) const SELECT_SIZES: &str = "SELECT e.id, pg_column_size(m.content)::int8 + coalesce(pg_column_size(m.metadata_text), 0) AS bytes \
      FROM endings e JOIN messages m ON m.id = ANY (ARRAY[e.id]) \
      WHERE e.status = 'dead_letter' AND (e.target, e.id) >= ($1, '00000000-0000-0000-0000-000000000000') \
       AND (e.target, e.id) < ($1, $2::uuid) ORDER BY e.target DESC, e.id DESC LIMIT $3";
@@ -45,8 +45,8 @@ pub(super) async fn sizes(
     let query =
         || sqlx::query(SELECT_SIZES).bind(target.as_str().to_owned()).bind(before).bind(i64::from(limit));
     let rows = pool.read("adding up dead letters", deadline, query).await?;
-    let size = |found| Ok(row::get::<i64>(found, 1)?.cast_unsigned());
-    rows.iter().map(|found| Ok((row::message_id(found, 0)?, size(found)?))).collect()
+    let size = |row| Ok(row::get::<i64>(row, "bytes")?.cast_unsigned());
+    rows.iter().map(|row| Ok((row::message_id(row, "id")?, size(row)?))).collect()
 }
 
 /// Deletes dead letters; see the port.
@@ -64,6 +64,6 @@ pub(super) async fn drop_dead_letters(
     };
     let rows = inner.work.write("deleting old dead letters", deadline, query).await?;
     inner.shards.release(shard);
-    let count = |found| Ok(row::get::<i64>(found, 1)?.cast_unsigned());
-    rows.iter().map(|found| Ok((row::service(found, 0)?, count(found)?))).collect()
+    let count = |row| Ok(row::get::<i64>(row, "count")?.cast_unsigned());
+    rows.iter().map(|row| Ok((row::service(row, "target_service")?, count(row)?))).collect()
 }

@@ -9,7 +9,7 @@ use hub_core::port::{RetryScope, StoreError};
 use super::inner::Inner;
 use super::settle::execute_with_retry;
 
-pub(super) const EXPEDITE: &str = include_str!("sql/hasten.sql");
+pub(super) const EXPEDITE: &str = include_str!("sql/expedite.sql");
 
 /// Makes retries due; see the port.
 pub(super) async fn expedite_retries(

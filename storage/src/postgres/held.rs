@@ -1,31 +1,36 @@
 //! Held messages, which are delivered only after they are released.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use hub_core::id::MessageId;
-use hub_core::message::{HoldKind, Status};
+use hub_core::message::Status;
 use hub_core::port::{HeldMessage, HoldResolution, StoreError};
 use hub_core::time::Timestamp;
-use hub_core::transaction::TransactionId;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use super::error::PgError;
 use super::inner::Inner;
 use super::load::Load;
+use super::outbox::read_outgoing;
 use super::outbox_port::{Outbox, Outgoing};
 use super::unpublished::PARK;
-use super::{row, settle};
+use super::{row, settle, tables};
 use crate::rabbitmq::PUBLISH_LEASE;
 
 pub(super) const END_HOLD: &str = include_str!("sql/end_hold.sql");
-pub(super) const SELECT_STATUSES: &str = "SELECT m.id, coalesce(d.status, m.status) FROM unnest($1::uuid[]) AS u(id) \
+pub(super) const SELECT_STATUSES: &str = "SELECT m.id, coalesce(d.status, m.status) AS status FROM unnest($1::uuid[]) AS u(id) \
      JOIN messages m ON m.id = ANY (ARRAY[u.id]) LEFT JOIN deliveries d ON d.id = ANY (ARRAY[m.id])";
 /// Ids begin with the time.
-pub(super) const SELECT_HELD: &str = "SELECT h.id, h.sender, hub_millis(h.created_at), h.transaction_id, h.check_path, \
-      hub_millis(h.check_at) FROM held h \
-     WHERE h.id > $1 AND h.id < hub_id_at(hub_time($2)) ORDER BY h.id LIMIT $3";
+pub(super) static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT h.id, h.sender, hub_millis(h.created_at) AS created_at, {} FROM held h \
+         WHERE h.id > $1 AND h.id < hub_id_at(hub_time($2)) ORDER BY h.id LIMIT $3",
+        tables::held::select_list()
+    )
+});
 
 /// Maximum number of messages in one statement.
 const MAX_BATCH_SIZE: usize = 1_000;
@@ -48,7 +53,7 @@ pub(super) async fn end_hold(
     Ok(messages.iter().map(|(id, _)| statuses.get(&id.0).copied()).collect())
 }
 
-/// Releases or drops some messages, and adds the status of each to `standing`.
+/// Releases or drops some messages, and adds the status of each to `statuses`.
 async fn end_chunk(
     inner: &Inner,
     messages: &[(MessageId, HoldResolution)],
@@ -85,17 +90,12 @@ struct EndedHold {
     wait: Duration,
 }
 
-fn read_ended_hold(found: &PgRow) -> Result<EndedHold, PgError> {
-    let message = Outgoing {
-        id: row::message_id(found, 0)?,
-        target: row::service(found, 1)?,
-        priority: row::priority(found, 2)?,
-    };
-    let wait = u64::try_from(row::get::<i64>(found, 5)?).unwrap_or(0);
+fn read_ended_hold(row: &PgRow) -> Result<EndedHold, PgError> {
+    let wait = u64::try_from(row::get::<i64>(row, "wait")?).unwrap_or(0);
     Ok(EndedHold {
-        message,
-        bytes: row::get::<i32>(found, 3)?.into(),
-        dropped: row::get(found, 4)?,
+        message: read_outgoing(row)?,
+        bytes: row::get::<i32>(row, "bytes")?.into(),
+        dropped: row::get(row, "dropped")?,
         wait: Duration::from_millis(wait),
     })
 }
@@ -112,7 +112,7 @@ async fn write(
         hold_ends.iter().map(|(id, why)| (*id, *why)).unzip();
     let publish = inner.ports.outbox.as_ref().map(|_| row::millis(PUBLISH_LEASE));
     let query =
-        |part, _| sqlx::query(END_HOLD).bind(ids.clone()).bind(reasons.clone()).bind(publish).bind(part);
+        |shard, _| sqlx::query(END_HOLD).bind(ids.clone()).bind(reasons.clone()).bind(publish).bind(shard);
     let mut unknown = false;
     let rows =
         settle::execute_with_retry(inner, "releasing held messages", deadline, &mut unknown, query).await?;
@@ -120,8 +120,8 @@ async fn write(
     if unknown && inner.ports.outbox.is_some() {
         // An earlier attempt released them, but its answer was lost, so it is not known which node publishes them. Have them
         // looked for.
-        let told: BTreeSet<Uuid> = ended.iter().map(|one| one.message.id.0).collect();
-        park(inner, ids.into_iter().filter(|id| !told.contains(id)).collect(), deadline).await;
+        let reported: BTreeSet<Uuid> = ended.iter().map(|one| one.message.id.0).collect();
+        park(inner, ids.into_iter().filter(|id| !reported.contains(id)).collect(), deadline).await;
     }
     Ok(ended)
 }
@@ -185,7 +185,7 @@ async fn read_statuses(
     }
     let query = || sqlx::query(SELECT_STATUSES).bind(ids.clone());
     let rows = inner.work.read("reading the status of messages", deadline, query).await?;
-    rows.iter().map(|found| Ok((row::get(found, 0)?, row::status(found, 1)?))).collect()
+    rows.iter().map(|row| Ok((row::get(row, "id")?, row::status(row, "status")?))).collect()
 }
 
 /// Messages created before this time that are still held, oldest first.
@@ -196,20 +196,17 @@ pub(super) async fn list_held(
     limit: u32,
 ) -> Result<Vec<HeldMessage>, PgError> {
     let after = after.map_or(Uuid::nil(), |id| id.0);
-    let query = || sqlx::query(SELECT_HELD).bind(after).bind(before.as_millis()).bind(i64::from(limit));
+    let query =
+        || sqlx::query(SELECT_HELD.as_str()).bind(after).bind(before.as_millis()).bind(i64::from(limit));
     let rows = inner.reads.read("reading held messages", inner.default_deadline(), query).await?;
     rows.iter().map(read_held).collect()
 }
 
-fn read_held(found: &PgRow) -> Result<HeldMessage, PgError> {
-    let hold = match row::get::<Option<Uuid>>(found, 3)? {
-        Some(id) => HoldKind::Transaction(TransactionId(id)),
-        None => HoldKind::Sender { path: row::get::<&str>(found, 4)?.into(), check_at: row::time(found, 5)? },
-    };
+fn read_held(row: &PgRow) -> Result<HeldMessage, PgError> {
     Ok(HeldMessage {
-        id: row::message_id(found, 0)?,
-        sender: row::service(found, 1)?,
-        created_at: row::time(found, 2)?,
-        hold,
+        id: row::message_id(row, "id")?,
+        sender: row::service(row, "sender")?,
+        created_at: row::time(row, "created_at")?,
+        hold: tables::held::read(row)?,
     })
 }

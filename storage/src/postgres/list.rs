@@ -14,7 +14,7 @@ use super::inner::Inner;
 use super::{record, row, text};
 use crate::listing::{IndexScan, PageCandidates, ScanResult, ScanState, plan_scans};
 
-pub(super) const SELECT_SIZES: &str = "SELECT m.id, octet_length(m.content::text) + coalesce(octet_length(m.metadata_text), 0) \
+pub(super) const SELECT_SIZES: &str = "SELECT m.id, octet_length(m.content::text) + coalesce(octet_length(m.metadata_text), 0) AS bytes \
      FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id])";
 
 /// Waiting messages; the condition matches that of their index.
@@ -74,8 +74,8 @@ async fn sizes(
             .await?;
     rows.iter()
         .map(|found| {
-            let bytes: i32 = row::get(found, 1)?;
-            Ok((row::message_id(found, 0)?, usize::try_from(bytes).unwrap_or(usize::MAX)))
+            let bytes: i32 = row::get(found, "bytes")?;
+            Ok((row::message_id(found, "id")?, usize::try_from(bytes).unwrap_or(usize::MAX)))
         })
         .collect()
 }
@@ -91,7 +91,8 @@ async fn run(
         let mut query = query(walk, filter, &path);
         let rows = query.build().fetch_all(&mut *connection);
         let rows = with_deadline("walking over messages", deadline, rows).await?;
-        let step = rows.iter().map(|found| Ok((row::message_id(found, 0)?, row::get::<bool>(found, 1)?)));
+        let step =
+            rows.iter().map(|found| Ok((row::message_id(found, "id")?, row::get::<bool>(found, "matches")?)));
         if let Some(found) = path.step(step.collect::<Result<_, PgError>>()?) {
             return Ok(found);
         }
@@ -162,7 +163,7 @@ pub(super) fn query(walk: &IndexScan, filter: &Filter, path: &ScanState) -> Quer
     let mut query = QueryBuilder::new(prefix);
     query.push("SELECT ").push(id).push(", (true");
     push_conditions(walk, filter, &mut query);
-    query.push(")").push(tables);
+    query.push(") AS matches").push(tables);
     let bounds = [
         (" >= ", path.until.map_or(Uuid::nil(), |until| until.0)),
         (" < ", path.from.map_or(Uuid::max(), |from| from.0)),

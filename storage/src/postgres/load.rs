@@ -22,13 +22,12 @@ const NEAR_LIMIT_TENTHS: u64 = 8;
 /// have released a claim on an older message.
 const AGE_RECHECK_DIVISOR: u32 = 8;
 
-const ALL_LOADS: &str =
-    "SELECT b.target, sum(b.depth)::int8, sum(b.bytes)::int8 FROM backlog b GROUP BY b.target";
+const ALL_LOADS: &str = "SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes FROM backlog b GROUP BY b.target";
 /// Includes the age of the first message that is ready to go: one index lookup for each priority.
 pub(super) const TARGET_LOADS: &str = "SELECT s.target, s.depth, s.bytes, CASE WHEN s.depth > s.in_flight THEN ( \
       SELECT hub_millis(hub_now()) - hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) \
       CROSS JOIN LATERAL (SELECT d.due FROM deliveries d WHERE d.target = s.target AND d.priority = level.priority \
-       AND d.owner IS NULL AND d.due > '-infinity' ORDER BY d.due LIMIT 1) AS x) END \
+       AND d.owner IS NULL AND d.due > '-infinity' ORDER BY d.due LIMIT 1) AS x) END AS age \
      FROM (SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes, \
       sum(b.in_flight)::int8 AS in_flight FROM backlog b WHERE b.target = ANY($1) GROUP BY b.target) s";
 
@@ -143,18 +142,18 @@ impl LoadTracker {
         now: Timestamp,
         deadline: Instant,
     ) -> Result<HashMap<ServiceName, ExactLoad>, PgError> {
-        let mut found = exact_loads(pool, targets.iter().copied(), deadline).await?;
+        let mut loads = exact_loads(pool, targets.iter().copied(), deadline).await?;
         let mut state = self.state();
         state.set_age_limit(limits.age);
         for target in targets {
-            let exact = *found.entry((*target).clone()).or_default();
+            let exact = *loads.entry((*target).clone()).or_default();
             if let Some(limit) = limits.age {
                 let left =
                     limit.saturating_sub(exact.age.unwrap_or_default()).min(limit / AGE_RECHECK_DIVISOR);
                 state.age_ok_until.insert((*target).clone(), now.plus(left));
             }
         }
-        Ok(found)
+        Ok(loads)
     }
 
     /// Reads the lines of these targets.
@@ -165,8 +164,8 @@ impl LoadTracker {
         now: Timestamp,
         deadline: Instant,
     ) -> Result<HashMap<ServiceName, QueueStats>, PgError> {
-        let found = exact_loads(pool, targets, deadline).await?;
-        Ok(found.into_iter().filter_map(|(target, load)| Some((target, load.queue_stats(now)?))).collect())
+        let loads = exact_loads(pool, targets, deadline).await?;
+        Ok(loads.into_iter().filter_map(|(target, load)| Some((target, load.queue_stats(now)?))).collect())
     }
 
     /// Reads all targets' counters.
@@ -194,14 +193,17 @@ async fn exact_loads(
     pool.read("reading backlogs", deadline, query).await?.iter().map(read_exact_load).collect()
 }
 
-fn read_load(found: &PgRow) -> Result<(ServiceName, Load), PgError> {
-    Ok((row::service(found, 0)?, Load { depth: row::get(found, 1)?, bytes: row::get(found, 2)? }))
+fn read_load(row: &PgRow) -> Result<(ServiceName, Load), PgError> {
+    Ok((
+        row::service(row, "target")?,
+        Load { depth: row::get(row, "depth")?, bytes: row::get(row, "bytes")? },
+    ))
 }
 
-fn read_exact_load(found: &PgRow) -> Result<(ServiceName, ExactLoad), PgError> {
-    let (target, load) = read_load(found)?;
+fn read_exact_load(row: &PgRow) -> Result<(ServiceName, ExactLoad), PgError> {
+    let (target, load) = read_load(row)?;
     let positive = |value: i64| u64::try_from(value).unwrap_or(0);
-    let age: Option<i64> = row::get(found, 3)?;
+    let age: Option<i64> = row::get(row, "age")?;
     let exact = ExactLoad {
         depth: positive(load.depth),
         bytes: positive(load.bytes),

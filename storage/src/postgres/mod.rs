@@ -49,6 +49,7 @@ pub(crate) mod setup;
 mod signals;
 mod store;
 mod sweep;
+mod tables;
 mod text;
 mod transaction_projection;
 mod transaction_store;

@@ -1,5 +1,6 @@
 //! What the broker needs from the rows: which messages to publish, and claims on consumed ones.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -19,24 +20,27 @@ use super::store::Store;
 use super::unpublished::PARK;
 use crate::rabbitmq::{OutboxStore, PUBLISH_LEASE, PendingPublishes, RowClaimRequest};
 
-pub(super) const CLAIM_BY_ID: &str = include_str!("sql/claim_these.sql");
+pub(super) static CLAIM_BY_ID: LazyLock<String> = LazyLock::new(|| {
+    format!(include_str!("sql/claim_by_id.sql"), claimed_columns = claim::claimed_columns())
+});
 pub(super) const TAKE_PARKED: &str = include_str!("sql/take_parked.sql");
 pub(super) const TAKE_OVERDUE: &str = include_str!("sql/take_overdue.sql");
-pub(super) const PENDING_PUBLISHES: &str = include_str!("sql/undertaken.sql");
+pub(super) const PENDING_PUBLISHES: &str = include_str!("sql/pending_publishes.sql");
 pub(super) const TARGETS_WITH_PARKED: &str = "SELECT w.target FROM unnest($1::text[]) AS w(target) WHERE EXISTS (SELECT 1 FROM deliveries d \
      WHERE d.target = w.target AND d.owner IS NULL AND d.due > '-infinity' \
      AND d.due <= hub_now() AND d.publish_after IS NULL)";
 
-fn read_outgoing(found: &PgRow) -> Result<Outgoing, PgError> {
+/// Reads the columns `id`, `target` and `priority`.
+pub(super) fn read_outgoing(row: &PgRow) -> Result<Outgoing, PgError> {
     Ok(Outgoing {
-        id: row::message_id(found, 0)?,
-        target: row::service(found, 1)?,
-        priority: row::priority(found, 2)?,
+        id: row::message_id(row, "id")?,
+        target: row::service(row, "target")?,
+        priority: row::priority(row, "priority")?,
     })
 }
 
-fn number(found: &PgRow, column: usize) -> Result<u32, PgError> {
-    Ok(u32::try_from(row::get::<i64>(found, column)?).unwrap_or(u32::MAX))
+fn read_count(row: &PgRow, column: &str) -> Result<u32, PgError> {
+    Ok(u32::try_from(row::get::<i64>(row, column)?).unwrap_or(u32::MAX))
 }
 
 /// A statement that takes at most `limit` rows of `target` for this node to publish.
@@ -81,23 +85,27 @@ impl OutboxStore for Store {
         let read = async {
             let query = || sqlx::query(PENDING_PUBLISHES);
             let rows = inner.work.read("looking for lost messages", inner.default_deadline(), query).await?;
-            let pending = |found: &PgRow| {
-                let target = row::service(found, 0)?;
-                Ok(PendingPublishes { target, total: number(found, 1)?, overdue: number(found, 2)? })
+            let pending = |row: &PgRow| {
+                let target = row::service(row, "target")?;
+                Ok(PendingPublishes {
+                    target,
+                    total: read_count(row, "total")?,
+                    overdue: read_count(row, "overdue")?,
+                })
             };
             rows.iter().map(pending).collect::<Result<Vec<_>, PgError>>()
         };
         read.await.map_err(PgError::into_read_error)
     }
 
-    async fn targets_with_parked(&self, of: Vec<ServiceName>) -> Result<Vec<ServiceName>, StoreError> {
+    async fn targets_with_parked(&self, targets: Vec<ServiceName>) -> Result<Vec<ServiceName>, StoreError> {
         let inner = self.inner();
-        let names: Vec<&str> = of.iter().map(ServiceName::as_str).collect();
+        let names: Vec<&str> = targets.iter().map(ServiceName::as_str).collect();
         let read = async {
             let query = || sqlx::query(TARGETS_WITH_PARKED).bind(names.clone());
             let rows =
                 inner.work.read("looking for messages to publish", inner.default_deadline(), query).await?;
-            rows.iter().map(|found| row::service(found, 0)).collect::<Result<Vec<_>, PgError>>()
+            rows.iter().map(|row| row::service(row, "target")).collect::<Result<Vec<_>, PgError>>()
         };
         read.await.map_err(PgError::into_read_error)
     }
@@ -117,15 +125,15 @@ impl OutboxStore for Store {
 
     async fn claim_by_id(
         &self,
-        wanted: Vec<RowClaimRequest>,
+        requests: Vec<RowClaimRequest>,
         deadline: Instant,
     ) -> Result<Vec<Claimed>, StoreError> {
         let inner = self.inner();
         claim::expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
-        let ids: Vec<Uuid> = wanted.iter().map(|one| one.id.0).collect();
-        let leases: Vec<Duration> = wanted.iter().map(|one| one.lease).collect();
+        let ids: Vec<Uuid> = requests.iter().map(|one| one.id.0).collect();
+        let leases: Vec<Duration> = requests.iter().map(|one| one.lease).collect();
         let shard = inner.shards.acquire();
-        let query = sqlx::query(CLAIM_BY_ID)
+        let query = sqlx::query(CLAIM_BY_ID.as_str())
             .bind(ids)
             .bind(leases.iter().copied().map(millis).collect::<Vec<_>>())
             .bind(inner.ports.node.0.cast_signed())

@@ -21,55 +21,57 @@ use super::{
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
 
-const STATEMENTS: [(&str, &str); 43] = [
-    ("claim", claim::CLAIM),
-    ("untried", claim::UNTRIED),
-    ("lapse", claim::EXPIRE_LEASES),
-    ("due", claim::DUE),
-    ("claim these", outbox::CLAIM_BY_ID),
-    ("take parked", outbox::TAKE_PARKED),
-    ("take overdue", outbox::TAKE_OVERDUE),
-    ("undertaken", outbox::PENDING_PUBLISHES),
-    ("parked", outbox::TARGETS_WITH_PARKED),
-    ("park", unpublished::PARK),
-    ("end", settle::FINISH),
-    ("give back", settle::REQUEUE),
-    ("hasten", expedite::EXPEDITE),
-    ("ended targets", sweep::TARGETS_WITH_EXPIRED),
-    ("end of time", sweep::EXPIRE_WAITING),
-    ("next end", sweep::NEXT_EXPIRY),
-    ("prune", sweep::PRUNE),
-    ("old keys", sweep::PRUNE_KEYS),
-    ("settled before", settle::ALREADY_SETTLED),
-    ("one", record::SELECT_ONE),
-    ("many", record::SELECT_MANY),
-    ("known", dedup::FIND_EXISTING),
-    ("keys", dedup::FIND_KEYS),
-    ("open", commands::LOCK_DELIVERY),
-    ("message", commands::LOCK_MESSAGE),
-    ("lapse of one", commands::EXPIRE_LEASE),
-    ("cancel", commands::CANCEL),
-    ("replay", commands::REPLAY),
-    ("discard", commands::DISCARD),
-    ("dead groups", dead_letter_groups::GROUP_ALL),
-    ("dead groups of one", dead_letter_groups::GROUP_FOR_TARGET),
-    ("dead letter sizes", dead_letter_retention::SELECT_SIZES),
-    ("drop old dead letters", dead_letter_retention::DROP_OLDER),
-    ("drop dead letters of one", dead_letter_retention::DROP_UP_TO),
-    ("scheduled", backlog::SCHEDULED),
-    ("sizes", list::SELECT_SIZES),
-    ("loads", load::TARGET_LOADS),
-    ("end a hold", held::END_HOLD),
-    ("standing", held::SELECT_STATUSES),
-    ("held", held::SELECT_HELD),
-    ("expire held", sweep::EXPIRE_HELD),
-    ("archived", archive::SELECT),
-    ("forget archived", archive::PRUNE),
-];
+fn statements() -> [(&'static str, &'static str); 43] {
+    [
+        ("claim", claim::CLAIM.as_str()),
+        ("untried", claim::UNTRIED),
+        ("expire leases", claim::EXPIRE_LEASES),
+        ("due", claim::DUE),
+        ("claim by id", outbox::CLAIM_BY_ID.as_str()),
+        ("take parked", outbox::TAKE_PARKED),
+        ("take overdue", outbox::TAKE_OVERDUE),
+        ("pending publishes", outbox::PENDING_PUBLISHES),
+        ("parked", outbox::TARGETS_WITH_PARKED),
+        ("park", unpublished::PARK),
+        ("finish", settle::FINISH.as_str()),
+        ("requeue", settle::REQUEUE.as_str()),
+        ("expedite", expedite::EXPEDITE),
+        ("ended targets", sweep::TARGETS_WITH_EXPIRED),
+        ("expire waiting", sweep::EXPIRE_WAITING),
+        ("next end", sweep::NEXT_EXPIRY),
+        ("prune", sweep::PRUNE),
+        ("old keys", sweep::PRUNE_KEYS),
+        ("already settled", settle::ALREADY_SETTLED),
+        ("one", record::SELECT_ONE.as_str()),
+        ("many", record::SELECT_MANY.as_str()),
+        ("find existing", dedup::FIND_EXISTING),
+        ("keys", dedup::FIND_KEYS),
+        ("open", commands::LOCK_DELIVERY),
+        ("message", commands::LOCK_MESSAGE),
+        ("expire one lease", commands::EXPIRE_LEASE),
+        ("cancel", commands::CANCEL),
+        ("replay", commands::REPLAY),
+        ("discard", commands::DISCARD),
+        ("dead groups", dead_letter_groups::GROUP_ALL),
+        ("dead groups of one", dead_letter_groups::GROUP_FOR_TARGET),
+        ("dead letter sizes", dead_letter_retention::SELECT_SIZES),
+        ("drop old dead letters", dead_letter_retention::DROP_OLDER),
+        ("drop dead letters of one", dead_letter_retention::DROP_UP_TO),
+        ("scheduled", backlog::SCHEDULED),
+        ("sizes", list::SELECT_SIZES),
+        ("loads", load::TARGET_LOADS),
+        ("end a hold", held::END_HOLD),
+        ("statuses", held::SELECT_STATUSES),
+        ("held", held::SELECT_HELD.as_str()),
+        ("expire held", sweep::EXPIRE_HELD),
+        ("archived", archive::SELECT),
+        ("prune archive", archive::PRUNE),
+    ]
+}
 
 /// Statements that may scan a whole index: one needs all rows, the other only the first.
 const ALLOWED_FULL_SCANS: [(&str, &str); 3] =
-    [("undertaken", "deliveries_publish"), ("next end", "deliveries_end"), ("next end", "held_end")];
+    [("pending publishes", "deliveries_publish"), ("next end", "deliveries_end"), ("next end", "held_end")];
 
 /// Rows that are all claimed, so that none waits, with statistics of that moment.
 const ALL_CLAIMED: &str = "INSERT INTO deliveries (id, target, priority, status, created_at, due, ends_at, owner, claimed_at, \
@@ -116,7 +118,7 @@ async fn explain(connection: &mut PgConnection, statement: &str) -> Value {
 /// Returns the statements whose plans scan whole indexes or start other processes.
 async fn bad_plans(connection: &mut PgConnection, when: &str) -> Vec<String> {
     let mut walks = Vec::new();
-    for (name, statement) in STATEMENTS {
+    for (name, statement) in statements() {
         let plan = explain(connection, statement).await;
         let mut scans = 0;
         walk(&plan, &mut |node| {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Message, Priority, Status};
+use hub_core::message::{Priority, Status};
 use hub_core::time::Timestamp;
 use sqlx::postgres::PgRow;
 use sqlx::{Decode, Postgres, Row, Type};
@@ -19,48 +19,56 @@ pub(super) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(MAX_MILLIS).min(MAX_MILLIS)
 }
 
-/// Reads one column.
-pub(super) fn get<'r, T>(row: &'r PgRow, column: usize) -> Result<T, PgError>
+/// Reads the only column of a row.
+pub(super) fn scalar<'r, T>(row: &'r PgRow) -> Result<T, PgError>
+where
+    T: Decode<'r, Postgres> + Type<Postgres>,
+{
+    row.try_get(0).map_err(|error| PgError::Corrupt(format!("column 0: {error}")))
+}
+
+/// Reads a column by its name.
+pub(super) fn get<'r, T>(row: &'r PgRow, column: &str) -> Result<T, PgError>
 where
     T: Decode<'r, Postgres> + Type<Postgres>,
 {
     row.try_get(column).map_err(|error| PgError::Corrupt(format!("column {column}: {error}")))
 }
 
-pub(super) fn time(row: &PgRow, column: usize) -> Result<Timestamp, PgError> {
+pub(super) fn time(row: &PgRow, column: &str) -> Result<Timestamp, PgError> {
     get(row, column).map(Timestamp::from_millis)
 }
 
-pub(super) fn optional_time(row: &PgRow, column: usize) -> Result<Option<Timestamp>, PgError> {
+pub(super) fn optional_time(row: &PgRow, column: &str) -> Result<Option<Timestamp>, PgError> {
     Ok(get::<Option<i64>>(row, column)?.map(Timestamp::from_millis))
 }
 
-pub(super) fn text(row: &PgRow, column: usize) -> Result<Option<Arc<str>>, PgError> {
+pub(super) fn text(row: &PgRow, column: &str) -> Result<Option<Arc<str>>, PgError> {
     Ok(get::<Option<&str>>(row, column)?.map(Arc::from))
 }
 
-pub(super) fn message_id(row: &PgRow, column: usize) -> Result<MessageId, PgError> {
+pub(super) fn message_id(row: &PgRow, column: &str) -> Result<MessageId, PgError> {
     get::<Uuid>(row, column).map(MessageId)
 }
 
 /// Reads a value that is stored as its name.
 pub(super) fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(
     row: &PgRow,
-    column: usize,
+    column: &str,
 ) -> Result<T, PgError> {
     let text: &str = get(row, column)?;
     text.parse().map_err(|error| PgError::Corrupt(format!("column {column}: {text:?} {error}")))
 }
 
-pub(super) fn service(row: &PgRow, column: usize) -> Result<ServiceName, PgError> {
+pub(super) fn service(row: &PgRow, column: &str) -> Result<ServiceName, PgError> {
     parsed(row, column)
 }
 
-pub(super) fn status(row: &PgRow, column: usize) -> Result<Status, PgError> {
+pub(super) fn status(row: &PgRow, column: &str) -> Result<Status, PgError> {
     parsed(row, column)
 }
 
-pub(super) fn priority(row: &PgRow, column: usize) -> Result<Priority, PgError> {
+pub(super) fn priority(row: &PgRow, column: &str) -> Result<Priority, PgError> {
     let value: i16 = get(row, column)?;
     u8::try_from(value)
         .ok()
@@ -69,26 +77,7 @@ pub(super) fn priority(row: &PgRow, column: usize) -> Result<Priority, PgError> 
 }
 
 /// Reads a number that is never negative.
-pub(super) fn count<T: TryFrom<i32>>(row: &PgRow, column: usize) -> Result<T, PgError> {
+pub(super) fn count<T: TryFrom<i32>>(row: &PgRow, column: &str) -> Result<T, PgError> {
     let value: i32 = get(row, column)?;
     T::try_from(value).map_err(|_| PgError::Corrupt(format!("column {column}: {value}")))
-}
-
-/// Reads the envelope from columns 0 to 10: id, sender, target, type, content, metadata, priority, created, expires, retries,
-/// trace.
-pub(super) fn message(row: &PgRow) -> Result<Message, PgError> {
-    let retries: Option<i16> = get(row, 9)?;
-    Ok(Message {
-        id: message_id(row, 0)?,
-        sender: service(row, 1)?,
-        target: service(row, 2)?,
-        message_type: get::<&str>(row, 3)?.into(),
-        content: get::<&str>(row, 4)?.into(),
-        metadata: text(row, 5)?,
-        priority: priority(row, 6)?,
-        created_at: time(row, 7)?,
-        expires_at: optional_time(row, 8)?,
-        max_retries: retries.and_then(|retries| u8::try_from(retries).ok()),
-        traceparent: text(row, 10)?,
-    })
 }

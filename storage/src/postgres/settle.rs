@@ -1,7 +1,7 @@
 //! Writes the results of attempts, many in one statement. Each takes effect only while its claim is valid.
 
-use std::borrow::Cow;
 use std::collections::HashSet;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::{SettleOutcome, Settlement};
@@ -19,10 +19,31 @@ use super::inner::Inner;
 use super::load::Load;
 use super::row;
 use super::signals::UnusedClaim;
+use super::tables::attempts::{self, AttemptRow};
+use super::tables::{PgQuery, array};
 use super::text::Charset;
 
-pub(super) const FINISH: &str = include_str!("sql/end.sql");
-pub(super) const REQUEUE: &str = include_str!("sql/give_back.sql");
+/// The number of the first parameter for [`attempts::COLUMNS`] in both statements.
+const FIRST_ATTEMPT_ARRAY: usize = 10;
+
+pub(super) static FINISH: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        include_str!("sql/finish.sql"),
+        attempt_arrays = attempts::COLUMNS.arrays(FIRST_ATTEMPT_ARRAY),
+        attempt_inputs = attempts::COLUMNS.qualified("i"),
+        attempt_values = attempts::COLUMNS.values("r"),
+        attempt_columns = attempts::COLUMNS.names(),
+    )
+});
+pub(super) static REQUEUE: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        include_str!("sql/requeue.sql"),
+        attempt_arrays = attempts::COLUMNS.arrays(FIRST_ATTEMPT_ARRAY),
+        attempt_inputs = attempts::COLUMNS.qualified("i"),
+        attempt_values = attempts::COLUMNS.values("r"),
+        attempt_columns = attempts::COLUMNS.names(),
+    )
+});
 pub(super) const ALREADY_SETTLED: &str = "SELECT a.id, a.number FROM \
      unnest($1::uuid[], $2::int4[], $3::int8[], $4::int8[], $5::text[]) AS u(id, number, node, started, outcome) \
      JOIN attempts a ON a.id = ANY (ARRAY[u.id]) AND a.number = ANY (ARRAY[u.number]) AND a.node = u.node AND a.outcome = u.outcome \
@@ -37,78 +58,47 @@ const RETRY_BACKOFF_MS: u64 = 50;
 /// Identifies an attempt: the id of its message, and its number.
 type AttemptKey = (Uuid, i32);
 
-fn number(attempt: u32) -> i32 {
-    i32::try_from(attempt).unwrap_or(i32::MAX)
-}
-
 fn attempt_key(settlement: &Settlement) -> AttemptKey {
-    (settlement.claim.message.0, number(settlement.claim.attempt))
+    (settlement.claim.message.0, i32::try_from(settlement.claim.attempt).unwrap_or(i32::MAX))
 }
 
-/// The columns that both statements have in common.
-#[derive(Default)]
-struct Columns<'a> {
-    ids: Vec<Uuid>,
-    attempts: Vec<i32>,
-    owners: Vec<i64>,
-    errors: Vec<Option<Cow<'a, str>>>,
-    unanswered: Vec<bool>,
-    noted: Vec<bool>,
-    nodes: Vec<Option<i64>>,
-    started: Vec<Option<i64>>,
-    durations: Vec<Option<i64>>,
-    outcomes: Vec<Option<&'static str>>,
-    http: Vec<Option<i32>>,
-    instances: Vec<Option<&'a str>>,
-    classes: Vec<Option<Cow<'a, str>>>,
-    responses: Vec<Option<Cow<'a, str>>>,
+fn read_attempt_key(row: &PgRow) -> Result<AttemptKey, PgError> {
+    Ok((row::get(row, "id")?, row::get(row, "number")?))
 }
 
-impl<'a> Columns<'a> {
-    fn push(&mut self, settlement: &'a Settlement, charset: Charset) {
-        let attempt = settlement.attempt.as_ref();
-        let shown = |text: &'a str| charset.sanitize(text);
-        let (id, number) = attempt_key(settlement);
-        self.ids.push(id);
-        self.attempts.push(number);
-        self.owners.push(settlement.claim.owner.0.cast_signed());
-        self.errors.push(settlement.error.as_deref().map(shown));
-        self.unanswered.push(match attempt {
-            Some(attempt) => attempt.outcome.is_unanswered(),
-            // A retry without a record of the attempt: it is unknown whether the target answered.
-            None => matches!(settlement.outcome, SettleOutcome::RetryAt { .. }),
-        });
-        self.noted.push(attempt.is_some());
-        self.nodes.push(attempt.map(|attempt| attempt.node.0.cast_signed()));
-        self.started.push(attempt.map(|attempt| attempt.started_at.as_millis()));
-        self.durations.push(attempt.map(|attempt| i64::from(attempt.duration_ms)));
-        self.outcomes.push(attempt.map(|attempt| attempt.outcome.as_str()));
-        self.http.push(attempt.and_then(|attempt| attempt.http_status.map(i32::from)));
-        self.instances.push(attempt.and_then(|attempt| Some(attempt.instance.as_ref()?.as_str())));
-        self.classes.push(attempt.and_then(|attempt| attempt.error_class.as_deref().map(shown)));
-        self.responses.push(attempt.and_then(|attempt| attempt.response.as_deref().map(shown)));
+fn is_unanswered(settlement: &Settlement) -> bool {
+    match &settlement.attempt {
+        Some(attempt) => attempt.outcome.is_unanswered(),
+        // A retry without a record of the attempt: it is unknown whether the target answered.
+        None => matches!(settlement.outcome, SettleOutcome::RetryAt { .. }),
     }
+}
 
-    /// Binds the common columns, which come after those of the statement itself.
-    fn bind<'q>(self, query: Query<'q, Postgres, PgArguments>, shard: i64) -> Query<'q, Postgres, PgArguments>
-    where
-        'a: 'q,
-    {
-        query
-            .bind(self.errors)
-            .bind(self.unanswered)
-            .bind(self.noted)
-            .bind(self.nodes)
-            .bind(self.started)
-            .bind(self.durations)
-            .bind(self.outcomes)
-            .bind(self.http)
-            .bind(self.instances)
-            .bind(self.classes)
-            .bind(self.responses)
-            .bind(self.owners)
-            .bind(shard)
-    }
+fn attempt_rows<'a>(settlements: &[&'a Settlement], charset: Charset) -> Vec<AttemptRow<'a>> {
+    settlements
+        .iter()
+        .map(|settlement| match &settlement.attempt {
+            Some(attempt) => AttemptRow::new(attempt, charset),
+            None => AttemptRow::default(),
+        })
+        .collect()
+}
+
+/// A statement with the parameters $1 to $7, which [`FINISH`] and [`REQUEUE`] have in common.
+fn settle_query(
+    statement: &'static str,
+    settlements: &[&Settlement],
+    shard: i64,
+    charset: Charset,
+) -> PgQuery {
+    sqlx::query(statement)
+        .bind(shard)
+        .bind(array(settlements, |settlement| attempt_key(settlement).0))
+        .bind(array(settlements, |settlement| attempt_key(settlement).1))
+        .bind(array(settlements, |settlement| settlement.claim.owner.0.cast_signed()))
+        .bind(array(settlements, |settlement| settlement.error.as_deref().map(|text| charset.sanitize(text))))
+        .bind(array(settlements, |settlement| is_unanswered(settlement)))
+        .bind(array(settlements, |settlement| settlement.attempt.is_some()))
 }
 
 /// The final state of a message after this outcome, and its reason; `None` if the message stays open.
@@ -122,52 +112,38 @@ fn final_state(outcome: &SettleOutcome) -> Option<(&'static str, Option<&'static
 }
 
 /// The statement for messages that reach their final state.
-fn finish_query<'q>(
-    settlements: &[&'q Settlement],
-    shard: i64,
-    charset: Charset,
-) -> Query<'q, Postgres, PgArguments> {
-    let mut columns = Columns::default();
-    settlements.iter().for_each(|settlement| columns.push(settlement, charset));
-    let ends = || settlements.iter().filter_map(|settlement| final_state(&settlement.outcome));
-    let statuses: Vec<&'static str> = ends().map(|(status, _)| status).collect();
-    let reasons: Vec<Option<&'static str>> = ends().map(|(_, reason)| reason).collect();
-    let query = sqlx::query(FINISH)
-        .bind(std::mem::take(&mut columns.ids))
-        .bind(std::mem::take(&mut columns.attempts))
-        .bind(statuses)
-        .bind(reasons);
-    columns.bind(query, shard)
+fn finish_query(settlements: &[&Settlement], shard: i64, charset: Charset) -> PgQuery {
+    let query = settle_query(FINISH.as_str(), settlements, shard, charset)
+        .bind(array(settlements, |settlement| final_state(&settlement.outcome).map(|(status, _)| status)))
+        .bind(array(settlements, |settlement| {
+            final_state(&settlement.outcome).and_then(|(_, reason)| reason)
+        }));
+    attempts::bind(query, &attempt_rows(settlements, charset))
 }
 
-/// The statement for messages that wait again. `since`: when the claims were made, if they are released unused.
-fn requeue_query<'q>(
-    settlements: &[&'q Settlement],
-    since: Option<Vec<Option<i64>>>,
+/// The statement for messages that wait again. `unused`: the claim of each settlement if they are released unused, else empty.
+fn requeue_query(
+    settlements: &[&Settlement],
+    unused: &[UnusedClaim],
     shard: i64,
     charset: Charset,
     now: Timestamp,
-) -> Query<'q, Postgres, PgArguments> {
-    let mut columns = Columns::default();
-    settlements.iter().for_each(|settlement| columns.push(settlement, charset));
+) -> PgQuery {
+    let mut attempt_rows = attempt_rows(settlements, charset);
     // Without an attempt to record, the statement expects the time of the claim in this column.
-    columns.started = since.unwrap_or(columns.started);
-    let mut waits = Vec::new();
-    let mut counted = Vec::new();
-    for settlement in settlements {
-        let retry = match &settlement.outcome {
-            SettleOutcome::RetryAt { at, counted } => Some((at.since(now), *counted)),
-            _ => None,
-        };
-        waits.push(retry.map(|(wait, _)| row::millis(wait)));
-        counted.push(i32::from(retry.is_some_and(|(_, counted)| counted)));
+    for (row, claim) in attempt_rows.iter_mut().zip(unused) {
+        row.started_at = claim.claimed_at.map(Timestamp::as_millis);
     }
-    let query = sqlx::query(REQUEUE)
-        .bind(std::mem::take(&mut columns.ids))
-        .bind(std::mem::take(&mut columns.attempts))
-        .bind(waits)
-        .bind(counted);
-    columns.bind(query, shard)
+    let retry = |settlement: &Settlement| match &settlement.outcome {
+        SettleOutcome::RetryAt { at, counted } => Some((at.since(now), *counted)),
+        _ => None,
+    };
+    let query = settle_query(REQUEUE.as_str(), settlements, shard, charset)
+        .bind(array(settlements, |settlement| retry(settlement).map(|(wait, _)| row::millis(wait))))
+        .bind(array(settlements, |settlement| {
+            i32::from(retry(settlement).is_some_and(|(_, counted)| counted))
+        }));
+    attempts::bind(query, &attempt_rows)
 }
 
 /// Ends attempts, as described by the port.
@@ -179,7 +155,7 @@ pub(super) async fn settle(
     let mut results = Vec::with_capacity(settlements.len());
     for chunk in settlements.chunks(MAX_BATCH_SIZE) {
         match settle_chunk(inner, chunk, deadline).await {
-            Ok(shard) => results.extend(shard),
+            Ok(settled) => results.extend(settled),
             // Part of the batch was written, so the whole cannot be reported as certainly not done.
             Err(error) if !results.is_empty() => return Err(StoreError::Unknown(error.to_string())),
             Err(error) => return Err(error),
@@ -200,29 +176,29 @@ async fn settle_chunk(
     if !ends.is_empty() {
         let query = |shard, charset| finish_query(&ends, shard, charset);
         let rows = write_results(inner, deadline, &mut indeterminate, query).await?;
-        for found in &rows {
-            done.insert((row::get(found, 0)?, row::get(found, 1)?));
-            let target: ServiceName = row::service(found, 2)?;
-            let bytes: i32 = row::get(found, 3)?;
+        for row in &rows {
+            done.insert(read_attempt_key(row)?);
+            let target: ServiceName = row::service(row, "target")?;
+            let bytes: i32 = row::get(row, "bytes")?;
             inner.loads.add(&target, Load { depth: -1, bytes: -i64::from(bytes) });
         }
     }
     if !waits.is_empty() {
         let now = inner.ports.clock.now();
-        let query = |shard, charset| requeue_query(&waits, None, shard, charset, now);
+        let query = |shard, charset| requeue_query(&waits, &[], shard, charset, now);
         let rows = write_results(inner, deadline, &mut indeterminate, query).await.map_err(|error| {
             // If final states were written, the whole cannot be reported as certainly not done.
             if done.is_empty() { error } else { StoreError::Unknown(error.to_string()) }
         })?;
-        for found in &rows {
-            done.insert((row::get(found, 0)?, row::get(found, 1)?));
+        for row in &rows {
+            done.insert(read_attempt_key(row)?);
         }
     }
     let late: Vec<&Settlement> =
         settlements.iter().filter(|settlement| !done.contains(&attempt_key(settlement))).collect();
     if !late.is_empty() {
-        for found in &already_settled(inner, &late, deadline).await? {
-            done.insert((row::get(found, 0)?, row::get(found, 1)?));
+        for row in &already_settled(inner, &late, deadline).await? {
+            done.insert(read_attempt_key(row)?);
         }
     }
     Ok(settlements.iter().map(|settlement| done.contains(&attempt_key(settlement))).collect())
@@ -260,9 +236,8 @@ pub(super) async fn release(
         };
         let settlements: Vec<Settlement> = chunk.iter().map(released).collect();
         let settlements: Vec<&Settlement> = settlements.iter().collect();
-        let since: Vec<_> = chunk.iter().map(|one| one.claimed_at.map(Timestamp::as_millis)).collect();
         let now = inner.ports.clock.now();
-        let query = |shard, charset| requeue_query(&settlements, Some(since.clone()), shard, charset, now);
+        let query = |shard, charset| requeue_query(&settlements, chunk, shard, charset, now);
         execute_with_retry(inner, OPERATION, deadline, &mut false, query).await?;
     }
     Ok(())
@@ -324,19 +299,20 @@ async fn already_settled(
     late: &[&Settlement],
     deadline: Instant,
 ) -> Result<Vec<PgRow>, StoreError> {
-    let mut columns = Columns::default();
-    late.iter().filter(|one| one.attempt.is_some()).for_each(|one| columns.push(one, Charset::Unicode));
-    if columns.ids.is_empty() {
+    let late: Vec<&Settlement> =
+        late.iter().copied().filter(|settlement| settlement.attempt.is_some()).collect();
+    if late.is_empty() {
         return Ok(Vec::new());
     }
+    let attempt_rows = attempt_rows(&late, Charset::Unicode);
     let query = || {
         sqlx::query(ALREADY_SETTLED)
-            .bind(columns.ids.clone())
-            .bind(columns.attempts.clone())
-            .bind(columns.nodes.clone())
-            .bind(columns.started.clone())
-            .bind(columns.outcomes.clone())
+            .bind(array(&late, |settlement| attempt_key(settlement).0))
+            .bind(array(&late, |settlement| attempt_key(settlement).1))
+            .bind(array(&attempt_rows, |row| row.node))
+            .bind(array(&attempt_rows, |row| row.started_at))
+            .bind(array(&attempt_rows, |row| row.outcome))
     };
-    let found = inner.work.read("reading attempts", deadline, query).await;
-    found.map_err(|fault| StoreError::Unknown(fault.to_string()))
+    let rows = inner.work.read("reading attempts", deadline, query).await;
+    rows.map_err(|fault| StoreError::Unknown(fault.to_string()))
 }

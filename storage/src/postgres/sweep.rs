@@ -20,7 +20,7 @@ use super::row;
 
 pub(super) const TARGETS_WITH_EXPIRED: &str = "SELECT DISTINCT e.target FROM (SELECT d.target FROM deliveries d \
      WHERE d.owner IS NULL AND d.ends_at > '-infinity' AND d.ends_at <= hub_now() ORDER BY d.ends_at, d.id LIMIT $1) e";
-pub(super) const EXPIRE_WAITING: &str = include_str!("sql/end_of_time.sql");
+pub(super) const EXPIRE_WAITING: &str = include_str!("sql/expire_waiting.sql");
 pub(super) const EXPIRE_HELD: &str = include_str!("sql/expire_held.sql");
 pub(super) const PRUNE: &str = include_str!("sql/prune.sql");
 pub(super) const PRUNE_KEYS: &str = "WITH old AS MATERIALIZED (SELECT k.caller, k.key FROM idempotency k \
@@ -28,9 +28,9 @@ pub(super) const PRUNE_KEYS: &str = "WITH old AS MATERIALIZED (SELECT k.caller, 
      gone AS (DELETE FROM idempotency k USING old o WHERE k.caller = ANY (ARRAY[o.caller]) AND k.key = ANY (ARRAY[o.key]) RETURNING 1) \
      SELECT count(*) FROM gone";
 /// The next expiry, and the current time on the same clock.
-pub(super) const NEXT_EXPIRY: &str = "SELECT hub_millis(hub_now()), least((SELECT hub_millis(d.ends_at) FROM deliveries d WHERE d.owner IS NULL \
+pub(super) const NEXT_EXPIRY: &str = "SELECT hub_millis(hub_now()) AS now, least((SELECT hub_millis(d.ends_at) FROM deliveries d WHERE d.owner IS NULL \
      AND d.ends_at > '-infinity' ORDER BY d.ends_at LIMIT 1), (SELECT hub_millis(h.expires_at) FROM held h \
-     WHERE h.expires_at > '-infinity' ORDER BY h.expires_at LIMIT 1))";
+     WHERE h.expires_at > '-infinity' ORDER BY h.expires_at LIMIT 1)) AS next";
 const DROP_PARTITIONS: &str = "SELECT hub_drop_partitions(hub_now() - $1 * interval '1 millisecond')";
 
 /// Interval between searches for empty partitions.
@@ -114,9 +114,10 @@ pub(super) async fn sweep(
     run(inner, registered, retention, limit, deadline).await.map_err(PgError::into_read_error)
 }
 
-fn number(rows: &[PgRow], column: usize) -> Result<u64, PgError> {
-    let Some(found) = rows.first() else { return Ok(0) };
-    Ok(u64::try_from(row::get::<i64>(found, column)?).unwrap_or(0))
+/// Reads the column `count` of the first row.
+fn read_count(rows: &[PgRow]) -> Result<u64, PgError> {
+    let Some(row) = rows.first() else { return Ok(0) };
+    Ok(u64::try_from(row::get::<i64>(row, "count")?).unwrap_or(0))
 }
 
 async fn run(
@@ -130,13 +131,13 @@ async fn run(
     let max_rows = i64::from(limit);
     claim::expire_leases(inner, deadline).await?;
     let (expired, dead) = expire_messages(inner, registered, max_rows, deadline).await?;
-    let notices = dead.iter().map(|(_, _, count)| count).sum();
+    let dead_lettered = dead.iter().map(|(_, _, count)| count).sum();
     let query = sqlx::query(EXPIRE_HELD).bind(max_rows);
-    let held = number(&pool.write("ending held messages", deadline, query).await?, 0)?;
+    let held = read_count(&pool.write("ending held messages", deadline, query).await?)?;
     let retention = row::millis(retention);
     let pruned = prune(inner, retention, max_rows, deadline).await?;
     let keys = pool.write("deleting old keys", deadline, sqlx::query(PRUNE_KEYS).bind(max_rows)).await?;
-    let keys = number(&keys, 0)?;
+    let keys = read_count(&keys)?;
     if inner.partition_drop_timer.is_due(inner.ports.clock.now()) {
         let query = sqlx::query(DROP_PARTITIONS).bind(retention);
         pool.write("dropping partitions", deadline, query).await?;
@@ -144,25 +145,25 @@ async fn run(
     let now = inner.ports.clock.now();
     let rows = pool.read("looking for the next expiry", deadline, || sqlx::query(NEXT_EXPIRY)).await?;
     let mut next = None;
-    if let Some(found) = rows.first() {
-        let there = row::time(found, 0)?;
-        next = row::optional_time(found, 1)?.map(|at| now.plus(at.since(there)));
+    if let Some(row) = rows.first() {
+        let database_now = row::time(row, "now")?;
+        next = row::optional_time(row, "next")?.map(|at| now.plus(at.since(database_now)));
     }
     let full = |count: u64| count >= u64::from(limit);
-    let more = limit > 0 && (full(expired + notices) || full(held) || full(pruned) || full(keys));
-    Ok(SweepReport { expired: expired + held, dead_lettered: notices, dead, pruned, more, next })
+    let more = limit > 0 && (full(expired + dead_lettered) || full(held) || full(pruned) || full(keys));
+    Ok(SweepReport { expired: expired + held, dead_lettered, dead, pruned, more, next })
 }
 
 /// Deletes old messages; returns how many. The next call continues where this one stopped.
 async fn prune(inner: &Inner, retention: i64, max_rows: i64, deadline: Instant) -> Result<u64, PgError> {
     let now = inner.ports.clock.now();
-    let up_to = &inner.prune_cursor;
-    let (pruned, at, recent) = prune_after(inner, up_to.next(now), retention, max_rows, deadline).await?;
-    up_to.advance(at, recent, now);
+    let cursor = &inner.prune_cursor;
+    let (pruned, at, recent) = prune_after(inner, cursor.next(now), retention, max_rows, deadline).await?;
+    cursor.advance(at, recent, now);
     let left = max_rows.saturating_sub_unsigned(pruned);
-    let Some(ahead) = up_to.next_recent(recent).filter(|_| left > 0) else { return Ok(pruned) };
+    let Some(ahead) = cursor.next_recent(recent).filter(|_| left > 0) else { return Ok(pruned) };
     let (more, at, _) = prune_after(inner, ahead, retention, left, deadline).await?;
-    up_to.advance_recent(at);
+    cursor.advance_recent(at);
     Ok(pruned + more)
 }
 
@@ -177,8 +178,8 @@ async fn prune_after(
 ) -> Result<(u64, Option<Uuid>, Uuid), PgError> {
     let query = sqlx::query(PRUNE).bind(retention).bind(max_rows).bind(after).bind(MAX_PRUNE_SCAN_ROWS);
     let rows = inner.work.write("deleting old messages", deadline, query).await?;
-    let Some(found) = rows.first() else { return Ok((0, Some(after), after)) };
-    Ok((number(&rows, 0)?, row::get(found, 1)?, row::get(found, 2)?))
+    let Some(row) = rows.first() else { return Ok((0, Some(after), after)) };
+    Ok((read_count(&rows)?, row::get(row, "next")?, row::get(row, "recent")?))
 }
 
 /// Messages that became dead letters, by target and reason.
@@ -193,20 +194,20 @@ async fn expire_messages(
 ) -> Result<(u64, DeadLetterCounts), PgError> {
     let during = "ending messages";
     let rows = inner.work.read(during, deadline, || sqlx::query(TARGETS_WITH_EXPIRED).bind(max_rows)).await?;
-    let targets = rows.iter().map(|found| row::service(found, 0)).collect::<Result<Vec<_>, _>>()?;
+    let targets = rows.iter().map(|row| row::service(row, "target")).collect::<Result<Vec<_>, _>>()?;
     if targets.is_empty() {
         return Ok((0, DeadLetterCounts::new()));
     }
-    let gone: Vec<&str> =
+    let unregistered: Vec<&str> =
         targets.iter().filter(|target| !registered(target)).map(ServiceName::as_str).collect();
-    let judged: Vec<&str> = targets.iter().map(ServiceName::as_str).collect();
+    let names: Vec<&str> = targets.iter().map(ServiceName::as_str).collect();
     let shard = inner.shards.acquire();
-    let query = sqlx::query(EXPIRE_WAITING).bind(max_rows).bind(gone).bind(shard.number).bind(judged);
+    let query = sqlx::query(EXPIRE_WAITING).bind(max_rows).bind(unregistered).bind(shard.number).bind(names);
     let rows = inner.work.write(during, deadline, query).await?;
     inner.shards.release(shard);
     let notices = rows
         .iter()
-        .filter_map(|found| read_dead_letter_notice(found).transpose())
+        .filter_map(|row| read_dead_letter_notice(row).transpose())
         .collect::<Result<Vec<_>, _>>()?;
     let expired = (rows.len() - notices.len()) as u64;
     let mut dead: HashMap<(ServiceName, DeadReason), u64> = HashMap::new();
@@ -220,13 +221,17 @@ async fn expire_messages(
 }
 
 /// The dead letter that a message became; `None` if it expired.
-fn read_dead_letter_notice(found: &PgRow) -> Result<Option<DeadLetterNotice>, PgError> {
-    let reason = match row::get::<Option<&str>>(found, 2)? {
+fn read_dead_letter_notice(row: &PgRow) -> Result<Option<DeadLetterNotice>, PgError> {
+    let reason = match row::get::<Option<&str>>(row, "reason")? {
         None => return Ok(None),
         Some(text) if text == DeadReason::NoTarget.as_str() => DeadReason::NoTarget,
         Some(_) => DeadReason::TooOld,
     };
-    Ok(Some(DeadLetterNotice { id: row::message_id(found, 0)?, target: row::service(found, 1)?, reason }))
+    Ok(Some(DeadLetterNotice {
+        id: row::message_id(row, "id")?,
+        target: row::service(row, "target")?,
+        reason,
+    }))
 }
 
 #[cfg(test)]

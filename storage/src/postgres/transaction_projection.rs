@@ -17,10 +17,9 @@ use sqlx::query::Query;
 use uuid::Uuid;
 
 use super::breaker_projection::SESSION_SETTINGS;
-use super::error::PgError;
 use super::pool::Pool;
 use super::pool_handle::PoolHandle;
-use super::row::{get, millis};
+use super::row::{self, millis};
 use super::setup::{self, SetupError};
 use super::text;
 
@@ -56,9 +55,9 @@ const PRUNE: &str = "DELETE FROM transactions t USING (SELECT o.id FROM transact
       WHERE o.finished_at < hub_now() - $1 * interval '1 millisecond' ORDER BY o.finished_at LIMIT $2) old WHERE t.id = old.id";
 /// The number of open transactions, whether any row is of a later state, and whether one copy is as new as it was written.
 const INSPECT: &str = concat!(
-    "SELECT count(*), coalesce(bool_or((generation, revision) > ($2::int8, $1::int8)), false), \
+    "SELECT count(*) AS count, coalesce(bool_or((generation, revision) > ($2::int8, $1::int8)), false) AS superseded, \
       $3::uuid IS NULL OR EXISTS (SELECT 1 FROM transactions t WHERE t.id = $3 \
-       AND (t.generation, t.revision) >= ($2::int8, $4::int8)) FROM transactions WHERE ",
+       AND (t.generation, t.revision) >= ($2::int8, $4::int8)) AS has_sentinel FROM transactions WHERE ",
     open!()
 );
 
@@ -208,8 +207,9 @@ impl Port for PgTransactionProjection {
         let row = rows
             .first()
             .ok_or_else(|| ProjectionError::Failed("no answer to the check of copies".to_owned()))?;
-        let look = || Ok::<_, PgError>((get::<i64>(row, 0)?, get::<bool>(row, 1)?, get::<bool>(row, 2)?));
-        let (found, later, there) = look().map_err(projection_error)?;
-        Ok(later || (usize::try_from(found) == Ok(open) && there))
+        let row_count: i64 = row::get(row, "count").map_err(projection_error)?;
+        let superseded: bool = row::get(row, "superseded").map_err(projection_error)?;
+        let has_sentinel: bool = row::get(row, "has_sentinel").map_err(projection_error)?;
+        Ok(superseded || (usize::try_from(row_count) == Ok(open) && has_sentinel))
     }
 }

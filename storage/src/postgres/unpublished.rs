@@ -62,7 +62,7 @@ async fn park_written(inner: &Inner) -> Result<(), PgError> {
     let ids: Vec<Uuid> = inner.unpublished.rows().keys().copied().collect();
     let query = sqlx::query(PARK).bind(ids);
     let found = inner.work.write("looking for messages to publish", inner.default_deadline(), query).await?;
-    let found = found.iter().map(|found| row::get::<Uuid>(found, 0)).collect::<Result<Vec<_>, _>>()?;
+    let found = found.iter().map(row::scalar::<Uuid>).collect::<Result<Vec<_>, _>>()?;
     let now = inner.ports.clock.instant();
     let mut rows = inner.unpublished.rows();
     let targets: Vec<ServiceName> =

@@ -3,7 +3,7 @@
 
 use sqlx::{Connection, Executor, PgConnection};
 
-const INSTALL: &str = include_str!("sql/for_readers.sql");
+const INSTALL: &str = include_str!("sql/views.sql");
 
 /// Whether they are missing or outdated, and this user can add them.
 const NEEDS_INSTALL: &str = "SELECT pg_has_role(c.relowner, 'USAGE') AND has_schema_privilege(current_schema(), 'CREATE') \

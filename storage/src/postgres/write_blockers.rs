@@ -76,7 +76,7 @@ pub(super) async fn find_blocker(
 pub(super) async fn record_vacuum_lag(inner: &Inner) {
     let during = "asking what holds back vacuum";
     let asked = inner.reads.read(during, inner.default_deadline(), || sqlx::query(VACUUM_LAG)).await;
-    match asked.and_then(|rows| rows.first().map_or(Ok(0), |found| row::get(found, 0))) {
+    match asked.and_then(|rows| rows.first().map_or(Ok(0), row::scalar)) {
         Ok(lag) => inner.ports.metrics.vacuum_lag.set(lag),
         Err(error) => tracing::debug!(%error, "it is not known what holds back vacuum"),
     }

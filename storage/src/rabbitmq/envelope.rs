@@ -92,7 +92,7 @@ impl Payload {
     pub(super) fn queue(&self, prefix: &Prefix) -> String {
         match self {
             Self::Work(batch) => prefix.queue_name(QueueKind::Work, &batch.target),
-            Self::DeadLetter(burial) => prefix.queue_name(QueueKind::DeadLetter, &burial.target),
+            Self::DeadLetter(notice) => prefix.queue_name(QueueKind::DeadLetter, &notice.target),
         }
     }
 
@@ -103,12 +103,11 @@ impl Payload {
             .with_content_type("application/json".into())
             .with_app_id("message-hub".into());
         match self {
-            Self::Work(batch) => {
-                properties.with_type(DELIVERY_TYPE.into()).with_priority(batch.priority.get())
+            Self::Work(MessageBatch { priority, target: _, ids: _ }) => {
+                properties.with_type(DELIVERY_TYPE.into()).with_priority(priority.get())
             }
-            Self::DeadLetter(burial) => {
-                let kind = burial.reason.as_str();
-                properties.with_type(kind.into()).with_message_id(burial.id.to_string().into())
+            Self::DeadLetter(DeadLetterNotice { id, reason, target: _ }) => {
+                properties.with_type(reason.as_str().into()).with_message_id(id.to_string().into())
             }
         }
     }
@@ -116,13 +115,12 @@ impl Payload {
     /// The JSON body. Names and ids need no escaping.
     pub(super) fn body(&self) -> String {
         match self {
-            Self::Work(batch) => {
-                let ids: Vec<String> = batch.ids.iter().map(|id| format!(r#""{id}""#)).collect();
-                format!(r#"{{"target":"{}","ids":[{}]}}"#, batch.target, ids.join(","))
+            Self::Work(MessageBatch { target, ids, priority: _ }) => {
+                let ids: Vec<String> = ids.iter().map(|id| format!(r#""{id}""#)).collect();
+                format!(r#"{{"target":"{target}","ids":[{}]}}"#, ids.join(","))
             }
-            Self::DeadLetter(burial) => {
-                let reason = burial.reason.as_str();
-                format!(r#"{{"id":"{}","target":"{}","reason":"{reason}"}}"#, burial.id, burial.target)
+            Self::DeadLetter(DeadLetterNotice { id, target, reason }) => {
+                format!(r#"{{"id":"{id}","target":"{target}","reason":"{}"}}"#, reason.as_str())
             }
         }
     }

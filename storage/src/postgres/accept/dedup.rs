@@ -14,12 +14,12 @@ use crate::postgres::error::{PgError, with_deadline};
 use crate::postgres::pool_handle::PoolHandle;
 use crate::postgres::{row, text};
 
-pub(in crate::postgres) const FIND_EXISTING: &str = include_str!("../sql/known.sql");
+pub(in crate::postgres) const FIND_EXISTING: &str = include_str!("../sql/find_existing.sql");
 
-/// The place of each known key, and the body that it was first used with. A key in its last minute does not count, because it
+/// The position of each known key, and the body that it was first used with. A key in its last minute does not count, because it
 /// could expire before the message that repeats it is written.
-pub(in crate::postgres) const FIND_KEYS: &str = "SELECT u.place, k.fingerprint \
-     FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS u(caller, key, place) \
+pub(in crate::postgres) const FIND_KEYS: &str = "SELECT u.ordinal, k.fingerprint \
+     FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS u(caller, key, ordinal) \
      JOIN idempotency k ON k.caller = ANY (ARRAY[u.caller]) AND k.key = ANY (ARRAY[u.key]) \
      WHERE k.stored_at > hub_now() - interval '23 hours 59 minutes'";
 
@@ -50,28 +50,29 @@ pub(super) async fn find_existing(
     let keys: Vec<Option<String>> =
         rows.iter().map(|row| Some(text::escape(&key(row)?.key).into_owned())).collect();
     let query = sqlx::query(FIND_EXISTING).bind(ids).bind(callers).bind(keys).fetch_all(connection);
-    let found = with_deadline("looking messages up", deadline, query).await?;
+    let results = with_deadline("looking messages up", deadline, query).await?;
     let mut by_id = HashMap::new();
     let mut by_key = HashMap::new();
-    for found in &found {
-        let asked: Uuid = row::get(found, 1)?;
-        let at = row::time(found, 3)?;
-        if row::get::<i32>(found, 0)? == 0 {
-            let owner: Option<i64> = row::get(found, 5)?;
-            let attempt: Option<i32> = row::get(found, 6)?;
-            let claimed = owner == Some(node.0.cast_signed()) && attempt == Some(1);
-            by_id.insert(asked, FoundById { created_at: at, claimed });
+    for row in &results {
+        let requested_id: Uuid = row::get(row, "requested_id")?;
+        let at = row::time(row, "created_at")?;
+        if row::get(row, "by_key")? {
+            let id = row::get(row, "id")?;
+            let fingerprint = row::get(row, "fingerprint")?;
+            by_key.insert(requested_id, FoundByKey { id, accepted_at: at, fingerprint });
         } else {
-            let fingerprint = row::get(found, 4)?;
-            by_key.insert(asked, FoundByKey { id: row::get(found, 2)?, accepted_at: at, fingerprint });
+            let owner: Option<i64> = row::get(row, "owner")?;
+            let attempt: Option<i32> = row::get(row, "attempt")?;
+            let claimed = owner == Some(node.0.cast_signed()) && attempt == Some(1);
+            by_id.insert(requested_id, FoundById { created_at: at, claimed });
         }
     }
     let mut outcomes = HashMap::new();
     for row in rows {
         let id = row.message.id.0;
         let outcome = match (by_id.get(&id), by_key.get(&id), &row.message.idempotency) {
-            (Some(known), ..) => {
-                RowOutcome::Existing { created_at: known.created_at, claimed: known.claimed }
+            (Some(existing), ..) => {
+                RowOutcome::Existing { created_at: existing.created_at, claimed: existing.claimed }
             }
             (None, Some(first), Some(key)) if first.fingerprint == key.fingerprint.0 => {
                 RowOutcome::Replayed { id: first.id, created_at: first.accepted_at }
@@ -92,14 +93,14 @@ pub(in crate::postgres) async fn find_repeats(
 ) -> Result<Vec<bool>, PgError> {
     match query_repeats(link, keys, deadline).await {
         Err(fault) if fault.is_data_exception() => {}
-        found => return found,
+        result => return result,
     }
     let mut repeats = Vec::with_capacity(keys.len());
     for key in keys {
         match query_repeats(link, std::slice::from_ref(key), deadline).await {
             // The server cannot store this key, so no message has it.
             Err(fault) if fault.is_data_exception() => repeats.push(false),
-            found => repeats.extend(found?),
+            result => repeats.extend(result?),
         }
     }
     Ok(repeats)
@@ -113,10 +114,10 @@ async fn query_repeats(
     let callers: Vec<String> = keys.iter().map(|key| text::escape(&key.caller).into_owned()).collect();
     let names: Vec<String> = keys.iter().map(|key| text::escape(&key.key).into_owned()).collect();
     let query = || sqlx::query(FIND_KEYS).bind(callers.clone()).bind(names.clone());
-    let found = link.read("looking up idempotency keys", deadline, query).await?;
+    let results = link.read("looking up idempotency keys", deadline, query).await?;
     let mut first: HashMap<i64, Vec<u8>> = HashMap::new();
-    for found in &found {
-        first.insert(row::get(found, 0)?, row::get(found, 1)?);
+    for row in &results {
+        first.insert(row::get(row, "ordinal")?, row::get(row, "fingerprint")?);
     }
     let same = |(position, key): (i64, &IdempotencyKey)| {
         first.get(&position).is_some_and(|fingerprint| *fingerprint == key.fingerprint.0)

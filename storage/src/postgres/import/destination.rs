@@ -11,7 +11,7 @@ use crate::postgres::error::{PgError, with_deadline};
 use crate::postgres::row;
 
 const SELECT_PROGRESS: &str = "SELECT cluster, node, entry, seq, keys_seen, messages, open, dead_letters, attempts, keys, \
-     finished_at IS NOT NULL FROM store_copy";
+     finished_at IS NOT NULL AS finished FROM store_copy";
 const HAS_DATA: &str = "SELECT EXISTS (SELECT 1 FROM messages) OR EXISTS (SELECT 1 FROM idempotency)";
 
 /// The state of a database relative to a copy.
@@ -53,18 +53,18 @@ impl fmt::Display for DestinationState {
                 origin.entry
             ),
             Self::Foreign(origin) => {
-                write!(f, "the database holds a part of a copy of {}", Name(*origin))
+                write!(f, "the database holds a part of a copy of {}", DisplayOrigin(*origin))
             }
             Self::FinishedOther(origin) => {
-                write!(f, "the database holds a finished copy of {}", Name(*origin))
+                write!(f, "the database holds a finished copy of {}", DisplayOrigin(*origin))
             }
         }
     }
 }
 
-struct Name(Origin);
+struct DisplayOrigin(Origin);
 
-impl fmt::Display for Name {
+impl fmt::Display for DisplayOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Origin { cluster, node, entry } = self.0;
         write!(f, "node {node} of cluster {cluster:032x}, up to entry {entry}")
@@ -93,8 +93,8 @@ pub(super) async fn inspect(
     if copies {
         let rows =
             with_deadline(during, deadline, sqlx::query(SELECT_PROGRESS).fetch_all(&mut *connection)).await?;
-        if let Some(found) = rows.first() {
-            return classify(found, origin);
+        if let Some(row) = rows.first() {
+            return classify(row, origin);
         }
     }
     let holds = sqlx::query_scalar(HAS_DATA).fetch_one(connection);
@@ -102,28 +102,28 @@ pub(super) async fn inspect(
     Ok(if holds { DestinationState::Occupied } else { DestinationState::Empty })
 }
 
-fn classify(found: &PgRow, origin: Origin) -> Result<DestinationState, PgError> {
-    let cluster: &str = row::get(found, 0)?;
+fn classify(row: &PgRow, origin: Origin) -> Result<DestinationState, PgError> {
+    let cluster: &str = row::get(row, "cluster")?;
     let cluster = u128::from_str_radix(cluster, 16)
         .map_err(|_| PgError::Corrupt(format!("column cluster: {cluster:?}")))?;
-    let count = |column| row::get::<i64>(found, column).map(i64::cast_unsigned);
-    let of = Origin { cluster, node: count(1)?, entry: count(2)? };
+    let count = |column| row::get::<i64>(row, column).map(i64::cast_unsigned);
+    let stored = Origin { cluster, node: count("node")?, entry: count("entry")? };
     let done = CopyProgress {
-        seq: row::get(found, 3)?,
-        keys_read: count(4)?,
-        messages: count(5)?,
-        open: count(6)?,
-        dead_letters: count(7)?,
-        attempts: count(8)?,
-        keys: count(9)?,
+        seq: row::get(row, "seq")?,
+        keys_read: count("keys_seen")?,
+        messages: count("messages")?,
+        open: count("open")?,
+        dead_letters: count("dead_letters")?,
+        attempts: count("attempts")?,
+        keys: count("keys")?,
     };
-    let finished: bool = row::get(found, 10)?;
-    let same_node = (of.cluster, of.node) == (origin.cluster, origin.node);
-    Ok(match (of == origin, finished) {
+    let finished: bool = row::get(row, "finished")?;
+    let same_node = (stored.cluster, stored.node) == (origin.cluster, origin.node);
+    Ok(match (stored == origin, finished) {
         (true, true) => DestinationState::Finished(done),
         (true, false) => DestinationState::Partial(done),
-        (false, true) => DestinationState::FinishedOther(of),
-        (false, false) if same_node => DestinationState::Outdated(of),
-        (false, false) => DestinationState::Foreign(of),
+        (false, true) => DestinationState::FinishedOther(stored),
+        (false, false) if same_node => DestinationState::Outdated(stored),
+        (false, false) => DestinationState::Foreign(stored),
     })
 }

@@ -1,34 +1,51 @@
-//! Converts the rows of a copy to columns, in the order that the statements expect. The times that the database compares with its
-//! own clock are converted to that clock, as in `insert.sql`.
+//! The statements that insert the rows of a copy. The times that the database compares with its own clock are converted to that
+//! clock, as in `insert.sql`.
 
 use std::borrow::Cow;
+use std::sync::LazyLock;
 
 use hub_core::id::MessageId;
 use hub_core::message::{Attempt, HoldKind};
 use hub_core::time::Timestamp;
-use sqlx::Postgres;
-use sqlx::postgres::PgArguments;
-use sqlx::query::Query;
 use uuid::Uuid;
 
 use crate::copy::{DeliveryState, StoredKey, StoredMessage};
 use crate::postgres::clock_offset::ClockOffset;
-use crate::postgres::text;
+use crate::postgres::tables::attempts::{self, AttemptRow};
+use crate::postgres::tables::held::{self, HoldRow};
+use crate::postgres::tables::messages::{self, MessageRow};
+use crate::postgres::tables::{PgQuery, array};
+use crate::postgres::text::{self, Charset};
 
-const INSERT_MESSAGES: &str = include_str!("../sql/copy_messages.sql");
-const INSERT_DELIVERIES: &str = include_str!("../sql/copy_open.sql");
-const INSERT_HELD: &str = include_str!("../sql/copy_held.sql");
-const INSERT_ATTEMPTS: &str = include_str!("../sql/copy_attempts.sql");
+static INSERT_MESSAGES: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        include_str!("../sql/copy_messages.sql"),
+        message_arrays = messages::COLUMNS.arrays(10),
+        message_values = messages::COLUMNS.values("u"),
+        message_columns = messages::COLUMNS.names(),
+    )
+});
+static INSERT_HELD: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        include_str!("../sql/copy_held.sql"),
+        hold_arrays = held::COLUMNS.arrays(10),
+        hold_values = held::COLUMNS.values("u"),
+        hold_columns = held::COLUMNS.names(),
+    )
+});
+static INSERT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        include_str!("../sql/copy_attempts.sql"),
+        attempt_arrays = attempts::COLUMNS.arrays(3),
+        attempt_values = attempts::COLUMNS.values("u"),
+        attempt_columns = attempts::COLUMNS.names(),
+    )
+});
+const INSERT_DELIVERIES: &str = include_str!("../sql/copy_deliveries.sql");
 const INSERT_KEYS: &str = include_str!("../sql/copy_keys.sql");
 
-type Statement<'q> = Query<'q, Postgres, PgArguments>;
-
-fn number(count: u32) -> i32 {
+fn int4(count: u32) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
-}
-
-fn column<'a, R, T>(rows: &'a [R], of: impl Fn(&'a R) -> T) -> Vec<T> {
-    rows.iter().map(of).collect()
 }
 
 fn message_bytes(row: &StoredMessage) -> i32 {
@@ -36,113 +53,116 @@ fn message_bytes(row: &StoredMessage) -> i32 {
     i32::try_from(bytes).unwrap_or(i32::MAX)
 }
 
-fn millis(time: Option<Timestamp>) -> Option<i64> {
-    time.map(Timestamp::as_millis)
-}
-
 fn database_millis(offset: ClockOffset, time: Option<Timestamp>) -> Option<i64> {
     time.map(|time| offset.to_database_millis(time))
 }
 
-fn sanitized(text: Option<&str>) -> Option<Cow<'_, str>> {
-    text.map(text::sanitize)
+/// Inserts messages with their state.
+pub(super) fn insert_messages(rows: &[StoredMessage], offset: ClockOffset) -> PgQuery {
+    let message_rows: Vec<MessageRow<'_>> = rows.iter().map(MessageRow::from).collect();
+    let query = sqlx::query(INSERT_MESSAGES.as_str())
+        .bind(array(rows, |row| row.status.as_str()))
+        .bind(array(rows, |row| database_millis(offset, row.processed_at)))
+        .bind(array(rows, |row| int4(row.retry_count)))
+        .bind(array(rows, |row| int4(row.attempt)))
+        .bind(array(rows, |row| row.may_have_arrived))
+        .bind(array(rows, |row| row.error.as_deref().map(text::sanitize)))
+        .bind(array(rows, |row| row.dead_reason.as_deref()))
+        .bind(array(rows, |row| row.last_request))
+        .bind(array(&message_rows, MessageRow::has_risky_metadata));
+    messages::bind(query, &message_rows)
 }
 
-pub(super) fn messages(rows: &[StoredMessage], offset: ClockOffset) -> Statement<'_> {
-    sqlx::query(INSERT_MESSAGES)
-        .bind(column(rows, |row| row.message.id.0))
-        .bind(column(rows, |row| row.message.sender.as_str()))
-        .bind(column(rows, |row| row.message.target.as_str()))
-        .bind(column(rows, |row| &*row.message.message_type))
-        .bind(column(rows, |row| &*row.message.content))
-        .bind(column(rows, |row| row.message.created_at.as_millis()))
-        .bind(column(rows, |row| database_millis(offset, row.processed_at)))
-        .bind(column(rows, |row| row.status.as_str()))
-        .bind(column(rows, |row| number(row.retry_count)))
-        .bind(column(rows, |row| sanitized(row.error.as_deref())))
-        .bind(column(rows, |row| row.message.metadata.as_deref()))
-        .bind(column(rows, |row| row.message.metadata.as_deref().is_some_and(text::may_be_invalid_jsonb)))
-        .bind(column(rows, |row| row.correlation_id.as_deref().map(text::escape)))
-        .bind(column(rows, |row| row.message.traceparent.as_deref()))
-        .bind(column(rows, |row| i16::from(row.message.priority.get())))
-        .bind(column(rows, |row| row.message.max_retries.map(i16::from)))
-        .bind(column(rows, |row| millis(row.deliver_at)))
-        .bind(column(rows, |row| millis(row.message.expires_at)))
-        .bind(column(rows, |row| row.too_old_at.as_millis()))
-        .bind(column(rows, |row| number(row.attempt)))
-        .bind(column(rows, |row| row.may_have_arrived))
-        .bind(column(rows, |row| row.dead_reason.as_deref()))
-        .bind(column(rows, |row| row.last_request))
+/// A row of `deliveries`, without a claim.
+struct DeliveryRow<'a> {
+    id: Uuid,
+    target: &'a str,
+    priority: i16,
+    status: &'static str,
+    created_at: i64,
+    due: i64,
+    expires_at: Option<i64>,
+    ends_at: i64,
+    attempt: i32,
+    retry_count: i32,
+    may_have_arrived: bool,
+    error_message: Option<Cow<'a, str>>,
+    bytes: i32,
+}
+
+impl<'a> DeliveryRow<'a> {
+    fn new(stored: &'a StoredMessage, delivery: &'a DeliveryState, offset: ClockOffset) -> Self {
+        let DeliveryState { status, due, ends_at, attempt, retry_count, may_have_arrived, error } = delivery;
+        let message = &stored.message;
+        Self {
+            id: message.id.0,
+            target: message.target.as_str(),
+            priority: message.priority.get().into(),
+            status: status.as_str(),
+            created_at: message.created_at.as_millis(),
+            due: offset.to_database_millis(*due),
+            expires_at: database_millis(offset, message.expires_at),
+            ends_at: offset.to_database_millis(*ends_at),
+            attempt: int4(*attempt),
+            retry_count: int4(*retry_count),
+            may_have_arrived: *may_have_arrived,
+            error_message: error.as_deref().map(text::sanitize),
+            bytes: message_bytes(stored),
+        }
+    }
 }
 
 /// Inserts the delivery state of open messages.
-pub(super) fn open<'a>(
-    rows: &[(&'a StoredMessage, &'a DeliveryState)],
-    offset: ClockOffset,
-) -> Statement<'a> {
-    let pairs = || rows.iter().copied();
+pub(super) fn insert_deliveries(open: &[(&StoredMessage, &DeliveryState)], offset: ClockOffset) -> PgQuery {
+    let rows: Vec<DeliveryRow<'_>> =
+        open.iter().map(|(stored, delivery)| DeliveryRow::new(stored, delivery, offset)).collect();
     sqlx::query(INSERT_DELIVERIES)
-        .bind(pairs().map(|(row, _)| row.message.id.0).collect::<Vec<Uuid>>())
-        .bind(pairs().map(|(row, _)| row.message.target.as_str()).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| i16::from(row.message.priority.get())).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, waits)| waits.status.as_str()).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| row.message.created_at.as_millis()).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, waits)| offset.to_database_millis(waits.due)).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| database_millis(offset, row.message.expires_at)).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, waits)| offset.to_database_millis(waits.ends_at)).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, waits)| number(waits.attempt)).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, waits)| number(waits.retry_count)).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, waits)| waits.may_have_arrived).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, waits)| sanitized(waits.error.as_deref())).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| message_bytes(row)).collect::<Vec<_>>())
+        .bind(array(&rows, |row| row.id))
+        .bind(array(&rows, |row| row.target))
+        .bind(array(&rows, |row| row.priority))
+        .bind(array(&rows, |row| row.status))
+        .bind(array(&rows, |row| row.created_at))
+        .bind(array(&rows, |row| row.due))
+        .bind(array(&rows, |row| row.expires_at))
+        .bind(array(&rows, |row| row.ends_at))
+        .bind(array(&rows, |row| row.attempt))
+        .bind(array(&rows, |row| row.retry_count))
+        .bind(array(&rows, |row| row.may_have_arrived))
+        .bind(array(&rows, |row| row.error_message.as_deref()))
+        .bind(array(&rows, |row| row.bytes))
 }
 
 /// Inserts the state of held messages.
-pub(super) fn held<'a>(rows: &[(&'a StoredMessage, &'a HoldKind)], offset: ClockOffset) -> Statement<'a> {
-    let pairs = || rows.iter().copied();
-    let transaction = |hold: &HoldKind| match hold {
-        HoldKind::Transaction(id) => Some(id.0),
-        HoldKind::Sender { .. } => None,
-    };
-    let check = |hold: &'a HoldKind| match hold {
-        HoldKind::Transaction(_) => None,
-        HoldKind::Sender { path, check_at } => Some((&**path, check_at.as_millis())),
-    };
-    sqlx::query(INSERT_HELD)
-        .bind(pairs().map(|(row, _)| row.message.id.0).collect::<Vec<Uuid>>())
-        .bind(pairs().map(|(row, _)| row.message.sender.as_str()).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| row.message.target.as_str()).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| i16::from(row.message.priority.get())).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| row.message.created_at.as_millis()).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| database_millis(offset, row.deliver_at)).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| database_millis(offset, row.message.expires_at)).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| row.too_old_at.as_millis()).collect::<Vec<_>>())
-        .bind(pairs().map(|(row, _)| message_bytes(row)).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, hold)| transaction(hold)).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, hold)| check(hold).map(|(path, _)| path)).collect::<Vec<_>>())
-        .bind(pairs().map(|(_, hold)| check(hold).map(|(_, at)| at)).collect::<Vec<_>>())
+pub(super) fn insert_held(rows: &[(&StoredMessage, &HoldKind)], offset: ClockOffset) -> PgQuery {
+    let hold_rows: Vec<HoldRow<'_>> = rows.iter().map(|(_, hold)| HoldRow::from(*hold)).collect();
+    let query = sqlx::query(INSERT_HELD.as_str())
+        .bind(array(rows, |(row, _)| row.message.id.0))
+        .bind(array(rows, |(row, _)| row.message.sender.as_str()))
+        .bind(array(rows, |(row, _)| row.message.target.as_str()))
+        .bind(array(rows, |(row, _)| i16::from(row.message.priority.get())))
+        .bind(array(rows, |(row, _)| row.message.created_at.as_millis()))
+        .bind(array(rows, |(row, _)| database_millis(offset, row.deliver_at)))
+        .bind(array(rows, |(row, _)| database_millis(offset, row.message.expires_at)))
+        .bind(array(rows, |(row, _)| row.too_old_at.as_millis()))
+        .bind(array(rows, |(row, _)| message_bytes(row)));
+    held::bind(query, &hold_rows)
 }
 
-pub(super) fn attempts(rows: &[(MessageId, Attempt)]) -> Statement<'_> {
-    sqlx::query(INSERT_ATTEMPTS)
-        .bind(column(rows, |(id, _)| id.0))
-        .bind(column(rows, |(_, attempt)| number(attempt.number)))
-        .bind(column(rows, |(_, attempt)| attempt.node.0.cast_signed()))
-        .bind(column(rows, |(_, attempt)| attempt.started_at.as_millis()))
-        .bind(column(rows, |(_, attempt)| i64::from(attempt.duration_ms)))
-        .bind(column(rows, |(_, attempt)| attempt.outcome.as_str()))
-        .bind(column(rows, |(_, attempt)| attempt.http_status.map(i32::from)))
-        .bind(column(rows, |(_, attempt)| attempt.instance.as_ref().map(|instance| instance.as_str())))
-        .bind(column(rows, |(_, attempt)| sanitized(attempt.error_class.as_deref())))
-        .bind(column(rows, |(_, attempt)| sanitized(attempt.response.as_deref())))
+pub(super) fn insert_attempts(rows: &[(MessageId, Attempt)]) -> PgQuery {
+    let attempt_rows: Vec<AttemptRow<'_>> =
+        rows.iter().map(|(_, attempt)| AttemptRow::new(attempt, Charset::Unicode)).collect();
+    let query = sqlx::query(INSERT_ATTEMPTS.as_str())
+        .bind(array(rows, |(id, _)| id.0))
+        .bind(array(rows, |(_, attempt)| int4(attempt.number)));
+    attempts::bind(query, &attempt_rows)
 }
 
-pub(super) fn keys(rows: &[StoredKey], offset: ClockOffset) -> Statement<'_> {
+pub(super) fn insert_keys(rows: &[StoredKey], offset: ClockOffset) -> PgQuery {
     sqlx::query(INSERT_KEYS)
-        .bind(column(rows, |row| text::escape(&row.caller)))
-        .bind(column(rows, |row| text::escape(&row.key)))
-        .bind(column(rows, |row| row.fingerprint.as_slice()))
-        .bind(column(rows, |row| row.message))
-        .bind(column(rows, |row| row.accepted_at.as_millis()))
-        .bind(column(rows, |row| offset.to_database_millis(row.stored_at)))
+        .bind(array(rows, |row| text::escape(&row.caller)))
+        .bind(array(rows, |row| text::escape(&row.key)))
+        .bind(array(rows, |row| row.fingerprint.as_slice()))
+        .bind(array(rows, |row| row.message))
+        .bind(array(rows, |row| row.accepted_at.as_millis()))
+        .bind(array(rows, |row| offset.to_database_millis(row.stored_at)))
 }

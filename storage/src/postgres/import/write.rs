@@ -28,9 +28,9 @@ const SAVE_PROGRESS: &str = "UPDATE store_copy SET seq = $1, keys_seen = $2, mes
      attempts = $6, keys = $7 WHERE seq = $8 AND keys_seen = $9 AND copied_at IS NULL";
 const MARK_COPIED: &str = "UPDATE store_copy SET copied_at = hub_now() WHERE copied_at IS NULL";
 const INSERT_COUNTERS: &str = include_str!("../sql/copy_counters.sql");
-const COUNT_ROWS: &str = "SELECT (SELECT count(*) FROM messages), (SELECT count(*) FROM deliveries), \
-     (SELECT count(*) FROM endings WHERE status = 'dead_letter'), (SELECT count(*) FROM attempts), \
-     (SELECT count(*) FROM idempotency)";
+const COUNT_ROWS: &str = "SELECT (SELECT count(*) FROM messages) AS messages, (SELECT count(*) FROM deliveries) AS open, \
+     (SELECT count(*) FROM endings WHERE status = 'dead_letter') AS dead_letters, (SELECT count(*) FROM attempts) AS attempts, \
+     (SELECT count(*) FROM idempotency) AS keys";
 
 /// The days whose partitions exist.
 #[derive(Default)]
@@ -44,31 +44,25 @@ impl Import {
         self.ensure_partitions(&batch.messages, deadline).await?;
         self.begin_batch(deadline).await?;
         let during = "writing messages";
-        let written = statements::messages(&batch.messages, self.clock_offset).execute(&mut self.connection);
+        let written =
+            statements::insert_messages(&batch.messages, self.clock_offset).execute(&mut self.connection);
         with_deadline(during, deadline, written).await?;
         let open: Vec<_> =
             batch.messages.iter().filter_map(|row| Some((row, row.delivery.as_ref()?))).collect();
         if !open.is_empty() {
-            with_deadline(
-                during,
-                deadline,
-                statements::open(&open, self.clock_offset).execute(&mut self.connection),
-            )
-            .await?;
+            let written =
+                statements::insert_deliveries(&open, self.clock_offset).execute(&mut self.connection);
+            with_deadline(during, deadline, written).await?;
         }
         let held: Vec<_> = batch.messages.iter().filter_map(|row| Some((row, row.hold.as_ref()?))).collect();
         if !held.is_empty() {
-            with_deadline(
-                during,
-                deadline,
-                statements::held(&held, self.clock_offset).execute(&mut self.connection),
-            )
-            .await?;
+            let written = statements::insert_held(&held, self.clock_offset).execute(&mut self.connection);
+            with_deadline(during, deadline, written).await?;
         }
         let dead_letters = self.write_endings(&batch.messages, deadline).await?;
         let mut attempts = 0;
         for chunk in batch.attempts.chunks(MAX_ATTEMPTS_PER_STATEMENT) {
-            let written = statements::attempts(chunk).execute(&mut self.connection);
+            let written = statements::insert_attempts(chunk).execute(&mut self.connection);
             attempts += with_deadline("writing attempts", deadline, written).await?.rows_affected();
         }
         let done = CopyProgress {
@@ -86,7 +80,7 @@ impl Import {
     pub(crate) async fn write_keys(&mut self, keys: &[StoredKey]) -> Result<(), ImportError> {
         let deadline = self.clock.instant() + BATCH_TIMEOUT;
         self.begin_batch(deadline).await?;
-        let written = statements::keys(keys, self.clock_offset).execute(&mut self.connection);
+        let written = statements::insert_keys(keys, self.clock_offset).execute(&mut self.connection);
         let kept = with_deadline("writing keys", deadline, written).await?.rows_affected();
         let done = CopyProgress {
             keys_read: self.progress.keys_read + keys.len() as u64,
@@ -148,9 +142,13 @@ impl Import {
         }
         let counted = sqlx::query(COUNT_ROWS).fetch_one(&mut self.connection);
         let counted = with_deadline("counting the copy", deadline, counted).await?;
-        let written = [done.messages, done.open, done.dead_letters, done.attempts, done.keys];
-        let names = ["messages", "open messages", "dead letters", "attempts", "keys"];
-        for (column, (written, name)) in written.into_iter().zip(names).enumerate() {
+        for (column, name, written) in [
+            ("messages", "messages", done.messages),
+            ("open", "open messages", done.open),
+            ("dead_letters", "dead letters", done.dead_letters),
+            ("attempts", "attempts", done.attempts),
+            ("keys", "keys", done.keys),
+        ] {
             let found: i64 =
                 counted.try_get(column).map_err(|error| PgError::from_sqlx("counting the copy", &error))?;
             if found.cast_unsigned() != written {

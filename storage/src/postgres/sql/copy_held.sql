@@ -1,8 +1,7 @@
--- The state of copied messages that are held.
-INSERT INTO held (id, sender, target, priority, created_at, deliver_at, expires_at, age, bytes, transaction_id, check_path,
-    check_at)
+-- The state of copied messages that are held. For the names in braces, see `tables`.
+INSERT INTO held (id, sender, target, priority, created_at, deliver_at, expires_at, age, bytes, {hold_columns})
 SELECT u.id, u.sender, u.target, u.priority, hub_time(u.created), hub_time(u.deliver), hub_time(u.expires),
-    hub_time(u.too_old) - hub_time(u.created), u.bytes, u.transaction_id, u.check_path, hub_time(u.check_at)
+    hub_time(u.too_old) - hub_time(u.created), u.bytes, {hold_values}
 FROM unnest($1::uuid[], $2::text[], $3::text[], $4::int2[], $5::int8[], $6::int8[], $7::int8[], $8::int8[], $9::int4[],
-            $10::uuid[], $11::text[], $12::int8[])
-     AS u(id, sender, target, priority, created, deliver, expires, too_old, bytes, transaction_id, check_path, check_at)
+            {hold_arrays})
+     AS u(id, sender, target, priority, created, deliver, expires, too_old, bytes, {hold_columns})

@@ -1,5 +1,5 @@
 -- Continues a statement that has chosen up to $1 dead letters as `old`. Deletes them with their attempts, and returns the number
--- for each target. $2 is the part of the counters to change.
+-- for each target. $2 is the shard of the counters to change.
 -- Skips messages that are being replayed or discarded: their rows are locked.
 picked AS MATERIALIZED (
     SELECT m.id, m.target_service FROM old o JOIN messages m ON m.id = ANY (ARRAY[o.id])

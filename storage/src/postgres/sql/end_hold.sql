@@ -32,6 +32,6 @@ counted AS (
     ON CONFLICT (target, slot) DO UPDATE SET depth = b.depth + excluded.depth, bytes = b.bytes + excluded.bytes,
         touched_at = excluded.touched_at
 )
-SELECT g.id, g.target, g.priority, g.bytes, g.reason IS NOT NULL,
-    hub_millis(greatest(g.deliver_at, m.now)) - hub_millis(m.now)
+SELECT g.id, g.target, g.priority, g.bytes, g.reason IS NOT NULL AS dropped,
+    hub_millis(greatest(g.deliver_at, m.now)) - hub_millis(m.now) AS wait
 FROM gone g CROSS JOIN moment m

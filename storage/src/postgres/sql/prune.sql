@@ -24,7 +24,7 @@ old AS MATERIALIZED (
 gone AS (DELETE FROM messages m USING old o WHERE m.id = ANY (ARRAY[o.id]) RETURNING m.id),
 rare AS (DELETE FROM endings e USING old o WHERE e.id = ANY (ARRAY[o.id])),
 noted AS (DELETE FROM attempts a USING old o WHERE a.id = ANY (ARRAY[o.id]))
-SELECT (SELECT count(*) FROM gone), CASE
+SELECT (SELECT count(*) FROM gone) AS count, CASE
     WHEN NOT t.mine THEN $3
     WHEN (SELECT count(*) FROM delivered) >= $2 THEN coalesce((SELECT d.id FROM delivered d ORDER BY d.id DESC LIMIT 1), $3)
     WHEN (SELECT count(*) FROM seen) >= $4 THEN (SELECT s.id FROM seen s ORDER BY s.id DESC LIMIT 1)

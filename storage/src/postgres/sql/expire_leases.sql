@@ -1,9 +1,9 @@
 -- Removes claims whose leases have expired. Their nodes may have died during an attempt, so it is unknown whether the target
 -- got the message. Leases that ended before $1 are skipped, because an earlier run found all of them. Always returns the
--- current time. Attempts begin in the cluster's time: for $4 and $5, see $27 and $28 in `insert.sql`.
+-- current time. Attempts begin in the cluster's time: for $4 and $5, see $3 and $4 in `insert.sql`.
 WITH moment AS MATERIALIZED (
     SELECT n.now, (CASE WHEN abs(hub_millis(n.now) - $4::int8) < 1000 THEN 0 ELSE hub_millis(n.now) - $4::int8 END - $5::int8)
-        * interval '1 millisecond' AS gap
+        * interval '1 millisecond' AS clock_offset
     FROM (SELECT hub_now() AS now) AS n
 ),
 picked AS MATERIALIZED (
@@ -12,7 +12,7 @@ picked AS MATERIALIZED (
     ORDER BY d.lease_end LIMIT $2
     FOR UPDATE SKIP LOCKED
 ),
-lapsed AS (
+expired AS (
     UPDATE deliveries d SET status = CASE WHEN d.retry_count > 0 THEN 'retrying' ELSE 'pending' END, owner = NULL,
         claimed_at = NULL, lease_end = NULL, may_have_arrived = true,
         error_message = 'the node that made the attempt did not report how it ended'
@@ -21,16 +21,16 @@ lapsed AS (
 ),
 noted AS (
     INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, error_class)
-    SELECT p.id, p.attempt, p.owner, p.claimed_at - m.gap, hub_millis(p.lease_end) - hub_millis(p.claimed_at), 'no_answer',
+    SELECT p.id, p.attempt, p.owner, p.claimed_at - m.clock_offset, hub_millis(p.lease_end) - hub_millis(p.claimed_at), 'no_answer',
         'lease_expired'
     FROM picked p CROSS JOIN moment m
     ON CONFLICT (id, number) DO NOTHING
 ),
 counted AS (
     INSERT INTO backlog AS b (target, slot, in_flight, touched_at)
-    SELECT l.target, $3::int8, -count(*), max(m.now) FROM lapsed l CROSS JOIN moment m GROUP BY l.target
+    SELECT l.target, $3::int8, -count(*), max(m.now) FROM expired l CROSS JOIN moment m GROUP BY l.target
     ON CONFLICT (target, slot) DO UPDATE SET in_flight = b.in_flight + excluded.in_flight,
         touched_at = excluded.touched_at
 )
-SELECT hub_millis(m.now), l.target, l.count
-FROM moment m LEFT JOIN (SELECT target, count(*) AS count FROM lapsed GROUP BY target) l ON true
+SELECT hub_millis(m.now) AS now, l.target, l.count
+FROM moment m LEFT JOIN (SELECT target, count(*) AS count FROM expired GROUP BY target) l ON true
