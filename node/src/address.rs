@@ -18,7 +18,7 @@ use crate::port_owner::describe_owner;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The two listeners of a node, bound.
-pub struct Listeners {
+pub(crate) struct Listeners {
     /// For clients.
     pub rest: TcpListener,
     /// For other nodes.
@@ -30,14 +30,14 @@ pub struct Listeners {
 impl Listeners {
     /// The ports of both.
     #[must_use]
-    pub fn ports(&self) -> [u16; 2] {
+    pub(crate) fn ports(&self) -> [u16; 2] {
         [&self.rest, &self.raft].map(|one| one.local_addr().map_or(0, |address| address.port()))
     }
 }
 
 /// The addresses under which others reach a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AdvertisedAddrs {
+pub(crate) struct AdvertisedAddrs {
     /// Base URL of the REST interface.
     pub rest_url: String,
     /// `host:port` for other nodes.
@@ -48,20 +48,20 @@ pub struct AdvertisedAddrs {
 ///
 /// # Errors
 /// A port is taken (`HUB-2003`), or the address does not belong to this machine.
-pub async fn bind(config: &Config) -> Result<Listeners, CodedError> {
+pub(crate) async fn bind(config: &Config) -> Result<Listeners, CodedError> {
     let rest = listen("rest.listen", config.rest.listen).await?;
     let raft = listen("raft.listen", config.raft.listen).await?;
     let unknown =
         |error| CodedError::new(code::IO, "the address of a listener is not known").with_source(error);
-    let place = advertised(config, rest.local_addr().map_err(unknown)?, raft.local_addr().map_err(unknown)?);
-    Ok(Listeners { advertised: place.await?, rest, raft })
+    let addrs = advertised(config, rest.local_addr().map_err(unknown)?, raft.local_addr().map_err(unknown)?);
+    Ok(Listeners { advertised: addrs.await?, rest, raft })
 }
 
 /// The addresses under which others reach a node that listens at `rest` and `raft`.
 ///
 /// # Errors
 /// They are not configured, and this machine does not know its own.
-pub async fn advertised(
+pub(crate) async fn advertised(
     config: &Config,
     rest: SocketAddr,
     raft: SocketAddr,
@@ -85,7 +85,7 @@ pub async fn advertised(
 ///
 /// # Errors
 /// The system refuses.
-pub fn try_clone(listener: &TcpListener) -> Result<TcpListener, CodedError> {
+pub(crate) fn try_clone(listener: &TcpListener) -> Result<TcpListener, CodedError> {
     let copy = listener.as_fd().try_clone_to_owned();
     let shared = copy.and_then(|copy| TcpListener::from_std(std::net::TcpListener::from(copy)));
     shared.map_err(|error| CodedError::new(code::IO, "a listener cannot be used").with_source(error))
@@ -99,7 +99,7 @@ async fn listen(setting: &str, address: SocketAddr) -> Result<TcpListener, Coded
 ///
 /// # Errors
 /// As [`bind`] has them.
-pub fn check_bindable(setting: &str, address: SocketAddr) -> Result<(), CodedError> {
+pub(crate) fn check_bindable(setting: &str, address: SocketAddr) -> Result<(), CodedError> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
     let bound = socket.and_then(|socket| {
         socket.set_reuseaddr(true)?;
@@ -155,7 +155,7 @@ fn source_toward(peer: SocketAddr) -> io::Result<IpAddr> {
 ///
 /// # Errors
 /// The name cannot be resolved.
-pub async fn resolve(peer: &HostPort) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn resolve(peer: &HostPort) -> io::Result<Vec<SocketAddr>> {
     lookup(peer.to_string()).await
 }
 
@@ -166,7 +166,7 @@ async fn lookup(peer: String) -> io::Result<Vec<SocketAddr>> {
 
 /// Where to ask for the other nodes that `peers` name (`host:port` each). One name may stand for all nodes, and for others later:
 /// call this again for each attempt to reach them.
-pub async fn others(peers: &[String], listen: SocketAddr, advertised: &str) -> Vec<String> {
+pub(crate) async fn resolve_peers(peers: &[String], listen: SocketAddr, advertised: &str) -> Vec<String> {
     let found =
         join_all(peers.iter().map(|peer| tokio::time::timeout(LOOKUP_TIMEOUT, lookup(peer.clone())))).await;
     let found = found.into_iter().map(|found| found.ok().and_then(Result::ok).unwrap_or_default());
@@ -186,7 +186,7 @@ fn expand_peer(peer: &str, addresses: &[SocketAddr], listen: SocketAddr) -> Vec<
 
 /// The nodes that form a new cluster, in an order on which they all agree, and this node's position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InitialCluster {
+pub(crate) struct InitialCluster {
     /// `host:port` of every node, sorted.
     pub peers: Vec<String>,
     /// This node's position among them.
@@ -196,13 +196,13 @@ pub struct InitialCluster {
 impl InitialCluster {
     /// Whether this node founds the cluster.
     #[must_use]
-    pub const fn is_founder(&self) -> bool {
+    pub(crate) const fn is_founder(&self) -> bool {
         self.me == 0
     }
 
     /// The other nodes.
-    pub fn others(&self) -> impl Iterator<Item = &String> {
-        self.peers.iter().enumerate().filter(|(place, _)| *place != self.me).map(|(_, peer)| peer)
+    pub(crate) fn others(&self) -> impl Iterator<Item = &String> {
+        self.peers.iter().enumerate().filter(|(index, _)| *index != self.me).map(|(_, peer)| peer)
     }
 }
 
@@ -211,7 +211,7 @@ impl InitialCluster {
 ///
 /// # Errors
 /// This node is not among them.
-pub async fn initial_cluster(
+pub(crate) async fn initial_cluster(
     peers: &[HostPort],
     expect: usize,
     listen: SocketAddr,
@@ -298,7 +298,7 @@ mod tests {
         assert_eq!(nodes(&[]), ["hub:8300"], "it may resolve later");
 
         let peers = ["127.0.0.1:8301", "127.0.0.1:8302", "127.0.0.1:8303"].map(str::to_owned);
-        let found = others(&peers, ([127, 0, 0, 1], 8301).into(), "127.0.0.1:8301").await;
+        let found = resolve_peers(&peers, ([127, 0, 0, 1], 8301).into(), "127.0.0.1:8301").await;
         assert_eq!(found, ["127.0.0.1:8302", "127.0.0.1:8303"]);
     }
 

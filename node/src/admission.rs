@@ -8,15 +8,17 @@ use futures::stream::FuturesUnordered;
 use hub_core::control::{Command, Refusal, Reply, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::port::{Clock, ProposeError, Replicator, StateMachine, Submitted};
+use hub_core::port::{Clock, ProposeError, Replicator, Submitted};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::{ClusterKey, ControlGroup, JoinClient, Transport, TransportOptions};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-use crate::address::{AdvertisedAddrs, Listeners, others, try_clone};
-use crate::bootstrap::join_client::{RaftJoinClient, VERSION, invalid_address};
+use crate::VERSION;
+use crate::address::{AdvertisedAddrs, Listeners, resolve_peers, try_clone};
+use crate::bootstrap::join_client::{RaftJoinClient, invalid_address};
+use crate::bootstrap::quorum::wait_for_quorum;
 use crate::bootstrap::{
     BootstrapEnv, BootstrapOutcome, Bootstrapper, Invitation, JoinError, JoinRequest, Joined, PeerClient,
     PeerState,
@@ -25,11 +27,10 @@ use crate::config::HostPort;
 use crate::context::NodeContext;
 use crate::data_folder::{DataFolder, IdentityWriter, PromiseStore};
 use crate::error::CodedError;
+use crate::groups::{Groups, MessageGroup};
 use crate::identity::Identity;
 use crate::startup_server::StartupServer;
 use crate::store_kind::StoreKind;
-use crate::wiring::groups::Groups;
-use crate::wiring::message_plane::MessageGroup;
 
 /// Time limit for one proposal.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +38,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// If the peers are connected to another process with this node's identity, that is taken for its predecessor for this long.
 const IDENTITY_CONFLICT_GRACE: Duration = Duration::from_secs(10);
-/// The pause before the node announces itself again.
+/// The backoff before the node announces itself again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 const ANNOUNCE_TASK: TaskKind =
@@ -46,10 +47,10 @@ const ANNOUNCE_TASK: TaskKind =
 const DATABASE_ID_TASK: TaskKind = TaskKind { name: "database_id", ..ANNOUNCE_TASK };
 
 /// Nodes of the cluster, and their addresses.
-pub type NodeAddrs = Vec<(NodeId, String)>;
+pub(crate) type NodeAddrs = Vec<(NodeId, String)>;
 
 /// A node as its cluster knows it.
-pub struct Membership {
+pub(crate) struct Membership {
     /// Its identity.
     pub identity: Identity,
     /// The nodes that the cluster has reported.
@@ -62,11 +63,11 @@ impl Membership {
     /// Refuses a node that is configured to join another cluster: its folder or its settings are wrong. If its own cluster has
     /// other members, it starts all the same. It finds them without those settings, and the configured node may be the one at
     /// fault, because it has lost its data. A restored node starts, too: its settings may still name nodes of the old cluster,
-    /// which the module `strangers` reports.
+    /// which the module `split_brain` reports.
     ///
     /// # Errors
     /// The node is the only member of its cluster, which was never restored or recovered.
-    pub fn check(&mut self, members: usize) -> Result<(), CodedError> {
+    pub(crate) fn check(&mut self, members: usize) -> Result<(), CodedError> {
         match self.foreign_cluster.take() {
             Some(_) if members < 2 && self.identity.generation > 1 => Ok(()),
             Some(error) if members < 2 => Err(error),
@@ -81,7 +82,7 @@ impl Membership {
 
 /// Makes this node a member of a cluster. Cheap to clone.
 #[derive(Clone)]
-pub struct Admission {
+pub(crate) struct Admission {
     context: NodeContext,
     client: Arc<RaftJoinClient>,
     key: ClusterKey,
@@ -91,7 +92,7 @@ pub struct Admission {
 impl Admission {
     /// Uses this key to talk to other nodes.
     #[must_use]
-    pub fn new(context: &NodeContext, key: ClusterKey) -> Self {
+    pub(crate) fn new(context: &NodeContext, key: ClusterKey) -> Self {
         let boot_id = context.random();
         let client = Arc::new(RaftJoinClient(JoinClient {
             key: key.clone(),
@@ -105,7 +106,7 @@ impl Admission {
     ///
     /// # Errors
     /// The node is not admitted, or no other node answers.
-    pub async fn resolve_identity(
+    pub(crate) async fn resolve_identity(
         &self,
         folder: &mut DataFolder,
         listeners: &Listeners,
@@ -171,13 +172,17 @@ impl Admission {
 
     /// Talks to nodes before this one belongs to their cluster.
     #[must_use]
-    pub fn client(&self) -> &dyn PeerClient {
+    pub(crate) fn client(&self) -> &dyn PeerClient {
         &*self.client
     }
 
-    /// The card of a node that asks to join as a new one.
+    /// The request of a node that asks to join as a new one.
     #[must_use]
-    pub fn new_member_request(&self, identity: &Identity, advertised: &AdvertisedAddrs) -> JoinRequest {
+    pub(crate) fn new_member_request(
+        &self,
+        identity: &Identity,
+        advertised: &AdvertisedAddrs,
+    ) -> JoinRequest {
         JoinRequest { node: None, cluster: None, generation: 0, ..self.join_request(identity, advertised) }
     }
 
@@ -221,15 +226,16 @@ impl Admission {
 
     /// The configured nodes, except this one.
     #[must_use]
-    pub fn configured_peers(&self, request: &JoinRequest) -> Vec<String> {
+    pub(crate) fn configured_peers(&self, request: &JoinRequest) -> Vec<String> {
         let raft = &self.context.config.raft;
         let named = raft.join.iter().chain(&raft.peers).map(HostPort::to_string);
         named.filter(|peer| *peer != request.raft_addr).collect()
     }
 
     /// The current addresses of the configured nodes.
-    pub async fn resolve_peers(&self, request: &JoinRequest) -> Vec<String> {
-        others(&self.configured_peers(request), self.context.config.raft.listen, &request.raft_addr).await
+    pub(crate) async fn resolve_peers(&self, request: &JoinRequest) -> Vec<String> {
+        resolve_peers(&self.configured_peers(request), self.context.config.raft.listen, &request.raft_addr)
+            .await
     }
 
     fn join_request(&self, identity: &Identity, advertised: &AdvertisedAddrs) -> JoinRequest {
@@ -247,7 +253,7 @@ impl Admission {
 
     /// Creates the node's transport.
     #[must_use]
-    pub fn start_transport(
+    pub(crate) fn start_transport(
         &self,
         listener: TcpListener,
         node: NodeId,
@@ -273,7 +279,7 @@ impl Admission {
     ///
     /// # Errors
     /// The cluster refuses this node.
-    pub async fn announce(
+    pub(crate) async fn announce(
         &self,
         groups: &Groups,
         transport: &Transport,
@@ -493,20 +499,6 @@ impl BootstrapEnv for NodeEnv {
 
     fn report_waiting(&self, reason: &str) {
         self.startup.report_waiting(reason);
-    }
-}
-
-/// While a cluster is being formed, waits until a majority of its nodes votes. It accepts no writes before that.
-pub async fn wait_for_quorum<M: StateMachine>(
-    identity: &Identity,
-    control: &ControlGroup,
-    messages: Option<&hub_raft::Group<M>>,
-) {
-    let Some(expect) = identity.forming else { return };
-    let majority = usize::from(expect) / 2 + 1;
-    let votes = |voters: Vec<NodeId>| voters.len() >= majority;
-    while !(votes(control.status().voters) && messages.is_none_or(|group| votes(group.status().voters))) {
-        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 

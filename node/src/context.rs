@@ -19,7 +19,7 @@ use crate::tls::NodeTls;
 
 /// Settings, clocks, random numbers, metrics and tasks. Cheap to clone.
 #[derive(Clone)]
-pub struct NodeContext {
+pub(crate) struct NodeContext {
     /// The settings at the start, for those that need a restart.
     pub config: Arc<Config>,
     /// The current settings, for those that can change while a node runs.
@@ -45,7 +45,7 @@ impl NodeContext {
     ///
     /// # Errors
     /// The metrics cannot be registered, or a certificate cannot be used.
-    pub fn new(settings: Settings, clock: HubClock) -> Result<Self, CodedError> {
+    pub(crate) fn new(settings: Settings, clock: HubClock) -> Result<Self, CodedError> {
         let registry = Registry::new();
         telemetry::register(&registry).map_err(metrics_error)?;
         registry.register(Box::new(settings.pending_restart())).map_err(metrics_error)?;
@@ -64,13 +64,13 @@ impl NodeContext {
 
     /// The clocks as a port.
     #[must_use]
-    pub fn dyn_clock(&self) -> Arc<dyn Clock> {
+    pub(crate) fn dyn_clock(&self) -> Arc<dyn Clock> {
         Arc::clone(&self.clock) as Arc<dyn Clock>
     }
 
     /// 128 random bits.
     #[must_use]
-    pub fn random(&self) -> u128 {
+    pub(crate) fn random(&self) -> u128 {
         let mut bytes = [0; 16];
         self.ids.fill_secret(&mut bytes);
         u128::from_be_bytes(bytes)
@@ -81,7 +81,7 @@ impl NodeContext {
     ///
     /// # Errors
     /// The part fails, or the task did.
-    pub async fn unless_failed<T>(
+    pub(crate) async fn unless_failed<T>(
         &self,
         part: impl Future<Output = Result<T, CodedError>>,
     ) -> Result<T, CodedError> {
@@ -93,7 +93,7 @@ impl NodeContext {
     }
 
     /// Ends a stage and logs which of its tasks did not end in time.
-    pub async fn stop_stage(&self, stage: Stage, deadline: Instant) {
+    pub(crate) async fn stop_stage(&self, stage: Stage, deadline: Instant) {
         if let Err(running) = self.tasks.stop(stage, deadline).await {
             warn!(?stage, ?running, "tasks did not end in time");
         }
@@ -101,7 +101,7 @@ impl NodeContext {
 }
 
 /// Converts the error. Registering a metric twice is a bug in the hub.
-pub fn metrics_error(error: prometheus::Error) -> CodedError {
+pub(crate) fn metrics_error(error: prometheus::Error) -> CodedError {
     CodedError::new(code::INTERNAL, "metrics cannot be registered").with_source(error)
 }
 

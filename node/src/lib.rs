@@ -1,21 +1,24 @@
 //! The process that runs a node: its start, its wiring, and the commands that work on its data folder.
 
-pub mod address;
-pub mod admission;
-pub mod auth;
+mod address;
+mod admission;
+mod auth;
 pub mod backup;
-pub mod bootstrap;
+mod bootstrap;
 pub mod broker;
 mod ca_certs;
+mod cache;
 mod cleanup;
 pub mod config;
-pub mod context;
+mod context;
 pub mod data_folder;
 pub mod database;
 pub mod doctor;
 pub mod error;
+mod groups;
 pub mod identity;
 mod open_files;
+mod outbound;
 mod port_owner;
 pub mod recover;
 pub mod rejoin;
@@ -28,6 +31,9 @@ pub mod store_copy;
 pub mod store_kind;
 mod systemd;
 pub mod telemetry;
-pub mod tls;
+mod tls;
 mod watchers;
 pub mod wiring;
+
+/// The version of this software, as shown to other nodes and to people.
+const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -1,4 +1,4 @@
-//! The effective settings of a running node. Its parts follow those that change without a restart.
+//! The effective settings of a running node. Its parts subscribe to those that change without a restart.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl Settings {
         self.0.pending_restart.clone()
     }
 
-    /// Passes a part of the settings to `take`: at once, and again whenever it has changed. The first to follow is the first
+    /// Passes a part of the settings to `take`: at once, and again whenever it has changed. The first subscriber is the first
     /// to be called.
     pub fn subscribe<T: PartialEq + Send + 'static>(
         &self,
@@ -61,16 +61,16 @@ impl Settings {
         mut take: impl FnMut(&T) + Send + 'static,
     ) {
         let mut last = None;
-        let mut follower = move |config: &Config| {
+        let mut subscriber = move |config: &Config| {
             let next = Some(part(config));
             if next != last {
                 next.iter().for_each(&mut take);
                 last = next;
             }
         };
-        let mut followers = self.0.subscribers.lock();
-        follower(&self.current());
-        followers.push(Box::new(follower));
+        let mut subscribers = self.0.subscribers.lock();
+        subscriber(&self.current());
+        subscribers.push(Box::new(subscriber));
     }
 
     /// A part of the settings that stays up to date.
@@ -86,7 +86,7 @@ impl Settings {
 
     /// Applies the changes in `newer` that need no restart, and returns what differs.
     pub fn apply(&self, newer: &Config) -> Changes {
-        let mut followers = self.0.subscribers.lock();
+        let mut subscribers = self.0.subscribers.lock();
         let mut config = Config::clone(&self.current());
         let differing = config.take_over(newer);
         let differing = differing.iter().filter_map(|(section, name)| {
@@ -95,7 +95,7 @@ impl Settings {
         let (applied, pending_restart): (Vec<_>, Vec<_>) = differing.partition(|key| key.reload);
         self.0.current.set(config);
         let now = self.current();
-        followers.iter_mut().for_each(|follower| follower(&now));
+        subscribers.iter_mut().for_each(|subscriber| subscriber(&now));
         self.0.pending_restart.set(i64::try_from(pending_restart.len()).unwrap_or(i64::MAX));
         Changes { applied, pending_restart }
     }

@@ -18,7 +18,7 @@ const TASK: TaskKind =
 
 /// Answers for the node until it is closed. Cheap to clone.
 #[derive(Clone)]
-pub struct StartupServer {
+pub(crate) struct StartupServer {
     reason: Arc<watch::Sender<Arc<str>>>,
     stop: CancellationToken,
 }
@@ -28,7 +28,7 @@ impl StartupServer {
     ///
     /// # Errors
     /// The listener cannot be used.
-    pub fn open(
+    pub(crate) fn open(
         context: &NodeContext,
         rest: &TcpListener,
     ) -> Result<(Self, oneshot::Receiver<()>), CodedError> {
@@ -46,7 +46,7 @@ impl StartupServer {
     }
 
     /// Reports what the node is waiting for, and logs it when it changes.
-    pub fn report_waiting(&self, reason: &str) {
+    pub(crate) fn report_waiting(&self, reason: &str) {
         let changed = self.reason.send_if_modified(|known| {
             let changed = **known != *reason;
             if changed {
@@ -61,7 +61,7 @@ impl StartupServer {
     }
 
     /// From now on, the node itself answers.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.stop.cancel();
     }
 }

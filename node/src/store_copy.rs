@@ -10,7 +10,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::port::{Clock, Group};
@@ -73,7 +72,7 @@ struct Source {
     identity: Identity,
     origin: Origin,
     /// `None` once the old data is set aside.
-    walk: Option<Export>,
+    export: Option<Export>,
 }
 
 /// Examines both sides, and changes nothing.
@@ -81,16 +80,14 @@ struct Source {
 /// # Errors
 /// The copy cannot begin because of the source (`HUB-2028`) or the database (`HUB-2029`), or for the same reasons as a start
 /// of the node.
-pub fn inspect<'a>(options: &'a Options, clock: &'a dyn Clock) -> BoxFuture<'a, Result<Plan, CodedError>> {
-    Box::pin(async move {
-        let source = Source::open(&options.data).await?;
-        let target_state = Import::inspect(&options.url, source.origin, clock).await.map_err(import_error)?;
-        source.check(target_state, options.start_over)?;
-        Ok(Plan { origin: source.origin, totals: source.walk.map(|walk| walk.totals()), target_state })
-    })
+pub async fn inspect(options: &Options, clock: &dyn Clock) -> Result<Plan, CodedError> {
+    let source = Source::open(&options.data).await?;
+    let target_state = Import::inspect(&options.url, source.origin, clock).await.map_err(import_error)?;
+    source.check(target_state, options.start_over)?;
+    Ok(Plan { origin: source.origin, totals: source.export.map(|export| export.totals()), target_state })
 }
 
-/// Copies everything that is still missing, then hands the messages over to the database. Reports its progress to `tell`.
+/// Copies everything that is still missing, then hands the messages over to the database. Reports its progress to `on_progress`.
 ///
 /// # Errors
 /// As [`inspect`]; or it was interrupted (`HUB-2031`), and continues when it is run again.
@@ -98,13 +95,13 @@ pub async fn run(
     options: &Options,
     clock: Arc<HubClock>,
     wall: Timestamp,
-    mut tell: impl FnMut(&CopyProgress, &Totals) + Send,
+    mut on_progress: impl FnMut(&CopyProgress, &Totals) + Send,
 ) -> Result<Report, CodedError> {
     let mut source = Source::open(&options.data).await?;
-    let standing = Import::inspect(&options.url, source.origin, &*clock).await.map_err(import_error)?;
-    source.check(standing, options.start_over)?;
-    let Some(mut walk) = source.walk.take() else {
-        let done = match standing {
+    let destination = Import::inspect(&options.url, source.origin, &*clock).await.map_err(import_error)?;
+    source.check(destination, options.start_over)?;
+    let Some(mut export) = source.export.take() else {
+        let done = match destination {
             DestinationState::Finished(done) => done,
             other => return Err(import_error(ImportError::Refused(other))),
         };
@@ -115,19 +112,19 @@ pub async fn run(
         return Ok(Report { origin: source.origin, done, already_copied: true, aside: None, damaged });
     };
     // The copied times are in the cluster's time, which may be ahead of the date.
-    clock.advance_to(walk.clock());
+    clock.advance_to(export.clock());
     let begun = Import::begin(&options.url, source.origin, clock, options.start_over).await;
-    let (mut import, standing) = begun.map_err(import_error)?;
-    let already_copied = matches!(standing, DestinationState::Finished(_));
+    let (mut import, destination) = begun.map_err(import_error)?;
+    let already_copied = matches!(destination, DestinationState::Finished(_));
     let done = if already_copied {
-        find_damaged(&mut walk, import.progress()).await;
+        find_damaged(&mut export, import.progress()).await;
         import.progress()
     } else {
-        let totals = walk.totals();
-        copy::run(&mut walk, &mut import, |done| tell(done, &totals)).await.map_err(copy_error)?
+        let totals = export.totals();
+        copy::run(&mut export, &mut import, |done| on_progress(done, &totals)).await.map_err(copy_error)?
     };
-    let damaged = walk.damaged();
-    walk.close().await?;
+    let damaged = export.damaged();
+    export.close().await?;
     if !already_copied {
         // After a finished copy, the node may have gone on with another database.
         source.folder.database_pin().remember(Uuid::from_u128(import.database()))?;
@@ -146,7 +143,7 @@ impl Source {
             return Err(nothing());
         }
         let folder = DataFolder::open(data)?;
-        first_start::check(&folder)?;
+        first_start::ensure_not_interrupted(&folder)?;
         let identity = folder.identity().cloned().ok_or_else(nothing)?;
         let (Some(cluster), Some(node)) = (identity.cluster, identity.node) else { return Err(nothing()) };
         let origin = |entry| Origin { cluster, node: node.0, entry };
@@ -156,35 +153,35 @@ impl Source {
                 return Err(CodedError::new(code::COPY_SOURCE, detail));
             }
             (StoreKind::Database, Some(entry)) if !folder.has_group(Group::Messages) => {
-                return Ok(Self { origin: origin(entry), folder, identity, walk: None });
+                return Ok(Self { origin: origin(entry), folder, identity, export: None });
             }
             _ => folder.create_folders()?,
         }
         let dir = folder.path().join(Group::Messages.as_str());
-        let walk = Export::open(&dir.join("db")).await?;
-        let rebuild = Rebuild { log_dir: dir.join("log"), applied: walk.applied().clone() };
+        let export = Export::open(&dir.join("db")).await?;
+        let rebuild = Rebuild { log_dir: dir.join("log"), applied: export.applied().clone() };
         let surveyed = tokio::task::spawn_blocking(move || rebuild.inspect()).await;
-        let remains = surveyed.map_err(|error| CodedError::new(code::INTERNAL, error.to_string()))??;
-        ensure_complete(&remains, node, walk.applied().index)?;
-        Ok(Self { origin: origin(walk.applied().index), folder, identity, walk: Some(walk) })
+        let log = surveyed.map_err(|error| CodedError::new(code::INTERNAL, error.to_string()))??;
+        ensure_complete(&log, node, export.applied().index)?;
+        Ok(Self { origin: origin(export.applied().index), folder, identity, export: Some(export) })
     }
 
     /// Messages that were handed over to one database must not go to another: both would deliver them.
-    fn check(&self, standing: DestinationState, start_over: bool) -> Result<(), CodedError> {
-        match standing {
+    fn check(&self, destination: DestinationState, start_over: bool) -> Result<(), CodedError> {
+        match destination {
             DestinationState::Occupied | DestinationState::FinishedOther(_) => {
-                return Err(import_error(ImportError::Refused(standing)));
+                return Err(import_error(ImportError::Refused(destination)));
             }
             DestinationState::Outdated(_) | DestinationState::Foreign(_) if !start_over => {
-                return Err(import_error(ImportError::Refused(standing)));
+                return Err(import_error(ImportError::Refused(destination)));
             }
             _ => {}
         }
-        let known = matches!(standing, DestinationState::Partial(_) | DestinationState::Finished(_));
-        if self.identity.copied.is_none() || known || (start_over && self.walk.is_some()) {
+        let known = matches!(destination, DestinationState::Partial(_) | DestinationState::Finished(_));
+        if self.identity.copied.is_none() || known || (start_over && self.export.is_some()) {
             return Ok(());
         }
-        let first = if self.walk.is_some() {
+        let first = if self.export.is_some() {
             ""
         } else {
             "move `messages` back out of set-aside-… in the folder and "
@@ -200,8 +197,8 @@ impl Source {
 
 /// Finds the damaged messages that a finished copy has left out. Nothing else needs the old data any more, so the command goes on
 /// if it cannot be read.
-async fn find_damaged(walk: &mut Export, done: CopyProgress) {
-    if let Err(error) = walk.intact_totals(done).await {
+async fn find_damaged(export: &mut Export, done: CopyProgress) {
+    if let Err(error) = export.intact_totals(done).await {
         tracing::warn!(%error, "the old data cannot be read: more messages may have been left out");
     }
 }
@@ -209,9 +206,9 @@ async fn find_damaged(walk: &mut Export, done: CopyProgress) {
 /// The same for data that was set aside.
 async fn damaged_in(old: &Path, done: CopyProgress) -> Vec<MessageId> {
     match Export::open(old).await {
-        Ok(mut walk) => {
-            find_damaged(&mut walk, done).await;
-            walk.damaged()
+        Ok(mut export) => {
+            find_damaged(&mut export, done).await;
+            export.damaged()
         }
         Err(error) => {
             tracing::warn!(%error, "the old data cannot be read: messages may have been left out");
@@ -229,11 +226,11 @@ fn old_data(folder: &Path) -> Option<PathBuf> {
 }
 
 /// Only a node that is the sole voter certainly has everything that was accepted, and only applied entries can be copied.
-fn ensure_complete(remains: &RecoveredLog, node: NodeId, applied: u64) -> Result<(), CodedError> {
-    if let Some(lost) = &remains.lost {
+fn ensure_complete(log: &RecoveredLog, node: NodeId, applied: u64) -> Result<(), CodedError> {
+    if let Some(lost) = &log.lost {
         return Err(CodedError::new(code::DAMAGED, format!("the log of the messages is damaged: {lost}")));
     }
-    let voters: BTreeSet<NodeId> = remains.voters.keys().copied().collect();
+    let voters: BTreeSet<NodeId> = log.voters.keys().copied().collect();
     let names = || voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let detail = if !voters.contains(&node) {
         format!("node {node} does not vote in its cluster, only {}: copy from there", names())
@@ -244,11 +241,11 @@ fn ensure_complete(remains: &RecoveredLog, node: NodeId, applied: u64) -> Result
              shows node {node} as the only voter, stop it and copy. The others come back with `serve --rejoin`",
             names()
         )
-    } else if remains.last_index > applied {
+    } else if log.last_index > applied {
         format!(
             "the log of node {node} reaches entry {}, but its database only {applied}: start the node once without \
              a database, stop it with SIGTERM when it is ready, then copy",
-            remains.last_index
+            log.last_index
         )
     } else {
         return Ok(());
@@ -279,22 +276,21 @@ fn copy_error(error: copy::Error) -> CodedError {
 mod tests {
     use super::*;
 
-    fn remains(voters: &[u64], last_index: u64, lost: Option<&str>) -> RecoveredLog {
+    fn log(voters: &[u64], last_index: u64, lost: Option<&str>) -> RecoveredLog {
         let voters = voters.iter().map(|id| (NodeId(*id), String::new())).collect();
         RecoveredLog { voters, last_index, lost: lost.map(str::to_owned) }
     }
 
     #[test]
     fn only_the_whole_state_of_a_lone_voter_is_copied() {
-        ensure_complete(&remains(&[4], 9, None), NodeId(4), 9).unwrap();
-        let refused =
-            |remains: &RecoveredLog, applied| ensure_complete(remains, NodeId(4), applied).unwrap_err();
-        let others = refused(&remains(&[1, 4], 9, None), 9);
+        ensure_complete(&log(&[4], 9, None), NodeId(4), 9).unwrap();
+        let refused = |log: &RecoveredLog, applied| ensure_complete(log, NodeId(4), applied).unwrap_err();
+        let others = refused(&log(&[1, 4], 9, None), 9);
         assert!(others.code == code::COPY_SOURCE && others.detail.contains("cluster remove"), "{others}");
-        let removed = refused(&remains(&[1, 2], 9, None), 9);
+        let removed = refused(&log(&[1, 2], 9, None), 9);
         assert!(removed.detail.contains("does not vote"), "{removed}");
-        let behind = refused(&remains(&[4], 10, None), 9);
+        let behind = refused(&log(&[4], 10, None), 9);
         assert!(behind.detail.contains("start the node once"), "{behind}");
-        assert_eq!(refused(&remains(&[4], 9, Some("a hole")), 9).code, code::DAMAGED);
+        assert_eq!(refused(&log(&[4], 9, Some("a hole")), 9).code, code::DAMAGED);
     }
 }

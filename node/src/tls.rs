@@ -25,7 +25,7 @@ const TASK: TaskKind = TaskKind {
 
 /// Encrypts each port. Cheap to clone.
 #[derive(Clone)]
-pub struct NodeTls {
+pub(crate) struct NodeTls {
     /// For other nodes.
     pub raft: Arc<Tls>,
     /// For clients.
@@ -39,7 +39,7 @@ impl NodeTls {
     ///
     /// # Errors
     /// A file cannot be used.
-    pub fn open(config: &Config) -> Result<Self, CodedError> {
+    pub(crate) fn open(config: &Config) -> Result<Self, CodedError> {
         let raft = &config.raft_tls;
         let rest = &config.rest_tls;
         Ok(Self {
@@ -51,7 +51,7 @@ impl NodeTls {
 
     /// A check for each problem with the certificates. None fails: open connections still work.
     #[must_use]
-    pub fn checks(&self) -> Vec<Check> {
+    pub(crate) fn checks(&self) -> Vec<Check> {
         Vec::clone(&self.checks.get())
     }
 
@@ -83,7 +83,7 @@ impl NodeTls {
     }
 
     /// Starts reloading files that change, and checking the certificates.
-    pub fn watch(&self, tasks: &Tasks) {
+    pub(crate) fn watch(&self, tasks: &Tasks) {
         if self.raft.mode() == Mode::Off && self.rest.mode() == Mode::Off {
             return;
         }

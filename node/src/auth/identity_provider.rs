@@ -69,20 +69,20 @@ impl Provider {
         let address = format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/'));
         let url = parse(&address).map_err(|error| format!("{address}: {error}"))?;
         let text = get(client, &url).await.map_err(|reason| format!("{address}: {reason}"))?;
-        let described: DiscoveryDocument = serde_json::from_str(&text)
+        let discovery: DiscoveryDocument = serde_json::from_str(&text)
             .map_err(|error| format!("{address} does not describe an issuer: {error}"))?;
-        if described.issuer != *issuer {
+        if discovery.issuer != *issuer {
             return Err(format!(
                 "{address} describes {:?}: set auth.issuer to exactly that",
-                described.issuer
+                discovery.issuer
             ));
         }
-        let place = described.jwks_uri;
-        if !is_safe_for_keys(&place) {
-            return Err(format!("{address} leads to {place:?}, which is not an https URL"));
+        let jwks_uri = discovery.jwks_uri;
+        if !is_safe_for_keys(&jwks_uri) {
+            return Err(format!("{address} leads to {jwks_uri:?}, which is not an https URL"));
         }
-        let url = parse(&place).map_err(|error| format!("{place}: {error}"))?;
-        get(client, &url).await.map_err(|reason| format!("{place}: {reason}"))
+        let url = parse(&jwks_uri).map_err(|error| format!("{jwks_uri}: {error}"))?;
+        get(client, &url).await.map_err(|reason| format!("{jwks_uri}: {reason}"))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::auth::identity_provider::Provider;
 use crate::config::{Config, Secret, with_key_file};
 use crate::context::NodeContext;
 use crate::error::CodedError;
-use crate::wiring::delivery::outbound;
+use crate::outbound;
 
 /// How often the file is checked, and the minimum time between two requests to the provider.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -76,7 +76,7 @@ impl KeySets {
     pub(crate) fn new(context: &NodeContext) -> Result<Self, CodedError> {
         let config = Arc::clone(&context.config);
         let provider = match Provider::from_config(&config)? {
-            Some(provider) => Some((outbound(context, Arc::new(AllowAll))?, provider)),
+            Some(provider) => Some((outbound::client(context, Arc::new(AllowAll))?, provider)),
             None => None,
         };
         Ok(Self { config, provider, fetched: None::<String>.into() })

@@ -25,7 +25,7 @@ pub(crate) const NO_AUDIENCE_REMEDY: &str = "set auth.audience to the `aud` of t
 ///
 /// # Errors
 /// There is no key (`HUB-2002`), or one that cannot be used.
-pub async fn access(context: &NodeContext) -> Result<Access, CodedError> {
+pub(crate) async fn access(context: &NodeContext) -> Result<Access, CodedError> {
     let auth = &context.config.auth;
     if !auth.enabled {
         warn!("calls need no token: anyone who can reach this node may do everything");
@@ -51,7 +51,7 @@ pub async fn access(context: &NodeContext) -> Result<Access, CodedError> {
 ///
 /// # Errors
 /// There is none (`HUB-2002`).
-pub fn check_token_key(config: &Config) -> Result<(), CodedError> {
+pub(crate) fn check_token_key(config: &Config) -> Result<(), CodedError> {
     let auth = &config.auth;
     if !auth.enabled || auth.secret_key.is_some() || auth.has_provider() {
         return Ok(());
@@ -74,7 +74,7 @@ fn claim_names(auth: &Auth) -> ClaimNames {
 /// being changed, `OTHER_CLUSTER_KEY` is either kind: another `CLUSTER_KEY`, or the `SECRET_KEY` that the other one is derived
 /// from.
 #[must_use]
-pub fn configured_key(config: &Config) -> Option<ClusterKey> {
+pub(crate) fn configured_key(config: &Config) -> Option<ClusterKey> {
     // The last form is the text as written, the only one that earlier versions know.
     let key = |secret: &Option<Secret>, make: fn(&[u8]) -> ClusterKey| {
         let forms = secret.as_ref()?.keys();
@@ -103,7 +103,7 @@ pub fn configured_key(config: &Config) -> Option<ClusterKey> {
 ///
 /// # Errors
 /// There is none, and the node is to join or form a cluster.
-pub fn required_key(config: &Config) -> Result<Option<ClusterKey>, CodedError> {
+pub(crate) fn required_key(config: &Config) -> Result<Option<ClusterKey>, CodedError> {
     let key = configured_key(config);
     if key.is_none() && (config.raft.expect > 0 || !config.raft.join.is_empty()) {
         let detail = "nodes need a key to trust each other: set CLUSTER_KEY or SECRET_KEY";
@@ -116,7 +116,7 @@ pub fn required_key(config: &Config) -> Result<Option<ClusterKey>, CodedError> {
 ///
 /// # Errors
 /// As [`required_key`].
-pub fn cluster_key(context: &NodeContext) -> Result<ClusterKey, CodedError> {
+pub(crate) fn cluster_key(context: &NodeContext) -> Result<ClusterKey, CodedError> {
     if let Some(key) = required_key(&context.config)? {
         return Ok(key);
     }

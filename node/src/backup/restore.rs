@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::path::Path;
 
-use futures::future::BoxFuture;
 use hub_core::control::RestoreParams;
 use hub_core::error::{Code, code};
 use hub_core::id::NodeId;
@@ -41,32 +40,30 @@ pub struct Restored {
 ///
 /// # Errors
 /// The backup is incomplete, the folder is not empty, or the disk fails.
-pub fn restore<'a>(backup: &'a File, data: &'a Path) -> BoxFuture<'a, Result<Restored, CodedError>> {
-    Box::pin(async move {
-        let header = check(backup)?;
-        ensure_empty(data)?;
-        let mut folder = DataFolder::open(data)?;
-        let cluster = random();
-        let incarnation = random();
-        let store = if header.database.is_some() { StoreKind::Database } else { StoreKind::Embedded };
-        let identity = Identity::restoring(incarnation, cluster, header.generation + 1, store);
-        // From here on the folder is known to be unfinished.
-        folder.save(identity.clone())?;
-        folder.create_folders()?;
-        if let Some(database) = &header.database {
-            folder.database_pin().remember(database.id)?;
-        }
-        let mut unpacked = unpack(backup, folder.path())?;
-        let restore = RestoreParams { cluster, incarnation, backup_at: header.cluster_time() };
-        let (state, applied, node) = unpacked.open_control(folder.path(), Some(&restore)).await?;
-        init_log(&folder, Group::Control, applied, node).await?;
-        if let Some((_, applied)) = unpacked.open_messages(folder.path(), Some(node)).await? {
-            init_log(&folder, Group::Messages, applied, node).await?;
-        }
-        folder.save(identity.restored(node))?;
-        let open_transactions = state.transactions.open();
-        Ok(Restored { header, cluster: Uuid::from_u128(cluster), node, open_transactions })
-    })
+pub async fn restore(backup: &File, data: &Path) -> Result<Restored, CodedError> {
+    let header = check(backup)?;
+    ensure_empty(data)?;
+    let mut folder = DataFolder::open(data)?;
+    let cluster = random();
+    let incarnation = random();
+    let store = if header.database.is_some() { StoreKind::Database } else { StoreKind::Embedded };
+    let identity = Identity::restoring(incarnation, cluster, header.generation + 1, store);
+    // From here on the folder is known to be unfinished.
+    folder.save(identity.clone())?;
+    folder.create_folders()?;
+    if let Some(database) = &header.database {
+        folder.database_pin().remember(database.id)?;
+    }
+    let mut unpacked = unpack(backup, folder.path())?;
+    let restore = RestoreParams { cluster, incarnation, backup_at: header.cluster_time() };
+    let (state, applied, node) = unpacked.open_control(folder.path(), Some(&restore)).await?;
+    init_log(&folder, Group::Control, applied, node).await?;
+    if let Some((_, applied)) = unpacked.open_messages(folder.path(), Some(node)).await? {
+        init_log(&folder, Group::Messages, applied, node).await?;
+    }
+    folder.save(identity.restored(node))?;
+    let open_transactions = state.transactions.open();
+    Ok(Restored { header, cluster: Uuid::from_u128(cluster), node, open_transactions })
 }
 
 /// Begins a log that continues where the state ends, with one voter.

@@ -21,15 +21,15 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::format::{DatabasePosition, Encoder, GroupName, Header, MAX_FRAME_LEN, Part};
-use crate::wiring::message_plane::MessageGroup;
+use crate::groups::MessageGroup;
 
 /// Bytes per second. A disk can sustain this while the hub works.
 const MAX_BYTES_PER_SECOND: u64 = 64 << 20;
 /// Pieces that wait for the reader.
 const CHANNEL_CAPACITY: usize = 4;
-/// Interval of empty pieces, which show that the node is still copying the messages.
+/// Interval of empty chunks, which show that the node is still copying the messages.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// A backup ends if its reader takes no piece for this long. Until then, it blocks other backups, and its copy fills the disk.
+/// A backup ends if its reader takes no chunk for this long. Until then, it blocks other backups, and its copy fills the disk.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The sources of a backup.
@@ -104,7 +104,7 @@ impl Backups for BackupSource {
     /// backup while its messages are missing. One case remains: a transaction that is decided between the two copies is undecided
     /// in the backup, and waits for an operator like every other open one.
     async fn begin(&self, deadline: Instant) -> Result<Box<dyn Backup>, BackupError> {
-        let place = Arc::clone(&self.slot).try_acquire_owned().map_err(|_| BackupError::Busy)?;
+        let permit = Arc::clone(&self.slot).try_acquire_owned().map_err(|_| BackupError::Busy)?;
         self.check_disk_space()?;
         let now = self.ports.clock.moment();
         let control = self.ports.control.export_snapshot(deadline).await?.finish().await;
@@ -123,7 +123,7 @@ impl Backups for BackupSource {
         let (sender, chunks) = mpsc::channel(CHANNEL_CAPACITY);
         let clock = Arc::clone(&self.ports.clock);
         let sink = ThrottledSink {
-            _permit: place,
+            _permit: permit,
             next_send: clock.instant(),
             clock,
             sender,
@@ -202,15 +202,15 @@ async fn send(
     let _heard = sink.send(last).await;
 }
 
-/// Where pieces go, no faster than [`MAX_BYTES_PER_SECOND`].
+/// Where chunks go, no faster than [`MAX_BYTES_PER_SECOND`].
 struct ThrottledSink {
     /// Keeps other backups out. It is released before `out` closes, so a reader that has seen the end can begin the next one.
     _permit: OwnedSemaphorePermit,
     sender: mpsc::Sender<Bytes>,
     clock: Arc<dyn Clock>,
-    /// No piece is sent before this time.
+    /// No chunk is sent before this time.
     next_send: Instant,
-    /// How long a piece waits for the reader.
+    /// How long a chunk waits for the reader.
     timeout: Duration,
 }
 
@@ -293,16 +293,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_reader_that_takes_nothing_ends_the_backup_and_frees_its_place() {
-        let place = Arc::new(Semaphore::new(1));
+        let slot = Arc::new(Semaphore::new(1));
         let clock = Arc::new(HubClock::default());
         let (sender, _reader) = mpsc::channel(1);
-        let permit = Arc::clone(&place).try_acquire_owned().unwrap();
+        let permit = Arc::clone(&slot).try_acquire_owned().unwrap();
         let timeout = Duration::from_millis(1);
         let mut sink = ThrottledSink { _permit: permit, next_send: clock.instant(), clock, sender, timeout };
         assert!(sink.send(Bytes::new()).await.is_ok());
         assert!(matches!(sink.send(Bytes::new()).await, Err(SendError::Stalled)));
-        assert_eq!(place.available_permits(), 0);
+        assert_eq!(slot.available_permits(), 0);
         drop(sink);
-        assert_eq!(place.available_permits(), 1, "the reader is still connected");
+        assert_eq!(slot.available_permits(), 1, "the reader is still connected");
     }
 }

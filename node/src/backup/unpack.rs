@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use hub_core::control::{Machine, RestoreParams, State};
 use hub_core::error::{Code, code};
 use hub_core::id::{NodeId, ServiceName};
@@ -94,54 +93,50 @@ pub(super) fn unpack(backup: &File, folder: &Path) -> Result<Unpacked, CodedErro
 
 impl Unpacked {
     fn take(&mut self, group: Group) -> Option<SnapshotFile> {
-        let place = self.parts.iter().position(|(found, _)| *found == group)?;
-        Some(self.parts.swap_remove(place).1)
+        let index = self.parts.iter().position(|(found, _)| *found == group)?;
+        Some(self.parts.swap_remove(index).1)
     }
 
     /// The control state, the last log entry that it includes, and the node that it now belongs to. With `restore`, it becomes
     /// the first state of a new cluster; otherwise it stays as it was, and the node is 0.
-    pub(super) fn open_control<'a>(
-        &'a mut self,
-        folder: &'a Path,
-        restore: Option<&'a RestoreParams>,
-    ) -> BoxFuture<'a, Result<(State, AppliedMark, NodeId), CodedError>> {
-        Box::pin(async move {
-            let file = self
-                .take(Group::Control)
-                .ok_or_else(|| CodedError::new(code::BACKUP_UNUSABLE, "the backup holds no control state"))?;
-            let dir = folder.join(Group::Control.as_str()).join("snapshot");
-            let (mut machine, view) = MemoryOptions { dir }.build::<Machine>()?;
-            machine.install(file).await.map_err(state_machine_error)?;
-            let node = match restore {
-                None => NodeId(0),
-                Some(restore) => {
-                    let node = machine.change(|machine| machine.restored(restore));
-                    make_sole_member(&mut machine, node).await?;
-                    node
-                }
-            };
-            Ok((view.view(), machine.applied(), node))
-        })
+    pub(super) async fn open_control(
+        &mut self,
+        folder: &Path,
+        restore: Option<&RestoreParams>,
+    ) -> Result<(State, AppliedMark, NodeId), CodedError> {
+        let file = self
+            .take(Group::Control)
+            .ok_or_else(|| CodedError::new(code::BACKUP_UNUSABLE, "the backup holds no control state"))?;
+        let dir = folder.join(Group::Control.as_str()).join("snapshot");
+        let (mut machine, view) = MemoryOptions { dir }.build::<Machine>()?;
+        machine.install(file).await.map_err(state_machine_error)?;
+        let node = match restore {
+            None => NodeId(0),
+            Some(restore) => {
+                let node = machine.change(|machine| machine.restored(restore));
+                make_sole_member(&mut machine, node).await?;
+                node
+            }
+        };
+        Ok((view.view(), machine.applied(), node))
     }
 
     /// The messages, if they are in the backup, and the last log entry that they include. `alone` is the only node of a new
     /// cluster, if they are for one.
-    pub(super) fn open_messages<'a>(
-        &'a mut self,
-        folder: &'a Path,
+    pub(super) async fn open_messages(
+        &mut self,
+        folder: &Path,
         alone: Option<NodeId>,
-    ) -> BoxFuture<'a, Result<Option<(Reader, AppliedMark)>, CodedError>> {
-        Box::pin(async move {
-            let Some(file) = self.take(Group::Messages) else { return Ok(None) };
-            let folder = folder.join(Group::Messages.as_str()).join("db");
-            let feed = Feed::new(alone.unwrap_or_default(), Arc::new(NoSlots));
-            let mut machine = sqlite::Options { folder, readers: READ_CONNECTIONS }.open(feed).await?;
-            machine.install(file).await.map_err(state_machine_error)?;
-            if let Some(node) = alone {
-                make_sole_member(&mut machine, node).await?;
-            }
-            Ok(Some((machine.reader(), machine.applied())))
-        })
+    ) -> Result<Option<(Reader, AppliedMark)>, CodedError> {
+        let Some(file) = self.take(Group::Messages) else { return Ok(None) };
+        let folder = folder.join(Group::Messages.as_str()).join("db");
+        let feed = Feed::new(alone.unwrap_or_default(), Arc::new(NoSlots));
+        let mut machine = sqlite::Options { folder, readers: READ_CONNECTIONS }.open(feed).await?;
+        machine.install(file).await.map_err(state_machine_error)?;
+        if let Some(node) = alone {
+            make_sole_member(&mut machine, node).await?;
+        }
+        Ok(Some((machine.reader(), machine.applied())))
     }
 }
 

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use futures::future::BoxFuture;
 use hub_core::error::Code;
 use hub_core::message::Status;
 
@@ -56,22 +55,20 @@ impl Drop for ScratchDir {
 ///
 /// # Errors
 /// The backup is incomplete or cannot be opened, or the disk fails.
-pub fn verify<'a>(backup: &'a File, scratch: &'a Path) -> BoxFuture<'a, Result<Summary, CodedError>> {
-    Box::pin(async move {
-        check(backup)?;
-        let scratch = ScratchDir::create(scratch)?;
-        let mut unpacked = unpack(backup, &scratch.0)?;
-        let (state, ..) = unpacked.open_control(&scratch.0, None).await?;
-        let messages = match unpacked.open_messages(&scratch.0, None).await? {
-            Some((reader, _)) => Some(reader.counts().await?),
-            None => None,
-        };
-        Ok(Summary {
-            header: unpacked.header,
-            services: state.services.len(),
-            nodes: state.members.len(),
-            open_transactions: state.transactions.open(),
-            messages,
-        })
+pub async fn verify(backup: &File, scratch: &Path) -> Result<Summary, CodedError> {
+    check(backup)?;
+    let scratch = ScratchDir::create(scratch)?;
+    let mut unpacked = unpack(backup, &scratch.0)?;
+    let (state, ..) = unpacked.open_control(&scratch.0, None).await?;
+    let messages = match unpacked.open_messages(&scratch.0, None).await? {
+        Some((reader, _)) => Some(reader.counts().await?),
+        None => None,
+    };
+    Ok(Summary {
+        header: unpacked.header,
+        services: state.services.len(),
+        nodes: state.members.len(),
+        open_transactions: state.transactions.open(),
+        messages,
     })
 }

@@ -7,18 +7,16 @@ use hub_core::error::code;
 use hub_raft::{JoinClient, ProbedNode};
 
 use super::{JoinError, JoinRequest, Joined, PeerClient, PeerState};
+use crate::VERSION;
 use crate::error::CodedError;
 
-/// Time limit for one question.
+/// Time limit for one probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for joining, which may have to wait for an election.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The version of this software, as shown to other nodes and to people.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-
 /// Asks real nodes.
-pub struct RaftJoinClient(pub JoinClient);
+pub(crate) struct RaftJoinClient(pub JoinClient);
 
 #[async_trait]
 impl PeerClient for RaftJoinClient {
@@ -54,7 +52,7 @@ impl PeerClient for RaftJoinClient {
 }
 
 /// The error for addresses that the cluster does not accept.
-pub fn invalid_address(reason: &str) -> CodedError {
+pub(crate) fn invalid_address(reason: &str) -> CodedError {
     CodedError::new(
         code::CONFIG,
         format!("an address of this node (rest.advertise or raft.advertise) cannot be used: {reason}"),

@@ -1,7 +1,8 @@
 //! How a node enters a cluster: it founds one, joins one, or forms one with its peers. [`hub_core::membership::bootstrap`]
 //! decides; this module acts.
 
-pub mod join_client;
+pub(crate) mod init;
+pub(crate) mod join_client;
 pub(crate) mod quorum;
 #[cfg(test)]
 mod tests;
@@ -14,27 +15,27 @@ use async_trait::async_trait;
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::membership::bootstrap::next_step;
-pub use hub_core::membership::bootstrap::{
+pub(crate) use hub_core::membership::bootstrap::{
     BootstrapMode, BootstrapState, BootstrapStep, Invitation, PeerState,
 };
 use hub_core::port::Clock;
 use hub_node_workers::clock::implausible_clock;
 use tracing::debug;
 
-use crate::address::{InitialCluster, initial_cluster, others};
+use crate::address::{InitialCluster, initial_cluster, resolve_peers};
 use crate::config::{HostPort, Raft};
 use crate::error::CodedError;
 
 /// How long to ask again after a refusal that may be temporary.
 const IDENTITY_CONFLICT_GRACE: Duration = Duration::from_secs(8);
-/// The pause between two rounds of questions.
-pub const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// The backoff between two rounds of requests.
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// How long a node that is about to found a cluster first waits for an invitation from a cluster that expects it.
 const INVITATION_WAIT: Duration = Duration::from_secs(2);
 
-/// The card with which a node asks to be admitted.
+/// The request with which a node asks to be admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JoinRequest {
+pub(crate) struct JoinRequest {
     /// Its id, if it was admitted before.
     pub node: Option<NodeId>,
     /// The cluster it belongs to, if it was admitted before.
@@ -53,9 +54,9 @@ pub struct JoinRequest {
     pub database_id: Option<u128>,
 }
 
-/// The answer to a node that was admitted.
+/// The response to a node that was admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
+pub(crate) struct Joined {
     /// Its id.
     pub node: NodeId,
     /// The cluster.
@@ -68,7 +69,7 @@ pub struct Joined {
 
 /// Why a node was not admitted.
 #[derive(Debug)]
-pub enum JoinError {
+pub(crate) enum JoinError {
     /// Ask again, there or elsewhere.
     Unavailable(String),
     /// Ask again for a short time, then accept the refusal.
@@ -79,7 +80,7 @@ pub enum JoinError {
 
 /// Talks to nodes before this one belongs to their cluster.
 #[async_trait]
-pub trait PeerClient: Send + Sync {
+pub(crate) trait PeerClient: Send + Sync {
     /// Finds out what runs at an address.
     async fn probe(&self, peer: &str) -> PeerState;
     /// Asks to be admitted.
@@ -89,7 +90,7 @@ pub trait PeerClient: Send + Sync {
 }
 
 /// The environment of a node without a cluster.
-pub trait BootstrapEnv: Send + Sync {
+pub(crate) trait BootstrapEnv: Send + Sync {
     /// The last cluster that expected a member at this address.
     fn invitation(&self) -> Option<Invitation>;
     /// Durably promises to wait for the cluster of `founder`. Returns `false` if another founder already has the promise.
@@ -103,7 +104,7 @@ pub trait BootstrapEnv: Send + Sync {
 
 /// How a node enters a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BootstrapOutcome {
+pub(crate) enum BootstrapOutcome {
     /// It founds a new one.
     InitCluster,
     /// It was admitted to this one.
@@ -111,7 +112,7 @@ pub enum BootstrapOutcome {
 }
 
 /// A node that is looking for a cluster.
-pub struct Bootstrapper<'a> {
+pub(crate) struct Bootstrapper<'a> {
     /// Talks to others.
     pub client: &'a dyn PeerClient,
     /// Its environment.
@@ -129,22 +130,22 @@ impl Bootstrapper<'_> {
     ///
     /// # Errors
     /// No node answered in time (`HUB-2009`), or the node was refused.
-    pub async fn run(&self, raft: &Raft) -> Result<BootstrapOutcome, CodedError> {
+    pub(crate) async fn run(&self, raft: &Raft) -> Result<BootstrapOutcome, CodedError> {
         let deadline = self.clock.instant() + raft.join_timeout;
         if !raft.join.is_empty() {
             let peers: Vec<String> = raft.join.iter().map(HostPort::to_string).collect();
             return self.join(&peers, deadline).await.map(BootstrapOutcome::Joined);
         }
         // If the system has just chosen the port, no other node can know it.
-        let listens = if raft.listen.port() == 0 { Duration::ZERO } else { INVITATION_WAIT };
-        let (order, others) = match self.wait_for_initial_cluster(raft, deadline).await? {
+        let invitation_wait = if raft.listen.port() == 0 { Duration::ZERO } else { INVITATION_WAIT };
+        let (mode, others) = match self.wait_for_initial_cluster(raft, deadline).await? {
             Some(initial) => {
-                let order = BootstrapMode::Expect { expect: raft.expect.into(), first: initial.is_founder() };
-                (order, initial.others().cloned().collect())
+                let mode = BootstrapMode::Expect { expect: raft.expect.into(), first: initial.is_founder() };
+                (mode, initial.others().cloned().collect())
             }
-            None => (BootstrapMode::Init(listens), Vec::new()),
+            None => (BootstrapMode::Init(invitation_wait), Vec::new()),
         };
-        self.discover(order, others, raft.cluster_name.as_deref().unwrap_or_default(), deadline).await
+        self.discover(mode, others, raft.cluster_name.as_deref().unwrap_or_default(), deadline).await
     }
 
     /// The nodes with which this one forms a cluster, if it is configured to form one.
@@ -169,7 +170,7 @@ impl Bootstrapper<'_> {
 
     async fn discover(
         &self,
-        order: BootstrapMode,
+        mode: BootstrapMode,
         others: Vec<String>,
         name: &str,
         deadline: Instant,
@@ -179,7 +180,7 @@ impl Bootstrapper<'_> {
         loop {
             let probes = futures::future::join_all(others.iter().map(|peer| self.client.probe(peer))).await;
             let facts = BootstrapState {
-                mode: order.clone(),
+                mode: mode.clone(),
                 name: name.to_owned(),
                 elapsed: self.clock.instant().saturating_duration_since(began),
                 invitation: self.env.invitation(),
@@ -224,11 +225,11 @@ impl Bootstrapper<'_> {
     ///
     /// # Errors
     /// As [`Self::run`].
-    pub async fn join(&self, peers: &[String], deadline: Instant) -> Result<Joined, CodedError> {
+    pub(crate) async fn join(&self, peers: &[String], deadline: Instant) -> Result<Joined, CodedError> {
         let conflict_deadline = deadline.min(self.clock.instant() + IDENTITY_CONFLICT_GRACE);
         loop {
             let mut last = String::from("no peer is known");
-            for peer in others(peers, self.listen, &self.request.raft_addr).await {
+            for peer in resolve_peers(peers, self.listen, &self.request.raft_addr).await {
                 match self.client.join(&peer, self.request).await {
                     Ok(joined) => return Ok(joined),
                     Err(JoinError::Rejected(error)) => return Err(error),
@@ -247,7 +248,7 @@ impl Bootstrapper<'_> {
         }
     }
 
-    /// Pauses and reports the reason.
+    /// Reports the reason, and waits before the next round.
     async fn back_off(&self, reason: &str, deadline: Instant) -> Result<(), CodedError> {
         self.env.report_waiting(reason);
         if self.clock.instant() + RETRY_BACKOFF >= deadline {

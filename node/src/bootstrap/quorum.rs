@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use hub_core::id::NodeId;
 use hub_core::port::{Clock as _, Replicator as _};
 use hub_core::reloadable::Reloadable;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_raft::ControlGroup;
 
-use crate::admission::wait_for_quorum;
+use super::RETRY_BACKOFF;
 use crate::context::NodeContext;
+use crate::groups::{Groups, MessageGroup};
 use crate::identity::Identity;
-use crate::wiring::groups::Groups;
 
 /// How long this node waits for its vote after it has caught up.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +22,7 @@ const fn promotes_second_node(two_nodes: bool, identity: &Identity) -> bool {
     two_nodes || identity.forming.is_some()
 }
 
-/// The same for the keeper of the members. Once the cluster has formed, the setting alone decides.
+/// The same for the membership reconciler. Once the cluster has formed, the setting alone decides.
 pub(crate) fn second_voter_policy(
     context: &NodeContext,
     groups: &Groups,
@@ -46,10 +48,24 @@ pub(crate) fn second_voter_policy(
     votes
 }
 
-/// While the cluster is being formed, waits until a majority of its nodes votes. Such a cluster lets this node vote as soon as it
+/// While a cluster is being formed, waits until a majority of its nodes votes. It accepts no writes before that.
+pub(crate) async fn wait_for_quorum(
+    identity: &Identity,
+    control: &ControlGroup,
+    messages: Option<&MessageGroup>,
+) {
+    let Some(expect) = identity.forming else { return };
+    let majority = usize::from(expect) / 2 + 1;
+    let votes = |voters: Vec<NodeId>| voters.len() >= majority;
+    while !(votes(control.status().voters) && messages.is_none_or(|group| votes(group.status().voters))) {
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+}
+
+/// Like [`wait_for_quorum`], but gives up if this node gets no vote. A new cluster lets this node vote as soon as it
 /// has caught up. If it does not, it was formed before, and has lost its other voters, perhaps in a recovery. This node then
 /// starts without a vote.
-pub(crate) async fn wait_for_majority(context: &NodeContext, groups: &Groups, identity: &Identity) {
+pub(crate) async fn wait_at_start(context: &NodeContext, groups: &Groups, identity: &Identity) {
     let control = &groups.control;
     let gets_no_vote = async {
         loop {

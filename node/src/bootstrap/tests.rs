@@ -32,9 +32,9 @@ impl FakePeers {
     }
 }
 
-fn next<T: Clone>(answers: &Mutex<BTreeMap<String, Vec<T>>>, peer: &str) -> Option<T> {
-    let mut answers = answers.lock();
-    let list = answers.get_mut(peer)?;
+fn next<T: Clone>(responses: &Mutex<BTreeMap<String, Vec<T>>>, peer: &str) -> Option<T> {
+    let mut responses = responses.lock();
+    let list = responses.get_mut(peer)?;
     if list.len() > 1 { Some(list.remove(0)) } else { list.first().cloned() }
 }
 
@@ -114,11 +114,11 @@ async fn bootstrap_as(
         max_waiting: crate::config::ByteSize(1),
         finish_upgrades: false,
     };
-    let card = join_request(me);
+    let request = join_request(me);
     let clock = HubClock::default();
-    let seeker =
-        Bootstrapper { client: &fake, env: &fake, request: &card, clock: &clock, listen: raft.listen };
-    seeker.run(&raft).await
+    let bootstrapper =
+        Bootstrapper { client: &fake, env: &fake, request: &request, clock: &clock, listen: raft.listen };
+    bootstrapper.run(&raft).await
 }
 
 fn joined(entry: Result<BootstrapOutcome, CodedError>) -> u64 {
@@ -178,14 +178,17 @@ async fn a_founder_with_too_few_promises_gives_up() {
     let others = [B, C, "127.0.0.1:1004", "127.0.0.1:1005"];
     let fake = FakePeers { promised: others[1..].to_vec(), ..FakePeers::default() };
     let fake = others.iter().fold(fake, |fake, peer| fake.probes(peer, &[PeerState::Fresh]));
-    let card = join_request(A);
+    let request = join_request(A);
     let clock = HubClock::default();
     let listen = A.parse().unwrap();
-    let seeker = Bootstrapper { client: &fake, env: &fake, request: &card, clock: &clock, listen };
-    let order = BootstrapMode::Expect { expect: 5, first: true };
+    let bootstrapper = Bootstrapper { client: &fake, env: &fake, request: &request, clock: &clock, listen };
+    let mode = BootstrapMode::Expect { expect: 5, first: true };
     let others = others.map(str::to_owned).to_vec();
     let deadline = clock.instant() + Duration::from_secs(1);
-    assert_eq!(seeker.discover(order, others, "", deadline).await.unwrap_err().code, code::NOT_REACHABLE);
+    assert_eq!(
+        bootstrapper.discover(mode, others, "", deadline).await.unwrap_err().code,
+        code::NOT_REACHABLE
+    );
 }
 
 /// A machine without a battery: its wall clock stands in 1970 until it is set.
@@ -209,13 +212,13 @@ impl TimeSource for UnsetClock {
 #[tokio::test]
 async fn a_node_founds_nothing_before_its_clock_is_set() {
     let fake = FakePeers::default();
-    let card = join_request(A);
+    let request = join_request(A);
     let machine = UnsetClock::default();
     let clock = HubClock::new(machine.clone());
     let listen = A.parse().unwrap();
-    let seeker = Bootstrapper { client: &fake, env: &fake, request: &card, clock: &clock, listen };
+    let bootstrapper = Bootstrapper { client: &fake, env: &fake, request: &request, clock: &clock, listen };
     let found = |limit: Duration| {
-        seeker.discover(BootstrapMode::Init(Duration::ZERO), Vec::new(), "", clock.instant() + limit)
+        bootstrapper.discover(BootstrapMode::Init(Duration::ZERO), Vec::new(), "", clock.instant() + limit)
     };
     let refused = found(RETRY_BACKOFF * 2).await.unwrap_err();
     assert_eq!(refused.code, code::CLOCK);

@@ -310,8 +310,8 @@ pub(super) fn resolve_paths(home: Option<&str>, values: &mut Values, found: &mut
         let Some(Effective { raw, source }) = values.get_mut(&key) else { continue };
         let Raw::Text(text) = &*raw else { continue };
         match resolve(text, home) {
-            Ok((path, doubt)) => {
-                found.warnings.extend(doubt.map(|doubt| Problem::new(&key, source.clone(), doubt)));
+            Ok((path, warning)) => {
+                found.warnings.extend(warning.map(|warning| Problem::new(&key, source.clone(), warning)));
                 *raw = Raw::Text(path);
             }
             Err(detail) => found.problems.push(Problem::new(&key, source.clone(), detail)),

@@ -14,8 +14,8 @@ pub fn resolve(text: &str, home: Option<&str>) -> Result<(String, Option<String>
     if path == text || text.is_empty() || !Path::new(text).exists() {
         return Ok((path, None));
     }
-    let doubt = format!("names {text:?}, which exists: to use {path:?}, rename it or remove it");
-    Ok((text.to_owned(), Some(doubt)))
+    let warning = format!("names {text:?}, which exists: to use {path:?}, rename it or remove it");
+    Ok((text.to_owned(), Some(warning)))
 }
 
 #[cfg(test)]
@@ -29,9 +29,9 @@ mod tests {
         let blank = format!("{path} ");
         assert_eq!(resolve(&blank, None).unwrap(), (path.clone(), None));
         std::fs::create_dir(&blank).unwrap();
-        let (found, doubt) = resolve(&blank, None).unwrap();
+        let (found, warning) = resolve(&blank, None).unwrap();
         assert_eq!(found, blank);
-        assert!(doubt.unwrap().contains("rename it"));
+        assert!(warning.unwrap().contains("rename it"));
         assert_eq!(resolve(&path, None).unwrap(), (path, None));
     }
 }

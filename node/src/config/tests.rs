@@ -301,7 +301,7 @@ fn a_share_of_the_disk_that_stays_free_is_less_than_all_of_it() {
 #[test]
 fn limits_and_servers_must_fit() {
     let empty = file("");
-    for (setting, said) in [
+    for (setting, expected) in [
         ("limits.caller_burst=5", "limits.caller_burst: needs limits.caller_per_second"),
         ("limits.target_per_second=1000001", "limits.target_per_second: must be between 0 and 1000000"),
         ("redis.prefix={x}", "redis.prefix: must be"),
@@ -314,7 +314,7 @@ fn limits_and_servers_must_fit() {
         let flags = ServeFlags { set: vec![setting.to_owned()], ..ServeFlags::default() }.overrides();
         let inputs = Inputs { file: Some(empty.path().into()), flags, ..Inputs::default() };
         let text = load(&inputs).unwrap_err().to_string();
-        assert!(text.contains(said), "{text}");
+        assert!(text.contains(expected), "{text}");
     }
 }
 
@@ -369,7 +369,7 @@ fn a_port_that_encrypts_needs_files_that_fit() {
         .map(|file| format!("raft.tls.{file}"));
     let everywhere = "raft.listen=0.0.0.0:8300";
     load(&["raft.tls.mode=require", &cert, &key, &ca, everywhere]).unwrap();
-    for (settings, said) in [
+    for (settings, expected) in [
         (&["raft.tls.mode=on"][..], "raft.tls.mode: must be one of off, allow, require"),
         (&["raft.tls.moed=off"], "did you mean raft.tls.mode?"),
         (&["raft.tls.mode=allow"], "raft.tls.ca_file: is needed with raft.tls.mode = allow"),
@@ -382,7 +382,7 @@ fn a_port_that_encrypts_needs_files_that_fit() {
         (&["raft.tls.mode=allow", &cert, &key, "raft.tls.ca_file=/no/such"], "/no/such cannot be used"),
     ] {
         let text = load(settings).unwrap_err().to_string();
-        assert!(text.contains(said), "{settings:?}: {text}");
+        assert!(text.contains(expected), "{settings:?}: {text}");
     }
 }
 
@@ -401,10 +401,10 @@ fn tracing_settings_count_where_there_is_a_collector() {
     assert!(with(&wrong).is_ok(), "they may be meant for other programs");
     let collector = [("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:4317")];
     let errors = with(&[&collector[..], &wrong[..3]].concat()).unwrap_err().to_string();
-    for told in
+    for expected in
         ["must be grpc or http/protobuf", "OTEL_EXPORTER_OTLP_HEADERS", "tracing.sampler: must be one of"]
     {
-        assert!(errors.contains(told), "{told}: {errors}");
+        assert!(errors.contains(expected), "{expected}: {errors}");
     }
     assert!(!errors.contains("a secret"), "{errors}");
     let errors = with(&[collector[0], wrong[3]]).unwrap_err().to_string();

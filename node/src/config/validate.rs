@@ -106,7 +106,7 @@ impl Validator<'_> {
     }
 }
 
-/// Adds a problem for every value that is out of range or conflicts with another, and a doubt for those that may fail later.
+/// Adds a problem for every value that is out of range or conflicts with another, and a warning for those that may fail later.
 /// `problems` already names the settings that could not be read.
 pub(super) fn validate(
     config: &Config,
@@ -293,10 +293,10 @@ fn check_broker(config: &Config, validator: &mut Validator<'_>) {
 fn check_bootstrap(config: &Config, validator: &mut Validator<'_>) {
     let raft = &config.raft;
     let expect = usize::from(raft.expect);
-    let forms = expect > 0;
+    let bootstraps = expect > 0;
     let named = !raft.peers.is_empty();
-    validator.require_with(&["raft.peers"], !forms || named, "raft.expect", "needs raft.peers");
-    validator.require_with(&["raft.expect"], !named || forms, "raft.peers", "needs raft.expect");
+    validator.require_with(&["raft.peers"], !bootstraps || named, "raft.expect", "needs raft.peers");
+    validator.require_with(&["raft.expect"], !named || bootstraps, "raft.peers", "needs raft.expect");
     validator.require(
         raft.peers.len() <= 1 || expect == 0 || raft.peers.len() == expect,
         "raft.peers",

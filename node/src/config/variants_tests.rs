@@ -188,9 +188,9 @@ fn a_value_can_be_written_in_several_ways() {
 
 #[test]
 fn what_is_ambiguous_is_refused_with_its_cause() {
-    for (name, text, said) in REJECTED {
+    for (name, text, message) in REJECTED {
         let error = with(&[(name, text)]).unwrap_err().to_string();
-        assert!(error.contains(said) && error.contains(name), "{name}={text:?}: {error}");
+        assert!(error.contains(message) && error.contains(name), "{name}={text:?}: {error}");
         assert!(!error.contains("hush"), "{error}");
     }
 }
@@ -222,14 +222,14 @@ fn a_secret_file_is_read_as_it_was_saved() {
     for bytes in saved(&format!("{KEY}\n")).iter().chain(&saved(&format!("'{KEY}' \n"))) {
         assert_eq!(meaning(&read("SECRET_KEY_FILE", bytes).unwrap()), wanted, "{bytes:?}");
     }
-    for (name, bytes, said) in [
+    for (name, bytes, message) in [
         ("DATABASE_URL_FILE", &b""[..], "is empty"),
         ("DATABASE_URL_FILE", b"\xef\xbb\xbf\r\n", "is empty"),
         ("DATABASE_URL_FILE", b"postgres://hub:hush\xe9@db/hub", "byte 0xE9 in line 1 is not UTF-8"),
         ("SECRET_KEY_FILE", b"\n", "is empty"),
     ] {
         let error = read(name, bytes).unwrap_err().to_string();
-        assert!(error.contains(said) && error.contains(name) && !error.contains("hush"), "{error}");
+        assert!(error.contains(message) && error.contains(name) && !error.contains("hush"), "{error}");
     }
     assert!(read("OTHER_SECRET_KEY_FILE", b"").is_ok(), "there is one only while the key is changed");
 }
@@ -245,13 +245,13 @@ fn authorities_are_read_as_they_were_saved() {
         read(&bytes).unwrap();
         assert_eq!(hub_tls::authorities(&bytes).unwrap().matches("BEGIN").count(), 1);
     }
-    for (bytes, said) in [
+    for (bytes, message) in [
         (&b""[..], "holds no certificate"),
         (b"not a certificate", "holds no certificate"),
         (AUTHORITY.get(..200).unwrap().as_bytes(), "a block is damaged"),
     ] {
         let error = read(bytes).unwrap_err().to_string();
-        assert!(error.contains(said) && error.contains("redis.ca_file"), "{error}");
+        assert!(error.contains(message) && error.contains("redis.ca_file"), "{error}");
     }
 }
 
@@ -266,13 +266,13 @@ fn a_key_set_is_checked_as_the_node_reads_it() {
     for bytes in saved(&format!("{{\"keys\": [{key}]}}\n")).iter().chain(&saved(&format!("{key}\n"))) {
         read(bytes, "true").unwrap_or_else(|error| panic!("{bytes:?}: {error}"));
     }
-    for (text, said) in [
+    for (text, message) in [
         (AUTHORITY, "it is PEM, not a JSON Web Key Set"),
         ("not JSON", "key set cannot be read"),
         ("{\"keys\": []}", "no key that can be used"),
     ] {
         let error = read(text.as_bytes(), "true").unwrap_err().to_string();
-        assert!(error.contains(said) && error.contains("auth.jwks_file"), "{error}");
+        assert!(error.contains(message) && error.contains("auth.jwks_file"), "{error}");
         read(text.as_bytes(), "false").unwrap();
     }
 }
@@ -288,7 +288,7 @@ fn json_is_read_as_it_was_saved_and_typed() {
         assert_eq!(read(&typed).unwrap(), text);
     }
     assert_eq!(read("'\"text\"'").unwrap(), "\"text\"");
-    for (typed, said) in [
+    for (typed, message) in [
         ("text", "a string needs quotes"),
         ("", "a string needs quotes"),
         ("{a: [1, x]}", "no quote is left"),
@@ -296,7 +296,7 @@ fn json_is_read_as_it_was_saved_and_typed() {
         ("{\"a\": 1,}", "line 1 column"),
     ] {
         let error = read(typed).unwrap_err();
-        assert!(error.contains(said), "{typed}: {error}");
+        assert!(error.contains(message), "{typed}: {error}");
     }
 }
 
@@ -334,8 +334,8 @@ fn a_key_also_counts_as_it_was_written() {
 fn months_and_single_underscores_are_accepted_with_a_warning() {
     let months = with(&[("MESSAGE_HUB_MESSAGES__RETENTION", "5M")]).unwrap();
     assert_eq!(months.config.messages.retention.as_secs(), 5 * 2_630_016);
-    let said = months.warnings.first().unwrap().to_string();
-    assert!(said.contains("write 5m for minutes, or 5mo for months"), "{said}");
+    let message = months.warnings.first().unwrap().to_string();
+    assert!(message.contains("write 5m for minutes, or 5mo for months"), "{message}");
     let same = with(&[("MESSAGE_HUB_MESSAGES__RETENTION", "5mo")]).unwrap();
     assert!(same.warnings.is_empty() && same.config.messages.retention == months.config.messages.retention);
 
@@ -356,9 +356,12 @@ fn a_variable_that_is_no_setting_but_nearly_one_is_named() {
         ("MESSAGE_HUB_DATABASE_URL_FILE", "DATABASE_URL_FILE"),
         ("MESSAGE_HUB_RAFT_LISTN", "MESSAGE_HUB_RAFT_LISTEN"),
     ] {
-        let doubts = with(&[(name, "x")]).unwrap().warnings;
-        let said = doubts.iter().map(ToString::to_string).collect::<String>();
-        assert!(said.contains(name) && said.ends_with(&format!("did you mean {meant}?")), "{name}: {said}");
+        let warnings = with(&[(name, "x")]).unwrap().warnings;
+        let message = warnings.iter().map(ToString::to_string).collect::<String>();
+        assert!(
+            message.contains(name) && message.ends_with(&format!("did you mean {meant}?")),
+            "{name}: {message}"
+        );
     }
     // Those of the command line, and what Kubernetes sets.
     for name in

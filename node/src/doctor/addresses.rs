@@ -11,15 +11,15 @@ const PART: &str = "own address";
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks that the addresses that this node gives to others resolve, and that the nodes that form a cluster include this one.
-/// `forms`: whether it has no cluster yet.
+/// `bootstraps`: whether it has no cluster yet.
 pub(super) async fn diagnose(config: &Config, bootstraps: bool) -> Vec<Finding> {
-    let place = match advertised(config, config.rest.listen, config.raft.listen).await {
-        Ok(place) => place,
+    let addrs = match advertised(config, config.rest.listen, config.raft.listen).await {
+        Ok(addrs) => addrs,
         Err(error) => return vec![Finding::failing(PART, error.code, error.detail)],
     };
     let mut findings = Vec::new();
-    let raft = format!("http://{}", place.raft_addr);
-    for (setting, url) in [("rest.advertise", &place.rest_url), ("raft.advertise", &raft)] {
+    let raft = format!("http://{}", addrs.raft_addr);
+    for (setting, url) in [("rest.advertise", &addrs.rest_url), ("raft.advertise", &raft)] {
         let Some(address) = host_of(url) else { continue };
         let resolved = tokio::time::timeout(RESOLVE_TIMEOUT, resolve(&address)).await;
         if !resolved.is_ok_and(|found| found.is_ok_and(|found| !found.is_empty())) {
@@ -32,7 +32,7 @@ pub(super) async fn diagnose(config: &Config, bootstraps: bool) -> Vec<Finding> 
     }
     let raft = &config.raft;
     if bootstraps && !raft.peers.is_empty() {
-        let formed = initial_cluster(&raft.peers, raft.expect.into(), raft.listen, &place.raft_addr);
+        let formed = initial_cluster(&raft.peers, raft.expect.into(), raft.listen, &addrs.raft_addr);
         match tokio::time::timeout(RESOLVE_TIMEOUT, formed).await {
             Ok(Err(error)) => findings.push(Finding::failing(PART, error.code, error.detail)),
             Ok(Ok(Some(_))) => {}

@@ -6,8 +6,8 @@ use hub_node_workers::clock::HubClock;
 use hub_storage::redis::probe;
 
 use super::Finding;
+use crate::cache::options;
 use crate::config::Config;
-use crate::wiring::cache::options;
 
 const PART: &str = "redis";
 /// Time limit for the whole check.

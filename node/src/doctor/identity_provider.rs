@@ -20,7 +20,7 @@ pub(super) async fn diagnose(config: &Config) -> Option<Finding> {
         return None;
     }
     let (keys, provider) = match load_keys(config) {
-        Ok(known) => known,
+        Ok(loaded) => loaded,
         Err(error) => return Some(Finding::from_error(PART, &error)),
     };
     let found = match check_provider(config, keys, provider).await {
@@ -49,10 +49,10 @@ async fn check_provider(config: &Config, keys: KeySet, provider: Option<Provider
         return Ok("tokens are checked with the keys in JWKS_FILE".to_owned());
     };
     let options = Options { ca_file: config.delivery.ca_file.clone(), ..Options::default() };
-    let way = options.build(Arc::new(AllowAll), Arc::new(SystemResolver));
-    let way = way.map_err(|error| error.to_string())?;
+    let client = options.build(Arc::new(AllowAll), Arc::new(SystemResolver));
+    let client = client.map_err(|error| error.to_string())?;
     let document =
-        provider.fetch(&way).await.map_err(|reason| format!("{provider} cannot be fetched: {reason}"))?;
+        provider.fetch(&client).await.map_err(|reason| format!("{provider} cannot be fetched: {reason}"))?;
     keys.with_jwks(&document)
         .map_err(|error| format!("{provider} cannot be used: {error}"))
         .map(|_| format!("{provider} can be used"))

@@ -73,7 +73,7 @@ fn inspect_folder(config: &Config) -> Result<FolderState, CodedError> {
         Err(error) if error.code == code::IDENTITY_TAKEN => return Ok(FolderState::Running(error.detail)),
         folder => folder?,
     };
-    first_start::check(&folder)?;
+    first_start::ensure_not_interrupted(&folder)?;
     folder.check_store(StoreKind::from_config(config))?;
     Ok(folder.identity().and_then(|identity| identity.node).map_or(FolderState::Fresh, FolderState::Stopped))
 }
@@ -99,14 +99,14 @@ fn check_ownership(path: &Path) -> Option<Finding> {
 /// A line if the disk is too full for new messages.
 fn check_disk_space(config: &Config, path: &Path) -> Option<Finding> {
     let (free, size) = disk_space(path).ok()?;
-    let least = config.messages.disk_limit().required_free(size);
-    if StoreKind::from_config(config) != StoreKind::Embedded || free >= least {
+    let min_free = config.messages.disk_limit().required_free(size);
+    if StoreKind::from_config(config) != StoreKind::Embedded || free >= min_free {
         return None;
     }
     let found = format!(
         "{} MiB are free on its disk: below {} MiB a node takes no messages",
         free >> 20,
-        least >> 20
+        min_free >> 20
     );
     let cure = "free some space, or lower messages.min_free_disk and messages.min_free_percent";
     Some(Finding::degraded("disk", found, cure))

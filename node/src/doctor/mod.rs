@@ -11,7 +11,6 @@ mod peers;
 
 use std::fmt::Display;
 
-use futures::future::BoxFuture;
 use hub_core::error::{CATALOGUE, Code, chain};
 use hub_core::port::CheckStatus;
 use serde::Serialize;
@@ -82,23 +81,21 @@ impl Finding {
 }
 
 /// Checks every configured part. Each gets one finding or more.
-pub fn diagnose(config: &Config) -> BoxFuture<'_, Vec<Finding>> {
-    Box::pin(async move {
-        let mut findings = vec![Finding::ok("configuration", "is valid")];
-        findings.push(keys::diagnose(config));
-        let (found, forms) = local::diagnose(config);
-        findings.extend(found);
-        findings.extend(addresses::diagnose(config, forms).await);
-        findings.extend(peers::diagnose(config).await);
-        let ((database, targets), cache, provider) = tokio::join!(
-            database::diagnose(config),
-            cache::diagnose(config),
-            identity_provider::diagnose(config)
-        );
-        findings.extend(database);
-        findings.extend(broker::diagnose(config, &targets).await);
-        findings.extend(cache);
-        findings.extend(provider);
-        findings
-    })
+pub async fn diagnose(config: &Config) -> Vec<Finding> {
+    let mut findings = vec![Finding::ok("configuration", "is valid")];
+    findings.push(keys::diagnose(config));
+    let (found, bootstraps) = local::diagnose(config);
+    findings.extend(found);
+    findings.extend(addresses::diagnose(config, bootstraps).await);
+    findings.extend(peers::diagnose(config).await);
+    let ((database, targets), cache, provider) = tokio::join!(
+        database::diagnose(config),
+        cache::diagnose(config),
+        identity_provider::diagnose(config)
+    );
+    findings.extend(database);
+    findings.extend(broker::diagnose(config, &targets).await);
+    findings.extend(cache);
+    findings.extend(provider);
+    findings
 }

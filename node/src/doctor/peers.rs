@@ -27,16 +27,16 @@ pub(super) async fn diagnose(config: &Config) -> Vec<Finding> {
         Ok(ports) => ports.raft,
         Err(error) => return vec![Finding::failing(PART, error.code, error.detail)],
     };
-    let mut asked: Vec<String> = raft.join.iter().chain(&raft.peers).map(ToString::to_string).collect();
-    asked.sort();
-    asked.dedup();
-    let looks = asked.into_iter().map(|peer| {
+    let mut peers: Vec<String> = raft.join.iter().chain(&raft.peers).map(ToString::to_string).collect();
+    peers.sort();
+    peers.dedup();
+    let probes = peers.into_iter().map(|peer| {
         // Other nodes see it as a separate process.
         let joiner =
             JoinClient { key: key.clone(), tls: Arc::clone(&tls), boot: u128::from(std::process::id()) };
         async move { finding(&peer, joiner.probe(&peer, PROBE_TIMEOUT).await) }
     });
-    futures::future::join_all(looks).await
+    futures::future::join_all(probes).await
 }
 
 fn finding(peer: &str, response: Result<ProbedNode, JoinError>) -> Finding {

@@ -11,8 +11,8 @@ use tracing::warn;
 use crate::context::NodeContext;
 use crate::data_folder::{DataFolder, IdentityWriter};
 use crate::error::CodedError;
+use crate::groups::Groups;
 use crate::identity::{Identity, Recovery};
-use crate::wiring::groups::Groups;
 
 /// Time limit for the first election: a node that is the only voter leads within moments.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,7 +21,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// The recovery was interrupted (`HUB-2006`).
-pub(crate) fn check(folder: &DataFolder) -> Result<(), CodedError> {
+pub(crate) fn ensure_not_interrupted(folder: &DataFolder) -> Result<(), CodedError> {
     match folder.identity().and_then(|identity| identity.recovery) {
         Some(Recovery::Begun) => {
             let detail = "the recovery of this folder was not completed: run it again";

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use hub_core::control::Machine;
 use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
@@ -65,65 +64,61 @@ pub enum GroupOutcome {
 ///
 /// # Errors
 /// The folder is in use, belongs to no cluster, another voter answers, or the disk fails.
-pub fn recover(data: &Path, now: Timestamp, action: Action) -> BoxFuture<'_, Result<Report, CodedError>> {
-    Box::pin(async move {
-        let nothing =
-            || CodedError::new(code::CONFIG, format!("{} holds no node of a cluster", data.display()));
-        if !data.is_dir() {
-            return Err(nothing());
+pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<Report, CodedError> {
+    let nothing = || CodedError::new(code::CONFIG, format!("{} holds no node of a cluster", data.display()));
+    if !data.is_dir() {
+        return Err(nothing());
+    }
+    let mut folder = DataFolder::open(data)?;
+    let identity =
+        folder.identity().filter(|identity| identity.cluster.is_some()).cloned().ok_or_else(nothing)?;
+    // A partly restored backup has no id yet.
+    let node = identity.node.ok_or_else(nothing)?;
+    let begun = identity.recovering();
+    folder.create_folders()?;
+    let mut states = Vec::new();
+    for group in begun.store.groups().iter().copied() {
+        states.push((group, read_applied(&folder, group).await?));
+    }
+    let mut report = Report { node, generation: begun.generation, groups: Vec::new(), renewed: Vec::new() };
+    for (group, state) in &states {
+        let found = inspect(&folder, *group, state).await?;
+        if let (GroupOutcome::Recovered(_), StateHealth::Readable(state)) = (&found, state) {
+            report.renewed.extend(&state.rebuilt);
         }
-        let mut folder = DataFolder::open(data)?;
-        let identity =
-            folder.identity().filter(|identity| identity.cluster.is_some()).cloned().ok_or_else(nothing)?;
-        // A partly restored backup has no id yet.
-        let node = identity.node.ok_or_else(nothing)?;
-        let begun = identity.recovering();
-        folder.create_folders()?;
-        let mut states = Vec::new();
-        for group in begun.store.groups().iter().copied() {
-            states.push((group, read_applied(&folder, group).await?));
-        }
-        let mut report =
-            Report { node, generation: begun.generation, groups: Vec::new(), renewed: Vec::new() };
-        for (group, state) in &states {
-            let found = inspect(&folder, *group, state).await?;
-            if let (GroupOutcome::Recovered(_), StateHealth::Readable(state)) = (&found, state) {
-                report.renewed.extend(&state.rebuilt);
-            }
-            report.groups.push((*group, found));
-        }
-        if action == Action::Inspect {
-            return Ok(report);
-        }
-        if action == Action::Recover {
-            ensure_no_voter_responds(&report).await?;
-        }
-        report.groups.clear();
-        folder.save(begun.clone())?;
-        for (group, state) in states {
-            report.groups.push((group, salvage(&mut folder, group, state, node, now).await?));
-        }
-        let lost = |(group, found): &(Group, GroupOutcome)| {
-            *group == Group::Control && matches!(found, GroupOutcome::Lost { .. })
-        };
-        folder.save(begun.rebuilt(report.groups.iter().any(lost)))?;
-        Ok(report)
-    })
+        report.groups.push((*group, found));
+    }
+    if action == Action::Inspect {
+        return Ok(report);
+    }
+    if action == Action::Recover {
+        ensure_no_voter_responds(&report).await?;
+    }
+    report.groups.clear();
+    folder.save(begun.clone())?;
+    for (group, state) in states {
+        report.groups.push((group, salvage(&mut folder, group, state, node, now).await?));
+    }
+    let lost = |(group, found): &(Group, GroupOutcome)| {
+        *group == Group::Control && matches!(found, GroupOutcome::Lost { .. })
+    };
+    folder.save(begun.rebuilt(report.groups.iter().any(lost)))?;
+    Ok(report)
 }
 
 /// A voter that answers may be part of a majority that still works, or may be recovered separately. Two clusters would then
 /// share one identity, and one would end the other when they meet.
 async fn ensure_no_voter_responds(report: &Report) -> Result<(), CodedError> {
     let kept = report.groups.iter().filter_map(|(_, found)| match found {
-        GroupOutcome::Recovered(remains) => Some(&remains.voters),
+        GroupOutcome::Recovered(log) => Some(&log.voters),
         GroupOutcome::Lost { .. } => None,
     });
     let others: BTreeSet<_> = kept.flatten().filter(|(node, _)| **node != report.node).collect();
-    let asked = others.into_iter().map(|(node, address)| async move {
+    let probes = others.into_iter().map(|(node, address)| async move {
         let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address.as_str())).await;
         matches!(connected, Ok(Ok(_))).then(|| format!("node {node} at {address}"))
     });
-    let answered: Vec<String> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+    let answered: Vec<String> = futures::future::join_all(probes).await.into_iter().flatten().collect();
     if answered.is_empty() {
         return Ok(());
     }
@@ -137,7 +132,7 @@ async fn inspect(folder: &DataFolder, group: Group, state: &StateHealth) -> Resu
             let rebuild = rebuild(folder, group, state.applied.clone());
             let surveyed = tokio::task::spawn_blocking(move || rebuild.inspect()).await;
             match surveyed.map_err(|error| CodedError::new(code::INTERNAL, error.to_string()))? {
-                Ok(remains) => return Ok(GroupOutcome::Recovered(remains)),
+                Ok(log) => return Ok(GroupOutcome::Recovered(log)),
                 Err(error @ OpenError::Damaged { .. }) => error.to_string(),
                 Err(error) => return Err(error.into()),
             }
@@ -161,7 +156,7 @@ async fn salvage(
                 sqlite::repair(&database_folder(folder), true).await?;
             }
             match rebuild(folder, group, state.applied).rebuild(node).await {
-                Ok(remains) => return Ok(GroupOutcome::Recovered(remains)),
+                Ok(log) => return Ok(GroupOutcome::Recovered(log)),
                 Err(error @ OpenError::Damaged { .. }) => error.to_string(),
                 Err(error) => return Err(error.into()),
             }

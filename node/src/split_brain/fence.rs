@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tracing::error;
 
 use crate::context::NodeContext;
+use crate::groups::Groups;
 use crate::identity::Identity;
-use crate::wiring::groups::Groups;
 
 const TASK: TaskKind =
     TaskKind { name: "claim", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };

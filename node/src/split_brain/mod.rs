@@ -18,21 +18,21 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::address::others;
+use crate::address::resolve_peers;
 use crate::auth::configured_key;
 use crate::config::{Config, HostPort};
 use crate::context::NodeContext;
-use crate::wiring::message_plane::MessagePlane;
+use crate::groups::MessagePlane;
 
 const TASK: TaskKind =
     TaskKind { name: "strangers", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 
-/// The pause between two looks.
+/// The time between two rounds of probes.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// Time limit for one question.
+/// Time limit for one probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Starts to look for strangers. Returns the checks of the message store, with one more while there are any.
+/// Starts to look for foreign nodes. Returns the checks of the message store, with one more while there are any.
 pub(crate) fn watch(
     context: &NodeContext,
     transport: &Transport,
@@ -51,7 +51,7 @@ pub(crate) fn watch(
         joiner: JoinClient { key, tls: Arc::clone(&context.tls.raft), boot: context.random() },
         stores_messages: messages.group.is_some(),
     });
-    let (found, known) = watch::channel(None);
+    let (found, current) = watch::channel(None);
     let found = Arc::new(found);
     context.tasks.spawn_restarting(TASK, move |_| {
         let detector = Arc::clone(&detector);
@@ -74,7 +74,7 @@ pub(crate) fn watch(
     });
     Arc::new(move || {
         let mut checks = checks();
-        checks.extend(known.borrow().clone());
+        checks.extend(current.borrow().clone());
         checks
     })
 }
@@ -88,7 +88,7 @@ enum ForeignNode {
     Rejects(String),
 }
 
-/// Looks for strangers where this node expects others of its cluster.
+/// Looks for foreign nodes where this node expects others of its cluster.
 struct SplitBrainDetector {
     node: NodeId,
     /// The generation of this node's cluster: above 1 after a restore or a recovery.
@@ -109,7 +109,7 @@ impl SplitBrainDetector {
         if state.members.len() == 1 {
             let raft = &self.config.raft;
             let named: Vec<String> = raft.join.iter().chain(&raft.peers).map(HostPort::to_string).collect();
-            let peers = others(&named, raft.listen, &me.raft_addr).await;
+            let peers = resolve_peers(&named, raft.listen, &me.raft_addr).await;
             let found = find_foreign_nodes(&self.joiner, peers, cluster).await;
             return restored_check(&found, self.generation).or_else(|| alone_check(&found));
         }
@@ -127,17 +127,17 @@ impl SplitBrainDetector {
     }
 }
 
-/// The strangers among `peers`, with their addresses.
+/// The foreign nodes among `peers`, with their addresses.
 async fn find_foreign_nodes(
     joiner: &JoinClient,
     peers: Vec<String>,
     cluster: u128,
 ) -> Vec<(String, ForeignNode)> {
-    let asked = peers.into_iter().map(|peer| async move {
+    let probes = peers.into_iter().map(|peer| async move {
         let foreign_node = probe(joiner, &peer, cluster).await?;
         Some((peer, foreign_node))
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
 /// `None` if the node belongs to this cluster, or to none yet, or if nothing answers at the address. A node that is paused or
@@ -169,7 +169,7 @@ fn describe(foreign_nodes: &[(String, ForeignNode)]) -> String {
     found.join("; ")
 }
 
-/// The check of a node whose cluster was restored or recovered, unless that of a stranger was restored later.
+/// The check of a node whose cluster was restored or recovered, unless that of a foreign node was restored later.
 fn restored_check(foreign_nodes: &[(String, ForeignNode)], generation: u64) -> Option<Check> {
     let is_later = |foreign_node: &ForeignNode| matches!(foreign_node, ForeignNode::OtherCluster(theirs) if *theirs > generation);
     if generation < 2

@@ -1,5 +1,6 @@
 //! The process's reports about itself: log lines and process metrics.
 
+mod cache;
 mod certificates;
 mod checks;
 mod disk;
@@ -7,6 +8,7 @@ mod level;
 mod log;
 mod process;
 
+pub use cache::CacheCollector;
 pub use checks::ReadinessCollector;
 pub use disk::disk_space;
 pub use level::LevelHandle;

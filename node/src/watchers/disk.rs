@@ -13,10 +13,10 @@ use tracing::{error, info, warn};
 
 use crate::context::NodeContext;
 use crate::data_folder::DataFolder;
+use crate::groups::MessageGroup;
 use crate::telemetry::disk_space;
-use crate::wiring::message_plane::MessageGroup;
 
-/// The pause between two checks. The system reports no event for free space.
+/// The time between two checks. The system reports no event for free space.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Below this free space, a node without messages writes nothing any more, because a full disk would stop it.
 const RESERVE_BYTES: u64 = 32 << 20;
@@ -50,17 +50,17 @@ pub(crate) fn watch_messages(
 /// Watches the disk of a node whose messages are in a database. It refuses no messages. If space is low, it lets other nodes
 /// lead; if hardly any is left, it stops writing its log.
 pub(crate) fn watch_log(context: &NodeContext, transport: &Transport, folder: &DataFolder) {
-    let known = transport.headroom().own();
+    let current = transport.headroom().own();
     watch(context, transport.headroom(), folder, move |free, min_free| {
         let headroom = log_headroom(free, min_free);
-        if headroom != *known.borrow() {
+        if headroom != *current.borrow() {
             log_change(headroom, free);
         }
         headroom
     });
 }
 
-/// `look` gets the free bytes, and how many should stay free.
+/// `assess` gets the free bytes, and how many should stay free.
 fn watch(
     context: &NodeContext,
     headrooms: &HeadroomTracker,
@@ -88,12 +88,12 @@ fn watch(
     });
 }
 
-/// The bytes that the logs should give up, so that `least` are free.
+/// The bytes that the logs should give up, so that `min_free` are free.
 const fn shortfall(free: u64, min_free: u64) -> u64 {
     if free < MIN_FREE_FOR_PURGE { 0 } else { min_free.saturating_sub(free) }
 }
 
-/// `least`: how many bytes should stay free.
+/// `min_free`: how many bytes should stay free.
 fn log_headroom(free: u64, min_free: u64) -> DiskHeadroom {
     if free < RESERVE_BYTES.min(min_free / 8) {
         DiskHeadroom::Exhausted

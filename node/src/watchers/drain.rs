@@ -16,7 +16,7 @@ use tracing::info;
 
 /// Time limit for one hand-over before the state is checked again.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a hand-over that failed.
+/// The backoff after a transfer that failed.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 const TASK: TaskKind =

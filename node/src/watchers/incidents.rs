@@ -19,7 +19,7 @@ const TASK: TaskKind = TaskKind {
     on_cancel: OnCancel::Drop,
 };
 
-/// The pause after a change. Under load, the state changes hundreds of times a second.
+/// The delay after a change. Under load, the state changes hundreds of times a second.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// Starts logging.

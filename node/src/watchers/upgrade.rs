@@ -10,14 +10,14 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::context::NodeContext;
-use crate::wiring::groups::Groups;
+use crate::groups::Groups;
 
 const TASK: TaskKind =
     TaskKind { name: "upgrade", stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop };
 
 /// Time limit for one attempt to finish.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before the next attempt, in which this node may learn that the upgrade is already finished.
+/// The backoff before the next attempt, in which this node may learn that the upgrade is already finished.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Whether every node can read the newest formats, but they are not written yet.

@@ -32,7 +32,7 @@ const TRAFFIC_TASK: TaskKind =
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The parts that the interface shows and controls.
-pub struct Parts {
+pub(crate) struct Parts {
     /// The messages.
     pub store: Arc<dyn MessageStore>,
     /// Messages that wait for a transaction, and transactions that have ended.
@@ -67,7 +67,7 @@ pub struct Parts {
 ///
 /// # Errors
 /// The metrics cannot be registered.
-pub fn start(
+pub(crate) fn start(
     context: &NodeContext,
     parts: Parts,
     listener: TcpListener,

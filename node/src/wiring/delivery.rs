@@ -13,18 +13,19 @@ use hub_node_workers::control_port::LeaderView;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::targets::TargetPolicy;
 use hub_node_workers::worker::{breaker, delivery, health_checker, leases, sweeper};
-use hub_outbound::{self as outbound, Guard, Outbound, SystemResolver};
+use hub_outbound::Outbound;
 use tokio::sync::watch;
 
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
+use crate::outbound;
 
 const fn task(name: &'static str) -> TaskKind {
     TaskKind { name, stage: Stage::Work, on_error: OnError::StopNode, on_cancel: OnCancel::Finish }
 }
 
 /// The ports of the workers.
-pub struct Ports {
+pub(crate) struct Ports {
     /// This node.
     pub node: NodeId,
     /// The control state.
@@ -53,7 +54,7 @@ pub struct Ports {
 
 /// Creates the delivery slots. Their number follows the settings.
 #[must_use]
-pub fn handle(
+pub(crate) fn handle(
     context: &NodeContext,
     state: watch::Receiver<State>,
     breakers: breaker::Handle,
@@ -65,7 +66,7 @@ pub fn handle(
 }
 
 /// The workers' knowledge of instances.
-pub struct HealthPorts {
+pub(crate) struct HealthPorts {
     /// The results of health checks.
     pub reports: Arc<dyn HealthReports>,
     /// Accepts heartbeats.
@@ -80,12 +81,12 @@ pub struct HealthPorts {
 ///
 /// # Errors
 /// The outgoing client cannot be set up.
-pub fn start(
+pub(crate) fn start(
     context: &NodeContext,
     handle: &delivery::Handle,
     ports: Ports,
 ) -> Result<HealthPorts, CodedError> {
-    let outbound = outbound(context, Arc::new(ports.targets.clone()))?;
+    let outbound = outbound::client(context, Arc::new(ports.targets.clone()))?;
     let max_retries = context.settings.select(|config| config.delivery.max_retries);
     let dispatcher = delivery::Options { max_retries, ..Default::default() }
         .build(
@@ -161,7 +162,7 @@ fn start_health_checks(
             metrics: context.registry.clone(),
         })
         .map_err(metrics_error)?;
-    let answers = health_checker::LocalHealthResponder::new(
+    let responder = health_checker::LocalHealthResponder::new(
         ports.state.clone(),
         outbound,
         heartbeats.clone(),
@@ -172,26 +173,7 @@ fn start_health_checks(
     Ok(HealthPorts {
         reports: Arc::new(reports),
         heartbeats: Arc::new(heartbeats),
-        responder: Arc::new(answers),
+        responder: Arc::new(responder),
         direct: Arc::new(direct),
     })
-}
-
-/// Creates the outgoing client, which calls only addresses that `guard` permits. When the permitted addresses or the connect
-/// timeout change, it stops using the existing connections.
-///
-/// # Errors
-/// The certificate authorities cannot be used.
-pub fn outbound(context: &NodeContext, guard: Arc<dyn Guard>) -> Result<Outbound, CodedError> {
-    let ca_file = context.config.delivery.ca_file.clone();
-    let outbound =
-        outbound::Options { ca_file, ..Default::default() }.build(guard, Arc::new(SystemResolver)).map_err(
-            |error| CodedError::new(code::CONFIG, "the outgoing client cannot be set up").with_source(error),
-        )?;
-    let client = outbound.clone();
-    context.settings.subscribe(
-        |config| (config.delivery.connect_timeout, config.targets.allowed.clone()),
-        move |(timeout, _)| client.reconnect(u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)),
-    );
-    Ok(outbound)
 }

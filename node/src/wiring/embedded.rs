@@ -13,10 +13,10 @@ use hub_storage::sqlite::{self, Feed, StoreOptions, StorePorts};
 use tokio::sync::watch;
 
 use super::groups;
-use super::message_plane::{MessageGroup, MessagePlane};
 use crate::context::NodeContext;
 use crate::data_folder::DataFolder;
 use crate::error::CodedError;
+use crate::groups::{MessageGroup, MessagePlane};
 use crate::watchers::disk;
 
 /// Entries between two checkpoints of the messages, and entries kept in the log for followers that were away.
@@ -35,7 +35,7 @@ const TASK: TaskKind = TaskKind {
 ///
 /// # Errors
 /// The data is damaged, or the disk fails.
-pub async fn open(
+pub(crate) async fn open(
     context: &NodeContext,
     folder: &DataFolder,
     transport: &Transport,

@@ -7,9 +7,9 @@ use hub_node_workers::control_port::{ControlPort, GroupHandles, QuorumCollector}
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::backlog_gauges;
 
-use super::groups::Groups;
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
+use crate::groups::Groups;
 use crate::telemetry::ReadinessCollector;
 
 const TASK: TaskKind = TaskKind {

@@ -5,26 +5,25 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::breaker::Config;
-use hub_core::control::{Command, Machine, Reply, State};
+use hub_core::control::{Machine, State};
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::port::{self, ClusterError, GroupStatus, Replicator, StateMachine};
-use hub_node_workers::control_port::{GroupAdmin, StoreChecks};
+use hub_core::port::{self, ClusterError, GroupStatus, StateMachine};
+use hub_node_workers::control_port::GroupAdmin;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::breaker;
-use hub_node_workers::worker::delivery::Handle;
 use hub_node_workers::worker::relay::StateRelay;
-use hub_raft::{ControlGroup, Group, GroupOptions, MemoryOptions, Profile, Transport, View};
+use hub_raft::{ControlGroup, Group, GroupOptions, MemoryOptions, Profile, Transport};
 use tokio::sync::watch;
 
-use super::message_plane::MessagePlane;
-use super::postgres::Database;
 use super::{delivery, embedded, postgres};
 use crate::cleanup::Cleanup;
 use crate::config::RaftProfile;
 use crate::context::{NodeContext, metrics_error};
 use crate::data_folder::DataFolder;
+use crate::database::Database;
 use crate::error::CodedError;
+use crate::groups::Groups;
 use crate::split_brain;
 use crate::watchers::disk;
 
@@ -32,25 +31,7 @@ const fn task(name: &'static str, on_cancel: OnCancel) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel }
 }
 
-/// The groups and the message store.
-pub struct Groups {
-    /// Members, services and settings.
-    pub control: ControlGroup,
-    /// The control state as this node has applied it.
-    pub view: View<Machine>,
-    /// The control state, with notification of its changes.
-    pub state: watch::Receiver<State>,
-    /// The same, with notification only when the members, the formats or the standstill change.
-    pub cluster: watch::Receiver<State>,
-    /// The messages.
-    pub messages: MessagePlane,
-    /// The delivery slots.
-    pub delivery: Handle,
-    /// This node's view of the targets' breakers.
-    pub breakers: breaker::Handle,
-}
-
-/// Opens the groups and the message store, and starts their tasks. `undo` ends the groups if the start fails.
+/// Opens the groups and the message store, and starts their tasks. `cleanup` ends the groups if the start fails.
 ///
 /// # Errors
 /// The data is damaged, the disk fails, or the database refuses this hub.
@@ -143,33 +124,8 @@ fn open_error(what: &str, error: &dyn std::fmt::Display) -> CodedError {
     CodedError::new(code::INTERNAL, format!("{what} cannot be opened: {error}"))
 }
 
-impl Groups {
-    /// The checks of the store, of the results of deliveries, and of the certificates.
-    pub(super) fn checks(&self, context: &NodeContext) -> StoreChecks {
-        let store = Arc::clone(&self.messages.checks);
-        let delivery = self.delivery.clone();
-        let encryption = context.tls.clone();
-        Arc::new(move || {
-            store().into_iter().chain(delivery.results_check()).chain(encryption.checks()).collect()
-        })
-    }
-
-    /// Proposes control commands.
-    #[must_use]
-    pub fn proposals(&self) -> Arc<dyn Replicator<Command, Reply>> {
-        Arc::new(self.control.clone())
-    }
-
-    /// Leaves the groups and closes the logs.
-    pub async fn shutdown(self) {
-        let Self { control, view, state, cluster, messages, delivery, breakers } = self;
-        drop((view, state, cluster, delivery, breakers));
-        tokio::join!(control.shutdown(), messages.shutdown());
-    }
-}
-
 /// Lets cluster control see a group's status and transfer its leadership.
-pub struct GroupControl<M: StateMachine>(pub Group<M>);
+pub(crate) struct GroupControl<M: StateMachine>(pub Group<M>);
 
 #[async_trait]
 impl<M: StateMachine> GroupAdmin for GroupControl<M> {

@@ -1,22 +1,24 @@
 //! The tasks of the leader of `control`: it records what operators do to breakers, makes retries due when their service is back,
-//! and carries out bulk jobs.
+//! carries out bulk jobs, and projects breakers and transactions for programs that query the database or Redis.
 
 use std::sync::Arc;
 
 use hub_node_workers::control_port::GroupHandles;
-use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Worker};
 use hub_node_workers::worker::breaker_audit::{self, BreakerAuditWriter};
 use hub_node_workers::worker::jobs::{self, JobScheduler};
+use hub_node_workers::worker::projector::{self, Breakers, Projection, Projector, Transactions};
 use hub_node_workers::worker::rescheduler::{self, RetryRescheduler};
 
-use super::groups::Groups;
+use super::cache::Cache;
 use crate::context::NodeContext;
+use crate::groups::Groups;
 
 const fn task(name: &'static str) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop }
 }
 
-/// Starts these tasks. They only work while this node leads.
+/// Starts the audit writer, the rescheduler and the jobs. They only work while this node leads.
 pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandles) {
     let leadership = &handles.control.watch.view;
     let audit_writer = BreakerAuditWriter::new(breaker_audit::Ports {
@@ -44,4 +46,43 @@ pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandl
         ids: Arc::clone(&context.ids),
     });
     context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("jobs") }, jobs);
+}
+
+/// Starts a projector for each available store.
+pub(super) fn start_projectors(
+    context: &NodeContext,
+    groups: &Groups,
+    handles: &GroupHandles,
+    cache: &Cache,
+) {
+    if let Some(projections) = &groups.messages.projections {
+        let breakers = Breakers(Arc::clone(&projections.breakers));
+        start_projector(context, groups, handles, "breaker_copies", "PostgreSQL", breakers);
+        let transactions = Transactions(Arc::clone(&projections.transactions));
+        start_projector(context, groups, handles, "transaction_copies", "PostgreSQL", transactions);
+    }
+    if let Some(projection) = cache.projection() {
+        start_projector(context, groups, handles, "breaker_copies_redis", "Redis", Breakers(projection));
+    }
+}
+
+fn start_projector<P: Projection>(
+    context: &NodeContext,
+    groups: &Groups,
+    handles: &GroupHandles,
+    name: &'static str,
+    store_name: &'static str,
+    projection: P,
+) where
+    Projector<P>: Worker,
+{
+    let projector = Projector::new(projector::Ports {
+        state: groups.state.clone(),
+        leadership: handles.control.watch.view.clone(),
+        projection,
+        store_name,
+        verify_interval: projector::VERIFY_INTERVAL,
+        clock: context.dyn_clock(),
+    });
+    context.tasks.spawn_worker(task(name), projector);
 }

@@ -1,20 +1,17 @@
-//! Assembles the parts of a node.
+//! Assembles the parts of a node: builds each from the settings and the ports of the others, and starts its tasks.
 
-pub mod api;
-mod backup;
-pub mod cache;
-pub mod delivery;
-pub mod embedded;
+mod api;
+mod cache;
+mod delivery;
+mod embedded;
 mod gauges;
-pub mod groups;
+mod groups;
 mod leader_tasks;
-pub mod message_plane;
 mod node;
 mod peers;
-pub mod postgres;
-mod projections;
+mod postgres;
 mod rabbitmq;
 mod span_export;
-pub mod transactions;
+mod transactions;
 
 pub use node::Node;

@@ -1,5 +1,6 @@
 //! Starts the parts of a node, each after those that it needs, and stops them in order.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use hub_api::ShutdownNotice;
 use hub_core::control::State;
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::port::{Clock, ClusterControl, Group, Replicator, StateMachine};
+use hub_core::port::{Backups, Clock, ClusterControl, Group, Replicator, StateMachine};
 use hub_core::time::{ClockSample, Timestamp};
 use hub_node_workers::clock::{
     ClockFollower, ClockSampler, DATE_WAIT_TIMEOUT, HubClock, SamplerMetrics, implausible_clock,
@@ -27,30 +28,29 @@ use tracing::{info, warn};
 
 use super::cache::Cache;
 use super::delivery::HealthPorts;
-use super::groups::{self, GroupControl, Groups};
+use super::groups::{self, GroupControl};
 use super::peers::TransportPeers;
-use super::{
-    api, backup, cache, delivery, gauges, leader_tasks, postgres, projections, span_export, transactions,
-};
+use super::{api, cache, delivery, gauges, leader_tasks, span_export, transactions};
 use crate::address::{self, AdvertisedAddrs, Listeners};
 use crate::admission::{Admission, NodeAddrs};
-use crate::auth;
+use crate::backup::{BackupPorts, BackupSource};
+use crate::bootstrap::init::{init_cluster, is_alone};
 use crate::bootstrap::quorum;
 use crate::cleanup::Cleanup;
 use crate::context::{NodeContext, metrics_error};
 use crate::data_folder::{DataFolder, Endpoints};
+use crate::database::{Database, url_of};
 use crate::error::CodedError;
+use crate::groups::Groups;
 use crate::identity::Identity;
 use crate::recover::first_start;
 use crate::settings::Settings;
-use crate::split_brain::fence;
-use crate::split_brain::fence::FenceReason;
+use crate::split_brain::fence::{self, FenceReason};
 use crate::startup_server::StartupServer;
 use crate::store_kind::StoreKind;
 use crate::watchers::drain::{self, IsLive};
-use crate::watchers::incidents;
-use crate::watchers::restore_hold;
-use crate::watchers::upgrade;
+use crate::watchers::{incidents, restore_hold, upgrade};
+use crate::{VERSION, auth};
 
 /// Time limit for the other nodes to report their clocks at the start.
 const CLOCK_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ pub struct Node {
     handles: GroupHandles,
     cluster: Arc<ControlPort>,
     is_live: IsLive,
-    leaving: ShutdownNotice,
+    shutdown_notice: ShutdownNotice,
 }
 
 impl Node {
@@ -103,7 +103,7 @@ impl Node {
         started
     }
 
-    /// Starts the parts in order: addresses, identity, clock, groups, membership, and then everything that uses them. `undo`
+    /// Starts the parts in order: addresses, identity, clock, groups, membership, and then everything that uses them. `cleanup`
     /// gets a step for each part that would outlive a failed start.
     async fn assemble(mut context: NodeContext, cleanup: &mut Cleanup) -> Result<Self, CodedError> {
         let access = auth::access(&context).await?;
@@ -113,7 +113,7 @@ impl Node {
         let own_ports = listeners.ports();
         let (startup, startup_closed) = StartupServer::open(&context, &listeners.rest)?;
         // The cluster admits only nodes with the same database, so this node must know its own before it asks.
-        let database = postgres::look(&context, &folder).await?;
+        let database = Database::connect(&context, &folder).await?;
         let mut membership = admission.resolve_identity(&mut folder, &listeners, &startup).await?;
         let identity = membership.identity.clone();
         let Listeners { rest, raft, advertised } = listeners;
@@ -138,18 +138,18 @@ impl Node {
         admission.announce(&groups, &transport, &identity, folder.identity_writer(), &advertised).await?;
         start_reconciler(&context, &transport, &groups, &identity);
         startup.report_waiting("waiting until a majority of the nodes that form the cluster votes");
-        quorum::wait_for_majority(&context, &groups, &identity).await;
+        quorum::wait_at_start(&context, &groups, &identity).await;
 
         let fenced = fence::watch(&context, &transport, &groups, &identity);
         let cache = cache::start(&context, &identity, &peers)?;
         let (cluster, handles) = control_port(&context, &transport, &groups, &peers, &cache, fenced);
         start_clock_sync(&context, &endpoints, &groups, &peers, &handles)?;
-        let is_live = live(&peers);
+        let is_live = liveness(&peers);
         start_state_watchers(&context, &transport, &groups, &handles, &is_live, &cache)?;
         let targets = targets(&context, own_ports, &groups);
         let health = start_delivery(&context, &transport, &groups, &handles, &cluster, &cache, &targets)?;
         let parts = api::Parts {
-            backups: backup::source(&context, &transport, &groups, folder.path()),
+            backups: backup_source(&context, &transport, &groups, folder.path()),
             store: Arc::clone(&groups.messages.store),
             transactions: Arc::clone(&groups.messages.transactions),
             audit: Arc::clone(&groups.messages.audit),
@@ -164,12 +164,12 @@ impl Node {
             targets,
             access,
         };
-        // The API takes over the listener once the startup port has sent its last answer.
+        // The API takes over the listener once the startup server has sent its last response.
         startup.close();
         let _closed = startup_closed.await;
-        let leaving = api::start(&context, parts, rest)?;
+        let shutdown_notice = api::start(&context, parts, rest)?;
         folder.write_endpoints(&endpoints)?;
-        Ok(Self { context, folder, endpoints, transport, groups, handles, cluster, is_live, leaving })
+        Ok(Self { context, folder, endpoints, transport, groups, handles, cluster, is_live, shutdown_notice })
     }
 
     /// The addresses at which this node can be reached.
@@ -202,11 +202,11 @@ impl Node {
     }
 
     /// Stops the node within the drain limit: reports that it is not ready, waits briefly, ends its own work, hands over the
-    /// leaderships, closes the connections and ends the rest. Stops at once if `orderly` is unset, as after a failure, or if
+    /// leaderships, closes the connections and ends the rest. Stops at once if `graceful` is unset, as after a failure, or if
     /// the majority that the messages need is lost.
     pub async fn stop(self, graceful: bool) {
         self.cluster.mark_stopping();
-        self.leaving.announce();
+        self.shutdown_notice.announce();
         let deadline = self.context.clock.instant() + self.context.settings.current().node.drain_limit;
         let last_stage = if !graceful {
             self.abort_work(deadline).await;
@@ -239,18 +239,18 @@ impl Node {
             tokio::time::sleep(delay).await;
             let reserved = TRANSFER_RESERVE.min(settings.node.drain_limit / 4);
             context.stop_stage(Stage::Work, deadline.checked_sub(reserved).unwrap_or(deadline)).await;
-            let hand_overs = handles.iter().map(|led| {
-                let name = led.group.as_str();
+            let transfers = handles.iter().map(|handle| {
+                let name = handle.group.as_str();
                 transfer_leadership(
                     name,
-                    &*led.admin,
+                    &*handle.admin,
                     endpoints.node_id,
                     &**is_live,
                     &*context.clock,
                     deadline,
                 )
             });
-            futures::future::join_all(hand_overs).await;
+            futures::future::join_all(transfers).await;
             context.stop_stage(Stage::Serve, deadline).await;
         };
         tokio::select! {
@@ -273,7 +273,7 @@ impl Node {
 /// Opens the data folder, if this node may start with it.
 fn open_data_folder(context: &NodeContext) -> Result<DataFolder, CodedError> {
     let folder = DataFolder::open(&context.config.node.data)?;
-    first_start::check(&folder)?;
+    first_start::ensure_not_interrupted(&folder)?;
     folder.check_store(StoreKind::from_config(&context.config))?;
     Ok(folder)
 }
@@ -317,48 +317,6 @@ async fn set_clock(context: &NodeContext, transport: &Transport, peers: &Peers, 
     context.clock.reset(&samples, Timestamp::EPOCH);
 }
 
-/// Creates the groups on the first node of a cluster, with itself as the only member. This happens only once: a second time
-/// would create another cluster.
-async fn init_cluster(
-    groups: &Groups,
-    identity: &Identity,
-    advertised: &AdvertisedAddrs,
-) -> Result<(), CodedError> {
-    if identity.established {
-        return check_logs(groups).await;
-    }
-    if !identity.founder {
-        return Ok(());
-    }
-    groups.control.initialize(&advertised.raft_addr).await?;
-    if let Some(messages) = &groups.messages.group {
-        messages.initialize(&advertised.raft_addr).await?;
-    }
-    Ok(())
-}
-
-/// Refuses a log that is empty although this node took part in its group: the node's votes are lost as well, and it might cast
-/// them again for another leader.
-async fn check_logs(groups: &Groups) -> Result<(), CodedError> {
-    let mut empty = groups.control.is_empty().await?.then_some("control");
-    if let Some(messages) = &groups.messages.group
-        && messages.is_empty().await?
-    {
-        empty = Some("messages");
-    }
-    let Some(name) = empty else { return Ok(()) };
-    let detail = format!("the log of {name} is empty, but this node took part in it before");
-    Err(CodedError::new(code::DAMAGED, detail))
-}
-
-/// Whether this node is its whole cluster. A node that has just joined may not have heard of the other members yet.
-fn is_alone(state: &State, identity: &Identity) -> bool {
-    if state.members.is_empty() {
-        return identity.founder;
-    }
-    state.members.keys().all(|node| Some(*node) == identity.node)
-}
-
 /// Starts the task that adds, promotes and removes members of the groups.
 fn start_reconciler(context: &NodeContext, transport: &Transport, groups: &Groups, identity: &Identity) {
     let options = ReconcilerOptions {
@@ -381,7 +339,7 @@ fn control_port(
     cache: &Cache,
     fenced: FenceReason,
 ) -> (Arc<ControlPort>, GroupHandles) {
-    let led = GroupHandles {
+    let handles = GroupHandles {
         control: group_handle(context, Group::Control, &groups.control, &groups.proposals()),
         messages: groups.messages.group.as_ref().map(|group| {
             group_handle(
@@ -397,7 +355,7 @@ fn control_port(
         generation: transport.generation(),
         state: groups.state.clone(),
         proposals: groups.proposals(),
-        groups: led.clone(),
+        groups: handles.clone(),
         peers: Arc::new(TransportPeers(peers.clone())),
         clock: Arc::clone(&context.clock),
         ids: Arc::clone(&context.ids),
@@ -409,7 +367,7 @@ fn control_port(
     transport.set_troubles_source(Arc::new(move || {
         weak_port.upgrade().map(|port| port.readiness().troubles()).unwrap_or_default()
     }));
-    (port, led)
+    (port, handles)
 }
 
 fn group_handle<M: StateMachine>(
@@ -433,10 +391,10 @@ fn start_clock_sync(
     peers: &Peers,
     handles: &GroupHandles,
 ) -> Result<(), CodedError> {
-    let asker = peers.clone();
+    let poller = peers.clone();
     let members = groups.state.clone();
     context.tasks.spawn_once(task("peers"), |_| async move {
-        asker.run(move || members.borrow().members.keys().copied().collect()).await;
+        poller.run(move || members.borrow().members.keys().copied().collect()).await;
         Ok(())
     });
     context.tasks.spawn_worker(
@@ -449,7 +407,7 @@ fn start_clock_sync(
         clock: Arc::clone(&context.clock),
         peers: Arc::new(TransportPeers(peers.clone())),
         floor: Box::new(move || state.borrow().clock),
-        groups: handles.iter().map(|led| led.watch.view.clone()).collect(),
+        groups: handles.iter().map(|handle| handle.watch.view.clone()).collect(),
     };
     let metrics = SamplerMetrics::register(&context.registry).map_err(metrics_error)?;
     context.tasks.spawn_once(task("clock"), |_| async move {
@@ -459,8 +417,8 @@ fn start_clock_sync(
     Ok(())
 }
 
-/// Tells whether a node answered recently.
-fn live(peers: &Peers) -> IsLive {
+/// Reports whether a node answered recently.
+fn liveness(peers: &Peers) -> IsLive {
     let peers = peers.clone();
     Arc::new(move |node| peers.live().contains(&node))
 }
@@ -474,17 +432,17 @@ fn start_state_watchers(
     is_live: &IsLive,
     cache: &Cache,
 ) -> Result<(), CodedError> {
-    let led = handles.clone();
     let state = groups.cluster.clone();
-    drain::watch(&context.tasks, transport, state, led, Arc::clone(is_live), context.dyn_clock());
+    drain::watch(&context.tasks, transport, state, handles.clone(), Arc::clone(is_live), context.dyn_clock());
     restore_hold::watch(context, groups.cluster.clone());
     let leadership = handles.control.watch.view.clone();
     incidents::watch(context, transport.node(), leadership, groups.state.clone());
     upgrade::watch(context, groups);
-    let shown = BreakerStateExporter::new(&context.registry, groups.state.clone()).map_err(metrics_error)?;
-    context.tasks.spawn_worker(task("breaker_state"), shown);
+    let exporter =
+        BreakerStateExporter::new(&context.registry, groups.state.clone()).map_err(metrics_error)?;
+    context.tasks.spawn_worker(task("breaker_state"), exporter);
     leader_tasks::start(context, groups, handles);
-    projections::start(context, groups, handles, cache);
+    leader_tasks::start_projectors(context, groups, handles, cache);
     Ok(())
 }
 
@@ -515,7 +473,7 @@ fn start_delivery(
         store: Arc::clone(&groups.messages.store),
         transactions: Arc::clone(&groups.messages.transactions),
         audit: Arc::clone(&groups.messages.audit),
-        leadership: handles.messages.as_ref().map(|led| led.watch.view.clone()),
+        leadership: handles.messages.as_ref().map(|handle| handle.watch.view.clone()),
         queue: Arc::clone(&groups.messages.queue),
         targets: targets.clone(),
         permits: cache.permits(context, groups.messages.group.is_some()),
@@ -527,33 +485,22 @@ fn start_delivery(
     Ok(health)
 }
 
-#[cfg(test)]
-mod tests {
-    use hub_core::control::Member;
-
-    use super::*;
-
-    #[test]
-    fn a_node_is_alone_until_it_knows_another_member() {
-        let member = |id| Member {
-            id,
-            incarnation: 1,
-            raft_addr: "127.0.0.1:1".into(),
-            rest_url: "http://127.0.0.1:2".into(),
-            version: "1".into(),
-            draining: false,
-            joined_at: Timestamp::EPOCH,
-        };
-        let fresh = Identity::joiner(1, StoreKind::Embedded);
-        let founder = fresh.as_founder(7);
-        let joiner = fresh.admitted(7, NodeId(2), 1);
-        let mut state = State::default();
-        assert!(is_alone(&state, &founder) && !is_alone(&state, &joiner));
-        state.members.insert(NodeId(1), member(NodeId(1)));
-        assert!(is_alone(&state, &founder) && !is_alone(&state, &joiner));
-        state.members.insert(NodeId(2), member(NodeId(2)));
-        assert!(!is_alone(&state, &founder) && !is_alone(&state, &joiner));
-        state.members.remove(&NodeId(1));
-        assert!(is_alone(&state, &joiner), "only this one is left");
-    }
+/// Takes backups of this node, whose data is in `folder`.
+fn backup_source(
+    context: &NodeContext,
+    transport: &Transport,
+    groups: &Groups,
+    folder: &Path,
+) -> Arc<dyn Backups> {
+    Arc::new(BackupSource::new(BackupPorts {
+        control: groups.control.clone(),
+        messages: groups.messages.group.clone(),
+        database: context.config.postgres.url.as_ref().map(url_of),
+        state: groups.state.clone(),
+        folder: folder.to_owned(),
+        limit: context.settings.select(|config| config.messages.disk_limit()),
+        generation: transport.generation(),
+        version: VERSION,
+        clock: context.dyn_clock(),
+    }))
 }

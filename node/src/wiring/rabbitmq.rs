@@ -25,7 +25,7 @@ const TASK: TaskKind = TaskKind {
     on_cancel: OnCancel::Finish,
 };
 
-/// Connects to the broker, if one is configured. The store is built with the returned outlet.
+/// Connects to the broker, if one is configured. The store is built with the returned publisher.
 ///
 /// # Errors
 /// The broker permanently refuses this hub, with a code.
@@ -74,7 +74,7 @@ async fn check_broker(
     Ok(())
 }
 
-/// The delivery queue over the broker and a store that was built with its outlet.
+/// The delivery queue over the broker and a store that was built with its publisher.
 pub(super) fn attach<S: OutboxStore + DeliveryQueue>(
     context: &NodeContext,
     broker: Broker,

@@ -7,10 +7,10 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::targets::TargetPolicy;
 use hub_node_workers::worker::transaction::{LocalNotifier, Ports, TransactionGauges};
 
-use super::delivery::outbound;
-use super::groups::Groups;
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
+use crate::groups::Groups;
+use crate::outbound;
 
 const DRIVER_TASK: TaskKind = TaskKind {
     name: "transactions",
@@ -26,7 +26,7 @@ const NOTIFIER_TASK: TaskKind = TaskKind { name: "transaction_news", stage: Stag
 ///
 /// # Errors
 /// The client for calls to participants cannot be set up.
-pub fn start(
+pub(crate) fn start(
     context: &NodeContext,
     node: NodeId,
     groups: &Groups,
@@ -37,7 +37,7 @@ pub fn start(
         registry: groups.state.clone(),
         control: groups.proposals(),
         store: Arc::clone(&groups.messages.transactions),
-        outbound: outbound(context, Arc::new(targets.clone()))?,
+        outbound: outbound::client(context, Arc::new(targets.clone()))?,
         breakers: groups.breakers.clone(),
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),

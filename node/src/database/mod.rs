@@ -1,11 +1,15 @@
 //! What commands and the start share about the message database: its URL, and the codes of its errors.
 
+mod monitor;
+
 use hub_core::error::{Code, code};
 use hub_storage::postgres::SetupError;
 use secrecy::SecretString;
 
 use crate::config::Secret;
 use crate::error::CodedError;
+
+pub(crate) use monitor::Database;
 
 /// The URL in the type that the store expects.
 #[must_use]

@@ -1,0 +1,218 @@
+//! The state of the message database. The start brings the database up to date, and waits while it does not answer. From then
+//! on, the node polls it for `/readyz`.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use hub_core::port::{Check, CheckStatus, Clock};
+use hub_storage::postgres::{Prepared, Store, prepare};
+use secrecy::SecretString;
+use tokio::sync::watch;
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use super::{coded_error, url_of};
+use crate::context::NodeContext;
+use crate::data_folder::{DataFolder, DatabasePin};
+use crate::error::CodedError;
+
+/// How long the start itself waits for the server. After that, the wait continues while the node runs.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for a later attempt: migrations may take a while.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time after a failed attempt, and between two checks of a server that works.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A server that takes longer than this to answer counts as unavailable.
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The state of the database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum DatabaseStatus {
+    /// It has not answered since the start.
+    Connecting(String),
+    /// It answers; its version.
+    Available(String),
+    /// It works, but will soon stop accepting messages; its version, and why.
+    Warning(String, &'static str),
+    /// It answers, but accepts no writes; its version.
+    ReadOnly(String),
+    /// It answers, but no message can be written; its version, and why.
+    WritesBlocked(String, String),
+    /// It has answered before, but no longer does.
+    Unreachable(String),
+}
+
+impl DatabaseStatus {
+    fn check(&self) -> Check {
+        let (status, detail) = match self {
+            Self::Connecting(reason) => (CheckStatus::Failing, format!("waiting for PostgreSQL: {reason}")),
+            Self::Available(version) => (CheckStatus::Ok, format!("PostgreSQL {version} answers")),
+            Self::Warning(version, why) => (
+                CheckStatus::Degraded,
+                format!("PostgreSQL {version} answers; in a few days no message can be written: {why}"),
+            ),
+            Self::WritesBlocked(version, why) => {
+                (CheckStatus::Failing, format!("PostgreSQL {version} accepts no messages: {why}"))
+            }
+            Self::ReadOnly(version) => (
+                CheckStatus::Failing,
+                format!("PostgreSQL {version} takes no writes: it is a standby, or was made read-only"),
+            ),
+            Self::Unreachable(reason) => {
+                (CheckStatus::Failing, format!("PostgreSQL does not answer: {reason}"))
+            }
+        };
+        Check { name: "store", status, detail }
+    }
+}
+
+/// How this node knows the database that holds its messages.
+struct DatabaseBinding {
+    pin: DatabasePin,
+    /// Another database that the operator accepts.
+    accepted: Option<Uuid>,
+}
+
+impl DatabaseBinding {
+    /// Refuses a database that does not hold the messages of this node.
+    fn check(&self, found: &Prepared) -> Result<(), CodedError> {
+        self.pin.check(Uuid::from_u128(found.id), found.copy, self.accepted)
+    }
+}
+
+/// The database that stores the messages of this node.
+pub(crate) struct Database {
+    clock: Arc<dyn Clock>,
+    url: SecretString,
+    binding: DatabaseBinding,
+    /// The id of the database, for the other nodes.
+    id: Arc<OnceLock<u128>>,
+    /// The server's version, if it answered at the start.
+    version: Option<String>,
+    status: watch::Sender<DatabaseStatus>,
+}
+
+impl Database {
+    /// Brings the database up to date, if one is configured and answers at once.
+    ///
+    /// # Errors
+    /// The database permanently rejects this hub, with a code. If it does not answer, [`Self::monitor`] waits for it.
+    pub(crate) async fn connect(
+        context: &NodeContext,
+        folder: &DataFolder,
+    ) -> Result<Option<Self>, CodedError> {
+        let settings = &context.config.postgres;
+        let Some(url) = &settings.url else { return Ok(None) };
+        let mut database = Self {
+            clock: context.dyn_clock(),
+            url: url_of(url),
+            binding: DatabaseBinding { pin: folder.database_pin(), accepted: settings.accept_database },
+            id: Arc::clone(&context.database_id),
+            version: None,
+            status: watch::Sender::new(DatabaseStatus::Connecting("it was not asked yet".to_owned())),
+        };
+        match prepare(&database.url, database.clock.instant() + STARTUP_TIMEOUT).await {
+            Ok(prepared) => database.version = Some(database.accept(prepared)?),
+            Err(error) if error.is_permanent() => return Err(coded_error(error)),
+            Err(error) => {
+                warn!(reason = %error, "waiting for the database; until it answers, this node is not ready");
+                database.set_status(DatabaseStatus::Connecting(error.to_string()));
+            }
+        }
+        Ok(Some(database))
+    }
+
+    pub(crate) const fn url(&self) -> &SecretString {
+        &self.url
+    }
+
+    /// Returns a function that reads the current check for `/readyz`.
+    pub(crate) fn readiness(&self) -> impl Fn() -> Check + use<> {
+        let status = self.status.subscribe();
+        move || status.borrow().check()
+    }
+
+    /// Brings the database up to date as soon as it answers, then checks whether it still does. Runs until the database
+    /// permanently rejects this hub.
+    pub(crate) async fn monitor(mut self, store: Store) -> Result<(), CodedError> {
+        let version = match self.version.take() {
+            Some(version) => version,
+            None => self.wait_until_prepared().await?,
+        };
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let status = self.poll(&store, version.clone()).await;
+            self.log_status(&status);
+            self.set_status(status);
+        }
+    }
+
+    /// Marks a prepared database as available, if it holds the messages of this node. Returns the server's version.
+    fn accept(&self, prepared: Prepared) -> Result<String, CodedError> {
+        self.binding.check(&prepared)?;
+        // The first id found is kept.
+        let _first = self.id.set(prepared.id);
+        info!(
+            version = prepared.server,
+            migrations_applied = prepared.applied_migrations,
+            "the database is up to date"
+        );
+        self.set_status(DatabaseStatus::Available(prepared.server.clone()));
+        Ok(prepared.server)
+    }
+
+    async fn poll(&self, store: &Store, version: String) -> DatabaseStatus {
+        if let Some(why) = store.write_problem() {
+            return DatabaseStatus::WritesBlocked(version, why);
+        }
+        match store.is_writable(self.clock.instant() + PING_TIMEOUT).await {
+            Ok(true) => match store.warning() {
+                Some(why) => DatabaseStatus::Warning(version, why),
+                None => DatabaseStatus::Available(version),
+            },
+            Ok(false) => DatabaseStatus::ReadOnly(version),
+            Err(error) => DatabaseStatus::Unreachable(error.to_string()),
+        }
+    }
+
+    async fn wait_until_prepared(&self) -> Result<String, CodedError> {
+        loop {
+            match prepare(&self.url, self.clock.instant() + PREPARE_TIMEOUT).await {
+                Ok(prepared) => return self.accept(prepared),
+                Err(error) if error.is_permanent() => return Err(coded_error(error)),
+                Err(error) => {
+                    if self.set_status(DatabaseStatus::Connecting(error.to_string())) {
+                        warn!(reason = %error, "still waiting for the database");
+                    }
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    /// Logs one line for each change of state, but not for each new reason why the database does not answer.
+    fn log_status(&self, status: &DatabaseStatus) {
+        let before = self.status.borrow().check().status;
+        let check = status.check();
+        match (before, check.status) {
+            (CheckStatus::Ok | CheckStatus::Degraded, CheckStatus::Failing) => {
+                warn!(reason = check.detail, "messages are refused until the database is back")
+            }
+            (CheckStatus::Failing, CheckStatus::Ok | CheckStatus::Degraded) => {
+                info!(found = check.detail, "messages are accepted again")
+            }
+            _ => {}
+        }
+    }
+
+    /// Records the state; returns whether it has changed.
+    fn set_status(&self, status: DatabaseStatus) -> bool {
+        self.status.send_if_modified(|current| {
+            let changed = *current != status;
+            if changed {
+                *current = status;
+            }
+            changed
+        })
+    }
+}

@@ -1,0 +1,99 @@
+//! The Raft groups of a running node, and its message store, whatever its kind. The rest of the node reaches the store only
+//! through these ports, and through its group if the nodes themselves store the messages.
+
+use std::sync::Arc;
+
+use hub_core::control::{Command, Machine, Reply, State};
+use hub_core::port::{
+    AuditLog, BreakerProjection, DeliveryQueue, MessageStore, Replicator, TransactionProjection,
+    TransactionStore,
+};
+use hub_node_workers::control_port::StoreChecks;
+use hub_node_workers::worker::breaker;
+use hub_node_workers::worker::delivery::Handle;
+use hub_raft::{ControlGroup, Group, View};
+use hub_storage::sqlite::SqliteMachine;
+use tokio::sync::watch;
+
+use crate::context::NodeContext;
+
+/// The Raft group that stores messages on the nodes themselves.
+pub(crate) type MessageGroup = Group<SqliteMachine>;
+
+/// The groups and the message store.
+pub(crate) struct Groups {
+    /// Members, services and settings.
+    pub control: ControlGroup,
+    /// The control state as this node has applied it.
+    pub view: View<Machine>,
+    /// The control state, with notification of its changes.
+    pub state: watch::Receiver<State>,
+    /// The same, with notification only when the members, the formats or the restore hold change.
+    pub cluster: watch::Receiver<State>,
+    /// The messages.
+    pub messages: MessagePlane,
+    /// The delivery slots.
+    pub delivery: Handle,
+    /// This node's view of the targets' breakers.
+    pub breakers: breaker::Handle,
+}
+
+impl Groups {
+    /// The checks of the store, of the results of deliveries, and of the certificates.
+    pub(crate) fn checks(&self, context: &NodeContext) -> StoreChecks {
+        let store = Arc::clone(&self.messages.checks);
+        let delivery = self.delivery.clone();
+        let tls = context.tls.clone();
+        Arc::new(move || store().into_iter().chain(delivery.results_check()).chain(tls.checks()).collect())
+    }
+
+    /// Proposes control commands.
+    #[must_use]
+    pub(crate) fn proposals(&self) -> Arc<dyn Replicator<Command, Reply>> {
+        Arc::new(self.control.clone())
+    }
+
+    /// Leaves the groups and closes the logs.
+    pub(crate) async fn shutdown(self) {
+        let Self { control, view, state, cluster, messages, delivery, breakers } = self;
+        drop((view, state, cluster, delivery, breakers));
+        tokio::join!(control.shutdown(), messages.shutdown());
+    }
+}
+
+/// Projections of the control state in the database.
+pub(crate) struct Projections {
+    /// The breakers.
+    pub breakers: Arc<dyn BreakerProjection>,
+    /// The transactions.
+    pub transactions: Arc<dyn TransactionProjection>,
+}
+
+/// The message store, and everything that belongs to it.
+pub(crate) struct MessagePlane {
+    /// The messages.
+    pub store: Arc<dyn MessageStore>,
+    /// Messages that wait for a transaction, and transactions that have ended.
+    pub transactions: Arc<dyn TransactionStore>,
+    /// The log of operator actions.
+    pub audit: Arc<dyn AuditLog>,
+    /// The messages to deliver.
+    pub queue: Arc<dyn DeliveryQueue>,
+    /// The replicated group that stores them; `None` if a database does.
+    pub group: Option<MessageGroup>,
+    /// Projections for programs that query the database; `None` if there is none.
+    pub projections: Option<Projections>,
+    /// The checks of the store, and of the split-brain detector.
+    pub checks: StoreChecks,
+}
+
+impl MessagePlane {
+    /// Leaves the group and closes everything that is open.
+    pub(crate) async fn shutdown(self) {
+        let Self { store, transactions, audit, queue, group, projections, checks } = self;
+        drop((store, transactions, audit, queue, projections, checks));
+        if let Some(group) = group {
+            group.shutdown().await;
+        }
+    }
+}
