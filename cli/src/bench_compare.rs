@@ -4,7 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hub_devtools::bench::{CompareOptions, Comparison};
+use hub_devtools::bench::{self, BenchDatabase, CompareOptions, Comparison};
+use hub_storage::postgres::{ScratchDatabase, SetupError, SnapshotGuard};
+use message_hub_client::source;
 use secrecy::SecretString;
 
 use super::bench::{Progress, to_failure};
@@ -40,7 +42,7 @@ impl CompareArgs {
         data: Option<PathBuf>,
         receiver: IpAddr,
         (database, rabbitmq): (Option<SecretString>, Option<SecretString>),
-    ) -> Result<Comparison, Failure> {
+    ) -> Result<Comparison<Postgres>, Failure> {
         let own = std::env::current_exe().map_err(Failure::failed)?;
         let others = self
             .against
@@ -50,7 +52,6 @@ impl CompareArgs {
         let options = CompareOptions {
             programs: std::iter::once(own).chain(others).collect(),
             etcd: arg_parsers::optional_path(self.etcd.as_deref())?,
-            database,
             rabbitmq,
             only: self.only.clone(),
             rounds: self.rounds.into(),
@@ -59,17 +60,50 @@ impl CompareArgs {
             data,
             receiver,
         };
-        Comparison::new(options).map_err(to_failure)
+        let database = database.as_ref().map(Postgres::new).transpose().map_err(to_failure)?;
+        Comparison::new(options, database).map_err(to_failure)
     }
 }
 
-pub(super) async fn run(comparison: &Comparison, output: Output) -> Result<(), Failure> {
-    let voice = Progress::new();
-    let report = comparison.run(&|text| voice.report(text)).await.map_err(to_failure)?;
-    voice.finish();
-    let heads = report.headers();
-    let heads: Vec<&str> = heads.iter().map(String::as_str).collect();
-    output.rows(&heads, &report.rows(), &serde_json::to_value(&report).map_err(Failure::failed)?)?;
+/// The scratch database of a comparison, on the user's server.
+pub(super) struct Postgres(ScratchDatabase);
+
+impl Postgres {
+    /// Chooses a random name for it. Nothing is created yet.
+    fn new(server: &SecretString) -> Result<Self, bench::Error> {
+        let id = source::request_key().map_err(message_hub_client::Error::from)?;
+        ScratchDatabase::new(server, &id).map(Self).map_err(bench::Error::database)
+    }
+}
+
+impl BenchDatabase for Postgres {
+    type Snapshot = SnapshotGuard;
+    type Error = SetupError;
+
+    fn url(&self) -> SecretString {
+        self.0.url()
+    }
+
+    async fn recreate(&self) -> Result<(), SetupError> {
+        self.0.recreate().await
+    }
+
+    async fn remove(&self) -> Result<(), SetupError> {
+        self.0.remove().await
+    }
+
+    async fn hold_snapshot(&self) -> Result<SnapshotGuard, SetupError> {
+        self.0.hold_snapshot().await
+    }
+}
+
+pub(super) async fn run(comparison: &Comparison<Postgres>, output: Output) -> Result<(), Failure> {
+    let progress = Progress::new();
+    let report = comparison.run(&|text| progress.report(text)).await.map_err(to_failure)?;
+    progress.finish();
+    let headers = report.headers();
+    let headers: Vec<&str> = headers.iter().map(String::as_str).collect();
+    output.rows(&headers, &report.rows(), &serde_json::to_value(&report).map_err(Failure::failed)?)?;
     if report.lost > 0 {
         output::note(&format!("{} accepted messages or transactions were lost", report.lost));
         return Err(Failure::Reported(Exit::Failed));

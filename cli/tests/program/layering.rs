@@ -38,7 +38,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("message-hub-client", &["hub-core", "hub-tls"]),
     // They start nodes as processes.
-    ("hub-devtools", &["hub-core", "hub-outbound", "hub-storage", "message-hub-client"]),
+    ("hub-devtools", &["hub-core", "hub-outbound", "message-hub-client"]),
     (
         "message-hub",
         &[

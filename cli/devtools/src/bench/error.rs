@@ -44,7 +44,7 @@ pub enum Error {
     },
     /// The database of a comparison cannot be created, used or removed.
     #[error(transparent)]
-    Database(#[from] hub_storage::postgres::SetupError),
+    Database(Box<dyn std::error::Error + Send + Sync>),
     /// The arguments cannot be used.
     #[error("{0}")]
     Usage(String),
@@ -54,4 +54,11 @@ pub enum Error {
     /// The cluster did not reach a state in time.
     #[error("{0}")]
     Timeout(String),
+}
+
+impl Error {
+    /// Wraps an error of a [`BenchDatabase`](super::BenchDatabase).
+    pub fn database(error: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::Database(Box::new(error))
+    }
 }

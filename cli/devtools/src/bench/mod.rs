@@ -21,7 +21,7 @@ mod usage;
 mod verify;
 
 pub use backlog::{BacklogOptions, BacklogReport, run as run_backlog};
-pub use compare::{CompareOptions, CompareReport, Comparison};
+pub use compare::{BenchDatabase, CompareOptions, CompareReport, Comparison};
 pub use connection::{Connection, Origin};
 pub use data_dir::{FileSystem, TempDataDir};
 pub use error::Error;

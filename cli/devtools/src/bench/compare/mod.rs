@@ -8,8 +8,6 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hub_storage::postgres::ScratchDatabase;
-use message_hub_client::source;
 use secrecy::SecretString;
 
 use self::metric::{Measurement, Metric};
@@ -33,8 +31,6 @@ pub struct CompareOptions {
     pub programs: Vec<PathBuf>,
     /// The program of etcd, as a peer for writes that a majority stores.
     pub etcd: Option<PathBuf>,
-    /// A PostgreSQL server. Each measurement on it gets a new database.
-    pub database: Option<SecretString>,
     /// A RabbitMQ server, for measurements with PostgreSQL.
     pub rabbitmq: Option<SecretString>,
     /// Makes only the measurements whose names contain one of these texts; all if there are none.
@@ -51,12 +47,29 @@ pub struct CompareOptions {
     pub receiver: IpAddr,
 }
 
+/// A PostgreSQL database that a comparison may destroy.
+pub trait BenchDatabase {
+    /// Keeps PostgreSQL from vacuuming deleted rows, until it is dropped.
+    type Snapshot;
+    /// Why the server cannot be used.
+    type Error: std::error::Error + Send + Sync + 'static;
+
+    /// The URL that the nodes connect to.
+    fn url(&self) -> SecretString;
+    /// Creates the database empty, in place of the one before.
+    fn recreate(&self) -> impl Future<Output = Result<(), Self::Error>>;
+    /// Removes the database, if it was created.
+    fn remove(&self) -> impl Future<Output = Result<(), Self::Error>>;
+    /// Takes a snapshot of the database.
+    fn hold_snapshot(&self) -> impl Future<Output = Result<Self::Snapshot, Self::Error>>;
+}
+
 /// A comparison. After [`run`](Self::run) has ended or was dropped, call [`clear`](Self::clear).
-pub struct Comparison {
+pub struct Comparison<D> {
     options: CompareOptions,
     trials: Vec<Trial>,
     /// New for each measurement, so that no program finds the tables or the rows of another.
-    database: Option<ScratchDatabase>,
+    database: Option<D>,
 }
 
 /// The results of one trial, with one entry for each round.
@@ -65,15 +78,13 @@ struct Rounds {
     puts: Vec<f64>,
 }
 
-impl Comparison {
-    /// Chooses the measurements.
+impl<D: BenchDatabase> Comparison<D> {
+    /// Chooses the measurements. Those on PostgreSQL need a `database`.
     ///
     /// # Errors
-    /// When the options choose none, or the URL of the database is not valid.
-    pub fn new(options: CompareOptions) -> Result<Self, Error> {
-        let trials = trial::select(&options)?;
-        let id = source::request_key().map_err(message_hub_client::Error::from)?;
-        let database = options.database.as_ref().map(|url| ScratchDatabase::new(url, &id)).transpose()?;
+    /// When the options choose none.
+    pub fn new(options: CompareOptions, database: Option<D>) -> Result<Self, Error> {
+        let trials = trial::select(&options, database.is_some())?;
         Ok(Self { options, trials, database })
     }
 
@@ -85,7 +96,7 @@ impl Comparison {
         let CompareOptions { programs, rounds, duration, data, .. } = &self.options;
         // A server that cannot be used should not end the comparison after minutes.
         if let Some(database) = &self.database {
-            database.recreate().await?;
+            database.recreate().await.map_err(Error::database)?;
         }
         let empty = || Rounds { programs: programs.iter().map(|_| Vec::new()).collect(), puts: Vec::new() };
         let mut found: Vec<Rounds> = self.trials.iter().map(|_| empty()).collect();
@@ -117,7 +128,7 @@ impl Comparison {
     /// When the server refuses or does not answer.
     pub async fn clear(&self) -> Result<(), Error> {
         match &self.database {
-            Some(database) => Ok(database.remove().await?),
+            Some(database) => database.remove().await.map_err(Error::database),
             None => Ok(()),
         }
     }
@@ -131,7 +142,7 @@ impl Comparison {
         let database = self.database.as_ref().filter(|_| trial.store != Store::BuiltIn);
         let mut servers = Vec::new();
         if let Some(database) = database {
-            database.recreate().await?;
+            database.recreate().await.map_err(Error::database)?;
             servers.push(("DATABASE_URL", database.url()));
         }
         if let Some(url) = self.options.rabbitmq.as_ref().filter(|_| trial.store == Store::RabbitMq) {
@@ -155,7 +166,7 @@ impl Comparison {
         let mut harness = Harness::build(&harness).await?;
         harness.open().await?;
         let _snapshot = match database.filter(|_| trial.store == Store::OldSnapshot) {
-            Some(database) => Some(database.hold_snapshot().await?),
+            Some(database) => Some(database.hold_snapshot().await.map_err(Error::database)?),
             None => None,
         };
         let measured = run_workload(&mut harness, &trial.workload).await?;

@@ -67,7 +67,7 @@ impl Trial {
 }
 
 /// The trials that the options ask for, and have the servers for.
-pub(super) fn select(options: &CompareOptions) -> Result<Vec<Trial>, Error> {
+pub(super) fn select(options: &CompareOptions, has_database: bool) -> Result<Vec<Trial>, Error> {
     let messages = SteadyOptions {
         operation: Operation::Messages,
         clients: CLIENTS,
@@ -81,7 +81,7 @@ pub(super) fn select(options: &CompareOptions) -> Result<Vec<Trial>, Error> {
     };
     let mut trials: Vec<Trial> = [one_node(messages, options), three_nodes(messages), faults(options)]
         .into_iter()
-        .chain(options.database.as_ref().map(|_| on_servers(messages)))
+        .chain(has_database.then(|| on_servers(messages)))
         .flatten()
         .filter(|trial| trial.store != Store::RabbitMq || options.rabbitmq.is_some())
         .collect();
@@ -201,7 +201,6 @@ mod tests {
         CompareOptions {
             programs: Vec::new(),
             etcd: None,
-            database: None,
             rabbitmq: None,
             only: only.iter().map(|text| (*text).to_owned()).collect(),
             rounds: 1,
@@ -212,31 +211,31 @@ mod tests {
         }
     }
 
-    fn stores(options: &CompareOptions) -> Vec<Store> {
-        let mut stores: Vec<Store> = select(options).unwrap().iter().map(|trial| trial.store).collect();
+    fn stores(options: &CompareOptions, has_database: bool) -> Vec<Store> {
+        let mut stores: Vec<Store> =
+            select(options, has_database).unwrap().iter().map(|trial| trial.store).collect();
         stores.dedup();
         stores
     }
 
     #[test]
     fn a_server_is_measured_only_if_it_is_given() {
-        assert_eq!(stores(&options(&[])), [Store::BuiltIn]);
-        let postgres = CompareOptions { database: Some("postgres://db".into()), ..options(&[]) };
-        assert_eq!(stores(&postgres).last(), Some(&Store::Postgres));
-        let both = CompareOptions { rabbitmq: Some("amqp://broker".into()), ..postgres };
-        assert_eq!(stores(&both).last(), Some(&Store::RabbitMq));
+        assert_eq!(stores(&options(&[]), false), [Store::BuiltIn]);
+        assert_eq!(stores(&options(&[]), true).last(), Some(&Store::Postgres));
+        let both = CompareOptions { rabbitmq: Some("amqp://broker".into()), ..options(&[]) };
+        assert_eq!(stores(&both, true).last(), Some(&Store::RabbitMq));
     }
 
     #[test]
     fn trials_are_chosen_by_a_part_of_their_name() {
-        let trials = select(&options(&[" Idle", "backlog"])).unwrap();
+        let trials = select(&options(&[" Idle", "backlog"]), false).unwrap();
         let names: Vec<&str> = trials.iter().map(|trial| trial.name).collect();
         assert_eq!(names, ["one node, a backlog", "one node, idle"]);
     }
 
     #[test]
     fn a_name_that_matches_nothing_is_refused_with_those_that_do() {
-        let error = select(&options(&["idle", "bakclog"])).err().unwrap().to_string();
+        let error = select(&options(&["idle", "bakclog"]), false).err().unwrap().to_string();
         assert!(error.contains("\"bakclog\"") && error.contains("one node, a backlog"), "{error}");
     }
 }
