@@ -207,8 +207,8 @@ mod tests {
 
     #[test]
     fn an_authority_stays_and_issues_more() {
-        let place = tempfile::tempdir().unwrap();
-        let folder = place.path().join("certs");
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().join("certs");
         let first = Authority::open(&folder).unwrap();
         let one = first.issue(&names(&["hub-1", "10.0.0.1"])).unwrap();
         let kept = fs::read(folder.join("authority.pem")).unwrap();
@@ -226,7 +226,7 @@ mod tests {
             assert_eq!(mode(&path), 0o600, "{}", path.display());
         }
         // Others may read the certificates, as far as the user lets them read any file.
-        let usual = place.path().join("usual");
+        let usual = dir.path().join("usual");
         fs::write(&usual, "").unwrap();
         for path in [one.certificate, folder.join("authority.pem")] {
             assert_eq!(mode(&path), mode(&usual) & 0o644, "{}", path.display());

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::LocalBoxFuture;
 use hyper::{Method, Uri};
 use message_hub_client::source;
 use serde::Serialize;
@@ -102,77 +101,75 @@ impl BacklogReport {
     }
 }
 
-/// Runs the measurement; `say` gets progress messages. The services of the stage must be paused.
+/// Runs the measurement; `progress` gets progress messages. The services of the harness must be paused.
 ///
 /// # Errors
 /// When nothing is accepted any more.
-pub fn run<'a>(
-    harness: &'a Harness,
-    options: &'a BacklogOptions,
-    progress: &'a dyn Fn(&str),
-) -> LocalBoxFuture<'a, Result<BacklogReport, Error>> {
-    Box::pin(async move {
-        let operation = |operation| SteadyOptions {
-            operation,
-            clients: options.clients,
-            duration: options.probe,
-            warm_up: Duration::ZERO,
-            rate: None,
-            content_bytes: options.content_bytes,
-            deliver: false,
-            idle_timeout: options.idle_timeout,
-            lose_one: false,
-        };
-        let mut singles = clients(harness, &operation(Operation::Messages))?;
-        let mut batches = clients(harness, &operation(Operation::Batch(100)))?;
-        let mut steps = Vec::new();
-        let mut failures = BTreeMap::new();
-        let mut depth = 0;
-        let mut empty = 0;
-        loop {
-            let measured = Load { duration: options.probe, rate: None }.run(&mut singles).await?;
-            let seconds = measured.elapsed.as_secs_f64().max(f64::EPSILON);
-            let accepted_per_s = measured.units as f64 / seconds;
-            progress(&format!("{depth} messages wait: {accepted_per_s:.0} accepted a second"));
-            merge_failures(&mut failures, measured.failures);
-            let page = measure_listing(harness, &mut failures).await?;
-            steps.push(Step { depth, accepted_per_s, accept: measured.latency, page });
-            depth += measured.units;
-            if depth >= options.up_to {
-                break;
-            }
-            let next = options.up_to.min(depth + options.step.max(1));
-            while depth < next {
-                let filled = Load { duration: ROUND_DURATION, rate: None }.run(&mut batches).await?;
-                merge_failures(&mut failures, filled.failures);
-                depth += filled.units;
-                empty = if filled.units == 0 { empty + 1 } else { 0 };
-                if empty > MAX_EMPTY_ROUNDS {
-                    return Err(Error::Timeout(format!(
-                        "nothing is accepted any more with {depth} messages waiting"
-                    )));
-                }
+pub async fn run(
+    harness: &Harness,
+    options: &BacklogOptions,
+    progress: &dyn Fn(&str),
+) -> Result<BacklogReport, Error> {
+    let operation = |operation| SteadyOptions {
+        operation,
+        clients: options.clients,
+        duration: options.probe,
+        warm_up: Duration::ZERO,
+        rate: None,
+        content_bytes: options.content_bytes,
+        deliver: false,
+        idle_timeout: options.idle_timeout,
+        lose_one: false,
+    };
+    let mut singles = clients(harness, &operation(Operation::Messages))?;
+    let mut batches = clients(harness, &operation(Operation::Batch(100)))?;
+    let mut steps = Vec::new();
+    let mut failures = BTreeMap::new();
+    let mut depth = 0;
+    let mut empty = 0;
+    loop {
+        let measured = Load { duration: options.probe, rate: None }.run(&mut singles).await?;
+        let seconds = measured.elapsed.as_secs_f64().max(f64::EPSILON);
+        let accepted_per_s = measured.units as f64 / seconds;
+        progress(&format!("{depth} messages wait: {accepted_per_s:.0} accepted a second"));
+        merge_failures(&mut failures, measured.failures);
+        let page = measure_listing(harness, &mut failures).await?;
+        steps.push(Step { depth, accepted_per_s, accept: measured.latency, page });
+        depth += measured.units;
+        if depth >= options.up_to {
+            break;
+        }
+        let next = options.up_to.min(depth + options.step.max(1));
+        while depth < next {
+            let filled = Load { duration: ROUND_DURATION, rate: None }.run(&mut batches).await?;
+            merge_failures(&mut failures, filled.failures);
+            depth += filled.units;
+            empty = if filled.units == 0 { empty + 1 } else { 0 };
+            if empty > MAX_EMPTY_ROUNDS {
+                return Err(Error::Timeout(format!(
+                    "nothing is accepted any more with {depth} messages waiting"
+                )));
             }
         }
-        progress("delivering them");
-        let began = source::instant();
-        harness.set_delivery(true).await?;
-        harness.ledger.wait_settled(options.idle_timeout).await;
-        let seconds = began.elapsed().as_secs_f64().max(f64::EPSILON);
-        let totals = harness.ledger.lock().totals();
-        // If messages are missing, the last `quiet` period was spent waiting for them.
-        let waited = if totals.missing() > 0 { options.idle_timeout.as_secs_f64() } else { 0.0 };
-        Ok(BacklogReport {
-            subject: "backlog",
-            nodes: harness.nodes(),
-            steps,
-            accepted: totals.accepted,
-            delivered_per_s: totals.delivered as f64 / (seconds - waited).max(f64::EPSILON),
-            lost: totals.missing(),
-            duplicated: totals.duplicates,
-            failures,
-            file_system: harness.file_system.clone(),
-        })
+    }
+    progress("delivering them");
+    let began = source::instant();
+    harness.set_delivery(true).await?;
+    harness.ledger.wait_settled(options.idle_timeout).await;
+    let seconds = began.elapsed().as_secs_f64().max(f64::EPSILON);
+    let totals = harness.ledger.lock().totals();
+    // If messages are missing, the last `idle_timeout` period was spent waiting for them.
+    let waited = if totals.missing() > 0 { options.idle_timeout.as_secs_f64() } else { 0.0 };
+    Ok(BacklogReport {
+        subject: "backlog",
+        nodes: harness.nodes(),
+        steps,
+        accepted: totals.accepted,
+        delivered_per_s: totals.delivered as f64 / (seconds - waited).max(f64::EPSILON),
+        lost: totals.missing(),
+        duplicated: totals.duplicates,
+        failures,
+        file_system: harness.file_system.clone(),
     })
 }
 
@@ -188,9 +185,9 @@ async fn measure_listing(
     let mut latencies = Latencies::new()?;
     for _ in 0..PAGES {
         for connection in &mut connections {
-            let asked = source::instant();
+            let began = source::instant();
             match connection.request(Method::GET, &path, None, Bytes::new(), REQUEST_TIMEOUT).await {
-                Ok(reply) if reply.status.is_success() => latencies.record(asked.elapsed()),
+                Ok(reply) if reply.status.is_success() => latencies.record(began.elapsed()),
                 Ok(reply) => *failures.entry(failure_reason(&reply)).or_default() += 1,
                 Err(words) => *failures.entry(words).or_default() += 1,
             }

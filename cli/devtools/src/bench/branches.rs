@@ -97,7 +97,7 @@ impl BranchLedger {
         sum
     }
 
-    /// Waits until all agree, or no participant was called for `quiet`.
+    /// Waits until all agree, or no participant was called for `idle_timeout`.
     pub(super) async fn wait_settled(&self, branches: u32, idle_timeout: Duration) -> Agreement {
         loop {
             let changed = self.changed.notified();
@@ -114,13 +114,13 @@ mod tests {
     use super::*;
 
     /// The agreement of two branches after these calls, in this order.
-    fn found(calls: &[(u32, Call)], told: Option<Outcome>) -> Agreement {
+    fn found(calls: &[(u32, Call)], reported: Option<Outcome>) -> Agreement {
         let branches = BranchLedger::default();
         for (branch, call) in calls {
             branches.record_call(1, *branch, *call, Duration::ZERO);
         }
-        if let Some(told) = told {
-            branches.record_outcome(1, told);
+        if let Some(reported) = reported {
+            branches.record_outcome(1, reported);
         }
         branches.agreement(2)
     }

@@ -59,14 +59,17 @@ fn find_mount(mounts: &str, path: &Path) -> Option<FileSystem> {
     let mut best: Option<(usize, FileSystem)> = None;
     for line in mounts.lines() {
         let Some((before, after)) = line.split_once(" - ") else { continue };
-        let Some(place) = before.split(' ').nth(4) else { continue };
+        let Some(mount_point) = before.split(' ').nth(4) else { continue };
         let mut rest = after.split(' ');
         let (Some(kind), Some(device)) = (rest.next(), rest.next()) else { continue };
-        let longer = best.as_ref().is_none_or(|(length, _)| place.len() >= *length);
-        if longer && path.starts_with(place) {
-            let found =
-                FileSystem { kind: kind.to_owned(), mounted_at: place.to_owned(), device: device.to_owned() };
-            best = Some((place.len(), found));
+        let longer = best.as_ref().is_none_or(|(length, _)| mount_point.len() >= *length);
+        if longer && path.starts_with(mount_point) {
+            let found = FileSystem {
+                kind: kind.to_owned(),
+                mounted_at: mount_point.to_owned(),
+                device: device.to_owned(),
+            };
+            best = Some((mount_point.len(), found));
         }
     }
     best.map(|(_, found)| found)

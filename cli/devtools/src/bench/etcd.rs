@@ -44,11 +44,11 @@ impl RequestFn for Client {
         let put =
             PutRequest { key: format!("bench-{}", self.number).into_bytes(), value: vec![b'x'; VALUE_BYTES] };
         let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
-        let answer = self
+        let response = self
             .grpc
             .unary(tonic::Request::new(put), path, ProstCodec::<PutRequest, PutResponse>::default())
             .await;
-        answer.map(|_| 1).map_err(|status| status.code().to_string())
+        response.map(|_| 1).map_err(|status| status.code().to_string())
     }
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn put_rate(
     count: usize,
     duration: Duration,
 ) -> Result<f64, Error> {
-    let place = TempDataDir::new(data)?;
+    let data_dir = TempDataDir::new(data)?;
     // Free ports: one for clients and one for members each.
     let listeners: Result<Vec<TcpListener>, _> =
         (0..2 * MEMBERS).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
@@ -67,18 +67,18 @@ pub(super) async fn put_rate(
         listeners.and_then(|all| all.iter().map(|listener| Ok(listener.local_addr()?.port())).collect());
     let urls: Vec<String> =
         ports.map_err(Error::Receiver)?.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
-    let (clients, peers) = urls.split_at(MEMBERS);
+    let (client_urls, peers) = urls.split_at(MEMBERS);
     let cluster: Vec<String> = peers.iter().enumerate().map(|(at, url)| format!("m{at}={url}")).collect();
     let mut members = Vec::new();
-    for (at, (client, peer)) in clients.iter().zip(peers).enumerate() {
-        members.push(spawn_member(program, place.path(), at, (client, peer), &cluster.join(","))?);
+    for (at, (client, peer)) in client_urls.iter().zip(peers).enumerate() {
+        members.push(spawn_member(program, data_dir.path(), at, (client, peer), &cluster.join(","))?);
     }
-    let mut shots = Vec::with_capacity(count);
-    for (number, url) in clients.iter().cycle().take(count).enumerate() {
+    let mut clients = Vec::with_capacity(count);
+    for (number, url) in client_urls.iter().cycle().take(count).enumerate() {
         let endpoint = Endpoint::from_shared(url.clone()).map_err(|error| Error::Usage(error.to_string()))?;
-        shots.push(Client { grpc: Grpc::new(endpoint.connect_lazy()), number });
+        clients.push(Client { grpc: Grpc::new(endpoint.connect_lazy()), number });
     }
-    let rate = measure(&mut shots, duration).await;
+    let rate = measure(&mut clients, duration).await;
     drop(members);
     rate
 }

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use hyper::header::HeaderValue;
 use hyper::{Method, Uri};
@@ -105,74 +104,72 @@ impl FailoverReport {
     }
 }
 
-/// Runs the measurement; `say` gets progress messages.
+/// Runs the measurement; `progress` gets progress messages.
 ///
 /// # Errors
 /// When there is no leader for too long, or a node does not come back.
-pub fn run<'a>(
-    harness: &'a mut Harness,
-    options: &'a FailoverOptions,
-    progress: &'a dyn Fn(&str),
-) -> LocalBoxFuture<'a, Result<FailoverReport, Error>> {
-    Box::pin(async move {
-        let in_database = !harness.view().await?.groups.contains_key("messages");
-        let (group, watched) = match (options.control, in_database) {
-            (true, _) => ("control", Duration::ZERO),
-            (false, true) => ("control", OBSERVATION_WINDOW),
-            (false, false) => ("messages", Duration::ZERO),
-        };
-        let nodes = harness.nodes();
-        let mut probe = Prober::new(harness, options.control)?;
-        let mut latencies = Latencies::new()?;
-        let mut usual = Latencies::new()?;
-        let mut gaps_ms = Vec::with_capacity(options.kills);
-        for kill in 1..=options.kills {
-            let leader = leader(harness, group).await?;
-            probe.exclude(nodes, leader);
-            probe.warm_up(harness).await?;
-            if !watched.is_zero() {
-                usual.record(probe.gap_after(harness, source::instant(), watched).await?);
-            }
-            let killed = source::instant();
-            if options.freeze {
-                harness.own_cluster()?.freeze(leader)?;
-            } else {
-                harness.own_cluster()?.kill(leader).await?;
-            }
-            let gap = probe.gap_after(harness, killed, watched).await?;
+pub async fn run(
+    harness: &mut Harness,
+    options: &FailoverOptions,
+    progress: &dyn Fn(&str),
+) -> Result<FailoverReport, Error> {
+    let in_database = !harness.view().await?.groups.contains_key("messages");
+    let (group, watched) = match (options.control, in_database) {
+        (true, _) => ("control", Duration::ZERO),
+        (false, true) => ("control", OBSERVATION_WINDOW),
+        (false, false) => ("messages", Duration::ZERO),
+    };
+    let nodes = harness.nodes();
+    let mut probe = Prober::new(harness, options.control)?;
+    let mut latencies = Latencies::new()?;
+    let mut usual = Latencies::new()?;
+    let mut gaps_ms = Vec::with_capacity(options.kills);
+    for kill in 1..=options.kills {
+        let leader = leader(harness, group).await?;
+        probe.exclude(nodes, leader);
+        probe.warm_up(harness).await?;
+        if !watched.is_zero() {
+            usual.record(probe.gap_after(harness, source::instant(), watched).await?);
+        }
+        let killed = source::instant();
+        if options.freeze {
+            harness.own_cluster()?.freeze(leader)?;
+        } else {
             harness.own_cluster()?.kill(leader).await?;
-            latencies.record(gap);
-            gaps_ms.push((gap.as_secs_f64() * 1e6).round() / 1e3);
-            progress(&format!(
-                "kill {kill} of {}: node {} led {group}, gap {} ms",
-                options.kills,
-                leader + 1,
-                gap.as_millis()
-            ));
-            harness.own_cluster()?.restart(leader)?;
-            harness.own_cluster()?.wait_ready(MAX_GAP).await?;
-            tokio::time::sleep(options.kill_interval).await;
         }
-        if !options.control {
-            progress("waiting for the last deliveries");
-            harness.ledger.wait_settled(options.idle_timeout).await;
-        }
-        let totals = harness.ledger.lock().totals();
-        Ok(FailoverReport {
-            subject: "failover",
-            writes: if options.control { "registrations" } else { "messages" },
-            group,
-            nodes: harness.nodes(),
-            kills: options.kills,
-            gaps_ms,
-            gap: latencies.quantiles(),
-            usual_gap: (!watched.is_zero()).then(|| usual.quantiles()),
-            accepted: probe.accepted,
-            lost: totals.missing(),
-            duplicated: totals.duplicates,
-            failures: probe.failures,
-            file_system: harness.file_system.clone(),
-        })
+        let gap = probe.gap_after(harness, killed, watched).await?;
+        harness.own_cluster()?.kill(leader).await?;
+        latencies.record(gap);
+        gaps_ms.push((gap.as_secs_f64() * 1e6).round() / 1e3);
+        progress(&format!(
+            "kill {kill} of {}: node {} led {group}, gap {} ms",
+            options.kills,
+            leader + 1,
+            gap.as_millis()
+        ));
+        harness.own_cluster()?.restart(leader)?;
+        harness.own_cluster()?.wait_ready(MAX_GAP).await?;
+        tokio::time::sleep(options.kill_interval).await;
+    }
+    if !options.control {
+        progress("waiting for the last deliveries");
+        harness.ledger.wait_settled(options.idle_timeout).await;
+    }
+    let totals = harness.ledger.lock().totals();
+    Ok(FailoverReport {
+        subject: "failover",
+        writes: if options.control { "registrations" } else { "messages" },
+        group,
+        nodes: harness.nodes(),
+        kills: options.kills,
+        gaps_ms,
+        gap: latencies.quantiles(),
+        usual_gap: (!watched.is_zero()).then(|| usual.quantiles()),
+        accepted: probe.accepted,
+        lost: totals.missing(),
+        duplicated: totals.duplicates,
+        failures: probe.failures,
+        file_system: harness.file_system.clone(),
     })
 }
 

@@ -183,7 +183,7 @@ impl Harness {
         Ok(())
     }
 
-    /// Keeps the receiver of a single service until the stage ends, so that the service can take its last messages even after
+    /// Keeps the receiver of a single service until the harness ends, so that the service can take its last messages even after
     /// the measurement was stopped.
     pub(super) fn keep_receiver(&self, receiver: Receiver) -> Rc<Receiver> {
         let receiver = Rc::new(receiver);

@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
 use message_hub_client::source;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -102,56 +101,54 @@ impl IsolationReport {
     }
 }
 
-/// Runs the measurement; `say` gets progress messages. All targets of the stage stay healthy; one more is registered that
+/// Runs the measurement; `progress` gets progress messages. All targets of the harness stay healthy; one more is registered that
 /// hangs.
 ///
 /// # Errors
 /// When the target cannot be registered, or latencies cannot be counted.
-pub fn run<'a>(
-    harness: &'a Harness,
-    options: &'a IsolationOptions,
-    progress: &'a dyn Fn(&str),
-) -> LocalBoxFuture<'a, Result<IsolationReport, Error>> {
-    Box::pin(async move {
-        let (hold, held) = watch::channel(false);
-        let ledger = Arc::new(SharedLedger::new()?);
-        let hangs = Receiver::start_holding(options.receiver, Arc::clone(&ledger), held).await?;
-        let hangs = harness.keep_receiver(hangs);
-        harness.register(HANGING_TARGET, &hangs.url()?).await?;
-        let mut clients = target_clients(harness, options, &ledger)?;
-        progress("warming up");
-        let mut failures = BTreeMap::new();
-        let load = Load { duration: options.round, rate: Some(options.rate) };
-        load.run(&mut clients).await?;
-        progress("all targets are healthy");
-        let well = rounds(harness, options, &mut clients, &mut failures).await?;
-        progress("one target hangs");
-        hold.send_replace(true);
-        let before = hangs.attempts();
-        let hanging = rounds(harness, options, &mut clients, &mut failures).await?;
-        let tried = hangs.attempts() - before;
-        progress("the target has recovered; waiting for its messages");
-        hold.send_replace(false);
-        let healed = source::instant();
-        ledger.wait_settled(options.idle_timeout).await;
-        let [others, one] = [harness.ledger.lock().totals(), ledger.lock().totals()];
-        Ok(IsolationReport {
-            subject: "isolation",
-            nodes: harness.nodes(),
-            targets: harness.targets.len() + 1,
-            rate: options.rate,
-            all_well: well.0,
-            one_hangs: hanging.0,
-            p99_moved_percent: (hanging.0.p99_ms / well.0.p99_ms.max(f64::EPSILON) - 1.0) * 100.0,
-            accept: [well.1, hanging.1],
-            tried,
-            caught_up_s: (one.missing() == 0).then(|| healed.elapsed().as_secs_f64()),
-            accepted: others.accepted + one.accepted,
-            lost: others.missing() + one.missing(),
-            duplicated: others.duplicates + one.duplicates,
-            failures,
-            file_system: harness.file_system.clone(),
-        })
+pub async fn run(
+    harness: &Harness,
+    options: &IsolationOptions,
+    progress: &dyn Fn(&str),
+) -> Result<IsolationReport, Error> {
+    let (hold, held) = watch::channel(false);
+    let ledger = Arc::new(SharedLedger::new()?);
+    let hangs = Receiver::start_holding(options.receiver, Arc::clone(&ledger), held).await?;
+    let hangs = harness.keep_receiver(hangs);
+    harness.register(HANGING_TARGET, &hangs.url()?).await?;
+    let mut clients = target_clients(harness, options, &ledger)?;
+    progress("warming up");
+    let mut failures = BTreeMap::new();
+    let load = Load { duration: options.round, rate: Some(options.rate) };
+    load.run(&mut clients).await?;
+    progress("all targets are healthy");
+    let well = rounds(harness, options, &mut clients, &mut failures).await?;
+    progress("one target hangs");
+    hold.send_replace(true);
+    let before = hangs.attempts();
+    let hanging = rounds(harness, options, &mut clients, &mut failures).await?;
+    let tried = hangs.attempts() - before;
+    progress("the target has recovered; waiting for its messages");
+    hold.send_replace(false);
+    let healed = source::instant();
+    ledger.wait_settled(options.idle_timeout).await;
+    let [others, one] = [harness.ledger.lock().totals(), ledger.lock().totals()];
+    Ok(IsolationReport {
+        subject: "isolation",
+        nodes: harness.nodes(),
+        targets: harness.targets.len() + 1,
+        rate: options.rate,
+        all_well: well.0,
+        one_hangs: hanging.0,
+        p99_moved_percent: (hanging.0.p99_ms / well.0.p99_ms.max(f64::EPSILON) - 1.0) * 100.0,
+        accept: [well.1, hanging.1],
+        tried,
+        caught_up_s: (one.missing() == 0).then(|| healed.elapsed().as_secs_f64()),
+        accepted: others.accepted + one.accepted,
+        lost: others.missing() + one.missing(),
+        duplicated: others.duplicates + one.duplicates,
+        failures,
+        file_system: harness.file_system.clone(),
     })
 }
 
@@ -161,7 +158,7 @@ fn target_clients(
     options: &IsolationOptions,
     ledger: &Arc<SharedLedger>,
 ) -> Result<Vec<Client>, Error> {
-    let subject = SteadyOptions {
+    let steady = SteadyOptions {
         operation: Operation::Messages,
         clients: options.clients,
         duration: options.round,
@@ -173,7 +170,7 @@ fn target_clients(
         lose_one: false,
     };
     let targets = harness.targets.len() + 1;
-    let numbered = clients(harness, &subject)?.into_iter().enumerate();
+    let numbered = clients(harness, &steady)?.into_iter().enumerate();
     Ok(numbered
         .map(|(number, client)| match number % targets {
             0 => client.sending_to(HANGING_TARGET, ledger),

@@ -177,7 +177,7 @@ impl SharedLedger {
         self.drop_next.store(true, Ordering::Relaxed);
     }
 
-    /// Waits until everything accepted has arrived, or nothing has arrived for `quiet`.
+    /// Waits until everything accepted has arrived, or nothing has arrived for `idle_timeout`.
     pub async fn wait_settled(&self, idle_timeout: Duration) {
         let mut before = self.lock().totals();
         while before.missing() > 0 {

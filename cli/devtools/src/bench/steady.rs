@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::LocalBoxFuture;
 use hyper::{Method, Uri};
 use message_hub_client::source;
 use serde::Deserialize;
@@ -58,44 +57,42 @@ pub struct SteadyOptions {
     pub lose_one: bool,
 }
 
-/// Runs the measurement; `say` gets progress messages.
+/// Runs the measurement; `progress` gets progress messages.
 ///
 /// # Errors
 /// When the measurement cannot be made; lost messages are not an error but part of the report.
-pub fn run<'a>(
-    harness: &'a Harness,
-    options: &'a SteadyOptions,
-    progress: &'a dyn Fn(&str),
-) -> LocalBoxFuture<'a, Result<Report, Error>> {
-    Box::pin(async move {
-        let mut shots = clients(harness, options)?;
-        if !options.warm_up.is_zero() {
-            progress("warming up");
-            Load { duration: options.warm_up, rate: options.rate }.run(&mut shots).await?;
-        }
-        harness.ledger.lock().reset_latencies();
-        if options.lose_one {
-            harness.ledger.lose_one();
-        }
-        let before = harness.usage();
-        let own_before = Usage::of(std::process::id()).unwrap_or_default();
-        let delivered_before = harness.ledger.lock().totals().delivered;
-        progress(&format!("measuring for {:.0} s", options.duration.as_secs_f64()));
-        let outcome = Load { duration: options.duration, rate: options.rate }.run(&mut shots).await?;
-        let delivered = harness.ledger.lock().totals().delivered.saturating_sub(delivered_before);
-        let own_used = Usage::of(std::process::id()).unwrap_or_default().cpu_s - own_before.cpu_s;
-        let mut report = report(harness, options, &outcome, delivered);
-        report.generator_cpu_s = own_used;
-        if options.operation.has_messages() {
-            add_totals(harness, options, &mut report, progress).await?;
-        }
-        report.node_usage = harness.used_since(&before).await;
-        let written: u64 = report.node_usage.iter().map(|usage| usage.written_bytes).sum();
-        if harness.cluster.is_some() && outcome.units > 0 {
-            report.written_bytes_per_message = Some(written as f64 / outcome.units as f64);
-        }
-        Ok(report)
-    })
+pub async fn run(
+    harness: &Harness,
+    options: &SteadyOptions,
+    progress: &dyn Fn(&str),
+) -> Result<Report, Error> {
+    let mut clients = clients(harness, options)?;
+    if !options.warm_up.is_zero() {
+        progress("warming up");
+        Load { duration: options.warm_up, rate: options.rate }.run(&mut clients).await?;
+    }
+    harness.ledger.lock().reset_latencies();
+    if options.lose_one {
+        harness.ledger.lose_one();
+    }
+    let before = harness.usage();
+    let own_before = Usage::of(std::process::id()).unwrap_or_default();
+    let delivered_before = harness.ledger.lock().totals().delivered;
+    progress(&format!("measuring for {:.0} s", options.duration.as_secs_f64()));
+    let outcome = Load { duration: options.duration, rate: options.rate }.run(&mut clients).await?;
+    let delivered = harness.ledger.lock().totals().delivered.saturating_sub(delivered_before);
+    let own_used = Usage::of(std::process::id()).unwrap_or_default().cpu_s - own_before.cpu_s;
+    let mut report = report(harness, options, &outcome, delivered);
+    report.generator_cpu_s = own_used;
+    if options.operation.has_messages() {
+        add_totals(harness, options, &mut report, progress).await?;
+    }
+    report.node_usage = harness.used_since(&before).await;
+    let written: u64 = report.node_usage.iter().map(|usage| usage.written_bytes).sum();
+    if harness.cluster.is_some() && outcome.units > 0 {
+        report.written_bytes_per_message = Some(written as f64 / outcome.units as f64);
+    }
+    Ok(report)
 }
 
 impl Operation {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::LocalBoxFuture;
 use hub_core::transaction::Outcome;
 use hyper::{Method, Uri};
 use message_hub_client::source;
@@ -24,7 +23,7 @@ use super::{Connection, Error, FileSystem, Harness, Load, NodeUsage, RequestFn};
 /// The group whose log holds the transactions.
 const GROUP: &str = "control";
 
-/// How transactions are measured. Each target of the stage is a branch of each of them.
+/// How transactions are measured. Each target of the harness is a branch of each of them.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionsOptions {
     /// Number of concurrent clients.
@@ -121,61 +120,58 @@ impl TransactionsReport {
     }
 }
 
-/// Runs the measurement; `say` gets progress messages.
+/// Runs the measurement; `progress` gets progress messages.
 ///
 /// # Errors
 /// When the measurement cannot be made; lost commits are not an error but part of the report.
-pub fn run<'a>(
-    harness: &'a Harness,
-    options: &'a TransactionsOptions,
-    progress: &'a dyn Fn(&str),
-) -> LocalBoxFuture<'a, Result<TransactionsReport, Error>> {
-    Box::pin(async move {
-        let overhead = Arc::new(Mutex::new(Latencies::new()?));
-        let mut clients = clients(harness, options, &overhead)?;
-        if !options.warm_up.is_zero() {
-            progress("warming up");
-            Load { duration: options.warm_up, rate: options.rate }.run(&mut clients).await?;
-        }
-        overhead.lock().clear();
-        if options.lose_one {
-            harness.branches().lose_one();
-        }
-        let before = harness.usage();
-        let entries_before = last_log_index(harness).await?;
-        progress(&format!("measuring for {:.0} s", options.duration.as_secs_f64()));
-        let outcome = Load { duration: options.duration, rate: options.rate }.run(&mut clients).await?;
-        let seconds = outcome.elapsed.as_secs_f64().max(f64::EPSILON);
-        progress("waiting for the last participants");
-        let agreement = harness.branches().wait_settled(branches(harness), options.idle_timeout).await;
-        let entries = entries_before
-            .zip(last_log_index(harness).await?)
-            .map(|(before, now)| now.saturating_sub(before));
-        let node_usage = harness.used_since(&before).await;
-        let written: u64 = node_usage.iter().map(|usage| usage.written_bytes).sum();
-        let each = |sum: u64| (outcome.units > 0).then(|| sum as f64 / outcome.units as f64);
-        let overhead = overhead.lock().quantiles();
-        Ok(TransactionsReport {
-            subject: "transactions",
-            nodes: harness.nodes(),
-            clients: options.clients,
-            branches: harness.targets.len(),
-            rate: options.rate,
-            seconds,
-            committed_per_s: outcome.units as f64 / seconds,
-            call: outcome.latency,
-            overhead,
-            entries_per_transaction: entries.and_then(each),
-            committed: agreement.committed,
-            lost: agreement.lost,
-            half_done: agreement.half_done,
-            unanswered: agreement.unanswered,
-            failures: outcome.failures,
-            written_bytes_per_transaction: each(written).filter(|_| harness.cluster.is_some()),
-            node_usage,
-            file_system: harness.file_system.clone(),
-            processors: std::thread::available_parallelism().map_or(1, usize::from),
-        })
+pub async fn run(
+    harness: &Harness,
+    options: &TransactionsOptions,
+    progress: &dyn Fn(&str),
+) -> Result<TransactionsReport, Error> {
+    let overhead = Arc::new(Mutex::new(Latencies::new()?));
+    let mut clients = clients(harness, options, &overhead)?;
+    if !options.warm_up.is_zero() {
+        progress("warming up");
+        Load { duration: options.warm_up, rate: options.rate }.run(&mut clients).await?;
+    }
+    overhead.lock().clear();
+    if options.lose_one {
+        harness.branches().lose_one();
+    }
+    let before = harness.usage();
+    let entries_before = last_log_index(harness).await?;
+    progress(&format!("measuring for {:.0} s", options.duration.as_secs_f64()));
+    let outcome = Load { duration: options.duration, rate: options.rate }.run(&mut clients).await?;
+    let seconds = outcome.elapsed.as_secs_f64().max(f64::EPSILON);
+    progress("waiting for the last participants");
+    let agreement = harness.branches().wait_settled(branches(harness), options.idle_timeout).await;
+    let entries =
+        entries_before.zip(last_log_index(harness).await?).map(|(before, now)| now.saturating_sub(before));
+    let node_usage = harness.used_since(&before).await;
+    let written: u64 = node_usage.iter().map(|usage| usage.written_bytes).sum();
+    let each = |sum: u64| (outcome.units > 0).then(|| sum as f64 / outcome.units as f64);
+    let overhead = overhead.lock().quantiles();
+    Ok(TransactionsReport {
+        subject: "transactions",
+        nodes: harness.nodes(),
+        clients: options.clients,
+        branches: harness.targets.len(),
+        rate: options.rate,
+        seconds,
+        committed_per_s: outcome.units as f64 / seconds,
+        call: outcome.latency,
+        overhead,
+        entries_per_transaction: entries.and_then(each),
+        committed: agreement.committed,
+        lost: agreement.lost,
+        half_done: agreement.half_done,
+        unanswered: agreement.unanswered,
+        failures: outcome.failures,
+        written_bytes_per_transaction: each(written).filter(|_| harness.cluster.is_some()),
+        node_usage,
+        file_system: harness.file_system.clone(),
+        processors: std::thread::available_parallelism().map_or(1, usize::from),
     })
 }
 

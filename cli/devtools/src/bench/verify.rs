@@ -59,7 +59,7 @@ async fn list(harness: &Harness, target: &str, found: &mut BTreeSet<u128>) -> Re
 async fn get(harness: &Harness, id: u128) -> Result<Option<String>, Error> {
     let id = uuid::Uuid::from_u128(id);
     match harness.client.send(Call::get(format!("/api/v1/messages/{id}"))).await {
-        Ok(answer) => Ok(Some(answer.json::<Item>()?.status)),
+        Ok(response) => Ok(Some(response.json::<Item>()?.status)),
         Err(client::Error::Refused(problem)) if problem.status == 404 => Ok(None),
         Err(error) => Err(error.into()),
     }

@@ -396,8 +396,8 @@ mod tests {
     /// The program is not a hub. The error shows why it ended, with the end of its log.
     #[tokio::test]
     async fn a_node_that_ends_at_once_is_told() {
-        let place = tempfile::tempdir().unwrap();
-        let program = place.path().join("node");
+        let dir = tempfile::tempdir().unwrap();
+        let program = dir.path().join("node");
         std::fs::write(&program, "#!/bin/sh\necho 'port is taken' >&2\nexit 7\n").unwrap();
         std::fs::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
         let error = DevCluster::start(&Options::new(program, 3)).await.unwrap_err();

@@ -146,8 +146,8 @@ mod tests {
 
     #[test]
     fn a_kept_folder_keeps_its_key() {
-        let place = tempfile::tempdir().unwrap();
-        let wanted = place.path().join("a/b");
+        let dir = tempfile::tempdir().unwrap();
+        let wanted = dir.path().join("a/b");
         let first = Folder::open(Some(&wanted), 3).unwrap().key().unwrap();
         let second = Folder::open(Some(&wanted), 3).unwrap().key().unwrap();
         assert_eq!(first.expose_secret(), second.expose_secret());
@@ -156,8 +156,8 @@ mod tests {
 
     #[test]
     fn a_folder_that_cannot_be_used_is_named_with_its_code() {
-        let place = tempfile::tempdir().unwrap();
-        let file = place.path().join("file");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
         fs::write(&file, "").unwrap();
         let wanted = file.join("below");
         let error = Folder::open(Some(&wanted), 3).unwrap_err();
@@ -183,11 +183,11 @@ mod tests {
 
     #[test]
     fn a_larger_cluster_is_not_cut() {
-        let place = tempfile::tempdir().unwrap();
-        fs::create_dir_all(place.path().join("node-5")).unwrap();
-        let error = Folder::open(Some(place.path()), 3).unwrap_err();
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join("node-5")).unwrap();
+        let error = Folder::open(Some(dir.path()), 3).unwrap_err();
         assert!(error.to_string().contains("--nodes 5"), "{error}");
-        assert!(Folder::open(Some(place.path()), 5).is_ok());
+        assert!(Folder::open(Some(dir.path()), 5).is_ok());
     }
 
     #[test]

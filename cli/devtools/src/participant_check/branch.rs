@@ -35,7 +35,7 @@ pub(super) enum Expected {
 /// One branch, which the participant may or may not know.
 #[derive(Debug)]
 pub(super) struct Branch<'a> {
-    pub(super) hub: &'a Coordinator,
+    pub(super) coordinator: &'a Coordinator,
     pub(super) transaction: Transaction,
     pub(super) participant: Participant,
     /// The highest epoch that was sent to the participant.
@@ -43,7 +43,7 @@ pub(super) struct Branch<'a> {
 }
 
 impl Branch<'_> {
-    /// Makes a call as a leader of this epoch, and expects the answer `due`.
+    /// Makes a call as a leader of this epoch, and requires the `expected` response.
     pub(super) async fn expect(&self, call: Call, epoch: u64, expected: Expected) -> Result<(), String> {
         self.expect_response(call, epoch, expected).await.map(drop)
     }
@@ -63,7 +63,7 @@ impl Branch<'_> {
         ))
     }
 
-    /// Makes a call as a leader of this epoch, and returns the answer if it is `due`.
+    /// Makes a call as a leader of this epoch, and returns the response if it is the `expected` one.
     async fn expect_response(
         &self,
         call: Call,
@@ -75,9 +75,9 @@ impl Branch<'_> {
             return Ok(response);
         }
         let hint = match (&response, expected) {
-            (CallResult::Response { status: 401 | 403, .. }, _) => self.hub.signature_hint(),
+            (CallResult::Response { status: 401 | 403, .. }, _) => self.coordinator.signature_hint(),
             (CallResult::NoResponse(class), _) if *class == TransportError::Broken.as_str() => {
-                self.hub.signature_hint()
+                self.coordinator.signature_hint()
             }
             (CallResult::Response { state: Some(BranchState::ReadOnly), .. }, Expected::Yes) => {
                 "; describe work that changes something with --metadata or --own-metadata"
@@ -153,16 +153,16 @@ impl Branch<'_> {
             transaction: &transaction,
             participant: &self.participant,
             call,
-            service: &self.hub.service,
-            instance: &self.hub.instance,
+            service: &self.coordinator.service,
+            instance: &self.coordinator.instance,
             epoch,
             // Far ahead, so that the participant does not ask for the outcome during the check.
             deadline: now.plus(Duration::from_secs(3_600)),
             now: Moment::without_offset(now),
             context: &unsampled_context(transaction.id, epoch.max(1)),
         };
-        match callback.request(self.hub.timeout) {
-            Some(request) => parse_response(&self.hub.outbound.call_with_body(request).await),
+        match callback.request(self.coordinator.timeout) {
+            Some(request) => parse_response(&self.coordinator.outbound.call_with_body(request).await),
             None => CallResult::NoResponse("no address"),
         }
     }
@@ -250,11 +250,11 @@ mod tests {
 
     #[test]
     fn a_wrong_state_is_told_with_the_right_one() {
-        let said = |status, state| CallResult::Response { status, state, reason: None };
-        let wrong = said(200, Some(BranchState::Prepared));
+        let response = |status, state| CallResult::Response { status, state, reason: None };
+        let wrong = response(200, Some(BranchState::Prepared));
         assert!(!Expected::Yes.is_met_by(&wrong, Call::Abort));
         assert_eq!(Expected::Yes.describe(&wrong, Call::Abort), "200, state aborted");
         assert_eq!(Expected::Yes.describe(&wrong, Call::Commit), "200, state committed");
-        assert_eq!(Expected::Yes.describe(&said(500, None), Call::Abort), "200");
+        assert_eq!(Expected::Yes.describe(&response(500, None), Call::Abort), "200");
     }
 }

@@ -156,7 +156,7 @@ impl Coordinator {
         };
         let cx = Context { clock: now(), index: 1, term: 1 };
         let transaction = Transaction::begin(TransactionId::issue(number(cluster), 1, chance), &begin, cx)?;
-        Ok(Branch { hub: self, transaction, participant, epoch: Cell::new(1) })
+        Ok(Branch { coordinator: self, transaction, participant, epoch: Cell::new(1) })
     }
 
     /// Runs a test with a new branch. After a failure, it tries to roll the branch back.

@@ -105,24 +105,24 @@ impl Duty {
     /// Tests the duty; an error says what went wrong. `None` if the test needs a restart, and there is no way to do one.
     pub(super) async fn check(
         self,
-        hub: &Coordinator,
+        coordinator: &Coordinator,
         restart: Option<&Restart>,
     ) -> Option<Result<(), String>> {
         Some(match self {
-            Self::Vote => check_vote(hub).await,
-            Self::Status => check_status(hub).await,
-            Self::Repeat => check_idempotence(hub).await,
-            Self::LatePrepare => check_late_prepare(hub).await,
-            Self::Overtaken => check_overtaken_prepare(hub).await,
-            Self::StaleEpoch => check_fencing(hub).await,
-            Self::UnknownCommit => check_unknown_branch(hub).await,
+            Self::Vote => check_vote(coordinator).await,
+            Self::Status => check_status(coordinator).await,
+            Self::Repeat => check_idempotence(coordinator).await,
+            Self::LatePrepare => check_late_prepare(coordinator).await,
+            Self::Overtaken => check_overtaken_prepare(coordinator).await,
+            Self::StaleEpoch => check_fencing(coordinator).await,
+            Self::UnknownCommit => check_unknown_branch(coordinator).await,
             Self::CommitAfterAbort => {
-                check_finality(hub, Call::Abort, Call::Commit, BranchState::Aborted).await
+                check_finality(coordinator, Call::Abort, Call::Commit, BranchState::Aborted).await
             }
             Self::AbortAfterCommit => {
-                check_finality(hub, Call::Commit, Call::Abort, BranchState::Committed).await
+                check_finality(coordinator, Call::Commit, Call::Abort, BranchState::Committed).await
             }
-            Self::Restart => check_durability(hub, restart?).await,
+            Self::Restart => check_durability(coordinator, restart?).await,
         })
     }
 }
@@ -130,119 +130,128 @@ impl Duty {
 const OUTCOMES: [(Call, BranchState); 2] =
     [(Call::Commit, BranchState::Committed), (Call::Abort, BranchState::Aborted)];
 
-async fn check_vote(hub: &Coordinator) -> Result<(), String> {
+async fn check_vote(coordinator: &Coordinator) -> Result<(), String> {
     for (end, _) in OUTCOMES {
-        hub.with_new_branch(async |branch| {
-            branch.expect_prepared().await?;
-            branch.expect(end, 1, Expected::Yes).await
-        })
-        .await?;
+        coordinator
+            .with_new_branch(async |branch| {
+                branch.expect_prepared().await?;
+                branch.expect(end, 1, Expected::Yes).await
+            })
+            .await?;
     }
     Ok(())
 }
 
-async fn check_status(hub: &Coordinator) -> Result<(), String> {
-    for (end, standing) in OUTCOMES {
-        hub.with_new_branch(async |branch| {
-            branch.expect_status(None).await?;
-            branch.expect(Call::Prepare, 1, Expected::Yes).await?;
-            branch.expect_status(Some(BranchState::Prepared)).await?;
-            branch.expect(end, 1, Expected::Yes).await?;
-            branch.expect_status(Some(standing)).await
-        })
-        .await?;
+async fn check_status(coordinator: &Coordinator) -> Result<(), String> {
+    for (end, state) in OUTCOMES {
+        coordinator
+            .with_new_branch(async |branch| {
+                branch.expect_status(None).await?;
+                branch.expect(Call::Prepare, 1, Expected::Yes).await?;
+                branch.expect_status(Some(BranchState::Prepared)).await?;
+                branch.expect(end, 1, Expected::Yes).await?;
+                branch.expect_status(Some(state)).await
+            })
+            .await?;
     }
     Ok(())
 }
 
 /// Makes two calls at once, and one more. The hub repeats a call whose answer is late, while the first may still be running.
-async fn check_idempotence(hub: &Coordinator) -> Result<(), String> {
+async fn check_idempotence(coordinator: &Coordinator) -> Result<(), String> {
     for (end, _) in OUTCOMES {
-        hub.with_new_branch(async |branch| {
-            for call in [Call::Prepare, end] {
-                let twice = tokio::join!(
-                    branch.expect(call, 1, Expected::Yes),
-                    branch.expect(call, 1, Expected::Yes)
-                );
-                twice.0.and(twice.1).map_err(|wrong| format!("of two calls at once, {wrong}"))?;
-                let again = branch.expect(call, 1, Expected::Yes).await;
-                again.map_err(|wrong| format!("when repeated, {wrong}"))?;
-            }
-            Ok(())
-        })
-        .await?;
+        coordinator
+            .with_new_branch(async |branch| {
+                for call in [Call::Prepare, end] {
+                    let twice = tokio::join!(
+                        branch.expect(call, 1, Expected::Yes),
+                        branch.expect(call, 1, Expected::Yes)
+                    );
+                    twice.0.and(twice.1).map_err(|wrong| format!("of two calls at once, {wrong}"))?;
+                    let again = branch.expect(call, 1, Expected::Yes).await;
+                    again.map_err(|wrong| format!("when repeated, {wrong}"))?;
+                }
+                Ok(())
+            })
+            .await?;
     }
     Ok(())
 }
 
-async fn check_late_prepare(hub: &Coordinator) -> Result<(), String> {
-    hub.with_new_branch(async |branch| {
-        branch.expect(Call::Abort, 1, Expected::Yes).await?;
-        branch.expect_status(Some(BranchState::Aborted)).await?;
-        branch.expect(Call::Prepare, 1, Expected::No).await?;
-        branch.expect_status(Some(BranchState::Aborted)).await
-    })
-    .await
+async fn check_late_prepare(coordinator: &Coordinator) -> Result<(), String> {
+    coordinator
+        .with_new_branch(async |branch| {
+            branch.expect(Call::Abort, 1, Expected::Yes).await?;
+            branch.expect_status(Some(BranchState::Aborted)).await?;
+            branch.expect(Call::Prepare, 1, Expected::No).await?;
+            branch.expect_status(Some(BranchState::Aborted)).await
+        })
+        .await
 }
 
-async fn check_overtaken_prepare(hub: &Coordinator) -> Result<(), String> {
+async fn check_overtaken_prepare(coordinator: &Coordinator) -> Result<(), String> {
     for _ in 0..RACE_RUNS {
-        hub.with_new_branch(async |branch| {
-            // The vote depends on which call came first. Either way the branch must have ended afterwards.
-            let (_vote, aborted) = tokio::join!(branch.vote(1), branch.expect(Call::Abort, 1, Expected::Yes));
-            aborted?;
-            let stands = branch.expect_status(Some(BranchState::Aborted)).await;
-            stands.map_err(|wrong| format!("prepare and abort came at the same time, and {wrong}"))
-        })
-        .await?;
+        coordinator
+            .with_new_branch(async |branch| {
+                // The vote depends on which call came first. Either way the branch must have ended afterwards.
+                let (_vote, aborted) =
+                    tokio::join!(branch.vote(1), branch.expect(Call::Abort, 1, Expected::Yes));
+                aborted?;
+                let stands = branch.expect_status(Some(BranchState::Aborted)).await;
+                stands.map_err(|wrong| format!("prepare and abort came at the same time, and {wrong}"))
+            })
+            .await?;
     }
     Ok(())
 }
 
-async fn check_fencing(hub: &Coordinator) -> Result<(), String> {
-    hub.with_new_branch(async |branch| {
-        branch.expect(Call::Prepare, 5, Expected::Yes).await?;
-        for call in [Call::Prepare, Call::Abort, Call::Commit] {
-            let stale = branch.expect(call, 4, Expected::Stale).await;
-            stale.map_err(|wrong| format!("from epoch 4 after 5, {wrong}"))?;
-        }
-        branch.expect_status(Some(BranchState::Prepared)).await?;
-        // A new leader repeats the old one's call. From then on, calls from the old one are refused.
-        branch.expect(Call::Prepare, 6, Expected::Yes).await?;
-        let stale = branch.expect(Call::Abort, 5, Expected::Stale).await;
-        stale.map_err(|wrong| format!("from epoch 5 after a repeat from 6, {wrong}"))?;
-        branch.expect(Call::Abort, 6, Expected::Yes).await
-    })
-    .await
+async fn check_fencing(coordinator: &Coordinator) -> Result<(), String> {
+    coordinator
+        .with_new_branch(async |branch| {
+            branch.expect(Call::Prepare, 5, Expected::Yes).await?;
+            for call in [Call::Prepare, Call::Abort, Call::Commit] {
+                let stale = branch.expect(call, 4, Expected::Stale).await;
+                stale.map_err(|wrong| format!("from epoch 4 after 5, {wrong}"))?;
+            }
+            branch.expect_status(Some(BranchState::Prepared)).await?;
+            // A new leader repeats the old one's call. From then on, calls from the old one are refused.
+            branch.expect(Call::Prepare, 6, Expected::Yes).await?;
+            let stale = branch.expect(Call::Abort, 5, Expected::Stale).await;
+            stale.map_err(|wrong| format!("from epoch 5 after a repeat from 6, {wrong}"))?;
+            branch.expect(Call::Abort, 6, Expected::Yes).await
+        })
+        .await
 }
 
-async fn check_unknown_branch(hub: &Coordinator) -> Result<(), String> {
-    hub.with_new_branch(async |branch| branch.expect(Call::Commit, 1, Expected::Unknown).await).await
+async fn check_unknown_branch(coordinator: &Coordinator) -> Result<(), String> {
+    coordinator.with_new_branch(async |branch| branch.expect(Call::Commit, 1, Expected::Unknown).await).await
 }
 
 async fn check_finality(
-    hub: &Coordinator,
+    coordinator: &Coordinator,
     first: Call,
     then: Call,
-    standing: BranchState,
+    state: BranchState,
 ) -> Result<(), String> {
-    hub.with_new_branch(async |branch| {
-        branch.expect(Call::Prepare, 1, Expected::Yes).await?;
-        branch.expect(first, 1, Expected::Yes).await?;
-        branch.expect(then, 1, Expected::No).await?;
-        branch.expect_status(Some(standing)).await
-    })
-    .await
+    coordinator
+        .with_new_branch(async |branch| {
+            branch.expect(Call::Prepare, 1, Expected::Yes).await?;
+            branch.expect(first, 1, Expected::Yes).await?;
+            branch.expect(then, 1, Expected::No).await?;
+            branch.expect_status(Some(state)).await
+        })
+        .await
 }
 
-async fn check_durability(hub: &Coordinator, restart: &Restart) -> Result<(), String> {
-    hub.with_new_branch(async |branch| {
-        branch.expect(Call::Prepare, 1, Expected::Yes).await?;
-        restart.run().await?;
-        let stands = branch.expect_status_within(Some(BranchState::Prepared), RESTART_TIMEOUT).await;
-        stands.map_err(|wrong| format!("after a restart, {wrong}"))?;
-        branch.expect(Call::Commit, 1, Expected::Yes).await?;
-        branch.expect_status(Some(BranchState::Committed)).await
-    })
-    .await
+async fn check_durability(coordinator: &Coordinator, restart: &Restart) -> Result<(), String> {
+    coordinator
+        .with_new_branch(async |branch| {
+            branch.expect(Call::Prepare, 1, Expected::Yes).await?;
+            restart.run().await?;
+            let stands = branch.expect_status_within(Some(BranchState::Prepared), RESTART_TIMEOUT).await;
+            stands.map_err(|wrong| format!("after a restart, {wrong}"))?;
+            branch.expect(Call::Commit, 1, Expected::Yes).await?;
+            branch.expect_status(Some(BranchState::Committed)).await
+        })
+        .await
 }

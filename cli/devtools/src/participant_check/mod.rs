@@ -31,14 +31,14 @@ pub struct Finding {
 ///
 /// # Errors
 /// Nothing answers at all.
-pub async fn run_checks(hub: &Coordinator, restart: Option<&Restart>) -> Result<Vec<Finding>, Error> {
-    if let CallResult::NoResponse(class) = hub.begin()?.status().await {
-        let hint = if class == TransportError::Broken.as_str() { hub.signature_hint() } else { "" };
+pub async fn run_checks(coordinator: &Coordinator, restart: Option<&Restart>) -> Result<Vec<Finding>, Error> {
+    if let CallResult::NoResponse(class) = coordinator.begin()?.status().await {
+        let hint = if class == TransportError::Broken.as_str() { coordinator.signature_hint() } else { "" };
         return Err(Error::Unreachable(class, hint));
     }
     let mut findings = Vec::new();
     for duty in Duty::ALL {
-        if let Some(tried) = duty.check(hub, restart).await {
+        if let Some(tried) = duty.check(coordinator, restart).await {
             findings.push(Finding { duty, passed: tried.is_ok(), found: tried.err(), rule: duty.rule() });
         }
     }

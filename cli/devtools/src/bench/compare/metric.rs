@@ -1,4 +1,4 @@
-//! The figures that a comparison takes from the result of a measurement.
+//! The metrics that a comparison takes from the result of a measurement.
 
 use std::time::Duration;
 
