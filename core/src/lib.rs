@@ -8,10 +8,7 @@ pub mod breaker;
 pub mod codec;
 pub mod control;
 pub mod delivery;
-pub mod error;
 pub mod fairness;
-pub mod hash;
-pub mod id;
 pub mod invariant;
 pub mod job;
 pub mod json;
@@ -28,4 +25,4 @@ pub mod time;
 pub mod trace;
 pub mod transaction;
 
-pub use hub_types::backoff;
+pub use hub_types::{backoff, error, hash, id};

@@ -1,5 +1,5 @@
-//! The crates of the workspace depend on each other in one direction: core is at the bottom, the program on top. Between api,
-//! raft, storage, outbound and telemetry, only tests have dependencies.
+//! The crates of the workspace depend on each other in one direction: the shared types and core are at the bottom, the program
+//! on top. Between api, raft, storage, outbound and telemetry, only tests have dependencies.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -8,16 +8,17 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
 /// Which workspace crates a crate may name, for any purpose.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("hub-core", &[]),
-    ("hub-tls", &["hub-core"]),
+    ("hub-types", &[]),
+    ("hub-core", &["hub-types"]),
+    ("hub-tls", &["hub-types"]),
     // It replaces a published crate that openraft uses.
     ("base2histogram", &[]),
     ("hub-raft", &["hub-core", "hub-tls"]),
     ("hub-storage", &["hub-core", "hub-tls", "hub-storage", "hub-test-servers"]),
     // Tests compare the document with what services get.
-    ("hub-api", &["hub-core", "hub-tls", "hub-outbound"]),
+    ("hub-api", &["hub-types", "hub-core", "hub-tls", "hub-outbound"]),
     // It calls the API like any other client.
-    ("hub-console", &[]),
+    ("hub-console", &["hub-types"]),
     ("hub-outbound", &["hub-core", "hub-tls"]),
     ("hub-telemetry", &["hub-core", "hub-tls"]),
     // Their tests use a real store.
@@ -36,12 +37,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hub-outbound",
         ],
     ),
-    ("message-hub-client", &["hub-core", "hub-tls"]),
+    // Its users must not compile the state machines of core.
+    ("message-hub-client", &["hub-types", "hub-tls"]),
     // They start nodes as processes.
     ("hub-devtools", &["hub-core", "hub-outbound", "message-hub-client"]),
     (
         "message-hub",
         &[
+            "hub-types",
             "hub-core",
             "hub-raft",
             "hub-storage",
@@ -73,7 +76,7 @@ fn workspace_crates_name_only_what_lies_below() -> anyhow::Result<()> {
     let members: BTreeSet<String> =
         metadata.workspace_packages().iter().map(|p| p.name.to_string()).collect();
     let known: BTreeSet<String> = ALLOWED_DEPENDENCIES.iter().map(|(name, _)| (*name).to_owned()).collect();
-    assert_eq!(members, known, "a new crate needs its place in ARROWS");
+    assert_eq!(members, known, "a new crate needs its place in ALLOWED_DEPENDENCIES");
     let mut wrong = Vec::new();
     for package in metadata.workspace_packages() {
         let allowed = ALLOWED_DEPENDENCIES

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
-use hub_core::error::chain;
+use hub_types::error::chain;
 use hyper::body::Incoming;
 use url::Url;
 

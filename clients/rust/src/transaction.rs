@@ -1,6 +1,6 @@
 //! A transaction to begin, in the words of the REST interface.
 
-use hub_core::id::{BranchId, ServiceName};
+use hub_types::id::{BranchId, ServiceName};
 use serde::Serialize;
 use serde_json::value::RawValue;
 

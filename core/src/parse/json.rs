@@ -1,8 +1,7 @@
 //! JSON that was written by hand or has passed through a shell.
 
+use hub_types::parse::{is_invisible, value};
 use serde_json::value::RawValue;
-
-use super::value::{is_invisible, value};
 
 /// Checks that the text is well-formed JSON, and returns it unchanged, but without quotes and invisible characters around it.
 ///

@@ -8,12 +8,11 @@ mod address;
 mod amount;
 mod duration;
 mod json;
-mod text;
-mod value;
 
 pub use address::{base_url, server_url};
 pub use amount::{boolean, number, size};
 pub use duration::{ParsedDuration, duration};
+pub use hub_types::parse::{
+    EncodingError, MIN_KEY_BYTES, keys, list, path, secret, text, token, utf8, value,
+};
 pub use json::json;
-pub use text::{EncodingError, secret, text, utf8};
-pub use value::{MIN_KEY_BYTES, keys, list, path, token, value};

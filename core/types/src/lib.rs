@@ -1,4 +1,10 @@
 //! The types that the hub shares with its clients: ids, error codes, and the bodies of requests and responses.
+//!
+//! The Rust client compiles this crate, so it holds no state machine and depends on little.
 
 pub mod backoff;
+pub mod error;
+pub mod hash;
+pub mod id;
 pub mod message_input;
+pub mod parse;

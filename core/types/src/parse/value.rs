@@ -14,7 +14,8 @@ const QUOTES: [(char, char); 6] = [
 ];
 
 /// Invisible characters around a value: blanks, line ends, byte-order marks, and marks for the direction of text.
-pub(super) fn is_invisible(character: char) -> bool {
+#[must_use]
+pub fn is_invisible(character: char) -> bool {
     character.is_whitespace()
         || matches!(character, '\0' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}' | '\u{feff}')
 }

@@ -28,7 +28,10 @@ pub struct IdError {
 }
 
 /// Reads an id of the kind that the command `issuer` prints.
-pub(crate) fn parse_id(text: &str, issuer: &'static str) -> Result<Uuid, IdError> {
+///
+/// # Errors
+/// The text is not a UUID.
+pub fn parse_id(text: &str, issuer: &'static str) -> Result<Uuid, IdError> {
     Uuid::parse_str(text).map_err(|_| IdError { issuer })
 }
 
