@@ -101,18 +101,37 @@ impl NewMessage {
     /// The message as receivers and callers see it, without the fields that only the store needs.
     #[must_use]
     pub fn to_message(&self) -> Message {
+        // No `..` here: decide for each new field whether receivers and callers see it.
+        let Self {
+            id,
+            sender,
+            target,
+            message_type,
+            content,
+            metadata,
+            correlation_id: _,
+            priority,
+            created_at,
+            deliver_at: _,
+            expires_at,
+            too_old_at: _,
+            max_retries,
+            traceparent,
+            idempotency: _,
+            hold: _,
+        } = self;
         Message {
-            id: self.id,
-            sender: self.sender.clone(),
-            target: self.target.clone(),
-            message_type: self.message_type.clone(),
-            content: self.content.clone(),
-            metadata: self.metadata.clone(),
-            priority: self.priority,
-            created_at: self.created_at,
-            expires_at: self.expires_at,
-            max_retries: self.max_retries,
-            traceparent: self.traceparent.clone(),
+            id: *id,
+            sender: sender.clone(),
+            target: target.clone(),
+            message_type: message_type.clone(),
+            content: content.clone(),
+            metadata: metadata.clone(),
+            priority: *priority,
+            created_at: *created_at,
+            expires_at: *expires_at,
+            max_retries: *max_retries,
+            traceparent: traceparent.clone(),
         }
     }
 
