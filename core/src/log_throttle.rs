@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 /// Time between two log lines about events of one kind.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Decides which events to report. A caller with many kinds should regularly ask which ones were [left out](Self::take_suppressed):
-/// this also forgets them.
+/// Decides which events to report. A caller with many kinds should regularly ask which ones were
+/// [suppressed](Self::take_suppressed): this also forgets them.
 #[derive(Debug)]
 pub struct LogThrottle<K>(Mutex<HashMap<K, LastLogged>>);
 
-/// When an event was last reported, and how many of its kind were left out since.
+/// When an event was last reported, and how many of its kind were suppressed since.
 #[derive(Debug)]
 struct LastLogged {
     at: Instant,
@@ -28,7 +28,7 @@ impl<K> Default for LogThrottle<K> {
 }
 
 impl<K: Eq + Hash> LogThrottle<K> {
-    /// Whether to report an event of this kind now, and how many were left out since the last report.
+    /// Whether to report an event of this kind now, and how many were suppressed since the last report.
     pub fn should_log(&self, kind: K, now: Instant) -> Option<u64> {
         let mut kinds = self.0.lock();
         match kinds.get_mut(&kind) {
@@ -46,7 +46,7 @@ impl<K: Eq + Hash> LogThrottle<K> {
 }
 
 impl<K: Eq + Hash + Clone> LogThrottle<K> {
-    /// The kinds that have not been reported for a while, and how many events of each were left out. Forgets them.
+    /// The kinds that have not been reported for a while, and how many events of each were suppressed. Forgets them.
     pub fn take_suppressed(&self, now: Instant) -> Vec<(K, u64)> {
         let mut kinds = self.0.lock();
         let over = |last: &LastLogged| now.saturating_duration_since(last.at) >= LOG_INTERVAL;

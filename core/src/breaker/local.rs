@@ -44,8 +44,8 @@ pub struct CallEffects {
     pub probe_outcome: Option<(u64, ProbeOutcome)>,
 }
 
-/// A delivery that was let through. End it with [`LocalBreaker::finish`], or with [`LocalBreaker::cancel`] if nothing was sent or the call
-/// was cut off.
+/// A delivery that was let through. End it with [`LocalBreaker::finish`], or with [`LocalBreaker::cancel`] if nothing was sent or
+/// the call was cut off.
 #[must_use = "a probe that is neither finished nor given back blocks all other probes of this node"]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CallTicket {
@@ -84,13 +84,13 @@ pub struct LocalBreaker {
     /// Most concurrent deliveries after closing; `None` if the breaker sets no limit.
     limit: Option<u16>,
     pub(super) closed_epoch: u64,
-    /// The newest accusation seen in the votes.
+    /// The newest failure report seen in the votes.
     pub(super) failure_report: Option<FailureReportTime>,
-    /// The accusation that this node objected to, as [`FailureReportTime::at`].
+    /// The failure report that this node objected to, as [`FailureReportTime::at`].
     pub(super) objected_to: Option<Timestamp>,
 }
 
-/// When an accusation was made, by the leader's clock, and when this node saw it, by its own. The difference is the offset
+/// When a failure report was made, by the leader's clock, and when this node saw it, by its own. The difference is the offset
 /// between the two clocks plus the time that the entry took to arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct FailureReportTime {
@@ -122,8 +122,8 @@ impl LocalBreaker {
     /// The verdict under `config`. The settings may have changed since the target turned unhealthy, and calls from before the
     /// record closed no longer count.
     pub(super) fn verdict(&self, record: &Record, config: &Config) -> Option<(Cause, &UnhealthyVerdict)> {
-        let latch = self.unhealthy.as_ref().filter(|_| record.closed_epoch == self.closed_epoch)?;
-        Cause::from_counts(&latch.counts, config).map(|cause| (cause, latch))
+        let unhealthy = self.unhealthy.as_ref().filter(|_| record.closed_epoch == self.closed_epoch)?;
+        Cause::from_counts(&unhealthy.counts, config).map(|cause| (cause, unhealthy))
     }
 
     /// The calls that this node saw.
@@ -178,10 +178,9 @@ impl LocalBreaker {
 
     /// Drops a verdict that bad messages can explain, if the target has succeeded on another node since its failures began.
     fn refute(&mut self, success: Timestamp) {
-        if self
-            .unhealthy
-            .is_some_and(|latch| latch.cause.is_ambiguous(&latch.counts) && latch.since <= success)
-        {
+        if self.unhealthy.is_some_and(|unhealthy| {
+            unhealthy.cause.is_ambiguous(&unhealthy.counts) && unhealthy.since <= success
+        }) {
             self.unhealthy = None;
             self.confirm_until = None;
             self.window = Window::default();
@@ -197,7 +196,7 @@ impl LocalBreaker {
         }
     }
 
-    /// Begins a delivery with this pass.
+    /// Begins a delivery with this permit.
     pub fn begin(&mut self, permit: CallPermit, config: &Config, now: Timestamp) -> CallTicket {
         match permit {
             CallPermit::Normal => {}
@@ -216,7 +215,7 @@ impl LocalBreaker {
         if self.confirm_until > Some(soon) { soon } else { now.plus(config.reset_timeout()) }
     }
 
-    /// Returns the pass of a delivery that did not take place: another message may use the probe or trial.
+    /// Returns the permit of a delivery that did not take place: another message may use the probe or trial.
     pub const fn cancel(&mut self, ticket: CallTicket) {
         match ticket.permit {
             CallPermit::Normal => {}
@@ -255,7 +254,7 @@ impl LocalBreaker {
             .filter(|(epoch, _)| record.is_some_and(|record| record.epoch == *epoch && is_open(record)))
     }
 
-    /// Ends a delivery. It counts, whatever its pass, unless it began before the record closed.
+    /// Ends a delivery. It counts, whatever its permit, unless it began before the record closed.
     pub fn finish(
         &mut self,
         ticket: CallTicket,
@@ -305,7 +304,8 @@ impl LocalBreaker {
         if call.evidence == Evidence::Success || !any_healthy {
             self.advance_slow_start(call.evidence);
         }
-        let recovers = well && !(slow && self.unhealthy.is_some_and(|latch| latch.cause == Cause::SlowRate));
+        let recovers =
+            well && !(slow && self.unhealthy.is_some_and(|unhealthy| unhealthy.cause == Cause::SlowRate));
         let was_confirming = self.confirm_until.is_some();
         let mut verdict_change = self.update_verdict(recovers, any_healthy, config, now);
         if verdict_change == Some(true) {
@@ -321,7 +321,7 @@ impl LocalBreaker {
 
     /// Gives trials the time to refute a new verdict, if bad messages may have caused it. `call` is the one that turned it.
     fn begin_confirmation(&mut self, call: &CallSample, config: &Config, now: Timestamp) {
-        let is_by_streak = self.unhealthy.is_some_and(|latch| latch.cause == Cause::Consecutive);
+        let is_by_streak = self.unhealthy.is_some_and(|unhealthy| unhealthy.cause == Cause::Consecutive);
         let is_in_doubt = is_by_streak && self.streak.is_ambiguous(config.window() + call.took, now);
         self.confirm_until = is_in_doubt.then(|| now.plus(CONFIRM_PERIOD));
         if is_in_doubt {
@@ -336,14 +336,16 @@ impl LocalBreaker {
         config: &Config,
         now: Timestamp,
     ) -> Option<bool> {
-        let sight = self.window.snapshot(config, now);
+        let snapshot = self.window.snapshot(config, now);
         // Ignore a verdict that the settings no longer support.
-        let latch = self.unhealthy.filter(|latch| Cause::from_counts(&latch.counts, config).is_some());
-        match (latch, Cause::from_counts(&sight.counts, config).filter(|_| !any_healthy)) {
+        let unhealthy =
+            self.unhealthy.filter(|unhealthy| Cause::from_counts(&unhealthy.counts, config).is_some());
+        match (unhealthy, Cause::from_counts(&snapshot.counts, config).filter(|_| !any_healthy)) {
             (None, Some(cause)) => {
-                let since = if cause == Cause::Consecutive { sight.streak_began } else { sight.bad_since };
+                let since =
+                    if cause == Cause::Consecutive { snapshot.streak_began } else { snapshot.bad_since };
                 let since = since.unwrap_or(now);
-                self.unhealthy = Some(UnhealthyVerdict { cause, since, at: now, counts: sight.counts });
+                self.unhealthy = Some(UnhealthyVerdict { cause, since, at: now, counts: snapshot.counts });
                 self.trial_at = Some(now.plus(config.reset_timeout()));
                 Some(true)
             }
@@ -375,7 +377,7 @@ fn newest_failure_report(record: &Record) -> Option<Timestamp> {
     accuses.map(|vote| vote.at).max()
 }
 
-/// The newest success that a node has set against an accusation, by the leader's clock.
+/// The newest success that a node has set against a failure report, by the leader's clock.
 fn newest_objection(record: &Record) -> Option<Timestamp> {
     let Phase::Closed(closed) = &record.phase else { return None };
     let success = |vote: &Vote| match vote.stand {

@@ -29,7 +29,7 @@ pub struct BreakerOverride {
     pub actor: Arc<str>,
     /// As `actor`; required for all modes but auto.
     pub reason: Option<Arc<str>>,
-    /// If set, the order has an effect only at this epoch.
+    /// If set, the override has an effect only at this epoch.
     pub if_epoch: Option<u64>,
 }
 
@@ -65,10 +65,10 @@ impl BreakerOverride {
     }
 }
 
-/// Why an operator's order had no effect.
+/// Why an operator's override had no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OverrideError {
-    /// The breaker is not as the order expects it.
+    /// The breaker is not as the override expects it.
     Rejected(Refused),
     /// A field is out of range.
     Invalid(FieldError),
@@ -84,7 +84,7 @@ impl Record {
     /// Performs `force-open`, `force-close`, `observe` and `auto`. A breaker that was held open is probed before it closes.
     ///
     /// # Errors
-    /// [`OverrideError`] if the order has no effect. Changes that were due anyway are still made.
+    /// [`OverrideError`] if the override has no effect. Changes that were due anyway are still made.
     pub fn set_mode(
         &mut self,
         cx: &Context<'_>,

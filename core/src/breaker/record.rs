@@ -240,7 +240,7 @@ impl Record {
         }
     }
 
-    /// Whether the current state follows from an operator's order: since then, neither the nodes nor time have changed it.
+    /// Whether the current state follows from an operator's override: since then, neither the nodes nor time have changed it.
     #[must_use]
     pub fn is_overridden(&self) -> bool {
         let sets_state = |why: &TransitionReason| {
@@ -250,7 +250,7 @@ impl Record {
         self.mode != Mode::Auto || since.all(|move_| matches!(move_.who, Initiator::Operator { .. }))
     }
 
-    /// An operator's newest order that resumes deliveries at once: a reset, or forcing the breaker closed.
+    /// An operator's newest override that resumes deliveries at once: a reset, or forcing the breaker closed.
     #[must_use]
     pub fn manual_close(&self) -> Option<&Transition> {
         let lets_go = |why: &TransitionReason| {

@@ -87,7 +87,7 @@ impl LocalBreaker {
         let answered =
             self.objected_to.is_some() && self.objected_to == self.failure_report.map(|accused| accused.at);
         let objects = matches!(stand, BreakerVote::Healthy { .. }) && !closed.has_failure_report_from(me);
-        // An objection answers an accusation and would be too late a second later, so each accusation gets one at once.
+        // An objection answers a failure report and would be too late a second later, so each failure report gets one at once.
         let spaced = self.reported_at.filter(|_| !objects || answered);
         let soonest = spaced.map_or(not_before, |last| not_before.max(last.plus(MIN_REPORT_INTERVAL)));
         if soonest > now {
@@ -117,24 +117,24 @@ impl LocalBreaker {
         let is_over = |vote: &Vote| now.since(here(vote.at)) > config.window();
         let mine = closed.votes.get(&me).filter(|vote| !is_over(vote));
         let said = mine.is_some_and(Vote::is_unhealthy);
-        if let Some((cause, latch)) = self.verdict(record, config) {
-            // Repeat a lapsed accusation only for recent failures: others may have had successes in the meantime, and their
+        if let Some((cause, unhealthy)) = self.verdict(record, config) {
+            // Repeat a lapsed failure report only for recent failures: others may have had successes in the meantime, and their
             // votes lapse too.
             let fresh = self.window.snapshot(config, now).last_failure;
             let fresh = fresh.is_some_and(|seen| now.since(seen) <= config.window());
             let accuses = !said && fresh;
             let not_before = self.confirm_until.unwrap_or(now);
             return accuses
-                .then_some((BreakerVote::Unhealthy { cause, since: age(latch.since) }, not_before));
+                .then_some((BreakerVote::Unhealthy { cause, since: age(unhealthy.since) }, not_before));
         }
-        let sight = self.window.snapshot(config, now);
-        let success = sight.last_success.map(age);
+        let snapshot = self.window.snapshot(config, now);
+        let success = snapshot.last_success.map(age);
         if said {
             return Some((BreakerVote::Healthy { success }, now));
         }
         let decide_at = closed.decide_at?;
-        let saw = sight.last_success.filter(|saw| now.since(*saw) <= config.window())?;
-        let (newest, all_contradicted) = closed.failure_reports(&sight.counts, config, is_over)?;
+        let saw = snapshot.last_success.filter(|saw| now.since(*saw) <= config.window())?;
+        let (newest, all_contradicted) = closed.failure_reports(&snapshot.counts, config, is_over)?;
         let objected = mine.is_some_and(
             |vote| matches!(vote.stand, BreakerVote::Healthy { success: Some(at) } if at >= newest),
         );
@@ -151,15 +151,15 @@ impl LocalBreaker {
         now: Timestamp,
     ) -> Report {
         let age = |moment: Timestamp| u64::try_from(now.since(moment).as_millis()).unwrap_or(u64::MAX);
-        let sight = self.window.snapshot(config, now);
+        let snapshot = self.window.snapshot(config, now);
         let asked = self.retry_after_until.filter(|until| *until > now);
         Report {
             service: service.clone(),
             epoch: record.epoch,
             stand,
-            counts: self.verdict(record, config).map_or(sight.counts, |(_, latch)| latch.counts),
-            success_age_ms: sight.last_success.map(age),
-            failure_age_ms: sight.last_failure.map(age),
+            counts: self.verdict(record, config).map_or(snapshot.counts, |(_, unhealthy)| unhealthy.counts),
+            success_age_ms: snapshot.last_success.map(age),
+            failure_age_ms: snapshot.last_failure.map(age),
             retry_after_ms: asked
                 .map(|until| u64::try_from(until.since(now).as_millis()).unwrap_or(u64::MAX)),
         }
@@ -172,7 +172,7 @@ fn is_mode_expired(record: &Record, now: Timestamp) -> bool {
 }
 
 impl Closed {
-    /// The accusations that have not lapsed: the latest time at which their failures began, and whether `counts` contradict
+    /// The failure reports that have not lapsed: the latest time at which their failures began, and whether `counts` contradict
     /// all their causes. `None` if there are no such votes.
     pub(super) fn failure_reports(
         &self,

@@ -146,8 +146,8 @@ pub struct Context<'a> {
     pub delivery_timeout: Duration,
     /// The cluster's default settings.
     pub defaults: &'a Config,
-    /// Whether one objection outweighs any number of accusations that rest on ambiguous failures alone. Versions before 0.3 count
-    /// them like all others.
+    /// Whether one objection outweighs any number of failure reports that rest on ambiguous failures alone. Versions before 0.3
+    /// count them like all others.
     pub discounts_ambiguous: bool,
 }
 
@@ -273,7 +273,7 @@ pub(super) fn healthy_periods(config: &Config, since: Timestamp, now: Timestamp)
 }
 
 impl Closed {
-    /// Since when no node has called it unhealthy. Lapsed accusations no longer count.
+    /// Since when no node has called it unhealthy. Lapsed failure reports no longer count.
     pub(super) fn healthy_from(&self, config: &Config, now: Timestamp) -> Option<Timestamp> {
         if self.healthy_since.is_some() {
             return self.healthy_since;

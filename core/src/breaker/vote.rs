@@ -9,9 +9,9 @@ use super::{
 use crate::id::NodeId;
 use crate::time::Timestamp;
 
-/// How long other nodes may object to an accusation.
+/// How long other nodes may object to a failure report.
 const OBJECTION_WINDOW: Duration = Duration::from_millis(250);
-/// The longest that votes are gathered: each further accusation allows time for objections, up to this limit.
+/// The longest that votes are gathered: each further failure report allows time for objections, up to this limit.
 const MAX_VOTING_WINDOW: Duration = Duration::from_millis(500);
 
 impl Vote {
@@ -96,7 +96,7 @@ impl Record {
         }
     }
 
-    /// Whether bad messages can explain every accusation. A success on any node then shows that the service works.
+    /// Whether bad messages can explain every failure report. A success on any node then shows that the service works.
     fn yields_to_one_objection(&self, cx: &Context<'_>) -> bool {
         let Phase::Closed(closed) = &self.phase else { return false };
         let is_ambiguous = |vote: &Vote| match vote.stand {
@@ -106,8 +106,8 @@ impl Record {
         cx.discounts_ambiguous && closed.votes.values().all(is_ambiguous)
     }
 
-    /// Counts the votes. The breaker opens if more votes are for opening than against; otherwise only the accusing nodes stop
-    /// sending.
+    /// Counts the votes. The breaker opens if more votes are for opening than against; otherwise only the nodes that reported
+    /// failures stop sending.
     fn decide(&mut self, cx: &Context<'_>) {
         let yields = self.yields_to_one_objection(cx);
         let config = self.settings(cx.defaults);
@@ -141,7 +141,7 @@ impl Record {
 }
 
 impl Closed {
-    /// Takes a vote against opening. It withdraws the node's earlier accusation. While votes are being gathered, it also
+    /// Takes a vote against opening. It withdraws the node's earlier failure report. While votes are being gathered, it also
     /// counts as an objection if it is fresher than the failures they rest on.
     fn record_objection(
         &mut self,
@@ -164,7 +164,7 @@ impl Closed {
         newer
     }
 
-    /// Allows time for objections to a new accusation.
+    /// Allows time for objections to a new failure report.
     fn extend_voting(&mut self, clock: Timestamp) {
         let Some(before) = self.decide_at else {
             self.decide_at = Some(clock.plus(OBJECTION_WINDOW));
@@ -177,7 +177,7 @@ impl Closed {
         self.decide_at = Some(clock.plus(OBJECTION_WINDOW).min(latest).max(before));
     }
 
-    /// Votes against opening that are fresher than every accusation.
+    /// Votes against opening that are fresher than every failure report.
     fn objections(&self, config: &Config, now: Timestamp) -> usize {
         let fresh = self.votes.values().filter(|vote| !vote.is_expired(config, now));
         fresh.filter(|vote| self.is_objection(vote, config, now)).count()

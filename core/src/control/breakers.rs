@@ -46,12 +46,12 @@ fn update_record<T>(
     let blank = Record { epoch: state.revision, ..Record::default() };
     let before = state.breakers.get(service).map_or(&blank, |record| &**record);
     let mut record = before.clone();
-    let told = change(&mut record, &context);
+    let reply = change(&mut record, &context);
     let changed = *before != record;
     if changed {
         state.breakers.insert(service.clone(), Arc::new(record));
     }
-    Ok(told)
+    Ok(reply)
 }
 
 fn check_member(state: &State, node: NodeId) -> Result<(), Refusal> {

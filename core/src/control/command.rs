@@ -172,8 +172,8 @@ impl ServiceChange {
 /// A command of the control group. `apply` checks every field again, and replies to a bad command with [`super::Reply::Refused`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Founds the cluster: its first entry, which gives it an id. Has no effect if it has one. Replies with `Cluster` and the id
-    /// that the cluster then has.
+    /// Initialises the cluster: its first entry, which gives it an id. Has no effect if it has one. Replies with `Cluster` and
+    /// the id that the cluster then has.
     Found {
         /// A random id.
         cluster: u128,
@@ -312,8 +312,8 @@ pub enum Command {
     Transaction(TransactionCommand),
     /// A command about bulk jobs.
     Job(JobCommand),
-    /// Ends the standstill of a restored cluster, which then calls targets, instances and participants. Replies with `Done`. Only
-    /// a cluster at a standstill gets this command, and every version that can be part of one can read it.
+    /// Ends the restore hold of a restored cluster, which then calls targets, instances and participants. Replies with `Done`.
+    /// Only a cluster under a restore hold gets this command, and every version that can be part of one can read it.
     Resume,
     /// Makes the cluster write these formats from now on. Replies with `Done`, or with `Refused(Invalid)` while a node runs a
     /// version that cannot read them. Such a version could not read this command either.

@@ -96,12 +96,12 @@ pub(super) fn own_deregister(
     }
     let pause = state.operator_pause(name).cloned();
     let breaker = state.operator_breaker(name).cloned();
-    let told = services::deregister(state, name, force)?;
+    let reply = services::deregister(state, name, force)?;
     update(state, name, |decisions| {
         decisions.pause = pause;
         decisions.breaker = breaker;
     });
-    Ok(told)
+    Ok(reply)
 }
 
 /// `Deregister`: ends all decisions, also those about a service that has removed itself.
@@ -146,13 +146,13 @@ pub(super) fn set_maintenance(
     instance: &InstanceId,
     maintenance: bool,
 ) -> Result<CachedReply, Refusal> {
-    let told = services::set_maintenance(state, index, name, instance, maintenance)?;
+    let reply = services::set_maintenance(state, index, name, instance, maintenance)?;
     if !maintenance {
         update(state, name, |decisions| decisions.maintenance.remove(instance));
     } else if state.formats >= Formats::V0_3 {
         update(state, name, |decisions| decisions.maintenance.insert(instance.clone()));
     }
-    Ok(told)
+    Ok(reply)
 }
 
 /// `Register`: applies the decisions to a service that is about to be stored.

@@ -1,12 +1,36 @@
-//! Commands about nodes.
+//! The nodes of the cluster, and the commands about them.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
-use super::{Command, Formats, Member, Refusal, State, breakers};
+use super::{Command, Formats, Refusal, State, breakers};
 use crate::id::NodeId;
 use crate::registry::{TargetUrl, is_short_text};
+use crate::time::Timestamp;
 
 /// Most nodes that are known at a time, voters and learners.
 const MAX_MEMBERS: usize = 1_000;
+
+/// A node's entry. Its id never changes; its addresses may.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Its id, from the log index of the entry that admitted it.
+    pub id: NodeId,
+    /// Random, created once in its data folder. Tells a copied folder from a restart of the original.
+    pub incarnation: u128,
+    /// `host:port` for other nodes.
+    pub raft_addr: Arc<str>,
+    /// Base URL of its REST interface.
+    pub rest_url: Arc<str>,
+    /// Its software version.
+    pub version: Arc<str>,
+    /// Whether it is draining.
+    pub draining: bool,
+    /// When it was admitted.
+    pub joined_at: Timestamp,
+}
 
 fn invalid(field: &str, problem: &str) -> Refusal {
     Refusal::Invalid { field: field.into(), problem: problem.into() }
@@ -21,7 +45,7 @@ fn too_many_members(state: &State) -> Refusal {
     invalid("/node", &format!("cannot join: the cluster has {MAX_MEMBERS} nodes; remove those that are gone"))
 }
 
-/// The next node id: the log index, unless `last` is as high. Several admissions can share an entry, and the founder had its
+/// The next node id: the log index, unless `last` is as high. Several admissions can share an entry, and the first node had its
 /// id before there was a log. Ids only rise, so none is reused, even after a removal.
 const fn next_id(last: u64, index: u64) -> u64 {
     let next = last.saturating_add(1);

@@ -16,7 +16,7 @@ pub struct ServiceRecovery {
     pub at: Timestamp,
 }
 
-/// The revivals of all services.
+/// The recoveries of all services.
 ///
 /// Each node collects them from the entries that it applies. Snapshots do not keep them, so a node that restores one may miss
 /// some; their messages then keep the times of their retries. Nothing that the cluster stores depends on them, and so they do not
@@ -45,7 +45,7 @@ impl ServiceRecoveries {
 }
 
 impl State {
-    /// The services whose revival or breaker has changed since an earlier state. Cheap if few have changed.
+    /// The services whose recovery or breaker has changed since an earlier state. Cheap if few have changed.
     pub fn recovery_changes_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a ServiceName> {
         let revivals = earlier.revivals.0.diff(&self.revivals.0).map(name_of);
         revivals.chain(earlier.breakers.diff(&self.breakers).map(name_of))
@@ -60,8 +60,8 @@ fn name_of<'a, V>(change: DiffItem<'a, 'a, ServiceName, V>) -> &'a ServiceName {
 
 /// Notes that a service takes messages again.
 pub(super) fn record_recovery(state: &mut State, service: &ServiceName) {
-    let revival = ServiceRecovery { revision: state.revision, at: state.clock };
-    state.revivals.0.insert(service.clone(), revival);
+    let recovery = ServiceRecovery { revision: state.revision, at: state.clock };
+    state.revivals.0.insert(service.clone(), recovery);
 }
 
 /// Notes that a service takes messages again without a health check, and allows the next probe of its breaker.
@@ -105,7 +105,7 @@ mod tests {
             recover(&mut state, &service);
             let Phase::Open { retry_at, .. } = state.breakers[&service].phase else { panic!("it is open") };
             assert_eq!(retry_at, at(expected), "{formats:?} at {now}");
-            assert_eq!(state.revivals.get(&service).map(|revival| revival.at), Some(at(now)));
+            assert_eq!(state.revivals.get(&service).map(|recovery| recovery.at), Some(at(now)));
         }
     }
 }

@@ -157,7 +157,7 @@ impl RequestTable {
     }
 }
 
-/// Distinguishes a repeat from another command with the same request id. Secrets and the time of an order are left out, because
+/// Distinguishes a repeat from another command with the same request id. Secrets and the time of a job command are left out, because
 /// each node that a request reaches has its own. A newer version of a command must keep the fingerprint of its first version for
 /// everything that the first version could express, since replicas of both versions compare stored fingerprints.
 pub(super) fn fingerprint(command: &Command) -> u64 {

@@ -3,10 +3,19 @@
 
 use std::sync::Arc;
 
-use super::{Machine, Member, RestoreHold, jobs, members};
+use serde::{Deserialize, Serialize};
+
+use super::{Machine, Member, jobs, members};
 use crate::id::NodeId;
 use crate::time::Timestamp;
 use crate::transaction::Pause;
+
+/// While this is set, the cluster calls nothing outside itself: no target, no instance, no participant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RestoreHold {
+    /// When the backup was taken.
+    pub backup_at: Timestamp,
+}
 
 /// How a state is restored.
 #[derive(Clone, Copy, Debug)]

@@ -378,9 +378,9 @@ mod tests {
 
     impl Fixture {
         fn new(kind: CheckKind) -> Self {
-            let mut stage = Self { machine: Machine::default(), index: 0 };
-            stage.register(0, kind);
-            stage
+            let mut fixture = Self { machine: Machine::default(), index: 0 };
+            fixture.register(0, kind);
+            fixture
         }
 
         fn apply(&mut self, second: i64, command: Command) -> crate::control::Reply {
@@ -434,65 +434,65 @@ mod tests {
     #[test]
     fn what_is_critical_long_enough_is_removed() {
         for kind in [CheckKind::Http, CheckKind::Tcp, CheckKind::Ttl] {
-            let mut stage = Fixture::new(kind);
-            assert_eq!(stage.expire(100, 0), 0, "it passes");
-            stage.critical(100);
-            assert_eq!(stage.expire(159, 100), 0, "too soon");
-            assert_eq!(stage.expire(161, 99), 0, "critical since another time");
-            assert_eq!(stage.expire(161, 100), 1);
-            assert_eq!(stage.instance(), None);
-            assert_eq!(stage.expire(162, 100), 0, "gone");
+            let mut fixture = Fixture::new(kind);
+            assert_eq!(fixture.expire(100, 0), 0, "it passes");
+            fixture.critical(100);
+            assert_eq!(fixture.expire(159, 100), 0, "too soon");
+            assert_eq!(fixture.expire(161, 99), 0, "critical since another time");
+            assert_eq!(fixture.expire(161, 100), 1);
+            assert_eq!(fixture.instance(), None);
+            assert_eq!(fixture.expire(162, 100), 0, "gone");
         }
     }
 
     #[test]
     fn an_outage_of_all_instances_removes_none_once_every_node_spares_them() {
-        let mut stage = Fixture::new(CheckKind::Http);
-        stage.apply(0, Command::FinishUpgrade(Formats::V0_2));
-        stage.critical(100);
-        assert_eq!(stage.expire(161, 100), 0);
-        assert!(stage.instance().is_some());
+        let mut fixture = Fixture::new(CheckKind::Http);
+        fixture.apply(0, Command::FinishUpgrade(Formats::V0_2));
+        fixture.critical(100);
+        assert_eq!(fixture.expire(161, 100), 0);
+        assert!(fixture.instance().is_some());
     }
 
     #[test]
     fn an_instance_that_registers_again_is_not_removed() {
         for (kind, health) in [(CheckKind::Ttl, Health::Passing), (CheckKind::Http, Health::Critical)] {
-            let mut stage = Fixture::new(kind);
-            stage.critical(100);
-            stage.register(170, kind);
-            assert_eq!(stage.instance().map(|instance| instance.health), Some(health));
+            let mut fixture = Fixture::new(kind);
+            fixture.critical(100);
+            fixture.register(170, kind);
+            assert_eq!(fixture.instance().map(|instance| instance.health), Some(health));
             // This removal was proposed before the instance registered again.
-            assert_eq!(stage.expire(171, 100), 0);
-            assert!(stage.instance().is_some());
+            assert_eq!(fixture.expire(171, 100), 0);
+            assert!(fixture.instance().is_some());
         }
     }
 
     #[test]
     fn a_guarded_removal_spares_what_has_changed() {
-        let mut stage = Fixture::new(CheckKind::Http);
+        let mut fixture = Fixture::new(CheckKind::Http);
         let service: ServiceName = "combat".parse().unwrap();
         let remove = |revision| Command::DeregisterAt { service: service.clone(), force: false, revision };
         let refused = crate::control::Reply::Refused(Refusal::Revision { current: 1 });
-        assert_eq!(stage.apply(1, remove(7)), refused);
-        assert_eq!(stage.apply(1, remove(1)), crate::control::Reply::Done);
-        assert_eq!(stage.apply(1, remove(1)), crate::control::Reply::Refused(Refusal::NoService));
+        assert_eq!(fixture.apply(1, remove(7)), refused);
+        assert_eq!(fixture.apply(1, remove(1)), crate::control::Reply::Done);
+        assert_eq!(fixture.apply(1, remove(1)), crate::control::Reply::Refused(Refusal::NoService));
     }
 
     #[test]
     fn a_change_for_one_revision_is_made_once_and_answers_each_repeat() {
         use crate::control::Reply;
-        let mut stage = Fixture::new(CheckKind::Http);
+        let mut fixture = Fixture::new(CheckKind::Http);
         let rotate = |secret: u8| Command::ChangeAt {
             service: "combat".parse().unwrap(),
             revisions: vec![77, 1],
             change: ServiceChange::RotateSecret { secret: format!("whsec_{secret:032}").into() },
         };
-        let made = stage.request(1, 1, rotate(2));
+        let made = fixture.request(1, 1, rotate(2));
         let shown = matches!(&made, Reply::Service { secret: Some(secret), .. } if secret.ends_with('2'));
         assert!(shown, "{made:?}");
         // Each node that a request reaches makes a secret of its own.
-        assert_eq!(stage.request(1, 2, rotate(3)), made);
-        assert_eq!(stage.request(2, 2, rotate(4)), Reply::Refused(Refusal::Revision { current: 2 }));
+        assert_eq!(fixture.request(1, 2, rotate(3)), made);
+        assert_eq!(fixture.request(2, 2, rotate(4)), Reply::Refused(Refusal::Revision { current: 2 }));
     }
 
     #[test]
@@ -507,11 +507,11 @@ mod tests {
             ServiceChange::DeregisterInstance { instance },
             ServiceChange::RotateSecret { secret: format!("whsec_{:032}", 2).into() },
         ] {
-            let mut stage = Fixture::new(CheckKind::Http);
+            let mut fixture = Fixture::new(CheckKind::Http);
             let mut at = |revision| {
                 let service = service.clone();
                 let change = change.clone();
-                stage.apply(1, Command::ChangeAt { service, revisions: vec![revision], change })
+                fixture.apply(1, Command::ChangeAt { service, revisions: vec![revision], change })
             };
             assert_eq!(at(7), Reply::Refused(Refusal::Revision { current: 1 }));
             let done = at(1);
@@ -522,11 +522,11 @@ mod tests {
 
     #[test]
     fn an_instance_under_maintenance_is_not_removed() {
-        let mut stage = Fixture::new(CheckKind::Http);
-        stage.critical(100);
+        let mut fixture = Fixture::new(CheckKind::Http);
+        fixture.critical(100);
         let service = "combat".parse().unwrap();
         let instance = "i".parse().unwrap();
-        stage.apply(101, Command::SetMaintenance { service, instance, maintenance: true });
-        assert_eq!(stage.expire(200, 100), 0);
+        fixture.apply(101, Command::SetMaintenance { service, instance, maintenance: true });
+        assert_eq!(fixture.expire(200, 100), 0);
     }
 }

@@ -68,7 +68,7 @@ pub struct OperatorDecisions {
 }
 
 impl State {
-    /// Whether transactions are paused: an operator paused them, or the whole cluster is at a standstill.
+    /// Whether transactions are paused: an operator paused them, or the whole cluster is under a restore hold.
     #[must_use]
     pub const fn transactions_paused(&self) -> bool {
         self.transactions.pause.is_some() || self.standstill.is_some()

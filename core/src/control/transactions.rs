@@ -203,7 +203,7 @@ fn begin(state: &mut State, cx: Context, request: RequestId, begin: &Begin) -> R
 fn issue_id(state: &State, cx: Context, request: RequestId) -> TransactionId {
     let seed = StableHash::default().bytes(request.0.as_bytes()).number(cx.term).finish();
     let cluster = state.cluster.unwrap_or_default();
-    // Two transactions that begin in one entry may have the same `chance`.
+    // Two transactions that begin in one entry may have the same nonce.
     let mut chance = (seed >> 32) as u32;
     loop {
         let id = TransactionId::issue(cluster, cx.index, chance);
@@ -352,11 +352,11 @@ mod tests {
     impl Fixture {
         fn new() -> Self {
             let registration = Registration::named("bank");
-            let mut bench = Self(Machine::default(), 0);
-            bench.at(0, Command::Found { cluster: 7 });
-            let reply = bench.at(0, Command::Register(Box::new(registration)));
+            let mut fixture = Self(Machine::default(), 0);
+            fixture.at(0, Command::Found { cluster: 7 });
+            let reply = fixture.at(0, Command::Register(Box::new(registration)));
             assert!(matches!(reply, Reply::Service { .. }), "{reply:?}");
-            bench
+            fixture
         }
 
         fn at(&mut self, second: i64, command: Command) -> Reply {
@@ -412,28 +412,28 @@ mod tests {
 
     #[test]
     fn own_metadata_waits_for_the_end_of_an_upgrade() {
-        let mut bench = Fixture::new();
-        let Reply::Refused(Refusal::Invalid { field, problem }) = bench.begin(Some("{}"), None) else {
+        let mut fixture = Fixture::new();
+        let Reply::Refused(Refusal::Invalid { field, problem }) = fixture.begin(Some("{}"), None) else {
             panic!("accepted too early")
         };
         assert_eq!(&*field, "/participants/0/metadata");
         assert!(problem.contains("message-hub cluster upgrade --finish"), "{problem}");
-        bench.at(0, Command::FinishUpgrade(Formats::V0_2));
+        fixture.at(0, Command::FinishUpgrade(Formats::V0_2));
         let large = format!("{{\"a\":\"{}\"}}", "x".repeat(MAX_OWN_METADATA_BYTES));
         for wrong in ["[]", &large] {
-            let reply = bench.begin(Some(wrong), None);
+            let reply = fixture.begin(Some(wrong), None);
             assert!(matches!(reply, Reply::Refused(Refusal::Invalid { .. })), "{reply:?}");
         }
-        id_of(bench.begin(Some("{}"), None));
-        assert_eq!(bench.0.state().transactions.own_metadata(), 2);
+        id_of(fixture.begin(Some("{}"), None));
+        assert_eq!(fixture.0.state().transactions.own_metadata(), 2);
     }
 
     #[test]
     fn a_participant_that_has_followed_its_decision_may_be_probed_at_once() {
-        let mut bench = Fixture::new();
-        bench.at(0, Command::FinishUpgrade(Formats::V0_2));
-        let id = id_of(bench.begin(None, None));
-        let mut state = bench.0.state().clone();
+        let mut fixture = Fixture::new();
+        fixture.at(0, Command::FinishUpgrade(Formats::V0_2));
+        let id = id_of(fixture.begin(None, None));
+        let mut state = fixture.0.state().clone();
         let service = participant(None).service;
         let later = state.clock.plus(Duration::from_secs(900));
         let phase = Phase::Open { opened_at: state.clock, retry_at: later, asked_until: None };
@@ -449,17 +449,17 @@ mod tests {
 
     #[test]
     fn only_an_answer_to_the_decision_shows_that_a_participant_works() {
-        let mut bench = Fixture::new();
-        bench.at(0, Command::FinishUpgrade(Formats::V0_2));
+        let mut fixture = Fixture::new();
+        fixture.at(0, Command::FinishUpgrade(Formats::V0_2));
         let branch: BranchId = "bank".parse().unwrap();
         let service = participant(None).service;
-        let opened_at = bench.0.state().clock;
+        let opened_at = fixture.0.state().clock;
         let retry_at = opened_at.plus(Duration::from_secs(900));
         let phase = Phase::Open { opened_at, retry_at, asked_until: None };
         let record = Arc::new(Record { phase, ..Record::default() });
-        bench.0.state.breakers.insert(service.clone(), record);
+        fixture.0.state.breakers.insert(service.clone(), record);
         for was_called in [false, true] {
-            let id = id_of(bench.begin(None, Some(RequestedPhase::Commit)));
+            let id = id_of(fixture.begin(None, Some(RequestedPhase::Commit)));
             let votes = vec![(branch.clone(), Vote::No { reason: "its breaker is open".into() })];
             let ends = vec![(branch.clone(), BranchEnd::Done)];
             let voted = DriverStep::Voted { id, votes };
@@ -467,14 +467,14 @@ mod tests {
             // A refusal is one entry. An answer comes after the entry with the decision.
             let entries = if was_called { vec![vec![voted], vec![ended]] } else { vec![vec![voted, ended]] };
             for steps in entries {
-                bench.tell(10, TransactionCommand::Drive { term: 1, steps });
+                fixture.tell(10, TransactionCommand::Drive { term: 1, steps });
             }
-            let state = bench.0.state();
+            let state = fixture.0.state();
             assert_eq!(state.transactions.get(id).unwrap().status(), Status::Aborted);
             let expected = if was_called { state.clock } else { retry_at };
             assert_eq!(state.breakers[&service].retry_at(), Some(expected), "called: {was_called}");
-            let revived_at = state.revivals.get(&service).map(|revival| revival.at);
-            assert_eq!(revived_at == Some(state.clock), was_called);
+            let recovered_at = state.revivals.get(&service).map(|recovery| recovery.at);
+            assert_eq!(recovered_at == Some(state.clock), was_called);
         }
     }
 
@@ -490,87 +490,87 @@ mod tests {
     #[test]
     fn time_stands_still_while_transactions_are_paused() {
         for (formats, left) in [(Formats::V0_1, 0), (Formats::V0_2, 40)] {
-            let mut bench = Fixture::new();
-            bench.at(0, Command::FinishUpgrade(formats));
-            let id = id_of(bench.begin(None, None));
-            bench.tell(20, TransactionCommand::Pause { by: "ops".into() });
-            bench.tell(3_600, TransactionCommand::Resume);
-            assert_eq!(bench.expires_in(id).as_secs(), left, "{formats:?}");
+            let mut fixture = Fixture::new();
+            fixture.at(0, Command::FinishUpgrade(formats));
+            let id = id_of(fixture.begin(None, None));
+            fixture.tell(20, TransactionCommand::Pause { by: "ops".into() });
+            fixture.tell(3_600, TransactionCommand::Resume);
+            assert_eq!(fixture.expires_in(id).as_secs(), left, "{formats:?}");
         }
     }
 
     #[test]
     fn what_begins_in_a_pause_has_all_of_its_time_after_it() {
-        let mut bench = Fixture::new();
-        bench.at(0, Command::FinishUpgrade(Formats::V0_2));
-        bench.tell(0, TransactionCommand::Pause { by: "ops".into() });
-        let id = id_of(bench.begin(None, Some(RequestedPhase::Commit)));
-        bench.tell(100, TransactionCommand::Resume);
-        assert_eq!(bench.expires_in(id), crate::transaction::PREPARE_TIMEOUT);
+        let mut fixture = Fixture::new();
+        fixture.at(0, Command::FinishUpgrade(Formats::V0_2));
+        fixture.tell(0, TransactionCommand::Pause { by: "ops".into() });
+        let id = id_of(fixture.begin(None, Some(RequestedPhase::Commit)));
+        fixture.tell(100, TransactionCommand::Resume);
+        assert_eq!(fixture.expires_in(id), crate::transaction::PREPARE_TIMEOUT);
     }
 
     /// Applies a command about a transaction after a recovery, and returns its status then.
-    fn recovered(bench: &mut Fixture, id: TransactionId, command: TransactionCommand) -> Status {
-        bench.in_term(RECOVERY_TERMS, 10, Command::Transaction(command));
-        bench.0.state().transactions.get(id).unwrap().status()
+    fn recovered(fixture: &mut Fixture, id: TransactionId, command: TransactionCommand) -> Status {
+        fixture.in_term(RECOVERY_TERMS, 10, Command::Transaction(command));
+        fixture.0.state().transactions.get(id).unwrap().status()
     }
 
     #[test]
     fn after_a_recovery_an_owner_decides_nothing_before_the_participants_were_asked() {
         for formats in [Formats::V0_1, Formats::V0_2] {
-            let mut bench = Fixture::new();
-            bench.at(0, Command::FinishUpgrade(formats));
-            let id = id_of(bench.begin(None, Some(RequestedPhase::Prepare)));
+            let mut fixture = Fixture::new();
+            fixture.at(0, Command::FinishUpgrade(formats));
+            let id = id_of(fixture.begin(None, Some(RequestedPhase::Prepare)));
             let voted = |term, votes| TransactionCommand::Drive {
                 term,
                 steps: vec![DriverStep::Voted { id, votes }],
             };
-            bench.tell(1, voted(1, vec![("bank".parse().unwrap(), Vote::Prepared)]));
+            fixture.tell(1, voted(1, vec![("bank".parse().unwrap(), Vote::Prepared)]));
             let commit = || TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None };
             if formats == Formats::V0_1 {
-                assert_eq!(recovered(&mut bench, id, commit()), Status::Committing);
+                assert_eq!(recovered(&mut fixture, id, commit()), Status::Committing);
                 continue;
             }
             let roll_back = TransactionCommand::RollBack { id, by: "shop".into() };
             for command in [commit(), roll_back] {
-                assert_eq!(recovered(&mut bench, id, command), Status::Prepared);
+                assert_eq!(recovered(&mut fixture, id, command), Status::Prepared);
             }
-            assert_eq!(recovered(&mut bench, id, voted(RECOVERY_TERMS, Vec::new())), Status::Prepared);
+            assert_eq!(recovered(&mut fixture, id, voted(RECOVERY_TERMS, Vec::new())), Status::Prepared);
             assert_eq!(
-                bench.expires_in(id),
+                fixture.expires_in(id),
                 crate::transaction::PREPARED_TIMEOUT,
                 "it has all of its time again"
             );
-            assert_eq!(recovered(&mut bench, id, commit()), Status::Committing);
+            assert_eq!(recovered(&mut fixture, id, commit()), Status::Committing);
         }
     }
 
     #[test]
     fn whatever_its_owner_does_a_transaction_from_before_a_recovery_is_known_as_such() {
-        let mut bench = Fixture::new();
-        bench.at(0, Command::FinishUpgrade(Formats::V0_2));
-        let id = id_of(bench.begin(None, None));
+        let mut fixture = Fixture::new();
+        fixture.at(0, Command::FinishUpgrade(Formats::V0_2));
+        let id = id_of(fixture.begin(None, None));
         let messages = vec![MessageId(Uuid::from_u128(1))];
         for command in [
             TransactionCommand::Renew { id, timeout_s: None },
             TransactionCommand::Attach { id, messages, asked: None },
             TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None },
         ] {
-            recovered(&mut bench, id, command);
-            let state = bench.0.state();
+            recovered(&mut fixture, id, command);
+            let state = fixture.0.state();
             let transaction = state.transactions.get(id).unwrap();
             assert!(state.may_be_decided(transaction, RECOVERY_TERMS + 1), "{transaction:?}");
         }
         let by_operator = TransactionCommand::RollBack { id, by: "ops".into() };
-        assert_eq!(recovered(&mut bench, id, by_operator), Status::Aborting);
+        assert_eq!(recovered(&mut fixture, id, by_operator), Status::Aborting);
     }
 
     #[test]
     fn a_split_is_settled_by_hand_once_all_nodes_can() {
         for formats in [Formats::V0_1, Formats::V0_2] {
-            let mut bench = Fixture::new();
-            bench.at(0, Command::FinishUpgrade(formats));
-            let id = id_of(bench.begin(None, Some(RequestedPhase::Commit)));
+            let mut fixture = Fixture::new();
+            fixture.at(0, Command::FinishUpgrade(formats));
+            let id = id_of(fixture.begin(None, Some(RequestedPhase::Commit)));
             let branch: BranchId = "bank".parse().unwrap();
             let steps = vec![
                 DriverStep::Voted { id, votes: vec![(branch.clone(), Vote::Prepared)] },
@@ -579,14 +579,14 @@ mod tests {
                     ends: vec![(branch.clone(), BranchEnd::Heuristic { note: "gone".into() })],
                 },
             ];
-            assert_eq!(bench.tell(1, TransactionCommand::Drive { term: 1, steps }), Reply::Changed(2));
+            assert_eq!(fixture.tell(1, TransactionCommand::Drive { term: 1, steps }), Reply::Changed(2));
             let resolve = || {
                 let by = "ops".into();
                 let note = "booked".into();
                 TransactionCommand::Resolve { id, branch: branch.clone(), by, note }
             };
-            let replies = [bench.tell(2, resolve()), bench.tell(3, resolve())];
-            let transaction = Arc::clone(bench.0.state().transactions.get(id).unwrap());
+            let replies = [fixture.tell(2, resolve()), fixture.tell(3, resolve())];
+            let transaction = Arc::clone(fixture.0.state().transactions.get(id).unwrap());
             assert_eq!(transaction.status(), Status::Committed);
             let is_settled = formats == Formats::V0_2;
             assert_eq!(transaction.needs_operator(), !is_settled);

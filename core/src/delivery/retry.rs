@@ -15,7 +15,7 @@ pub struct RetryPolicy {
     pub cap_ms: u32,
     /// Retries after the first attempt, 0 to 100; the hub's `MAX_RETRIES` (12) if `None`.
     pub max_retries: Option<u8>,
-    /// Further status codes (3xx, 4xx) that are retried instead of buried.
+    /// Further status codes (3xx, 4xx) that are retried instead of making a dead letter.
     pub retry_on: Vec<u16>,
     /// Status codes (300 to 599) that make a dead letter at once.
     pub never_on: Vec<u16>,
@@ -23,7 +23,7 @@ pub struct RetryPolicy {
 
 /// The longest step, unless a service says otherwise.
 const DEFAULT_CAP_MS: u32 = 3_600_000;
-/// The longest pause that a target may ask for, unless its service allows longer steps.
+/// The longest `Retry-After` that a target may ask for, unless its service allows longer steps.
 const MAX_RETRY_AFTER_MS: u32 = 300_000;
 
 impl Default for RetryPolicy {
@@ -55,8 +55,8 @@ impl RetryPolicy {
         Duration::from_millis(u64::from(most))
     }
 
-    /// The wait before retry `n`: random, up to [`Self::max_backoff`], but at least the target's own `retry_after`, which is honoured
-    /// up to [`Self::max_retry_after`]. `below` returns a random number below its argument.
+    /// The wait before retry `n`: random, up to [`Self::max_backoff`], but at least the target's own `retry_after`, which is
+    /// honoured up to [`Self::max_retry_after`]. `below` returns a random number below its argument.
     pub fn backoff(
         &self,
         n: u32,

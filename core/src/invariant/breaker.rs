@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::ensure::ensure;
+use super::ensure;
 use crate::breaker::{BreakerVote, Closed, Mode, Phase, Record, State, TransitionReason, Vote};
 use crate::time::Timestamp;
 

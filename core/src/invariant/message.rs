@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::ensure::ensure;
+use super::ensure;
 use crate::delivery::AttemptOutcome;
 use crate::id::{MessageId, NodeId, ServiceName};
 use crate::message::Status;

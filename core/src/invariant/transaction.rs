@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use imbl::ordmap::DiffItem;
 
-use super::ensure::ensure;
+use super::ensure;
 use crate::time::Timestamp;
 use crate::transaction::{
     Branch, BranchEnd, Decision, MAX_BRANCHES, MAX_MESSAGES, MAX_TIMEOUT_S, MAX_TRANSACTIONS, Outcome, Phase,

@@ -1,8 +1,8 @@
-//! Bulk jobs: one order for many messages, carried out page by page.
+//! Bulk jobs: one action for many messages, carried out page by page.
 //!
-//! `order` is what an operator asks for, `record` is how far a job has come, and `table` holds all jobs. `find` reads the
-//! messages of a job from the store, `fate` tells what has already been done with a message, and `again` makes a new message from
-//! an old one. The node that leads the control group does the work. It notes each page in the control state before it touches the
+//! `spec` is what an operator asks for, `record` is how far a job has come, and `table` holds all jobs. `scan` reads the messages
+//! of a job from the store, `outcome` tells what has already been done with a message, and `resend` makes a new message from an
+//! old one. The node that leads the control group does the work. It notes each page in the control state before it touches the
 //! page's messages, and the result after that, so the next leader neither repeats nor miscounts anything.
 
 mod outcome;

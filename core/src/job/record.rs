@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 pub enum Status {
     /// It is running.
     Running,
-    /// It cannot go on before the backlog of a target has room.
+    /// It cannot go on before the backlog of a target has capacity.
     Waiting,
     /// It was stopped, and finishes the page that it has begun.
     Stopping,
@@ -92,8 +92,8 @@ pub struct JobCursor {
     pub after: Option<MessageId>,
 }
 
-/// The targets that a job has passed over because their backlogs had no room, each with its own place, or `None` once it is
-/// done. The job's common place skips the messages of all of them.
+/// The targets that a job has passed over because their backlogs were full, each with its own cursor, or `None` once it is done.
+/// The job's common cursor skips the messages of all of them.
 pub type DeferredTargets = BTreeMap<ServiceName, Option<JobCursor>>;
 
 /// A job.
@@ -101,7 +101,7 @@ pub type DeferredTargets = BTreeMap<ServiceName, Option<JobCursor>>;
 pub struct Job {
     /// Its number: later jobs have higher ones.
     pub id: JobId,
-    /// What was ordered.
+    /// What the operator asked for.
     pub order: JobSpec,
     /// Reports taken so far.
     pub turn: u64,

@@ -1,4 +1,4 @@
-//! Reads the messages of an order from the store, newest first.
+//! Reads the messages of a job from the store, newest first.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use crate::port::{Consistency, MessageStore, StoreError};
 /// A part of the messages.
 #[derive(Clone, Debug, Default)]
 pub struct ScanPage {
-    /// The messages that belong to the order. There may be none in this part, although others follow.
+    /// The messages that belong to the job. There may be none in this part, although others follow.
     pub records: Vec<Record>,
     /// Where the next part begins; `None` at the end.
     pub next: Option<JobCursor>,
@@ -45,7 +45,7 @@ pub async fn scan(
     Ok(ScanPage { records, next })
 }
 
-/// Reads the next part for an order that names its messages.
+/// Reads the next part for a job that names its messages.
 async fn scan_ids(
     store: &dyn MessageStore,
     spec: &JobSpec,

@@ -1,4 +1,4 @@
-//! What an operator orders: an action, and the messages that it is for.
+//! The specification of a job: an action, and the messages that it is for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use crate::id::{MessageId, ServiceName};
 use crate::message::{Filter, Record, Status};
 use crate::time::Timestamp;
 
-/// Most messages that an order can name.
+/// Most messages that a job can name.
 pub const MAX_IDS: usize = 1_000;
 /// Most messages a second.
 pub const MAX_PER_SECOND: u32 = 10_000;
 /// Longest text of a condition, in bytes.
 const MAX_TEXT_BYTES: usize = 255;
-/// By how much the clocks of two nodes may differ. An order never takes a message twice, whatever the clocks say.
+/// By how much the clocks of two nodes may differ. A job never takes a message twice, whatever the clocks say.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// What is done with each message.
@@ -58,8 +58,8 @@ impl Action {
         matches!(self, Self::Replay | Self::Resend)
     }
 
-    /// The states of messages that it can be ordered for. If the order names no state, it is for the first of them, as many as
-    /// the number says.
+    /// The states of messages that it can apply to. If the job names no state, it is for the first of them, as many as the number
+    /// says.
     const fn statuses(self) -> (&'static [Status], usize) {
         match self {
             Self::Replay | Self::Discard => (&[Status::DeadLetter], 1),
@@ -69,7 +69,7 @@ impl Action {
     }
 }
 
-/// Which messages an order is for: those that meet all conditions.
+/// Which messages a job is for: those that meet all conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selector {
     /// For this target.
@@ -94,7 +94,7 @@ pub struct Selector {
     pub ids: Arc<[MessageId]>,
 }
 
-/// An order for many messages.
+/// The specification of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSpec {
     /// What to do.
@@ -103,11 +103,11 @@ pub struct JobSpec {
     pub choice: Selector,
     /// Most messages a second.
     pub per_second: u32,
-    /// Who ordered it: 1 to 200 bytes, no control characters.
+    /// Who started it: 1 to 200 bytes, no control characters.
     pub by: Arc<str>,
     /// Why, in the same form as `by`.
     pub reason: Option<Arc<str>>,
-    /// When it was ordered, by the clock of the message store. Messages that died or were accepted later are not part of it.
+    /// When it was started, by the clock of the message store. Messages that died or were accepted later are not part of it.
     pub given_at: Timestamp,
 }
 
@@ -136,7 +136,7 @@ impl JobSpec {
         let words: Vec<&str> = possible.iter().map(|status| status.as_str()).collect();
         let fits = selector.status.is_none_or(|status| possible.contains(&status));
         ensure(fits, "/filter/status", format!("must be one of: {}", words.join(", ")))?;
-        // An order for all dead letters makes sense; one for all messages is a mistake.
+        // A job for all dead letters makes sense; one for all messages is a mistake.
         let is_chosen = self.action.is_for_dead_letters() || !selector.is_unfiltered();
         ensure(is_chosen, "/filter", "needs at least one condition besides `status`".into())?;
         let remark = "must be 1 to 200 bytes without control characters";
@@ -162,7 +162,7 @@ impl JobSpec {
             target: selector.target.clone(),
             sender: selector.sender.clone(),
             message_type: selector.message_type.clone(),
-            // The times of an order for dead letters are times of death. A letter that died after a time may have been created
+            // The times of a job for dead letters are times of death. A letter that died after a time may have been created
             // before it.
             created_after: selector.after.filter(|_| is_created),
             created_before: selector.before,
@@ -176,7 +176,7 @@ impl JobSpec {
         }
     }
 
-    /// Whether the order is for this message.
+    /// Whether the job is for this message.
     #[must_use]
     pub fn matches(&self, record: &Record) -> bool {
         let selector = &self.choice;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::gcra::Gcra;
 use super::request::{DemandResult, LimitDecision, LimitOutcome, LimitRequest, PermitDemand};
 
-/// Decides at the time `now` (nanoseconds of the clock that the meters use). `meters` are in the order of [`LimitRequest::demands`],
-/// and are changed where permits are taken; a missing one counts as full.
+/// Decides at the time `now` (nanoseconds of the clock that the meters use). `meters` are in the order of
+/// [`LimitRequest::demands`], and are changed where permits are taken; a missing one counts as full.
 pub fn decide(request: &LimitRequest, meters: &mut [Gcra], now: u64) -> LimitDecision {
     let callers = usize::from(request.caller.is_some());
     let meter = |meters: &[Gcra], at: usize| meters.get(at).copied().unwrap_or_default();

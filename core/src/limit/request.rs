@@ -87,7 +87,7 @@ pub struct LimitDecision {
 }
 
 impl LimitDecision {
-    /// All rulings, the caller's first.
+    /// All results, the caller's first.
     pub fn results(&self) -> impl Iterator<Item = &DemandResult> {
         self.caller.iter().chain(&self.targets)
     }

@@ -27,11 +27,11 @@ pub struct Invitation {
     pub peers: Vec<String>,
 }
 
-/// The operator's order to the node.
+/// How the operator told the node to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapMode {
-    /// Found a cluster, unless an existing one expects this node. Wait this long to find out: members call every address that
-    /// they know twice a second.
+    /// Initialise a cluster, unless an existing one expects this node. Wait this long to find out: members call every address
+    /// that they know twice a second.
     Init(Duration),
     /// Form a cluster of this many nodes.
     Expect {
@@ -45,7 +45,7 @@ pub enum BootstrapMode {
 /// Everything that a node without a cluster knows.
 #[derive(Clone, Debug)]
 pub struct BootstrapState {
-    /// The operator's order.
+    /// How the operator told it to start.
     pub mode: BootstrapMode,
     /// The name that its cluster must have.
     pub name: String,
@@ -55,18 +55,18 @@ pub struct BootstrapState {
     pub invitation: Option<Invitation>,
     /// The other nodes that are to form the cluster, with their last answers.
     pub peers: Vec<(String, PeerState)>,
-    /// How many nodes have promised to wait for this one to found the cluster, including itself.
+    /// How many nodes have promised to wait for this one to initialise the cluster, including itself.
     pub promised: usize,
 }
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapStep {
-    /// Found a cluster.
+    /// Initialise a cluster.
     InitCluster,
     /// Ask these, one after another, to admit this node.
     Join(Vec<String>),
-    /// Ask these to wait for the cluster that this node founds.
+    /// Ask these to wait for the cluster that this node initialises.
     RequestPromises(Vec<String>),
     /// Only check again later. The reason is readable text.
     Wait(String),

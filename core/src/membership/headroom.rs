@@ -1,4 +1,4 @@
-//! How much room a node's disk has, and whether the cluster can take new messages.
+//! How much headroom a node's disk has, and whether the cluster can take new messages.
 
 use crate::id::NodeId;
 
@@ -14,7 +14,7 @@ pub enum DiskHeadroom {
     Exhausted,
 }
 
-/// Whether new messages would still reach a majority: more than half of the voters have room for them.
+/// Whether new messages would still reach a majority: more than half of the voters have headroom for them.
 pub fn quorum_has_headroom(voters: &[NodeId], is_low: impl Fn(NodeId) -> bool) -> bool {
     let with_room = voters.iter().filter(|voter| !is_low(**voter)).count();
     voters.is_empty() || with_room > voters.len() / 2

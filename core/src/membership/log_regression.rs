@@ -1,7 +1,7 @@
 //! What a node tells another one that has just started, and whose folder may be an old copy: how far that node's log must
 //! reach before its vote is safe. The answer covers every committed entry that the answering node has or has heard of.
 
-/// The place of an entry in a log. Positions compare as the ends of logs do in an election.
+/// The position of an entry in a log. Positions compare as the ends of logs do in an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
     /// The term in which the entry was written, and its leader.

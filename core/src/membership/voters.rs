@@ -65,7 +65,7 @@ pub fn next_change(view: &MembershipView) -> Option<MembershipChange> {
             Some(_) => {}
         }
     }
-    let voters = voters(view);
+    let voters = desired_voters(view);
     // Two voters tolerate no more failures than one. The second waits for a third, unless only two are left.
     let premature = voters.len() == 2 && view.voters.len() < 2 && !view.allow_two_voters;
     if voters != view.voters && !voters.is_empty() && !premature {
@@ -79,7 +79,7 @@ pub fn next_change(view: &MembershipView) -> Option<MembershipChange> {
 /// silent for a long time. It adds a voter only while all voters answer: however often nodes are replaced, this does not
 /// increase the number of voters, and a majority of them is alive. A node that is no longer wanted keeps its vote until its
 /// successor has caught up; only a node that is removed from the cluster loses its vote at once.
-fn voters(view: &MembershipView) -> BTreeSet<u64> {
+fn desired_voters(view: &MembershipView) -> BTreeSet<u64> {
     let is_member = |id: &&u64| view.members.contains_key(id);
     let mut voters: BTreeSet<u64> = view.voters.iter().filter(is_member).copied().collect();
     let ready = |id: &&u64| view.nodes.contains_key(id) && view.caught_up.contains(id);
@@ -161,7 +161,7 @@ mod tests {
         format!("127.0.0.1:{id}")
     }
 
-    fn facts(members: &[u64], nodes: &[u64], voters: &[u64], caught_up: &[u64]) -> MembershipView {
+    fn view(members: &[u64], nodes: &[u64], voters: &[u64], caught_up: &[u64]) -> MembershipView {
         let named = |ids: &[u64]| ids.iter().map(|id| (*id, address(*id))).collect();
         MembershipView {
             members: named(members),
@@ -181,25 +181,22 @@ mod tests {
 
     #[test]
     fn a_new_member_follows_first() {
-        assert_eq!(
-            next_change(&facts(&[1, 2], &[1], &[1], &[1])),
-            Some(MembershipChange::Add(2, address(2)))
-        );
-        assert_eq!(next_change(&facts(&[1, 2], &[1, 2], &[1], &[1])), None, "it has not caught up");
+        assert_eq!(next_change(&view(&[1, 2], &[1], &[1], &[1])), Some(MembershipChange::Add(2, address(2))));
+        assert_eq!(next_change(&view(&[1, 2], &[1, 2], &[1], &[1])), None, "it has not caught up");
     }
 
     #[test]
     fn the_second_waits_for_the_third_and_both_vote_at_once() {
-        assert_eq!(next_change(&facts(&[1, 2], &[1, 2], &[1], &[1, 2])), None);
-        assert_eq!(next_change(&facts(&[1, 2, 3], &[1, 2, 3], &[1], &[1, 2])), None);
-        assert_eq!(next_change(&facts(&[1, 2, 3], &[1, 2, 3], &[1], &[1, 2, 3])), voters(&[1, 2, 3]));
-        let two = MembershipView { allow_two_voters: true, ..facts(&[1, 2], &[1, 2], &[1], &[1, 2]) };
+        assert_eq!(next_change(&view(&[1, 2], &[1, 2], &[1], &[1, 2])), None);
+        assert_eq!(next_change(&view(&[1, 2, 3], &[1, 2, 3], &[1], &[1, 2])), None);
+        assert_eq!(next_change(&view(&[1, 2, 3], &[1, 2, 3], &[1], &[1, 2, 3])), voters(&[1, 2, 3]));
+        let two = MembershipView { allow_two_voters: true, ..view(&[1, 2], &[1, 2], &[1], &[1, 2]) };
         assert_eq!(next_change(&two), voters(&[1, 2]));
     }
 
     #[test]
     fn a_voter_that_is_down_stays_a_voter() {
-        assert_eq!(next_change(&facts(&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2])), None);
+        assert_eq!(next_change(&view(&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2])), None);
     }
 
     #[test]
@@ -208,43 +205,43 @@ mod tests {
             let long_unreachable: BTreeSet<u64> = long_unreachable.iter().copied().collect();
             MembershipView { unreachable: long_unreachable.clone(), long_unreachable, ..view }
         };
-        let waits = without(&[3], facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2]));
+        let waits = without(&[3], view(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2]));
         assert_eq!(
             next_change(&waits),
             None,
             "the dead one keeps its vote until its successor has caught up"
         );
-        let caught_up = without(&[3], facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2, 4]));
+        let caught_up = without(&[3], view(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2, 4]));
         assert_eq!(next_change(&caught_up), voters(&[1, 2, 4]));
         let quiet = MembershipView { long_unreachable: BTreeSet::new(), ..caught_up };
         assert_eq!(next_change(&quiet), None, "it may be restarting");
-        let mut same_place = facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2, 3, 4]);
+        let mut same_place = view(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2, 3, 4]);
         for nodes in [&mut same_place.members, &mut same_place.nodes] {
             nodes.insert(4, address(3));
         }
         assert_eq!(next_change(&same_place), None, "the voter at this address has not been silent for long");
-        let comes_back = facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 4], &[1, 2, 3, 4]);
+        let comes_back = view(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 4], &[1, 2, 3, 4]);
         assert_eq!(next_change(&comes_back), voters(&[1, 2, 3, 4]), "it was not dead after all");
     }
 
     #[test]
     fn an_unwanted_voter_stays_until_its_successor_can_vote() {
         let follow = |caught_up: &[u64]| {
-            let view = facts(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], caught_up);
+            let view = view(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3], caught_up);
             next_change(&MembershipView { wanted: [1, 2, 4].into(), ..view })
         };
         assert_eq!(follow(&[1, 2, 3]), None);
         assert_eq!(follow(&[1, 2, 3, 4]), voters(&[1, 2, 4]));
         let nobody_comes =
-            MembershipView { wanted: [1, 2].into(), ..facts(&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2]) };
+            MembershipView { wanted: [1, 2].into(), ..view(&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2]) };
         assert_eq!(next_change(&nobody_comes), voters(&[1, 2]));
     }
 
     #[test]
     fn a_removed_member_votes_no_more_and_then_leaves() {
-        assert_eq!(next_change(&facts(&[1, 2], &[1, 2, 3], &[1, 2, 3], &[1, 2, 3])), voters(&[1, 2]));
+        assert_eq!(next_change(&view(&[1, 2], &[1, 2, 3], &[1, 2, 3], &[1, 2, 3])), voters(&[1, 2]));
         assert_eq!(
-            next_change(&facts(&[1, 2], &[1, 2, 3], &[1, 2], &[1, 2])),
+            next_change(&view(&[1, 2], &[1, 2, 3], &[1, 2], &[1, 2])),
             Some(MembershipChange::Remove(3))
         );
     }
@@ -262,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_new_address_is_noted() {
-        let mut moved = facts(&[1, 2], &[1, 2], &[1, 2], &[1, 2]);
+        let mut moved = view(&[1, 2], &[1, 2], &[1, 2], &[1, 2]);
         moved.members.insert(2, "127.0.0.1:99".to_owned());
         assert_eq!(next_change(&moved), Some(MembershipChange::Readdress(2, "127.0.0.1:99".to_owned())));
     }

@@ -1,4 +1,4 @@
-//! Whose turn it is among the waiting messages of one target. Higher priorities go first, but every message rises by one priority
+//! Priority aging among the waiting messages of one target. Higher priorities go first, but every message rises by one priority
 //! for each [`AGING_INTERVAL`] that it has waited: so none waits for ever, however many others come after it.
 //!
 //! Stores keep the messages of each priority in the order in which they became due. The first message of each priority is
@@ -21,12 +21,12 @@ pub struct PriorityRange {
     pub priority: Priority,
     /// From this time on.
     pub from: Timestamp,
-    /// Up to this time, which is not part of the stretch.
+    /// Up to this time, which is not part of the range.
     pub until: Timestamp,
 }
 
-/// The stretches to take the messages that are due `now` from, in this order. `first` says when the first waiting message of each
-/// priority became due. No message is in two stretches. Without a `lift`, priorities are strict.
+/// The ranges to take the messages that are due `now` from, in this order. `first` says when the first waiting message of each
+/// priority became due. No message is in two ranges. With an `aging_interval` of zero, priorities are strict.
 #[must_use]
 pub fn priority_ranges(
     first: &[(Priority, Timestamp)],

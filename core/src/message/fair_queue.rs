@@ -1,9 +1,9 @@
-//! Chooses the place of each new message in the line of its target, so that a sender with a large backlog does not hold up the
-//! others.
+//! Chooses the position of each new message in the queue of its target, so that a sender with a large backlog does not hold up
+//! the others.
 //!
 //! Stores hand out waiting messages of one priority in the order in which they became due. Usually a new message stands at the
-//! end. If its sender has fewer messages in the line than the others, it counts as due earlier and so stands further ahead: the
-//! first one at the head of the line, and each further one an average gap behind the one before. This is start-time fair
+//! end. If its sender has fewer messages in the queue than the others, it counts as due earlier and so stands further ahead: the
+//! first one at the head of the queue, and each further one an average gap behind the one before. This is start-time fair
 //! queueing, with due times as the virtual time. The messages of one sender keep their order.
 //!
 //! All of this is an estimate from what passes through one node. It decides about the order only, so it may be lost.
@@ -14,9 +14,9 @@ use std::time::Duration;
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
-/// While the head of a line has waited less than this, a place further ahead would gain nothing.
+/// While the head of a queue has waited less than this, a position further ahead would gain nothing.
 const MIN_HEAD_WAIT: Duration = Duration::from_millis(50);
-/// How long a line without new messages is assumed to be unchanged, and how long senders without a line are remembered.
+/// How long a queue without new messages is assumed to be unchanged, and how long senders without a queue are remembered.
 const STATS_TTL: Duration = Duration::from_secs(10);
 
 /// The messages that wait for a target.
@@ -28,7 +28,7 @@ pub struct QueueStats {
     pub waiting: u64,
 }
 
-/// The lines of all targets, and where each sender's last message stands in them.
+/// The queues of all targets, and where each sender's last message stands in them.
 #[derive(Debug)]
 pub struct FairQueue {
     /// The senders of messages that were already waiting at this time are unknown.
@@ -40,13 +40,13 @@ pub struct FairQueue {
 struct TargetQueue {
     queue: Option<VirtualQueue>,
     measured_at: Timestamp,
-    /// Whether a message has joined the line since.
+    /// Whether a message has joined the queue since.
     dirty: bool,
-    /// The place of each sender's last message, in microseconds since the Unix epoch.
+    /// The position of each sender's last message, in microseconds since the Unix epoch.
     last_by_sender: HashMap<ServiceName, i64>,
 }
 
-/// A line in virtual time, in microseconds.
+/// A queue in virtual time, in microseconds.
 #[derive(Clone, Copy, Debug)]
 struct VirtualQueue {
     first: i64,
@@ -65,14 +65,14 @@ impl FairQueue {
         Self { since: now, targets: HashMap::new() }
     }
 
-    /// The targets whose lines should be [measured](Self::update_stats) again.
+    /// The targets whose queues should be [measured](Self::update_stats) again.
     #[must_use]
     pub fn stale_targets(&self, now: Timestamp) -> Vec<ServiceName> {
         let is_old = |target: &TargetQueue| target.dirty || now.since(target.measured_at) >= STATS_TTL;
         self.targets.iter().filter(|(_, target)| is_old(target)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Notes how long the line of a target is; `None` if nothing waits for it.
+    /// Notes how long the queue of a target is; `None` if nothing waits for it.
     pub fn update_stats(&mut self, name: &ServiceName, queue: Option<QueueStats>, now: Timestamp) {
         let Some(target) = self.targets.get_mut(name) else { return };
         let queue = queue
@@ -87,7 +87,8 @@ impl FairQueue {
         }
     }
 
-    /// The place of a message that begins to wait `now`, as the time at which it counts as due. `None` means the end of the line.
+    /// The position of a message that begins to wait `now`, as the time at which it counts as due. `None` means the end of the
+    /// queue.
     pub fn virtual_time(
         &mut self,
         target: &ServiceName,
@@ -113,7 +114,7 @@ impl FairQueue {
         place.map(|place| Timestamp::from_millis(place.div_euclid(1_000)))
     }
 
-    /// Whether this sender has little in the line of a target, compared with others.
+    /// Whether this sender has little in the queue of a target, compared with others.
     #[must_use]
     pub fn is_light_sender(&self, target: &ServiceName, sender: &ServiceName) -> bool {
         let Some(target) = self.targets.get(target) else { return false };
@@ -123,7 +124,7 @@ impl FairQueue {
 }
 
 impl VirtualQueue {
-    /// `end` is the place of the last message.
+    /// `end` is the position of the last message.
     fn new(queue: QueueStats, end: i64) -> Self {
         let first = micros(queue.head_due_at);
         let span = end.saturating_sub(first).max(0);

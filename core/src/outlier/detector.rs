@@ -111,7 +111,7 @@ impl OutlierDetector {
         }
     }
 
-    /// Ends a call. Returns whether the instance is now left out or back, if that has changed.
+    /// Ends a call. Returns whether the instance is now ejected or back, if that has changed.
     pub fn finish(
         &mut self,
         service: &Service,
@@ -153,8 +153,8 @@ impl OutlierDetector {
         tracker
     }
 
-    /// Leaves out an instance that is sure to fail, until a trial succeeds. Returns false if the instance was left out already,
-    /// or if the service has no other.
+    /// Ejects an instance that is sure to fail, until a trial succeeds. Returns false if the instance was ejected already, or if
+    /// the service has no other.
     pub fn eject(&mut self, service: &Service, instance: &Instance, now: Timestamp) -> bool {
         if service.instances.len() < 2 || self.tracker(instance).is_some_and(InstanceTracker::is_ejected) {
             return false;
@@ -194,13 +194,13 @@ impl OutlierDetector {
         Some(first)
     }
 
-    /// Makes each instance that is left out due for its trial at once. Call this when the service works again after an outage.
+    /// Makes each instance that is ejected due for its trial at once. Call this when the service works again after an outage.
     pub fn expedite_trials(&mut self, now: Timestamp) {
         self.trackers.values_mut().for_each(|tracker| tracker.expedite_trial(now));
     }
 
-    /// Whether one of several instances works, so that the service as a whole does not fail. None works once each is left out or
-    /// keeps failing. An instance is left out after a number of failures in a row. Those that are not left out yet share this
+    /// Whether one of several instances works, so that the service as a whole does not fail. None works once each is ejected or
+    /// keeps failing. An instance is ejected after a number of failures in a row. Those that are not ejected yet share this
     /// number: each needs only its part of it to count as failing.
     #[must_use]
     pub fn any_healthy(&self, service: &Service, config: &Config) -> bool {
@@ -221,7 +221,7 @@ impl OutlierDetector {
         service.deliverable().filter_map(failures).any(|failures| failures < each)
     }
 
-    /// Whether the instance of this call keeps failing: it is left out, or has failed more than once in a row.
+    /// Whether the instance of this call keeps failing: it is ejected, or has failed more than once in a row.
     #[must_use]
     pub fn is_failing(&self, instance_call: &InstanceCall) -> bool {
         let tracker = self.trackers.get(&instance_call.instance);

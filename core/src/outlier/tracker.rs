@@ -1,4 +1,4 @@
-//! One node's view of one instance: its failures, how long it is left out, and how it comes back.
+//! One node's view of one instance: its failures, how long it is ejected, and how it comes back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use crate::delivery::Evidence;
 use crate::registry::Instance;
 use crate::time::Timestamp;
 
-/// Failures in a row after which an instance is left out, even if the service's breaker tolerates more, since other instances can
+/// Failures in a row after which an instance is ejected, even if the service's breaker tolerates more, since other instances can
 /// take its calls.
 const MAX_CONSECUTIVE_FAILURES: u32 = 5;
-/// How long an instance is left out the first time. Each trial that fails doubles it.
+/// How long an instance is ejected the first time. Each trial that fails doubles it.
 const BASE_EJECTION_TIME: Duration = Duration::from_secs(5);
-/// The longest that an instance is left out between two trials.
+/// The longest that an instance is ejected between two trials.
 const MAX_EJECTION_TIME: Duration = Duration::from_secs(300);
 /// How long an instance that came back takes to reach its full share.
 const WARM_UP: Duration = Duration::from_secs(10);
@@ -71,10 +71,10 @@ pub struct Cooldown {
     pub cause: CooldownCause,
 }
 
-/// A change in whether an instance is left out.
+/// A change in whether an instance is ejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EjectionChange {
-    /// It is left out.
+    /// It is ejected.
     Ejected,
     /// It works again.
     Restored,
@@ -86,10 +86,10 @@ pub(super) struct InstanceTracker {
     /// Its address. An instance that moves to another address counts as a new one.
     pub(super) url: Arc<str>,
     window: Window,
-    ejection: Option<Ejected>,
+    ejection: Option<Ejection>,
     /// A trial is under way.
     trial_in_flight: bool,
-    /// How often it was left out without working long enough in between. Decides how long it stays out.
+    /// How often it was ejected without working long enough in between. Decides how long it stays ejected.
     ejection_count: u32,
     /// When a trial brought it back.
     restored_at: Option<Timestamp>,
@@ -98,12 +98,12 @@ pub(super) struct InstanceTracker {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Ejected {
+struct Ejection {
     since: Timestamp,
     until: Timestamp,
 }
 
-/// How long an instance stays out after being left out `times` times.
+/// How long an instance stays ejected after being ejected `times` times.
 fn ejection_time(times: u32) -> Duration {
     Backoff::new(BASE_EJECTION_TIME, MAX_EJECTION_TIME).delay(times.saturating_sub(1))
 }
@@ -127,7 +127,7 @@ impl InstanceTracker {
         }
     }
 
-    /// `doubted` means that its health check fails while others pass: it then needs a successful trial before it counts as
+    /// `suspect` means that its health check fails while others pass: it then needs a successful trial before it counts as
     /// working.
     pub(super) fn availability(&self, instance: &Instance, suspect: bool, now: Timestamp) -> Availability {
         if self.trial_in_flight || self.cooldown(now).is_some() {
@@ -161,7 +161,7 @@ impl InstanceTracker {
         &self.window
     }
 
-    /// When both its cooldown and the time for which it is left out are over. `None` if it has neither.
+    /// When both its cooldown and the time for which it is ejected are over. `None` if it has neither.
     pub(super) fn available_at(&self) -> Option<Timestamp> {
         self.cooldown.map(|cooldown| cooldown.until).max(self.ejection.map(|ejection| ejection.until))
     }
@@ -239,12 +239,12 @@ impl InstanceTracker {
     pub(super) fn eject(&mut self, now: Timestamp) {
         let times = if self.is_stable(now) { 0 } else { self.ejection_count };
         self.ejection_count = times.saturating_add(1);
-        self.ejection = Some(Ejected { since: now, until: now.plus(ejection_time(self.ejection_count)) });
+        self.ejection = Some(Ejection { since: now, until: now.plus(ejection_time(self.ejection_count)) });
         self.restored_at = None;
     }
 
-    /// Whether it has worked again for as long as it was left out, and for at least the warm-up. Its history then no longer
-    /// counts against it.
+    /// Whether it has worked again for as long as it was ejected, and for at least the warm-up. Its history then no longer counts
+    /// against it.
     fn is_stable(&self, now: Timestamp) -> bool {
         self.restored_at
             .is_some_and(|back| now.since(back) >= ejection_time(self.ejection_count).max(WARM_UP))
@@ -256,7 +256,7 @@ impl InstanceTracker {
         if self.trial_in_flight || self.ejection.is_some() || self.cooldown(now).is_some() || !has_held {
             return false;
         }
-        let sight = self.window.snapshot(config, now);
-        sight.counts.consecutive == 0 && sight.bad_since.is_none()
+        let snapshot = self.window.snapshot(config, now);
+        snapshot.counts.consecutive == 0 && snapshot.bad_since.is_none()
     }
 }

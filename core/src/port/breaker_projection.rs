@@ -1,4 +1,4 @@
-//! Copies of breakers for readers outside the hub. Decisions never use them.
+//! The projection of breakers for readers outside the hub. Decisions never use it.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -8,10 +8,10 @@ use async_trait::async_trait;
 use crate::breaker::{Config, Record};
 use crate::id::ServiceName;
 
-/// Why copies could not be written or checked, as readable text. The only remedy is to try again later.
+/// Why the projection could not be written or checked, as readable text. The only remedy is to try again later.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProjectionError {
-    /// The store of the copies is unavailable and was not even asked. This has already been reported.
+    /// The store of the projection is unavailable and was not even asked. This has already been reported.
     #[error("{0}")]
     Unavailable(String),
     /// The store was asked, and failed.
@@ -19,7 +19,7 @@ pub enum ProjectionError {
     Failed(String),
 }
 
-/// A breaker as it is copied.
+/// A breaker as it is projected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BreakerSnapshot {
     /// The service.
@@ -30,8 +30,8 @@ pub struct BreakerSnapshot {
     pub config: Config,
 }
 
-/// Where copies are kept. All copies of one call come from the state at one log index, `revision`, and never replace copies
-/// from a later one. Epochs rise with the log index, so no newer epoch is ever replaced.
+/// Where the projection is kept. All entries of one call come from the state at one log index, `revision`, and never replace
+/// entries from a later one. Epochs rise with the log index, so no newer epoch is ever replaced.
 #[async_trait]
 pub trait BreakerProjection: Send + Sync + 'static {
     /// Writes these, at most 1,000.
@@ -42,8 +42,7 @@ pub trait BreakerProjection: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<(), ProjectionError>;
 
-    /// Records that all of this state was written. If `kept` is given, removes all copies except those of these
-    /// services.
+    /// Records that all of this state was written. If `kept` is given, removes all entries except those of these services.
     async fn finish(
         &self,
         kept: Option<Vec<ServiceName>>,
@@ -51,7 +50,7 @@ pub trait BreakerProjection: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<(), ProjectionError>;
 
-    /// Whether the `count` copies that were finished at `revision` are still there, as far as a cheap check can tell. If not,
+    /// Whether the `count` entries that were finished at `revision` are still there, as far as a cheap check can tell. If not,
     /// all of them have to be written again.
     async fn is_intact(
         &self,

@@ -232,7 +232,7 @@ pub struct SweepReport {
     pub expired: u64,
     /// Messages that reached `too_old_at`.
     pub dead_lettered: u64,
-    /// The messages in `buried`, by target and reason. The embedded store counts them just before it ends them.
+    /// The messages in `dead_lettered`, by target and reason. The embedded store counts them just before it ends them.
     pub dead: Vec<(ServiceName, DeadReason, u64)>,
     /// Final messages deleted after their retention.
     pub pruned: u64,
@@ -293,7 +293,8 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Option<Record>, StoreError>;
 
-    /// A page, newest first, without attempts, of at most [`MAX_PAGE_BYTES`](crate::message::MAX_PAGE_BYTES); may lag behind writes.
+    /// A page, newest first, without attempts, of at most [`MAX_PAGE_BYTES`](crate::message::MAX_PAGE_BYTES); may lag behind
+    /// writes.
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError>;
 
     /// Groups the `most` newest dead letters (for one target, if given) by target and cause. `visible_to` is that of a

@@ -1,5 +1,5 @@
-//! What transactions need from the rest of the hub: held messages and an archive in the message store, calls to participants,
-//! and news about their progress.
+//! What transactions need from the rest of the hub: held messages and an archive in the message store, calls to participants, and
+//! notifications of their progress.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -50,9 +50,9 @@ impl From<Outcome> for HoldResolution {
 
 /// The transactions' part of the message store. Everything written here is durable when a call returns.
 ///
-/// A message that is accepted with a [`HoldKind`] is `held`: it cannot be claimed, published or cancelled, and does not count. Like
-/// any other message, it is refused while its target's backlog is full, and it expires. It takes no room in the backlog until it
-/// is released, and a released message is never refused.
+/// A message that is accepted with a [`HoldKind`] is `held`: it cannot be claimed, published or cancelled, and does not count.
+/// Like any other message, it is refused while its target's backlog is full, and it expires. It does not count towards the
+/// backlog until it is released, and a released message is never refused.
 #[async_trait]
 pub trait TransactionStore: Send + Sync + 'static {
     /// Applies decisions to held messages, at most 10,000. A message that is not held stays as is, so a decision may be

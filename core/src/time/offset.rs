@@ -1,5 +1,5 @@
 //! How far the cluster's time is ahead of the calendar. The cluster's time never goes back, so an error from a wrong clock at
-//! the founding remains. Durations are still correct, but other programs need the true date.
+//! bootstrap remains. Durations are still correct, but other programs need the true date.
 
 use std::time::Duration;
 

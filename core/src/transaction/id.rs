@@ -11,15 +11,15 @@ use uuid::{Builder, Uuid};
 use crate::hash::StableHash;
 use crate::id::{IdError, parse_id};
 
-/// A transaction: a UUIDv8 (RFC 9562) of the log index of its first entry (48 bits), chance (32 bits) and a proof over
-/// both that is keyed with the cluster's id (42 bits). Ids sort by the order in which they were issued.
+/// A transaction: a UUIDv8 (RFC 9562) of the log index of its first entry (48 bits), a nonce (32 bits) and a proof over both that
+/// is keyed with the cluster's id (42 bits). Ids sort by the order in which they were issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TransactionId(pub Uuid);
 
 const INDEX_BITS: u32 = 48;
 const PROOF_BITS: u32 = 42;
-/// The part of the chance that stands before the variant; the other 20 bits follow it.
+/// The part of the nonce that stands before the variant; the other 20 bits follow it.
 const NONCE_HIGH_BITS: u32 = 12;
 const NONCE_LOW_BITS: u32 = 20;
 const VERSION: u128 = 0x8;
@@ -30,8 +30,8 @@ const fn low_bits(value: u128, bits: u32) -> u128 {
 }
 
 impl TransactionId {
-    /// The id of the transaction that begins at log index `index`. `chance` tells apart those that begin in one entry, and
-    /// those of an index that came twice since the cluster was recovered.
+    /// The id of the transaction that begins at log index `index`. `nonce` tells apart those that begin in one entry, and those
+    /// of an index that came twice since the cluster was recovered.
     #[must_use]
     pub fn issue(cluster: u128, index: u64, nonce: u32) -> Self {
         let nonce = u128::from(nonce);

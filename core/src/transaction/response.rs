@@ -270,7 +270,7 @@ impl CallResult {
 mod tests {
     use super::*;
 
-    fn said(status: u16) -> CallResult {
+    fn response(status: u16) -> CallResult {
         CallResult::Response { status, state: None, reason: None }
     }
 
@@ -280,17 +280,17 @@ mod tests {
 
     #[test]
     fn answers_to_prepare() {
-        assert_eq!(said(200).to_prepare(), Prepared::Voted(Vote::Prepared));
+        assert_eq!(response(200).to_prepare(), Prepared::Voted(Vote::Prepared));
         let reads = CallResult::Response { status: 200, state: Some(BranchState::ReadOnly), reason: None };
         assert_eq!(reads.to_prepare(), Prepared::Voted(Vote::ReadOnly));
         for status in [301, 400, 401, 404, 409, 410, 422] {
-            assert_eq!(said(status).to_prepare(), no(status));
+            assert_eq!(response(status).to_prepare(), no(status));
         }
         for status in [202, 425] {
-            assert_eq!(said(status).to_prepare(), Prepared::Working);
+            assert_eq!(response(status).to_prepare(), Prepared::Working);
         }
         for status in [408, 429, 500, 503, 504] {
-            assert_eq!(said(status).to_prepare(), Prepared::Unknown);
+            assert_eq!(response(status).to_prepare(), Prepared::Unknown);
         }
         assert_eq!(CallResult::NoResponse("timeout").to_prepare(), Prepared::Unknown);
         let stale = CallResult::Response { status: 409, state: None, reason: Some("stale_epoch".into()) };
@@ -308,8 +308,8 @@ mod tests {
             assert_eq!(stands(standing).to_status_of_vote(), Prepared::Voted(vote));
         }
         for standing in [BranchState::Aborted, BranchState::Committed] {
-            for answer in [stands(standing).to_prepare(), stands(standing).to_status_of_vote()] {
-                let Prepared::Voted(Vote::No { reason }) = answer else { panic!("{answer:?}") };
+            for result in [stands(standing).to_prepare(), stands(standing).to_status_of_vote()] {
+                let Prepared::Voted(Vote::No { reason }) = result else { panic!("{result:?}") };
                 assert!(reason.contains(standing.as_str()), "{reason}");
             }
         }
@@ -339,16 +339,19 @@ mod tests {
     #[test]
     fn answers_to_a_decision() {
         for call in [Call::Commit, Call::Abort] {
-            assert_eq!(said(204).to_decision(call), Phase2Result::Ended(BranchEnd::Done));
-            assert_eq!(said(202).to_decision(call), Phase2Result::Working);
-            assert_eq!(said(503).to_decision(call), Phase2Result::Unknown);
-            assert!(matches!(said(409).to_decision(call), Phase2Result::Ended(BranchEnd::Heuristic { .. })));
-            assert!(matches!(said(400).to_decision(call), Phase2Result::Ended(BranchEnd::Stuck { .. })));
+            assert_eq!(response(204).to_decision(call), Phase2Result::Ended(BranchEnd::Done));
+            assert_eq!(response(202).to_decision(call), Phase2Result::Working);
+            assert_eq!(response(503).to_decision(call), Phase2Result::Unknown);
+            assert!(matches!(
+                response(409).to_decision(call),
+                Phase2Result::Ended(BranchEnd::Heuristic { .. })
+            ));
+            assert!(matches!(response(400).to_decision(call), Phase2Result::Ended(BranchEnd::Stuck { .. })));
         }
         // A participant that does not know a branch has nothing to roll back, but it may have committed.
-        assert_eq!(said(404).to_decision(Call::Abort), Phase2Result::Ended(BranchEnd::Done));
-        assert_eq!(said(404).to_decision(Call::Commit), Phase2Result::Ambiguous);
-        assert_eq!(said(410).to_decision(Call::Commit), Phase2Result::Ambiguous);
+        assert_eq!(response(404).to_decision(Call::Abort), Phase2Result::Ended(BranchEnd::Done));
+        assert_eq!(response(404).to_decision(Call::Commit), Phase2Result::Ambiguous);
+        assert_eq!(response(410).to_decision(Call::Commit), Phase2Result::Ambiguous);
     }
 
     #[test]
@@ -372,25 +375,27 @@ mod tests {
     #[test]
     fn only_a_clear_answer_tells_whether_a_decision_was_lost() {
         let stands = |standing| CallResult::Response { status: 200, state: Some(standing), reason: None };
-        let recalled = |answer: &CallResult| answer.to_status_of_lost_decision();
+        let recalled = |result: &CallResult| result.to_status_of_lost_decision();
         assert_eq!(recalled(&stands(BranchState::Committed)), RecoveryStatus::Decided(Outcome::Committed));
         assert_eq!(recalled(&stands(BranchState::Aborted)), RecoveryStatus::Decided(Outcome::Aborted));
-        for answer in [stands(BranchState::Prepared), stands(BranchState::ReadOnly), said(404), said(410)] {
-            assert_eq!(recalled(&answer), RecoveryStatus::Undecided, "{answer:?}");
+        for result in
+            [stands(BranchState::Prepared), stands(BranchState::ReadOnly), response(404), response(410)]
+        {
+            assert_eq!(recalled(&result), RecoveryStatus::Undecided, "{result:?}");
         }
         let page = CallResult::Unclear { status: 200, cause: "a web page".into() };
-        for answer in [stands(BranchState::Working), page, CallResult::NoResponse("timeout")]
+        for result in [stands(BranchState::Working), page, CallResult::NoResponse("timeout")]
             .into_iter()
-            .chain([200, 202, 400, 409, 429, 503].map(said))
+            .chain([200, 202, 400, 409, 429, 503].map(response))
         {
-            assert_eq!(recalled(&answer), RecoveryStatus::Unknown, "{answer:?}");
+            assert_eq!(recalled(&result), RecoveryStatus::Unknown, "{result:?}");
         }
     }
 
     #[test]
     fn a_branch_that_is_unknown_twice_is_stuck_and_never_taken_for_done() {
         assert!(matches!(
-            said(404).to_status_of_decision(Call::Commit),
+            response(404).to_status_of_decision(Call::Commit),
             Phase2Result::Ended(BranchEnd::Stuck { .. })
         ));
         let stands = |standing| CallResult::Response { status: 200, state: Some(standing), reason: None };

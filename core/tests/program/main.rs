@@ -1,4 +1,4 @@
-//! Tests of the domain as a whole: in the bytes of every release, and against plain models.
+//! Tests of the domain as a whole: in the bytes of every release, and against reference models.
 
 #![cfg(test)]
 

@@ -46,7 +46,7 @@ frozen!(struct ProbeV1 of Probe {
     lease_until: Timestamp,
 });
 
-frozen!(enum WhyV1 of TransitionReason {
+frozen!(enum TransitionReasonV1 of TransitionReason {
     Votes { unhealthy: u32, objections: u32 },
     WouldOpen { unhealthy: u32, objections: u32 },
     ProbeGranted {},
@@ -60,7 +60,7 @@ frozen!(enum WhyV1 of TransitionReason {
     Configured {},
 });
 
-frozen!(enum WhoV1 of Initiator {
+frozen!(enum InitiatorV1 of Initiator {
     Cluster {},
     Node { node: NodeId },
     Operator { actor: Arc<str>, reason: Option<Arc<str>> },
@@ -77,7 +77,7 @@ frozen!(enum RefusedV1 of Refused {
     NoEvidence {},
 });
 
-frozen!(struct OrderV1 of BreakerOverride { actor: Arc<str>, reason: Option<Arc<str>>, if_epoch: Option<u64> });
+frozen!(struct BreakerOverrideV1 of BreakerOverride { actor: Arc<str>, reason: Option<Arc<str>>, if_epoch: Option<u64> });
 
 frozen!(struct ReportV1 of Report {
     service: ServiceName,

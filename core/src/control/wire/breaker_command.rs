@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::breaker::{ConfigV1, ModeV1, OrderV1, OutcomeV1, ReportV1};
+use super::breaker::{BreakerOverrideV1, ConfigV1, ModeV1, OutcomeV1, ReportV1};
 use super::{
     KIND_BREAKER_ADVANCE, KIND_BREAKER_DEFAULTS, KIND_BREAKER_OVERRIDE, KIND_BREAKER_PROBE_DONE,
     KIND_BREAKER_REPORTS, KIND_BREAKER_REQUEST_PROBE,
@@ -49,7 +49,7 @@ enum ChangeV1 {
 #[derive(Serialize, Deserialize)]
 struct OverrideCommandV1 {
     service: ServiceName,
-    order: OrderV1,
+    order: BreakerOverrideV1,
     change: ChangeV1,
 }
 

@@ -30,7 +30,7 @@ struct SelectorV1 {
     ids: Arc<[MessageId]>,
 }
 
-frozen!(struct OrderV1 of JobSpec {
+frozen!(struct JobSpecV1 of JobSpec {
     action: ActionV1,
     choice: SelectorV1,
     per_second: u32,
@@ -39,19 +39,19 @@ frozen!(struct OrderV1 of JobSpec {
     given_at: Timestamp,
 });
 
-frozen!(struct TallyV1 of JobCounts { done: u64, skipped: u64, failed: u64 });
+frozen!(struct JobCountsV1 of JobCounts { done: u64, skipped: u64, failed: u64 });
 frozen!(struct ItemV1 of JobItem { id: MessageId, at: Timestamp });
-frozen!(struct PlaceV1 of JobCursor { list: u8, after: Option<MessageId> });
+frozen!(struct JobCursorV1 of JobCursor { list: u8, after: Option<MessageId> });
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct JobV1 {
     id: u64,
-    order: OrderV1,
+    order: JobSpecV1,
     turn: u64,
     matched: Option<u64>,
-    tally: TallyV1,
+    tally: JobCountsV1,
     page: Vec<ItemV1>,
-    place: Option<PlaceV1>,
+    place: Option<JobCursorV1>,
     waits_for: Option<ServiceName>,
     stopped_by: Option<Arc<str>>,
     ended_at: Option<Timestamp>,
@@ -63,18 +63,18 @@ struct JobProgressV1 {
     turn: u64,
     at: Timestamp,
     matched: Option<u64>,
-    tally: TallyV1,
+    tally: JobCountsV1,
     left: Vec<ItemV1>,
     next: Vec<ItemV1>,
-    place: Option<PlaceV1>,
+    place: Option<JobCursorV1>,
     waits_for: Option<ServiceName>,
 }
 
-/// Adds the deferred targets to a job or a turn. Without any, the first version is written.
+/// Adds the deferred targets to a job or a progress report. Without any, the first version is written.
 #[derive(Serialize, Deserialize)]
 struct WithDeferredV2<V1> {
     first: V1,
-    deferred: Vec<(ServiceName, Option<PlaceV1>)>,
+    deferred: Vec<(ServiceName, Option<JobCursorV1>)>,
 }
 
 impl<V1: Serialize> WithDeferredV2<V1> {
@@ -83,7 +83,7 @@ impl<V1: Serialize> WithDeferredV2<V1> {
             return Envelope::required(kind, 1, &first);
         }
         let deferred =
-            deferred.iter().map(|(target, place)| (target.clone(), place.map(PlaceV1::from))).collect();
+            deferred.iter().map(|(target, place)| (target.clone(), place.map(JobCursorV1::from))).collect();
         Envelope::required(kind, 2, &Self { first, deferred })
     }
 
@@ -159,7 +159,7 @@ impl From<Job> for JobV1 {
         } = job;
         let order = order.into();
         let tally = tally.into();
-        let place = place.map(PlaceV1::from);
+        let place = place.map(JobCursorV1::from);
         let page = convert_all(page.iter().copied());
         Self { id: id.0, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at }
     }
@@ -194,7 +194,7 @@ impl From<JobProgress> for JobProgressV1 {
         let JobProgress { job, turn, at, matched, tally, left, next, place, deferred: _, waits_for } = turn;
         let left = convert_all(left);
         let next = convert_all(next);
-        let place = place.map(PlaceV1::from);
+        let place = place.map(JobCursorV1::from);
         Self { job: job.0, turn, at, matched, tally: tally.into(), left, next, place, waits_for }
     }
 }
@@ -223,7 +223,7 @@ impl From<JobProgressV1> for JobProgress {
 
 pub(super) fn encode(command: &JobCommand) -> Envelope {
     match command.clone() {
-        JobCommand::Begin(order) => Envelope::required(KIND_JOB_BEGIN, 1, &OrderV1::from(*order)),
+        JobCommand::Begin(order) => Envelope::required(KIND_JOB_BEGIN, 1, &JobSpecV1::from(*order)),
         JobCommand::Turn(mut turn) => {
             let deferred = std::mem::take(&mut turn.deferred);
             WithDeferredV2::envelope(KIND_JOB_PROGRESS, JobProgressV1::from(*turn), &deferred)
@@ -237,7 +237,7 @@ pub(super) fn encode(command: &JobCommand) -> Envelope {
 /// `None` if the kind is not about jobs.
 pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<JobCommand>, CodecError> {
     Ok(Some(match kind {
-        KIND_JOB_BEGIN => JobCommand::Begin(Box::new(decode_body::<OrderV1>(body)?.into())),
+        KIND_JOB_BEGIN => JobCommand::Begin(Box::new(decode_body::<JobSpecV1>(body)?.into())),
         KIND_JOB_PROGRESS => JobCommand::Turn(Box::new(decode_body::<JobProgressV1>(body)?.into())),
         KIND_JOB_STOP => {
             let StopV1 { job, by, at } = decode_body(body)?;
@@ -247,7 +247,7 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<JobCommand>, Code
     }))
 }
 
-/// Reads the second version of a turn.
+/// Reads the second version of a progress report.
 pub(super) fn decode_progress_v2(body: &[u8]) -> Result<JobCommand, CodecError> {
     let (first, deferred) = decode_body::<WithDeferredV2<JobProgressV1>>(body)?.split();
     Ok(JobCommand::Turn(Box::new(JobProgress { deferred, ..first.into() })))

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::breaker::{BreakerVoteV1, ConfigV1, CountsV1, ModeV1, ProbeV1, StateV1, WhoV1, WhyV1};
+use super::breaker::{
+    BreakerVoteV1, ConfigV1, CountsV1, InitiatorV1, ModeV1, ProbeV1, StateV1, TransitionReasonV1,
+};
 use crate::breaker::{Closed, Phase, Record, Transition, Vote};
 use crate::id::NodeId;
 use crate::time::Timestamp;
@@ -31,8 +33,8 @@ struct TransitionV1 {
     epoch: u64,
     from: StateV1,
     to: StateV1,
-    why: WhyV1,
-    who: WhoV1,
+    why: TransitionReasonV1,
+    who: InitiatorV1,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -53,7 +53,7 @@ struct RegisterV5 {
     second: RegisterV2,
     limits: Option<LimitsV1>,
     transactions_path: Option<Arc<str>>,
-    wishes: ServiceOptionsV1,
+    options: ServiceOptionsV1,
 }
 
 impl From<&Registration> for RegisterV1 {
@@ -125,7 +125,7 @@ impl From<RegisterV5> for Registration {
         if let Some(limits) = register.limits {
             limits.apply(&mut whole.delivery, &mut whole.breaker);
         }
-        register.wishes.apply(&mut whole.delivery, &mut whole.retry, &mut whole.health_check);
+        register.options.apply(&mut whole.delivery, &mut whole.retry, &mut whole.health_check);
         whole.transactions_path = register.transactions_path;
         whole
     }
@@ -140,7 +140,7 @@ pub(super) fn encode(registration: &Registration) -> Envelope {
     let transactions_path = registration.transactions_path.clone();
     if !options.is_empty() {
         let second = RegisterV2 { first, check };
-        let body = RegisterV5 { second, limits, transactions_path, wishes: options };
+        let body = RegisterV5 { second, limits, transactions_path, options };
         return Envelope::required(KIND_REGISTER, 5, &body);
     }
     if let Some(transactions_path) = transactions_path {

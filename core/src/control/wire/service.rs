@@ -243,7 +243,7 @@ pub(super) struct ServiceV5 {
     second: ServiceV2,
     limits: Option<LimitsV1>,
     transactions_path: Option<Arc<str>>,
-    wishes: ServiceOptionsV1,
+    options: ServiceOptionsV1,
     pause: Option<PauseV1>,
 }
 
@@ -258,7 +258,7 @@ impl ServiceV5 {
             second: service.into(),
             limits: LimitsV1::if_needed(&service.delivery, service.breaker),
             transactions_path: service.transactions_path.clone(),
-            wishes: options,
+            options,
             pause: service.pause.clone().map(PauseV1::from),
         })
     }
@@ -270,7 +270,7 @@ impl From<ServiceV5> for Service {
         if let Some(limits) = service.limits {
             limits.apply(&mut whole.delivery, &mut whole.breaker);
         }
-        service.wishes.apply(&mut whole.delivery, &mut whole.retry, &mut whole.health_check);
+        service.options.apply(&mut whole.delivery, &mut whole.retry, &mut whole.health_check);
         whole.transactions_path = service.transactions_path;
         whole.pause = service.pause.map(Pause::from);
         whole

@@ -128,7 +128,7 @@ struct RequestV1 {
     request: u128,
     fingerprint: u64,
     expires_at: Timestamp,
-    told: CachedReplyV1,
+    reply: CachedReplyV1,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -137,8 +137,8 @@ struct RequestsV1 {
 }
 
 impl From<&CachedReply> for CachedReplyV1 {
-    fn from(told: &CachedReply) -> Self {
-        match told {
+    fn from(reply: &CachedReply) -> Self {
+        match reply {
             CachedReply::Done => Self::Done,
             CachedReply::Cluster(cluster) => Self::Cluster(*cluster),
             CachedReply::Admitted(node) => Self::Admitted(*node),
@@ -155,8 +155,8 @@ impl From<&CachedReply> for CachedReplyV1 {
 }
 
 impl From<CachedReplyV1> for CachedReply {
-    fn from(told: CachedReplyV1) -> Self {
-        match told {
+    fn from(reply: CachedReplyV1) -> Self {
+        match reply {
             CachedReplyV1::Done => Self::Done,
             CachedReplyV1::Cluster(cluster) => Self::Cluster(cluster),
             CachedReplyV1::Admitted(node) => Self::Admitted(node),
@@ -243,7 +243,7 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
         request: request.0.as_u128(),
         fingerprint: remembered.fingerprint,
         expires_at: remembered.expires_at,
-        told: (&remembered.reply).into(),
+        reply: (&remembered.reply).into(),
     });
     loop {
         let requests: Vec<RequestV1> = remembered.by_ref().take(REQUESTS_PER_ENVELOPE).collect();
@@ -345,7 +345,7 @@ fn decode_part(
                 let remembered = RequestEntry {
                     fingerprint: part.fingerprint,
                     expires_at: part.expires_at,
-                    reply: part.told.into(),
+                    reply: part.reply.into(),
                 };
                 requests.push(RequestId(Uuid::from_u128(part.request)), remembered);
             }

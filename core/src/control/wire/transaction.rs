@@ -59,7 +59,7 @@ impl OwnMetadataV1 {
 
 frozen!(enum VoteV1 of Vote { Prepared {}, ReadOnly {}, No { reason: Arc<str> } });
 
-frozen!(enum EndV1 of BranchEnd {
+frozen!(enum BranchEndV1 of BranchEnd {
     Open {},
     Stuck { reason: Arc<str> },
     Done {},
@@ -77,7 +77,7 @@ frozen!(enum StatusV1 of Status {
     Aborted {},
 });
 
-frozen!(enum AskedV1 of RequestedPhase { Prepare {}, Commit {} });
+frozen!(enum RequestedPhaseV1 of RequestedPhase { Prepare {}, Commit {} });
 
 frozen!(enum OutcomeV1 of Outcome { Committed {}, Aborted {} });
 
@@ -92,7 +92,7 @@ frozen!(struct DecisionV1 of Decision { outcome: OutcomeV1, reason: ReasonV1, at
 
 frozen!(enum PhaseV1 of Phase {
     Active { until: Timestamp },
-    Preparing { asked: AskedV1, until: Timestamp },
+    Preparing { asked: RequestedPhaseV1, until: Timestamp },
     Prepared { until: Timestamp },
     Decided { decision: DecisionV1, settled: bool, ended_at: Option<Timestamp> },
 });
@@ -117,7 +117,7 @@ frozen!(enum TransactionRefusedV1 of Refused {
 struct BranchV1 {
     participant: ParticipantV1,
     vote: Option<VoteV1>,
-    end: EndV1,
+    end: BranchEndV1,
 }
 
 impl From<&Branch> for BranchV1 {

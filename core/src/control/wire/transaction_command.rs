@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::frozen::convert_all;
-use super::transaction::{AskedV1, EndV1, OwnMetadataV1, ParticipantV1, VoteV1};
+use super::transaction::{BranchEndV1, OwnMetadataV1, ParticipantV1, RequestedPhaseV1, VoteV1};
 use super::{
     KIND_TRANSACTION_ATTACH, KIND_TRANSACTION_BEGIN, KIND_TRANSACTION_DRIVE, KIND_TRANSACTION_ENLIST,
     KIND_TRANSACTION_PAUSE, KIND_TRANSACTION_RENEW, KIND_TRANSACTION_REQUEST, KIND_TRANSACTION_RESOLVE,
@@ -23,7 +23,7 @@ struct BeginV1 {
     participants: Vec<ParticipantV1>,
     timeout_s: u32,
     metadata: Option<Arc<str>>,
-    asked: Option<AskedV1>,
+    asked: Option<RequestedPhaseV1>,
     limit: u64,
 }
 
@@ -51,7 +51,7 @@ struct EnlistV2 {
 struct AttachV1 {
     id: TransactionId,
     messages: Vec<MessageId>,
-    asked: Option<AskedV1>,
+    asked: Option<RequestedPhaseV1>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,7 +63,7 @@ struct RenewV1 {
 #[derive(Serialize, Deserialize)]
 struct RequestPhaseV1 {
     id: TransactionId,
-    asked: AskedV1,
+    asked: RequestedPhaseV1,
     if_version: Option<u64>,
 }
 
@@ -85,7 +85,7 @@ struct ResolveV1 {
 enum StepV1 {
     Voted { id: TransactionId, votes: Vec<(BranchId, VoteV1)> },
     Expired(TransactionId),
-    Acknowledged { id: TransactionId, ends: Vec<(BranchId, EndV1)> },
+    Acknowledged { id: TransactionId, ends: Vec<(BranchId, BranchEndV1)> },
     Settled(TransactionId),
     Forget(TransactionId),
 }
@@ -139,7 +139,7 @@ impl From<&Begin> for BeginV1 {
     fn from(begin: &Begin) -> Self {
         let Begin { owner, key, participants, timeout_s, metadata, asked, limit } = begin.clone();
         let participants = convert_all(participants);
-        let asked = asked.map(AskedV1::from);
+        let asked = asked.map(RequestedPhaseV1::from);
         Self { owner, key, participants, timeout_s, metadata, asked, limit }
     }
 }
@@ -178,7 +178,7 @@ pub(super) fn encode(command: &TransactionCommand) -> Envelope {
         C::Begin(command) => begin(&command),
         C::Enlist { id, participants } => enlist(id, participants),
         C::Attach { id, messages, asked } => {
-            let body = AttachV1 { id, messages, asked: asked.map(AskedV1::from) };
+            let body = AttachV1 { id, messages, asked: asked.map(RequestedPhaseV1::from) };
             Envelope::required(KIND_TRANSACTION_ATTACH, 1, &body)
         }
         C::Renew { id, timeout_s } => {

@@ -1,4 +1,4 @@
-//! One replica of the record, and the mistakes that can be planted in it.
+//! One replica of the record, and the bugs that can be injected into it.
 
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ impl Replica {
         Self { applied: 0, clock: 0, record, seen: Observations::default() }
     }
 
-    /// Applies the next entry. A replica with the mistake `OwnClock` uses `own_time`.
+    /// Applies the next entry. A replica with the bug `OwnClock` uses `own_time`.
     pub(crate) fn apply(&mut self, entry: &Entry, nodes: usize, bug: Bug, own_time: Option<i64>) {
         let stamped = own_time.filter(|_| bug == Bug::OwnClock).unwrap_or(entry.now);
         self.applied += 1;

@@ -101,7 +101,7 @@ const fn is_objection(command: &Command) -> bool {
     matches!(command, Command::Report(_, Report { stand: BreakerVote::Healthy { success: Some(_) }, .. }))
 }
 
-/// Whether the votes are being gathered, and whether this node has answered the newest accusation.
+/// Whether the votes are being gathered, and whether this node has answered the newest failure report.
 fn gathering(record: &Record, node: usize) -> (bool, bool) {
     let Phase::Closed(closed) = &record.phase else { return (false, false) };
     let newest = closed.votes.values().filter_map(|vote| match vote.stand {
@@ -122,7 +122,7 @@ fn dismissed(replica: &Replica) -> bool {
     said && !gathers
 }
 
-/// Whether this is a healthy node that sees an accusation, has not answered it, and has no answer on its way.
+/// Whether this is a healthy node that sees a failure report, has not answered it, and has no answer on its way.
 fn must_object(world: &World, node: usize) -> bool {
     let record = &world.replicas[node].record;
     let (gathers, said) = gathering(record, node);

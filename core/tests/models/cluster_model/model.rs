@@ -556,7 +556,7 @@ impl World {
     }
 }
 
-/// A planted mistake: every node that has caught up gets a vote.
+/// A injected bug: every node that has caught up gets a vote.
 fn promote_everyone(facts: &MembershipView) -> Option<MembershipChange> {
     let come = facts.wanted.iter().filter(|id| facts.nodes.contains_key(id) && facts.caught_up.contains(id));
     let voters: BTreeSet<u64> = facts.voters.iter().chain(come).copied().collect();

@@ -1,4 +1,4 @@
-//! Compares the control state machine with a plain model: what exists, at which revision, and the reply to a repeat.
+//! Compares the control state machine with a reference model: what exists, at which revision, and the reply to a repeat.
 
 use std::collections::BTreeMap;
 

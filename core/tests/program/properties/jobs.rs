@@ -1,4 +1,4 @@
-//! Bulk jobs against a plain model: whatever is reported late or twice, each message counts once.
+//! Bulk jobs against a reference model: whatever is reported late or twice, each message counts once.
 
 use std::sync::Arc;
 

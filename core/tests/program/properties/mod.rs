@@ -1,4 +1,4 @@
-//! Property tests: compare the domain with plain models that share no code with it.
+//! Property tests: compare the domain with reference models that share no code with it.
 
 mod address;
 mod breaker;

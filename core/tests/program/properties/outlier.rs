@@ -1,4 +1,4 @@
-//! What one node knows about a service's instances, compared with a plain model that forgets nothing.
+//! What one node knows about a service's instances, compared with a reference model that forgets nothing.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ struct ModelInstance {
     failures: Vec<i64>,
     /// The newest failure or throttle.
     bad: Option<i64>,
-    /// Since when and until when it is left out.
+    /// Since when and until when it is ejected.
     out: Option<(i64, i64)>,
     /// How long it was out the last time, in seconds.
     length: i64,

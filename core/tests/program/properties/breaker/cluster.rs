@@ -326,7 +326,7 @@ proptest! {
                 None => prop_assert_eq!(sent, 0),
             }
         }
-        // It recovers by itself, and withdraws its accusation.
+        // It recovers by itself, and withdraws its failure report.
         world.broken[bad] = false;
         world.run(3_500);
         prop_assert!(world.nodes[bad].local.unhealthy().is_none());

@@ -61,7 +61,7 @@ fn gate(local: &LocalBreaker, record: &Record, quorum: bool, millis: i64) -> Gat
     local.gate(Some(record), ME, quorum, &CONFIG, at(millis))
 }
 
-/// A closed record with accusations. Each names its node, when it was made, and since when the node has seen failures.
+/// A closed record with failure reports. Each names its node, when it was made, and since when the node has seen failures.
 /// `decide_at` is when the votes are counted.
 fn with_failure_reports(votes: &[(u64, i64, i64)], decide_at: Option<i64>) -> Record {
     let counts = Counts { calls: 3, failures: 3, slow: 0, consecutive: 3 };
@@ -155,7 +155,7 @@ fn a_name_that_is_taken_again_starts_with_nothing_known() {
     }
 }
 
-/// Others objected, and have had no traffic since, so their successes lapse just like the accusation.
+/// Others objected, and have had no traffic since, so their successes lapse just like the failure report.
 #[test]
 fn a_lapsed_report_is_repeated_only_after_new_failures() {
     let mut local = LocalBreaker::default();
@@ -369,7 +369,7 @@ fn without_quorum_a_trial_that_went_well_does_not_open_the_way() {
 #[test]
 fn trips_are_forgotten_with_time_whatever_lapses_or_ends() {
     let service = service();
-    // An accusation that lapsed at 30 s, checked 20 s later.
+    // A failure report that lapsed at 30 s, checked 20 s later.
     let record = Record { trip_count: 5, ..with_failure_reports(&[(2, 0, 0)], None) };
     assert_eq!(record.trips_at(&CONFIG, at(50_000)), 3);
     // A mode that ends after two of the trips were forgotten.

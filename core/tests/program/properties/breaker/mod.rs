@@ -1,4 +1,4 @@
-//! Circuit breakers: compares the replicated record with a plain model, and a node's window with a list of calls, and leads a
+//! Circuit breakers: compares the replicated record with a reference model, and a node's window with a list of calls, and leads a
 //! small cluster through an outage.
 
 mod cluster;

@@ -145,7 +145,7 @@ impl Model {
         if let ModelPhase::Closed { votes, decide, healthy } = &mut self.is {
             let bad =
                 votes.values().filter(|vote| matches!(vote.say, Opinion::Bad { .. })).map(|vote| vote.at);
-            // If no accusation counts any more, the last one lapsed one window after it was made.
+            // If no failure report counts any more, the last one lapsed one window after it was made.
             let over = bad.max().map(|at| at + set.window).filter(|over| *over < now);
             *healthy = healthy.or(over);
             votes.retain(|_, vote| now - vote.at <= set.window);
@@ -204,7 +204,7 @@ impl Model {
                 votes.insert(node, Vote { at: now, say, numbers, asked });
                 *decide = Some(match *decide {
                     None => now + 250,
-                    // Half a second after the first accusation at the latest.
+                    // Half a second after the first failure report at the latest.
                     Some(before) => {
                         let gathered = votes.values().filter(|vote| {
                             matches!(vote.say, Opinion::Bad { .. }) && vote.at + 500 >= before
@@ -456,14 +456,14 @@ impl ModelPhase {
     }
 }
 
-/// Whether every accusation is of failures in a row, none of which counts towards the rate.
+/// Whether every failure report is of failures in a row, none of which counts towards the rate.
 fn only_ambiguous(votes: &BTreeMap<u64, Vote>) -> bool {
     !votes
         .values()
         .any(|vote| matches!(vote.say, Opinion::Bad { by_rate, .. } if by_rate || vote.numbers.1 > 0))
 }
 
-/// Without accusations there is nothing to decide, and the target is healthy.
+/// Without failure reports there is nothing to decide, and the target is healthy.
 fn sync_timers(votes: &BTreeMap<u64, Vote>, decide: &mut Option<i64>, healthy: &mut Option<i64>, now: i64) {
     if votes.values().any(|vote| matches!(vote.say, Opinion::Bad { .. })) {
         *healthy = None;
@@ -482,7 +482,7 @@ pub(crate) fn verdict((calls, failures, row): Numbers, set: Settings) -> Option<
     }
 }
 
-/// Whether the vote objects to every accusation.
+/// Whether the vote objects to every failure report.
 fn contradicts(vote: &Vote, votes: &BTreeMap<u64, Vote>, set: Settings) -> bool {
     let Opinion::Good(Some(success)) = vote.say else { return false };
     let mut accusations = 0;

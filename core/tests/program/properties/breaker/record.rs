@@ -1,4 +1,4 @@
-//! Compares the breakers of the control machine with the plain model, command by command.
+//! Compares the breakers of the control machine with the reference model, command by command.
 
 use hub_core::breaker::{
     BreakerOverride, BreakerVote, Cause, Config, Counts, Mode, Phase, ProbeOutcome, Record, Report,

@@ -1,4 +1,4 @@
-//! The plain model: transactions as the contract describes them, in small numbers. It shares no code with the hub.
+//! The reference model: transactions as the contract describes them, in small numbers. It shares no code with the hub.
 
 use std::collections::{BTreeMap, BTreeSet};
 
