@@ -1,4 +1,4 @@
-//! The lines of the targets ([`FairQueue`]), shared between those that accept messages and the task that measures the lines.
+//! The [`FairQueue`] of a node, shared between the tasks that accept messages and the one that measures the targets' queues.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -10,7 +10,7 @@ use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// `None` while this node gives out no places in the lines.
+/// `None` while this node assigns no virtual times.
 #[derive(Default)]
 pub(crate) struct SharedFairQueue {
     fair_queue: Mutex<Option<FairQueue>>,
@@ -18,17 +18,17 @@ pub(crate) struct SharedFairQueue {
 }
 
 impl SharedFairQueue {
-    /// This node gives out places from now on.
+    /// Starts to assign virtual times.
     pub(crate) fn enable(&self, now: Timestamp) {
         self.fair_queue.lock().get_or_insert_with(|| FairQueue::new(now));
     }
 
-    /// This node gives out no more places.
+    /// Stops assigning virtual times.
     pub(crate) fn disable(&self) {
         *self.fair_queue.lock() = None;
     }
 
-    /// When a message that has to wait from `now` on counts as due, unless it stands at the end of its line.
+    /// When a message that has to wait from `now` on counts as due, unless it stands at the end of its queue.
     pub(crate) fn assign_virtual_time(&self, message: &NewMessage, now: Timestamp) -> Option<Timestamp> {
         let virtual_time =
             self.fair_queue.lock().as_mut()?.virtual_time(&message.target, &message.sender, now);
@@ -36,7 +36,7 @@ impl SharedFairQueue {
         virtual_time
     }
 
-    /// Whether the sender of this message has little in the line, compared with others.
+    /// Whether the sender of this message has little in the queue, compared with others.
     pub(crate) fn is_light_sender(&self, message: &NewMessage) -> bool {
         self.fair_queue
             .lock()
@@ -44,12 +44,12 @@ impl SharedFairQueue {
             .is_some_and(|fair_queue| fair_queue.is_light_sender(&message.target, &message.sender))
     }
 
-    /// Waits until a message has joined a line.
+    /// Waits until a message has joined a queue.
     pub(crate) async fn enqueued(&self) {
         self.enqueued.notified().await;
     }
 
-    /// Measures the lines that messages have joined. `look` finds those of some targets.
+    /// Measures the queues that messages have joined. `load` finds those of some targets.
     pub(crate) async fn measure<E: Display, F>(&self, clock: &dyn Clock, load: impl Fn(Vec<ServiceName>) -> F)
     where
         F: Future<Output = Result<HashMap<ServiceName, QueueStats>, E>>,

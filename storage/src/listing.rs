@@ -1,4 +1,4 @@
-//! Keyset pagination, used by every store. A page walks one index from the cursor and reads a limited number of rows. If few
+//! Keyset pagination, used by every store. A page scans one index from the cursor and reads a limited number of rows. If few
 //! rows match the filter, a page may therefore be short or empty and still have a cursor to continue from.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const MAX_SCANNED_ROWS: u32 = 10_000;
 /// Maximum difference between the time in a message's id and the time when the message was accepted.
 pub(crate) const MAX_ID_TIME_SKEW: Duration = Duration::from_secs(60);
 
-/// The index that a page walks.
+/// The index that a page scans.
 #[derive(Clone, Debug)]
 pub(crate) enum IndexScan {
     All,
@@ -62,9 +62,9 @@ fn first_id_at(time: Timestamp) -> MessageId {
     MessageId(Uuid::from_u128(millis << 80))
 }
 
-/// The state of a walk.
+/// The state of a scan.
 pub(crate) struct ScanState {
-    /// The walk continues with ids below this one.
+    /// The scan continues with ids below this one.
     pub(crate) from: Option<MessageId>,
     /// No id below this one can match the filter.
     pub(crate) until: Option<MessageId>,
@@ -75,10 +75,10 @@ pub(crate) struct ScanState {
     hits: Vec<MessageId>,
 }
 
-/// The result of a walk.
+/// The result of a scan.
 pub(crate) struct ScanResult {
     pub(crate) hits: Vec<MessageId>,
-    /// Where the walk stopped, if not at its end.
+    /// Where the scan stopped, if not at its end.
     pub(crate) stopped_at: Option<MessageId>,
 }
 
@@ -100,7 +100,7 @@ impl ScanState {
     }
 
     /// Processes the rows of a statement: ids in descending order from `from`, each with whether it matches the filter.
-    /// Returns the result once the walk is finished.
+    /// Returns the result once the scan is finished.
     pub(crate) fn step(&mut self, rows: Vec<(MessageId, bool)>) -> Option<ScanResult> {
         let count = u32::try_from(rows.len()).unwrap_or(u32::MAX);
         for (id, hit) in rows {
@@ -125,7 +125,7 @@ impl ScanState {
     }
 }
 
-/// The ids for a page, newest first, and where the walks stopped.
+/// The ids for a page, newest first, and where the scans stopped.
 pub(crate) struct PageCandidates {
     ids: Vec<MessageId>,
     frontier: Option<MessageId>,
@@ -133,11 +133,11 @@ pub(crate) struct PageCandidates {
 }
 
 impl PageCandidates {
-    /// Combines the results of the walks; at most `limit` ids go on the page.
+    /// Combines the results of the scans; at most `limit` ids go on the page.
     pub(crate) fn merge(found: Vec<ScanResult>, limit: u32) -> Self {
         let frontier = found.iter().map(|found| found.stopped_at).max().flatten();
         let mut ids: Vec<MessageId> = found.into_iter().flat_map(|found| found.hits).collect();
-        // Another walk may have missed ids below the frontier.
+        // Another scan may have missed ids below the frontier.
         ids.retain(|id| frontier.is_none_or(|frontier| *id >= frontier));
         ids.sort_unstable_by_key(|id| std::cmp::Reverse(*id));
         ids.dedup();

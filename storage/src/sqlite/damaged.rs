@@ -9,32 +9,38 @@ use tokio::sync::Notify;
 
 /// The damaged messages that have not been repaired yet. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct DamagedMessages(Arc<(Mutex<BTreeSet<MessageId>>, Notify)>);
+pub(super) struct DamagedMessages(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    ids: Mutex<BTreeSet<MessageId>>,
+    reported: Notify,
+}
 
 impl DamagedMessages {
     /// Records a copy that does not match its checksum. Logged once for each message.
     pub(super) fn report(&self, id: MessageId, why: &dyn std::error::Error) {
-        if self.0.0.lock().insert(id) {
+        if self.0.ids.lock().insert(id) {
             tracing::error!(%id, %why, "this node's copy of a message is damaged");
-            self.0.1.notify_one();
+            self.0.reported.notify_one();
         }
     }
 
     /// Records that the message has been repaired.
     pub(super) fn mark_repaired(&self, id: MessageId) {
-        self.0.0.lock().remove(&id);
+        self.0.ids.lock().remove(&id);
     }
 
     pub(super) fn all(&self) -> Vec<MessageId> {
-        self.0.0.lock().iter().copied().collect()
+        self.0.ids.lock().iter().copied().collect()
     }
 
     pub(super) fn contains(&self, id: MessageId) -> bool {
-        self.0.0.lock().contains(&id)
+        self.0.ids.lock().contains(&id)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.0.lock().is_empty()
+        self.0.ids.lock().is_empty()
     }
 
     /// Waits until there are damaged messages, and returns them.
@@ -44,7 +50,7 @@ impl DamagedMessages {
             if !ids.is_empty() {
                 return ids;
             }
-            self.0.1.notified().await;
+            self.0.reported.notified().await;
         }
     }
 }

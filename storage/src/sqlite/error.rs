@@ -77,8 +77,8 @@ impl DbError {
 }
 
 impl From<DbError> for StateMachineError {
-    fn from(fault: DbError) -> Self {
-        match fault {
+    fn from(error: DbError) -> Self {
+        match error {
             DbError::Sql { during, source } => Self::Io { during, source: Box::new(source) },
             DbError::File { during, source } => Self::Io { during, source: Box::new(source) },
             DbError::Corrupt(reason) => Self::Corrupt(reason),
@@ -87,8 +87,8 @@ impl From<DbError> for StateMachineError {
 }
 
 impl From<DbError> for StoreError {
-    fn from(fault: DbError) -> Self {
-        match fault {
+    fn from(error: DbError) -> Self {
+        match error {
             DbError::Corrupt(reason) => Self::Corrupt(reason),
             DbError::Sql { during, source } => {
                 Self::Unavailable { reason: format!("{during}: {source}"), retryable: true }

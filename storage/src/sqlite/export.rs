@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use futures::TryStreamExt;
-use futures::future::BoxFuture;
 use hub_core::audit;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Transition};
@@ -162,26 +161,24 @@ impl Export {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn intact_totals(&mut self, progress: CopyProgress) -> BoxFuture<'_, Result<Totals, DbError>> {
-        Box::pin(async move {
-            let Totals { messages, open, dead_letters, keys } = self.totals;
-            if (progress.messages, progress.open, progress.dead_letters) == (messages, open, dead_letters) {
-                return Ok(self.totals);
+    pub async fn intact_totals(&mut self, progress: CopyProgress) -> Result<Totals, DbError> {
+        let Totals { messages, open, dead_letters, keys } = self.totals;
+        if (progress.messages, progress.open, progress.dead_letters) == (messages, open, dead_letters) {
+            return Ok(self.totals);
+        }
+        let mut intact = Totals { keys, ..Totals::default() };
+        let mut batch = self.messages(0).await?;
+        while let Some(last) = batch.messages.last() {
+            let after = last.seq;
+            for stored in &batch.messages {
+                intact.messages += 1;
+                intact.open += u64::from(stored.delivery.is_some());
+                intact.dead_letters +=
+                    u64::from(stored.delivery.is_none() && stored.status == Status::DeadLetter);
             }
-            let mut intact = Totals { keys, ..Totals::default() };
-            let mut batch = self.messages(0).await?;
-            while let Some(last) = batch.messages.last() {
-                let after = last.seq;
-                for stored in &batch.messages {
-                    intact.messages += 1;
-                    intact.open += u64::from(stored.delivery.is_some());
-                    intact.dead_letters +=
-                        u64::from(stored.delivery.is_none() && stored.status == Status::DeadLetter);
-                }
-                batch = self.messages(after).await?;
-            }
-            Ok(intact)
-        })
+            batch = self.messages(after).await?;
+        }
+        Ok(intact)
     }
 
     /// The next intact messages after sequence number `after`; none at the end.

@@ -9,7 +9,7 @@ use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Claimed, DeliverySlots, QueueSignal, Stamper, Submitted};
 use hub_core::time::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::apply::{Effects, Grant};
@@ -60,7 +60,7 @@ pub(super) struct PendingClaim<'a> {
 impl PendingClaim<'_> {
     /// The messages of the granted claims, as far as they are intact.
     pub(super) fn messages(&self) -> HashMap<MessageId, Message> {
-        let mut state = self.feed.state();
+        let mut state = self.feed.state.lock();
         state
             .claim_requests
             .get_mut(&self.request)
@@ -70,14 +70,14 @@ impl PendingClaim<'_> {
 
     /// The errors of the previous attempts, for messages that have one.
     pub(super) fn last_errors(&self) -> HashMap<MessageId, Arc<str>> {
-        let mut state = self.feed.state();
+        let mut state = self.feed.state.lock();
         let pending = state.claim_requests.get_mut(&self.request);
         pending.map(|pending| std::mem::take(&mut pending.last_errors)).unwrap_or_default()
     }
 
     /// Records that the claims are in use, or that there certainly are none.
     pub(super) fn complete(self) {
-        self.feed.state().claim_requests.remove(&self.request);
+        self.feed.state.lock().claim_requests.remove(&self.request);
     }
 }
 
@@ -125,20 +125,16 @@ impl Feed {
         self.node
     }
 
-    /// The lines of the targets, while this node leads.
+    /// The fair queue of the targets, while this node leads.
     pub(super) const fn fair_queue(&self) -> &SharedFairQueue {
         &self.fair_queue
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 
     /// Publishes the effects of a batch. Call this once the batch is applied.
     pub(super) fn publish(&self, effects: Effects) {
         let mut free = Vec::new();
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             for claimed in effects.claimed {
                 state.on_inserted(claimed, &mut free);
             }
@@ -163,11 +159,11 @@ impl Feed {
 
     /// Records that this node now leads in `term` and is up to date.
     pub(super) fn leadership_started(&self, term: u64) {
-        if self.state().leading.is_some_and(|previous| previous != term) {
+        if self.state.lock().leading.is_some_and(|previous| previous != term) {
             // This node led before, and the gap in between went unnoticed.
             self.leadership_lost(term.saturating_sub(1));
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.leading.is_none() {
             state.leadership_changes.push_back(true);
         }
@@ -176,10 +172,10 @@ impl Feed {
         self.signal_ready.notify_one();
     }
 
-    /// Records that this node must not deliver. Nothing it proposed in `over` or an earlier term will be handed over any
+    /// Records that this node must not deliver. Nothing it proposed in `ended_term` or an earlier term will be handed over any
     /// more.
     pub(super) fn leadership_lost(&self, ended_term: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.ended_term = state.ended_term.max(ended_term);
         let mut free = state.free_slots_up_to(ended_term);
         if state.leading.take().is_some() {
@@ -200,7 +196,7 @@ impl Feed {
     /// Waits for the next signal. For a single consumer. Dropping the future loses nothing.
     pub(super) async fn next(&self) -> QueueSignal {
         loop {
-            if let Some(signal) = self.state().next_signal() {
+            if let Some(signal) = self.state.lock().next_signal() {
                 return signal;
             }
             self.signal_ready.notified().await;
@@ -209,12 +205,12 @@ impl Feed {
 
     /// Announces a request for claims, `request`, in `term`.
     pub(super) fn register_claim(&self, request: RequestId, term: u64) -> PendingClaim<'_> {
-        self.state().claim_requests.insert(request, ClaimRequest { term, ..ClaimRequest::default() });
+        self.state.lock().claim_requests.insert(request, ClaimRequest { term, ..ClaimRequest::default() });
         PendingClaim { feed: self, request }
     }
 
     fn abandon_claim(&self, request: RequestId) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(pending) = state.claim_requests.get_mut(&request) else { return };
         pending.abandoned = true;
         if pending.applied {
@@ -239,7 +235,7 @@ impl Feed {
 
     /// Like [`Self::unused`], but does not wait.
     pub(super) fn take_unused(&self) -> Vec<Claim> {
-        std::mem::take(&mut self.state().unused)
+        std::mem::take(&mut self.state.lock().unused)
     }
 
     fn release_slots(&self, targets: Vec<ServiceName>) {
@@ -251,7 +247,7 @@ impl Feed {
     fn stamp_one(&self, term: u64, now: Timestamp, item: &mut Item) {
         let message = &item.message;
         (item.claim, item.virtual_time) = (None, None);
-        if !message.may_start(now) || self.state().reserved.contains_key(&message.id) {
+        if !message.may_start(now) || self.state.lock().reserved.contains_key(&message.id) {
             return;
         }
         let Some(lease) = self.slots.try_reserve(&message.target) else {
@@ -259,7 +255,7 @@ impl Feed {
             return;
         };
         let reservation = Reservation { term, target: message.target.clone(), holds_slot: true };
-        self.state().reserved.insert(message.id, reservation);
+        self.state.lock().reserved.insert(message.id, reservation);
         item.claim = Some(Claim {
             message: message.id,
             owner: self.node,
@@ -330,7 +326,7 @@ impl State {
         lost.filter_map(|(_, reserved)| reserved.holds_slot.then_some(reserved.target)).collect()
     }
 
-    /// Frees the slots of messages stamped in `over` or earlier. If such a message is written after all, its claim is
+    /// Frees the slots of messages stamped in `ended_term` or earlier. If such a message is written after all, its claim is
     /// released.
     fn free_slots_up_to(&mut self, ended_term: u64) -> Vec<ServiceName> {
         let held =
@@ -350,7 +346,7 @@ fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp
     }
 }
 
-/// Stamps inserts on the leader: a claim for messages that get a free slot, or else their place in the line.
+/// Stamps inserts on the leader: a claim for messages that get a free slot, or else their virtual time.
 impl Stamper<Command> for Feed {
     fn stamp(&self, term: u64, now: Timestamp, proposals: &mut [Submitted<Command>]) {
         for proposal in proposals {
@@ -369,7 +365,7 @@ impl Stamper<Command> for Feed {
         for proposal in proposals {
             let Command::Insert(insert) = &proposal.command else { continue };
             for claim in insert.items.iter().filter_map(|item| item.claim.as_ref()) {
-                free.extend(self.state().cancel_reservation(claim.message, claim.term));
+                free.extend(self.state.lock().cancel_reservation(claim.message, claim.term));
             }
         }
         self.release_slots(free);

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use hub_core::port::{AppliedMark, Checkpoint, Entry, SnapshotFile, StateMachine, StateMachineError};
 use sqlx::Connection;
 
@@ -37,17 +36,15 @@ pub struct SqliteMachine {
 
 impl Options {
     /// Opens or creates the database, and checks it. Applied entries are reported to `feed`.
-    pub fn open(self, feed: Arc<Feed>) -> BoxFuture<'static, Result<SqliteMachine, DbError>> {
-        Box::pin(async move {
-            let folder = DatabaseFolder::open(&self.folder)?;
-            let free_bytes = FreeBytes::default();
-            let damaged = DamagedMessages::default();
-            let writer = Writer::open(&folder.database(), free_bytes.clone(), damaged.clone()).await?;
-            let mark = writer.pause().await?.mark().clone();
-            let link = Some((writer.clone(), free_bytes, damaged));
-            let reader = Reader::open(&folder.database(), self.readers.max(1), link);
-            Ok(SqliteMachine { writer, folder, mark, feed, reader })
-        })
+    pub async fn open(self, feed: Arc<Feed>) -> Result<SqliteMachine, DbError> {
+        let folder = DatabaseFolder::open(&self.folder)?;
+        let free_bytes = FreeBytes::default();
+        let damaged = DamagedMessages::default();
+        let writer = Writer::open(&folder.database(), free_bytes.clone(), damaged.clone()).await?;
+        let mark = writer.pause().await?.mark().clone();
+        let link = Some((writer.clone(), free_bytes, damaged));
+        let reader = Reader::open(&folder.database(), self.readers.max(1), link);
+        Ok(SqliteMachine { writer, folder, mark, feed, reader })
     }
 }
 
@@ -65,23 +62,21 @@ impl SqliteMachine {
     }
 
     /// Replaces the database with a copy. A bad copy changes nothing.
-    fn replace(&mut self, copy: SnapshotFile) -> BoxFuture<'_, Result<(), DbError>> {
-        Box::pin(async move {
-            let name = snapshot::receive(&self.folder, &copy).await?;
-            let mut paused = self.writer.pause().await?;
-            // A failure from here on leaves the machine between two states.
-            paused.begin_step()?;
-            self.folder.persist_temp(&name)?;
-            self.folder.switch(&name)?;
-            let path = self.folder.database();
-            let old = paused.switch(&path).await?;
-            self.reader.switch(&path).await;
-            old.close().await.map_err(DbError::sql("closing the replaced database"))?;
-            self.mark = paused.mark().clone();
-            self.folder.clean()?;
-            paused.end_step();
-            Ok(())
-        })
+    async fn replace(&mut self, copy: SnapshotFile) -> Result<(), DbError> {
+        let name = snapshot::receive(&self.folder, &copy).await?;
+        let mut paused = self.writer.pause().await?;
+        // A failure from here on leaves the machine between two states.
+        paused.begin_step()?;
+        self.folder.persist_temp(&name)?;
+        self.folder.switch(&name)?;
+        let path = self.folder.database();
+        let old = paused.switch(&path).await?;
+        self.reader.switch(&path).await;
+        old.close().await.map_err(DbError::sql("closing the replaced database"))?;
+        self.mark = paused.mark().clone();
+        self.folder.clean()?;
+        paused.end_step();
+        Ok(())
     }
 
     fn ensure_intact(&self) -> Result<(), StateMachineError> {

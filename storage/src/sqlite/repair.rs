@@ -67,8 +67,8 @@ pub struct RepairReport {
     pub rebuilt: Vec<MessageId>,
 }
 
-/// Repairs the current database of the folder, which no node may use. Unless `commit` is set, only finds out what a repair would do,
-/// and changes nothing.
+/// Repairs the current database of the folder, which no node may use. Unless `commit` is set, only finds out what a repair would
+/// do, and changes nothing.
 ///
 /// # Errors
 /// The database is damaged beyond repair, or the disk fails.

@@ -488,14 +488,14 @@ async fn a_file_gives_back_no_pages_while_a_reader_holds_back_the_log() {
     sqlx::query("BEGIN").execute(&mut long).await.unwrap();
     sqlx::query("SELECT count(*) FROM messages").fetch_one(&mut long).await.unwrap();
     reader.shrink().await.unwrap();
-    let spare = reader.free_bytes().bytes();
+    let free_bytes = reader.free_bytes().bytes();
     for _ in 0..5 {
         reader.shrink().await.unwrap();
     }
-    assert_eq!(reader.free_bytes().bytes(), spare, "the log grows");
+    assert_eq!(reader.free_bytes().bytes(), free_bytes, "the log grows");
     sqlx::query("COMMIT").execute(&mut long).await.unwrap();
     reader.shrink().await.unwrap();
-    assert!(reader.free_bytes().bytes() < spare);
+    assert!(reader.free_bytes().bytes() < free_bytes);
 }
 
 #[tokio::test]

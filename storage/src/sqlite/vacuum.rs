@@ -66,7 +66,7 @@ impl Vacuum {
         Ok(free)
     }
 
-    /// Returns some of the surplus pages to the file system.
+    /// Returns some of the excess pages to the file system.
     pub(super) async fn release(&self, connection: &mut SqliteConnection) -> Result<(), DbError> {
         let excess = self.measure(connection).await?.saturating_sub(RESERVED_PAGES).min(MAX_VACUUM_PAGES);
         if excess == 0 {

@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use super::error::DbError;
 use super::{column, database};
 
-/// A pass begins after this many commits or commands; each writes at least about one page. The numbers are small because the
+/// A checkpoint begins after this many commits or commands; each writes at least about one page. The numbers are small because the
 /// replicated log on the same disk cannot be synced before the write-ahead log.
 const CHECKPOINT_AFTER_COMMITS: usize = 20;
 const CHECKPOINT_AFTER_COMMANDS: usize = 1_000;
@@ -26,19 +26,19 @@ const LONG_WAL_PAGES: i64 = 8_000;
 
 const DURING: &str = "writing back to the database file";
 
-/// The result of a pass over the write-ahead log.
+/// The result of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CheckpointResult {
     /// Pages in the log.
     pub(super) pages: i64,
     /// The number of these that are now in the database file.
     pub(super) copied: i64,
-    /// Whether another pass was in progress.
+    /// Whether another checkpoint was in progress.
     pub(super) busy: bool,
 }
 
 impl CheckpointResult {
-    /// Whether everything committed before the pass is in the database file.
+    /// Whether everything committed before the checkpoint is in the database file.
     pub(super) fn is_complete(self) -> bool {
         !self.busy && self.pages == self.copied
     }
@@ -46,7 +46,7 @@ impl CheckpointResult {
 
 type RunningCheckpoint = BoxFuture<'static, Result<(SqliteConnection, CheckpointResult), DbError>>;
 
-/// Runs passes alongside the writer.
+/// Runs checkpoints alongside the writer.
 pub(super) struct WalCheckpointer {
     database: PathBuf,
     /// The database file, to sync it. It stays open: closing any descriptor of a file releases all of SQLite's locks on it.
@@ -63,7 +63,7 @@ impl WalCheckpointer {
         Ok(Self { database: database.to_owned(), file, idle: None, running: None, commits: 0, commands: 0 })
     }
 
-    /// Must be called after each commit, with its number of commands. Begins a pass when one is due. Returns `true` if the
+    /// Must be called after each commit, with its number of commands. Begins a checkpoint when one is due. Returns `true` if the
     /// last one found that the log is long, so that the writer must do its part now. Never waits.
     pub(super) fn after_commit(&mut self, commands: usize) -> Result<bool, DbError> {
         self.commits += 1;
@@ -80,7 +80,7 @@ impl WalCheckpointer {
         }
     }
 
-    /// Begins a pass after the one in progress, and syncs the database file. Returns whether everything committed before this
+    /// Begins a checkpoint after the one in progress, and syncs the database file. Returns whether everything committed before this
     /// call is then durable in that file; a reader of an old state can prevent that. Commits may go on meanwhile.
     pub(super) fn sync(
         &mut self,
@@ -101,7 +101,7 @@ impl WalCheckpointer {
         async { receiver.await.map_err(task_failed)? }
     }
 
-    /// Waits for the pass in progress, because two at a time would interfere with each other.
+    /// Waits for the checkpoint in progress, because two at a time would interfere with each other.
     pub(super) async fn wait_idle(&mut self) -> Result<(), DbError> {
         if let Some(running) = self.running.as_mut() {
             let result = running.await;
@@ -147,7 +147,7 @@ async fn run_and_sync(
         idle = Some(before.await?.0);
     }
     let (connection, outcome) = run(database, idle).await?;
-    // SQLite does not sync the file if a commit has made the log longer during the pass.
+    // SQLite does not sync the file if a commit has made the log longer during the checkpoint.
     if outcome.is_complete() {
         let synced = tokio::task::spawn_blocking(move || file.sync_all());
         synced.await.map_err(task_failed)?.map_err(DbError::file(DURING))?;
@@ -263,7 +263,7 @@ mod tests {
                 assert!(!long);
                 checkpointer.wait_idle().await
             }
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         };
         assert!(matches!(failed, Err(DbError::Sql { .. })), "{failed:?}");
         let mut commands = CHECKPOINT_AFTER_COMMANDS;

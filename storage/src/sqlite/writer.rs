@@ -2,9 +2,9 @@
 //!
 //! The replicated log makes every entry durable and is applied again after a crash, so the database need not commit each entry. A
 //! transaction stays open across entries, and a page that many messages change is written only once. It is committed after
-//! [`MAX_TRANSACTION_AGE`], or when it is large, or as soon as anyone reads more than a single message: a reader always sees everything that
-//! was applied before. Within the transaction, changes wait in the [`WorkingSet`], and are written after their entries have been
-//! answered.
+//! [`MAX_TRANSACTION_AGE`], or when it is large, or as soon as anyone reads more than a single message: a reader always sees
+//! everything that was applied before. Within the transaction, changes wait in the [`WorkingSet`], and are written after their
+//! entries have been answered.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use hub_core::codec::Command as _;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{QueueStats, Record};
@@ -276,7 +275,7 @@ impl Writer {
             return Ok(());
         }
         checkpointer.wait_idle().await?;
-        // Releasing pages writes to the write-ahead log. While a long read prevents the write-back, that log would only grow.
+        // Releasing pages writes to the write-ahead log. While a long read prevents a checkpoint, that log would only grow.
         if !wal_checkpoint::checkpoint(connection).await?.is_complete() {
             return Ok(());
         }
@@ -286,18 +285,16 @@ impl Writer {
     }
 
     /// Commits, and begins to write everything to the database file. Entries are applied again before that has ended.
-    pub(super) fn begin_checkpoint(&self) -> BoxFuture<'_, Result<Checkpoint, DbError>> {
-        Box::pin(async move {
-            let mut paused = self.pause().await?;
-            let synced = paused.checkpointer.sync(&self.steps);
-            let mark = paused.mark.clone();
-            Ok(Box::pin(async move { Ok(synced.await?.then_some(mark)) }) as Checkpoint)
-        })
+    pub(super) async fn begin_checkpoint(&self) -> Result<Checkpoint, DbError> {
+        let mut paused = self.pause().await?;
+        let synced = paused.checkpointer.sync(&self.steps);
+        let mark = paused.mark.clone();
+        Ok(Box::pin(async move { Ok(synced.await?.then_some(mark)) }) as Checkpoint)
     }
 
     /// Commits, and waits until nothing writes to the database file any more.
-    pub(super) fn close(&self) -> BoxFuture<'_, Result<(), DbError>> {
-        Box::pin(async move { self.pause().await?.checkpointer.wait_idle().await })
+    pub(super) async fn close(&self) -> Result<(), DbError> {
+        self.pause().await?.checkpointer.wait_idle().await
     }
 
     /// Commits the open transaction, and lets none begin while the result exists.
@@ -312,8 +309,8 @@ impl Writer {
                 Step::Write => state.write().await,
                 Step::Commit => state.commit().await,
             };
-            if let Err(fault) = done {
-                return Err(state.failure.insert(fault).duplicate());
+            if let Err(error) = done {
+                return Err(state.failure.insert(error).duplicate());
             }
             state.end_step();
             Ok(state)

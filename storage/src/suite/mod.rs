@@ -69,7 +69,7 @@ pub const MAX_BACKLOG: u64 = 40;
 pub const BACKLOG: BacklogLimits =
     BacklogLimits { count: MAX_BACKLOG, bytes: 24 << 20, age: Some(Duration::from_secs(60 * 24 * 3600)) };
 
-/// Maximum number of cases at a time, each on its own stage, if the store is a server. The cases mostly wait for it.
+/// Maximum number of cases at a time, each on its own harness, if the store is a server. The cases mostly wait for it.
 pub const MAX_CONCURRENT_CASES: usize = 2;
 
 /// What a store did wrong.
@@ -98,7 +98,7 @@ pub type CaseFuture<'a> = Pin<Box<dyn Future<Output = CaseResult> + Send + 'a>>;
 pub struct Case {
     /// Its name.
     pub name: &'static str,
-    /// Runs it on a fresh stage.
+    /// Runs it on a fresh harness.
     pub run: for<'a> fn(&'a Harness) -> CaseFuture<'a>,
 }
 
@@ -131,7 +131,7 @@ impl Failure {
 
 macro_rules! list {
     ($($module:ident :: $case:ident),+ $(,)?) => {
-        vec![$(Case { name: stringify!($case), run: |stage| Box::pin($module::$case(stage)) }),+]
+        vec![$(Case { name: stringify!($case), run: |harness| Box::pin($module::$case(harness)) }),+]
     };
 }
 

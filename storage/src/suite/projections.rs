@@ -1,5 +1,5 @@
-//! The conformance suite of `BreakerProjection`: copies are written once per state, are never replaced by older ones, and are
-//! removed with their service.
+//! The conformance suite of `BreakerProjection`: projections are written once per state, are never replaced by older ones, and
+//! are removed with their service.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use hub_core::time::Timestamp;
 
 use super::{CaseResult, Failure, ManualClock, ensure, ensure_eq};
 
-/// A copy as read by another program.
+/// A projection as read by another program.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProjectedBreaker {
     /// The service's name.
@@ -31,17 +31,17 @@ pub struct ProjectedBreaker {
 /// An operation of another program.
 pub type ExternalOp<T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send>>;
 
-/// The copies under test, and another program's access to them.
+/// The projections under test, and another program's access to them.
 pub struct ProjectionHarness {
     /// The port that a leader uses.
     pub projections: Arc<dyn BreakerProjection>,
-    /// Reads all copies, by service.
+    /// Reads all projections, by service.
     pub read_all: Arc<dyn Fn() -> ExternalOp<Vec<ProjectedBreaker>> + Send + Sync>,
     /// The port that the leader of a recovered cluster uses.
     pub after_recovery: Arc<dyn BreakerProjection>,
-    /// Changes the state of every copy by hand.
+    /// Changes the state of every projection by hand.
     pub corrupt: Arc<dyn Fn() -> ExternalOp<()> + Send + Sync>,
-    /// Removes every copy by hand.
+    /// Removes every projection by hand.
     pub wipe: Arc<dyn Fn() -> ExternalOp<()> + Send + Sync>,
 }
 
@@ -52,7 +52,7 @@ pub type CaseFuture<'a> = Pin<Box<dyn Future<Output = CaseResult> + Send + 'a>>;
 pub struct Case {
     /// Its name.
     pub name: &'static str,
-    /// Runs the case. There must be no copies yet.
+    /// Runs the case. There must be no projections yet.
     pub run: for<'a> fn(&'a ProjectionHarness) -> CaseFuture<'a>,
 }
 
@@ -61,7 +61,7 @@ pub struct Case {
 pub fn cases() -> Vec<Case> {
     macro_rules! list {
         ($($case:ident),+ $(,)?) => {
-            vec![$(Case { name: stringify!($case), run: |kept| Box::pin($case(kept)) }),+]
+            vec![$(Case { name: stringify!($case), run: |harness| Box::pin($case(harness)) }),+]
         };
     }
     list![
@@ -77,7 +77,7 @@ pub fn cases() -> Vec<Case> {
 }
 
 const REASON: &str = "it's \"down\" \u{e4}\n{}";
-/// The time of every event in the suite's copies.
+/// The time of every event in the suite's projections.
 const EVENT_TIME: i64 = 1_800_000_000_123;
 
 /// A breaker with a single state transition, at its epoch.
@@ -154,94 +154,100 @@ impl ProjectionHarness {
     }
 }
 
-async fn shows_what_was_written(kept: &ProjectionHarness) -> CaseResult {
-    kept.assert_projected(&[], "nothing was written").await?;
-    kept.write(&[], 9).await?;
-    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
-    kept.finish(None, 10).await?;
-    kept.assert_projected(&[("a", 3, true), ("b", 4, false)], "written").await?;
-    kept.write(&[("a", 11, false)], 11).await?;
-    kept.assert_projected(&[("a", 11, false), ("b", 4, false)], "written over").await
+async fn shows_what_was_written(harness: &ProjectionHarness) -> CaseResult {
+    harness.assert_projected(&[], "nothing was written").await?;
+    harness.write(&[], 9).await?;
+    harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    harness.finish(None, 10).await?;
+    harness.assert_projected(&[("a", 3, true), ("b", 4, false)], "written").await?;
+    harness.write(&[("a", 11, false)], 11).await?;
+    harness.assert_projected(&[("a", 11, false), ("b", 4, false)], "written over").await
 }
 
-async fn keeps_what_is_newer(kept: &ProjectionHarness) -> CaseResult {
-    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
-    kept.finish(Some(&["a", "b"]), 10).await?;
+async fn keeps_what_is_newer(harness: &ProjectionHarness) -> CaseResult {
+    harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    harness.finish(Some(&["a", "b"]), 10).await?;
     // Writes by a former leader, and repeated writes, change nothing.
-    kept.write(&[("a", 2, false), ("b", 1, true), ("c", 3, false)], 9).await?;
-    kept.finish(Some(&["a", "b", "c"]), 9).await?;
-    kept.write(&[("a", 3, true)], 10).await?;
-    kept.assert_projected(&[("a", 3, true), ("b", 4, false), ("c", 3, false)], "the newest of each").await?;
+    harness.write(&[("a", 2, false), ("b", 1, true), ("c", 3, false)], 9).await?;
+    harness.finish(Some(&["a", "b", "c"]), 9).await?;
+    harness.write(&[("a", 3, true)], 10).await?;
+    harness
+        .assert_projected(&[("a", 3, true), ("b", 4, false), ("c", 3, false)], "the newest of each")
+        .await?;
     // Within an epoch, changes follow the order of the log.
-    kept.write(&[("a", 3, false)], 12).await?;
-    kept.write(&[("a", 3, true)], 11).await?;
-    kept.assert_projected(&[("a", 3, false), ("b", 4, false), ("c", 3, false)], "the newest at one epoch")
+    harness.write(&[("a", 3, false)], 12).await?;
+    harness.write(&[("a", 3, true)], 11).await?;
+    harness
+        .assert_projected(&[("a", 3, false), ("b", 4, false), ("c", 3, false)], "the newest at one epoch")
         .await
 }
 
-async fn mends_what_was_changed(kept: &ProjectionHarness) -> CaseResult {
-    kept.write(&[("a", 3, true), ("b", 4, true)], 10).await?;
-    (kept.corrupt)().await?;
-    ensure!((kept.read_all)().await?.iter().all(|copy| copy.state != "open"), "it was not changed by hand");
-    kept.write(&[("a", 3, true), ("b", 4, true)], 10).await?;
-    kept.assert_projected(&[("a", 3, true), ("b", 4, true)], "mended at the same state").await
+async fn mends_what_was_changed(harness: &ProjectionHarness) -> CaseResult {
+    harness.write(&[("a", 3, true), ("b", 4, true)], 10).await?;
+    (harness.corrupt)().await?;
+    ensure!(
+        (harness.read_all)().await?.iter().all(|copy| copy.state != "open"),
+        "it was not changed by hand"
+    );
+    harness.write(&[("a", 3, true), ("b", 4, true)], 10).await?;
+    harness.assert_projected(&[("a", 3, true), ("b", 4, true)], "mended at the same state").await
 }
 
-async fn removes_what_is_gone(kept: &ProjectionHarness) -> CaseResult {
-    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
-    kept.finish(Some(&["a"]), 9).await?;
-    kept.assert_projected(&[("a", 3, true), ("b", 4, false)], "b was written at a later state").await?;
-    kept.finish(Some(&["a", "never"]), 10).await?;
-    kept.assert_projected(&[("a", 3, true)], "b is gone").await?;
-    kept.finish(Some(&[]), 11).await?;
-    kept.assert_projected(&[], "all are gone").await
+async fn removes_what_is_gone(harness: &ProjectionHarness) -> CaseResult {
+    harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    harness.finish(Some(&["a"]), 9).await?;
+    harness.assert_projected(&[("a", 3, true), ("b", 4, false)], "b was written at a later state").await?;
+    harness.finish(Some(&["a", "never"]), 10).await?;
+    harness.assert_projected(&[("a", 3, true)], "b is gone").await?;
+    harness.finish(Some(&[]), 11).await?;
+    harness.assert_projected(&[], "all are gone").await
 }
 
-async fn knows_that_all_is_there(kept: &ProjectionHarness) -> CaseResult {
-    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
-    kept.finish(Some(&["a", "b"]), 10).await?;
-    ensure!(kept.intact(2, 10).await?, "all is there");
-    kept.write(&[("a", 11, true)], 12).await?;
-    kept.finish(None, 12).await?;
-    ensure!(kept.intact(2, 12).await?, "all is there, written over");
-    ensure!(kept.intact(7, 10).await?, "what a later leader wrote is no loss");
+async fn knows_that_all_is_there(harness: &ProjectionHarness) -> CaseResult {
+    harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    harness.finish(Some(&["a", "b"]), 10).await?;
+    ensure!(harness.intact(2, 10).await?, "all is there");
+    harness.write(&[("a", 11, true)], 12).await?;
+    harness.finish(None, 12).await?;
+    ensure!(harness.intact(2, 12).await?, "all is there, written over");
+    ensure!(harness.intact(7, 10).await?, "what a later leader wrote is no loss");
     Ok(())
 }
 
-async fn knows_that_all_was_lost(kept: &ProjectionHarness) -> CaseResult {
-    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
-    kept.finish(Some(&["a", "b"]), 10).await?;
-    (kept.wipe)().await?;
-    ensure!(!kept.intact(2, 10).await?, "nothing is there");
-    kept.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
-    kept.finish(Some(&["a", "b"]), 10).await?;
-    ensure!(kept.intact(2, 10).await?, "it was written again");
-    kept.finish(Some(&["a"]), 11).await?;
-    ensure!(kept.intact(1, 11).await?, "what was removed is no loss");
-    ensure!(!kept.intact(2, 11).await?, "one is missing");
+async fn knows_that_all_was_lost(harness: &ProjectionHarness) -> CaseResult {
+    harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    harness.finish(Some(&["a", "b"]), 10).await?;
+    (harness.wipe)().await?;
+    ensure!(!harness.intact(2, 10).await?, "nothing is there");
+    harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
+    harness.finish(Some(&["a", "b"]), 10).await?;
+    ensure!(harness.intact(2, 10).await?, "it was written again");
+    harness.finish(Some(&["a"]), 11).await?;
+    ensure!(harness.intact(1, 11).await?, "what was removed is no loss");
+    ensure!(!harness.intact(2, 11).await?, "one is missing");
     Ok(())
 }
 
 /// Log indexes restart or go back when a cluster is recovered.
-async fn counts_by_generation_first(kept: &ProjectionHarness) -> CaseResult {
-    kept.write(&[("a", 50, true), ("b", 50, true)], 100).await?;
-    kept.finish(Some(&["a", "b"]), 100).await?;
-    ensure!(!kept.after_recovery.is_intact(1, 60, deadline()).await?, "it wrote nothing yet");
-    kept.after_recovery.write(vec![projection(service_name("a")?, 40, false)], 60, deadline()).await?;
-    kept.after_recovery.finish(Some(vec![service_name("a")?]), 60, deadline()).await?;
-    ensure!(kept.after_recovery.is_intact(1, 60, deadline()).await?, "it wrote all");
-    kept.assert_projected(&[("a", 40, false)], "written over, and removed").await?;
+async fn counts_by_generation_first(harness: &ProjectionHarness) -> CaseResult {
+    harness.write(&[("a", 50, true), ("b", 50, true)], 100).await?;
+    harness.finish(Some(&["a", "b"]), 100).await?;
+    ensure!(!harness.after_recovery.is_intact(1, 60, deadline()).await?, "it wrote nothing yet");
+    harness.after_recovery.write(vec![projection(service_name("a")?, 40, false)], 60, deadline()).await?;
+    harness.after_recovery.finish(Some(vec![service_name("a")?]), 60, deadline()).await?;
+    ensure!(harness.after_recovery.is_intact(1, 60, deadline()).await?, "it wrote all");
+    harness.assert_projected(&[("a", 40, false)], "written over, and removed").await?;
     // A node of the cluster that existed before the recovery.
-    kept.write(&[("a", 101, true)], 101).await?;
-    kept.finish(Some(&[]), 101).await?;
-    kept.assert_projected(&[("a", 40, false)], "the recovered cluster's copies stay").await
+    harness.write(&[("a", 101, true)], 101).await?;
+    harness.finish(Some(&[]), 101).await?;
+    harness.assert_projected(&[("a", 40, false)], "the recovered cluster's copies stay").await
 }
 
-async fn takes_a_thousand(kept: &ProjectionHarness) -> CaseResult {
+async fn takes_a_thousand(harness: &ProjectionHarness) -> CaseResult {
     let names: Vec<String> = (0..1_000).map(|number| format!("service-{number:04}")).collect();
     let copies: Vec<(&str, u64, bool)> = names.iter().map(|name| (name.as_str(), 5, true)).collect();
-    kept.write(&copies, 10).await?;
-    kept.assert_projected(&copies, "a thousand").await?;
-    kept.finish(Some(&[&names[7]]), 11).await?;
-    kept.assert_projected(&copies[7..8], "all but one are gone").await
+    harness.write(&copies, 10).await?;
+    harness.assert_projected(&copies, "a thousand").await?;
+    harness.finish(Some(&[&names[7]]), 11).await?;
+    harness.assert_projected(&copies[7..8], "all but one are gone").await
 }

@@ -92,12 +92,12 @@ async fn take_for_caller(
     cache: &Arc<dyn SharedCache>,
     demand: PermitDemand,
 ) -> Result<DemandResult, Failure> {
-    let verdict = cache.take_permits(&caller_request(demand)).await?;
-    verdict.caller.ok_or_else(|| Failure::new("no answer about the caller".to_owned()))
+    let decision = cache.take_permits(&caller_request(demand)).await?;
+    decision.caller.ok_or_else(|| Failure::new("no answer about the caller".to_owned()))
 }
 
-fn outcomes(verdict: &Limits) -> Vec<LimitOutcome> {
-    verdict.results().map(|ruling| ruling.outcome).collect()
+fn outcomes(decision: &Limits) -> Vec<LimitOutcome> {
+    decision.results().map(|result| result.outcome).collect()
 }
 
 async fn gives_what_is_saved_and_no_more(nodes: &Nodes) -> CaseResult {
@@ -177,7 +177,7 @@ async fn refusals_cost_nothing(nodes: &Nodes) -> CaseResult {
     );
     let refused = cache.take_permits(&ask(1)?).await?;
     ensure_eq!(outcomes(&refused), [LimitOutcome::NotTaken, LimitOutcome::Rejected], "the target has none");
-    ensure_eq!(refused.caller.map(|ruling| ruling.remaining), Some(7), "the caller's");
+    ensure_eq!(refused.caller.map(|result| result.remaining), Some(7), "the caller's");
     let poor = LimitRequest {
         caller: Some(caller("poor", non_refilling(1), 2)),
         targets: vec![target("u", non_refilling(9), 1)?, target("v", non_refilling(9), 1)?],
@@ -195,7 +195,7 @@ async fn refusals_cost_nothing(nodes: &Nodes) -> CaseResult {
         "the caller has none"
     );
     ensure_eq!(
-        refused.targets.iter().map(|ruling| ruling.remaining).collect::<Vec<_>>(),
+        refused.targets.iter().map(|result| result.remaining).collect::<Vec<_>>(),
         [9, 9],
         "the targets'"
     );
@@ -219,7 +219,7 @@ async fn a_whole_is_all_or_none(nodes: &Nodes) -> CaseResult {
         [LimitOutcome::NotTaken, LimitOutcome::NotTaken, LimitOutcome::Rejected],
         "one has not"
     );
-    ensure_eq!(none.results().map(|ruling| ruling.remaining).collect::<Vec<_>>(), [5, 6, 0], "left");
+    ensure_eq!(none.results().map(|result| result.remaining).collect::<Vec<_>>(), [5, 6, 0], "left");
     Ok(())
 }
 
@@ -236,7 +236,7 @@ async fn the_caller_pays_for_what_passes(nodes: &Nodes) -> CaseResult {
         [LimitOutcome::Granted, LimitOutcome::Granted, LimitOutcome::Rejected],
         "three of five pass"
     );
-    ensure_eq!(part.results().map(|ruling| ruling.remaining).collect::<Vec<_>>(), [0, 3, 0], "left");
+    ensure_eq!(part.results().map(|result| result.remaining).collect::<Vec<_>>(), [0, 3, 0], "left");
     Ok(())
 }
 
@@ -338,10 +338,11 @@ async fn decides_as_the_rule_says(nodes: &Nodes) -> CaseResult {
             meters[*at] = meter;
         }
         let found = nodes.first.take_permits(&ask).await?;
-        let plain =
-            |verdict: &Limits| verdict.results().map(|one| (one.outcome, one.remaining)).collect::<Vec<_>>();
+        let plain = |decision: &Limits| {
+            decision.results().map(|one| (one.outcome, one.remaining)).collect::<Vec<_>>()
+        };
         ensure_eq!(plain(&found), plain(&expected), &format!("round {round}: {ask:?}"));
-        fates.extend(expected.results().map(|ruling| ruling.outcome));
+        fates.extend(expected.results().map(|result| result.outcome));
     }
     for fate in [LimitOutcome::Granted, LimitOutcome::Rejected, LimitOutcome::NotTaken] {
         ensure!(fates.contains(&fate), "{fate:?} did not occur");

@@ -40,12 +40,12 @@ async fn with_harness(formats: Formats, case: impl AsyncFnOnce(&Harness) -> Case
         has_broker: false,
     };
     let run = async {
-        let verdict = case(&harness).await;
+        let result = case(&harness).await;
         stop.cancel();
-        verdict
+        result
     };
-    let ((), verdict) = tokio::join!(service.run(stop.clone()), run);
-    verdict
+    let ((), result) = tokio::join!(service.run(stop.clone()), run);
+    result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

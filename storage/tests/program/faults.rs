@@ -142,7 +142,7 @@ async fn with_harness_in<F: Future<Output = ()>>(
     with_harness_and_replicas(Arc::new(hub_core::port::NoReplicas), folder, disk_limit, test).await;
 }
 
-/// Runs `test` with a running store. `copies` are the messages of other nodes.
+/// Runs `test` with a running store. `replicas` are the messages of other nodes.
 async fn with_harness_and_replicas<F: Future<Output = ()>>(
     replicas: Arc<dyn MessageReplicas>,
     folder: tempfile::TempDir,

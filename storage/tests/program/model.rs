@@ -34,7 +34,7 @@ fn mark(index: u64) -> AppliedMark {
 /// A change to the machine's input, which simulates a bug in the machine.
 type Tamper = fn(&mut Command);
 
-/// Puts some messages ahead of others, as if the leader had seen a line.
+/// Puts some messages ahead of others, as if the leader had seen a queue.
 fn assign_virtual_times(command: &mut Command, now: Timestamp) {
     let Command::Insert(insert) = command else { return };
     insert.extra_headroom = insert.items.len() == 2;
@@ -57,7 +57,7 @@ async fn check_against_model(
     let mut model = Model::default();
     let mut world = CommandGenerator::default();
     let mut entries = Vec::new();
-    let mut answers = Vec::new();
+    let mut all_replies = Vec::new();
     let mut before = BTreeMap::new();
     for (at, op) in all.iter().enumerate() {
         if let Op::Advance(millis) = op {
@@ -78,14 +78,14 @@ async fn check_against_model(
         prop_assert_eq!(reply, &expected, "step {} {:?}", at, op);
         world.record_reply(reply);
         entries.push(entry);
-        answers.push(replies);
+        all_replies.push(replies);
         machine.close().await.unwrap();
         prop_assert_eq!(read_state(folder.path()).await, model.state(), "after step {} {:?}", at, op);
         before = check_invariants(folder.path(), &before)
             .await
             .map_err(|problem| TestCaseError::fail(format!("after step {at} {op:?}: {problem}")))?;
     }
-    Ok((entries, answers, dump(folder.path()).await))
+    Ok((entries, all_replies, dump(folder.path()).await))
 }
 
 /// What a reader gets for each message that the entries insert.
@@ -103,7 +103,7 @@ async fn records(machine: &SqliteMachine, entries: &[Entry<Command>]) -> Vec<Opt
 /// Applies the same entries in batches of these sizes. Without `restarts`, changes stay in memory for as long as they can.
 async fn apply_in_batches(
     entries: &[Entry<Command>],
-    answers: &[Vec<Vec<Reply>>],
+    all_replies: &[Vec<Vec<Reply>>],
     sizes: &[usize],
     restarts: bool,
 ) -> Result<String, TestCaseError> {
@@ -128,7 +128,7 @@ async fn apply_in_batches(
         }
     }
     other.close().await.unwrap();
-    let wanted: Vec<_> = answers.iter().flatten().cloned().collect();
+    let wanted: Vec<_> = all_replies.iter().flatten().cloned().collect();
     prop_assert_eq!(replies, wanted, "replies in other portions");
     Ok(dump(folder.path()).await)
 }
@@ -145,9 +145,9 @@ proptest! {
     fn the_machine_does_what_the_model_does(all in ops(70), sizes in prop::collection::vec(1_usize..9, 1..6)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let (entries, answers, rows) = check_against_model(&all, |_| {}).await?;
+            let (entries, all_replies, rows) = check_against_model(&all, |_| {}).await?;
             for restarts in [true, false] {
-                let other = apply_in_batches(&entries, &answers, &sizes, restarts).await?;
+                let other = apply_in_batches(&entries, &all_replies, &sizes, restarts).await?;
                 prop_assert_eq!(&other, &rows, "rows in other portions, with restarts: {}", restarts);
             }
             Ok(())
@@ -205,8 +205,8 @@ fn the_model_catches_a_machine_that_takes_a_key_for_another_body() {
 fn the_model_catches_a_machine_that_lets_a_message_of_an_aborted_transaction_go() {
     assert!(is_caught(|command| {
         if let Command::EndHold(all) = command {
-            for given in all {
-                given.drop_reason = None;
+            for decision in all {
+                decision.drop_reason = None;
             }
         }
     }));

@@ -247,7 +247,7 @@ async fn check_database(folder: &Path) {
     let (mut machine, feed) = open(folder).await;
     assert_eq!(machine.applied(), mark());
     assert_eq!(rows(folder, &TABLES).await, golden("rows_3.sql"), "brought up to date");
-    // Keys, open rows and ended ones are all believed, checksums included.
+    // Keys, delivery rows and ended ones are all believed, checksums included.
     let want =
         FreeSlots { target: "world.state-1".parse().unwrap(), count: 9, lease: Duration::from_secs(20) };
     let other = IdempotencyKey { fingerprint: Fingerprint([8; 16]), ..message(2).idempotency.unwrap() };

@@ -45,12 +45,12 @@ pub(in crate::sqlite) struct MachineState {
 #[derive(Debug)]
 pub(super) struct CachedMessage {
     pub(super) seq: i64,
-    /// `None` when only its open row was needed.
+    /// `None` when only its delivery row was needed.
     pub(super) state: Option<MessageState>,
     pub(super) delivery: Option<DeliveryRow>,
     /// Whether a row of `deliveries` existed at the last flush.
     pub(super) delivery_stored: bool,
-    /// Whether `open` differs from the stored row.
+    /// Whether `delivery` differs from the stored row.
     pub(super) dirty: bool,
     pub(super) update: Option<RowUpdate>,
 }
@@ -190,7 +190,7 @@ impl Applier<'_> {
 
     /// Claims an open, unclaimed message.
     pub(super) fn grant_lease(&mut self, id: MessageId, attempt: u32, lease: Lease) -> bool {
-        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+        let Some(delivery) = self.set.delivery(id) else {
             return false;
         };
         let Some(status) = delivery.status.after(Transition::Claim, delivery.retry_count > 0) else {
@@ -211,7 +211,7 @@ impl Applier<'_> {
     /// Removes the claim from an open message, so that it waits again.
     pub(super) fn requeue(&mut self, id: MessageId, transition: Transition, due: Option<Timestamp>) -> bool {
         let clock = self.clock();
-        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+        let Some(delivery) = self.set.delivery(id) else {
             return false;
         };
         let Some(status) = delivery.status.after(transition, delivery.retry_count > 0) else { return false };
@@ -230,7 +230,7 @@ impl Applier<'_> {
     /// Removes a claim whose lease has expired. Its node may have died during the attempt, so it is unknown whether the
     /// target got the message.
     pub(super) fn expire_lease(&mut self, id: MessageId) {
-        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+        let Some(delivery) = self.set.delivery(id) else {
             return;
         };
         let Some(lease) = delivery.lease else { return };
@@ -283,7 +283,7 @@ impl FirstDueBound {
 }
 
 impl MachineState {
-    /// Records that a message of the target now waits, until `due` and then for its turn.
+    /// Records that a message of the target now waits, until `due` and then in the queue.
     fn record_waiting(&mut self, target: &ServiceName, due: Timestamp) {
         if let Some(waiting) = self.first_due_bounds.get_mut(target)
             && due <= waiting.floor
@@ -303,8 +303,8 @@ impl MachineState {
 
     /// The targets with messages that wait without a claim.
     pub(in crate::sqlite) fn waiting_targets(&self) -> Vec<ServiceName> {
-        let waits = self.backlog.iter().filter(|(_, counters)| counters.depth > counters.in_flight);
-        waits.map(|(target, _)| target.clone()).collect()
+        let waiting = self.backlog.iter().filter(|(_, counters)| counters.depth > counters.in_flight);
+        waiting.map(|(target, _)| target.clone()).collect()
     }
 
     /// When the first waiting message of a target became or becomes due; `None` if none is waiting. It is looked up in the
@@ -325,14 +325,14 @@ impl MachineState {
 }
 
 impl Applier<'_> {
-    /// Records that a message now waits, until `due` and then for its turn.
+    /// Records that a message now waits, until `due` and then in the queue.
     pub(super) fn record_waiting(&mut self, target: &ServiceName, due: Timestamp, clock: Timestamp) {
         self.machine.record_waiting(target, due);
         self.effects.record_waiting(target, due, clock);
     }
 
-    /// How long the first message of the target has been waiting for its turn, if `limits` need it. Call [`Self::load_backlog_ages`]
-    /// first.
+    /// How long the first message of the target has been waiting in the queue, if `limits` need it. Call
+    /// [`Self::load_backlog_ages`] first.
     pub(super) fn backlog_age(&self, target: &ServiceName, limits: &BacklogLimits) -> Option<Duration> {
         limits.age?;
         let waiting = self.machine.first_due_bounds.get(target).filter(|waiting| waiting.exact)?;

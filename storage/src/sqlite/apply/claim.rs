@@ -23,7 +23,7 @@ const MAX_EXPIRED_LEASES: u32 = 1_000;
 const MAX_ENDED_MESSAGES: usize = 1_000;
 
 /// Due messages of a target, by the time they became due. The query covers one range of one priority at a time, so that it
-/// walks that part of the index and stops. A sort would read the whole backlog, which may be millions of messages.
+/// scans that part of the index and stops. A sort would read the whole backlog, which may be millions of messages.
 static SELECT_DUE: LazyLock<String> = LazyLock::new(|| {
     format!(
         "SELECT {} FROM deliveries d INDEXED BY deliveries_due \
@@ -91,7 +91,7 @@ impl Applier<'_> {
     pub(super) fn claim_by_id(&mut self, claim: ClaimOne, request: RequestId) -> Vec<GrantedClaim> {
         let ClaimOne { owner, term, message, lease: duration } = claim;
         let clock = self.clock();
-        let delivery = self.set.messages.get(&message).and_then(|cached| cached.delivery.as_ref());
+        let delivery = self.set.delivery(message);
         let mut granted = Vec::new();
         if delivery.is_some_and(|delivery| delivery.lease.is_none() && delivery.due <= clock) {
             let lease = Lease { owner, term, claimed_at: clock, lease_end: clock.plus(duration) };
@@ -107,7 +107,7 @@ impl Applier<'_> {
             return;
         }
         let last_error = |one: &GrantedClaim| {
-            let delivery = self.set.messages.get(&one.message)?.delivery.as_ref()?;
+            let delivery = self.set.delivery(one.message)?;
             Some((one.message, delivery.error.clone()?))
         };
         self.effects.granted.push(Grant {
@@ -183,7 +183,7 @@ impl Applier<'_> {
 
     /// Claims one message. If no attempt may start any more, ends the message instead, as far as `end_budget` allows.
     fn claim_one(&mut self, id: MessageId, lease: Lease, end_budget: &mut usize) -> Option<GrantedClaim> {
-        let delivery = self.set.messages.get(&id)?.delivery.as_ref()?;
+        let delivery = self.set.delivery(id)?;
         if delivery.expires_at.is_some_and(|expires| expires <= lease.claimed_at) {
             let status = delivery.status.after(Transition::Expire, false).unwrap_or(Status::Expired);
             if let Some(left) = end_budget.checked_sub(1) {
@@ -235,7 +235,7 @@ impl Applier<'_> {
     }
 
     fn is_current_claim(&self, claim: &Claim) -> bool {
-        let delivery = self.set.messages.get(&claim.message).and_then(|cached| cached.delivery.as_ref());
+        let delivery = self.set.delivery(claim.message);
         delivery.is_some_and(|delivery| {
             delivery.attempt == claim.attempt
                 && delivery.lease.is_some_and(|lease| (lease.owner, lease.term) == (claim.owner, claim.term))

@@ -35,7 +35,7 @@ impl Applier<'_> {
             }
             return Ok(rejections);
         }
-        // An atomic batch was judged as a whole. A message that stands further ahead in the line makes the backlog look older,
+        // An atomic batch was judged as a whole. A message that stands further ahead in the queue makes the backlog look older,
         // so a second check could refuse the messages after it. Without such messages, the second check stays, so that version
         // 0.1 gets the same result.
         let limits = if insert.atomic && insert.items.iter().any(|item| item.virtual_time.is_some()) {
@@ -62,7 +62,7 @@ impl Applier<'_> {
         }
     }
 
-    /// The refusals of an atomic batch; `None` if all its messages can be accepted in sequence.
+    /// The rejections of an atomic batch; `None` if all its messages can be accepted in sequence.
     fn check_atomic_batch(&self, insert: &Insert) -> Option<Vec<AcceptResult>> {
         let mut ids = HashSet::new();
         let mut keys = HashMap::new();
@@ -107,7 +107,7 @@ impl Applier<'_> {
         )
     }
 
-    /// The answer to a message that already exists, by its id or by its caller's key; `None` if it is new.
+    /// The response to a message that already exists, by its id or by its caller's key; `None` if it is new.
     fn check_duplicate(&self, message: &NewMessage) -> Option<AcceptResult> {
         if let Some(state) = self.set.messages.get(&message.id).and_then(|cached| cached.state.as_ref()) {
             return Some(Ok(accepted(message, state.created_at, false)));
@@ -147,7 +147,7 @@ impl Applier<'_> {
         let response = accepted(&message, message.created_at, false);
         let state = Some(MessageState::new(&message));
         self.update_counters(&message.target, |counters| counters.accepted_total += 1);
-        // A held message has no open row, and does not count towards a backlog.
+        // A held message has no delivery row, and does not count towards a backlog.
         let delivery =
             message.hold.is_none().then(|| self.new_delivery(&message, seq, claim.as_ref(), virtual_time));
         let dirty = delivery.is_some();
@@ -160,7 +160,7 @@ impl Applier<'_> {
         response
     }
 
-    /// Creates the open row of a new message, and counts it.
+    /// Creates the delivery row of a new message, and counts it.
     fn new_delivery(
         &mut self,
         message: &NewMessage,
@@ -235,7 +235,7 @@ mod tests {
     use crate::suite::{TestSlots, plain_message};
 
     #[tokio::test]
-    async fn an_early_turn_does_not_split_an_atomic_batch() {
+    async fn an_early_virtual_time_does_not_split_an_atomic_batch() {
         let folder = tempfile::tempdir().unwrap();
         let feed = Feed::new(NodeId(1), Arc::<TestSlots>::default());
         let options = Options { folder: folder.path().to_owned(), readers: 1 };

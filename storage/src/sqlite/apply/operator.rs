@@ -54,7 +54,7 @@ impl Applier<'_> {
         {
             self.expire_lease(id);
         }
-        let delivery = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref());
+        let delivery = self.set.delivery(id);
         let Some((delivery, next)) = delivery.and_then(|delivery| {
             Some((delivery, delivery.status.after(Transition::Cancel, delivery.retry_count > 0)?))
         }) else {
@@ -155,7 +155,7 @@ impl Applier<'_> {
     /// Makes a message due now. Returns `false` and changes nothing if it does not wait for a retry.
     pub(super) fn make_due(&mut self, id: MessageId) -> bool {
         let clock = self.clock();
-        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+        let Some(delivery) = self.set.delivery(id) else {
             return false;
         };
         if delivery.status != Status::Retrying || delivery.due <= clock {

@@ -76,7 +76,7 @@ impl Applier<'_> {
 
     fn end_overdue(&mut self, id: MessageId, sweep: &Sweep, report: &mut SweepReport) {
         let clock = self.clock();
-        let Some(delivery) = self.set.messages.get(&id).and_then(|cached| cached.delivery.as_ref()) else {
+        let Some(delivery) = self.set.delivery(id) else {
             return;
         };
         if delivery.expires_at.is_some_and(|expires| expires <= clock) {

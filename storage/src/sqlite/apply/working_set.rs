@@ -13,9 +13,10 @@ use sqlx::SqliteConnection;
 use super::applier::CachedMessage;
 use crate::sqlite::command::ArchiveEntry;
 use crate::sqlite::error::DbError;
+use crate::sqlite::table::deliveries::{self, DeliveryRow};
 use crate::sqlite::table::idempotency::{self, KeyRow, ScopedKey};
 use crate::sqlite::table::messages::{self, PendingInsert, initial_status};
-use crate::sqlite::table::{archive, attempts, audit, deliveries, held};
+use crate::sqlite::table::{archive, attempts, audit, held};
 
 /// With this many unwritten changes, it is time to write them. More would let more messages end before they are written, but
 /// the next entry may have to wait for the write.
@@ -46,6 +47,11 @@ pub(in crate::sqlite) struct WorkingSet {
 }
 
 impl WorkingSet {
+    /// The delivery row of a message, if it is open and in the set.
+    pub(super) fn delivery(&self, id: MessageId) -> Option<&DeliveryRow> {
+        self.messages.get(&id)?.delivery.as_ref()
+    }
+
     /// Roughly, the number of rows to write. Attempts, keys and holds change only together with their messages.
     fn unwritten(&self) -> usize {
         self.dirty.len().max(self.inserts.len()) + self.audits.len() + self.archived.len()

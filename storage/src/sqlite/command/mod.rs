@@ -1,11 +1,6 @@
-//! The commands of the `messages` group and their replies. Released wire shapes are frozen in `shape`.
+//! The commands of the `messages` group and their replies. Released formats are frozen in `wire`.
 
-mod audit;
-mod claim_one;
-mod held;
-mod ids;
 mod reply;
-mod virtual_times;
 mod wire;
 
 use std::sync::Arc;
@@ -134,7 +129,7 @@ pub struct Item {
     pub message: NewMessage,
     /// The claim stamped by the leader if the message got a free delivery slot.
     pub claim: Option<Claim>,
-    /// When the message counts as due, if the leader has stamped it with a place ahead of others.
+    /// When the message counts as due, if the leader has put it ahead of others.
     pub virtual_time: Option<Timestamp>,
 }
 
@@ -202,10 +197,10 @@ impl codec::Command for Command {
             Self::Insert(insert)
                 if insert.extra_headroom || insert.items.iter().any(|item| item.virtual_time.is_some()) =>
             {
-                Envelope::required(KIND_INSERT, 4, &virtual_times::InsertV4::of(insert))
+                Envelope::required(KIND_INSERT, 4, &wire::InsertV4::of(insert))
             }
             Self::Insert(insert) if insert.items.iter().any(|item| item.message.hold.is_some()) => {
-                Envelope::required(KIND_INSERT, 3, &held::InsertV3::of(insert))
+                Envelope::required(KIND_INSERT, 3, &wire::InsertV3::of(insert))
             }
             Self::Insert(insert) => Envelope::required(KIND_INSERT, 2, &wire::InsertV2::of(insert)),
             Self::Cancel(id) => Envelope::required(KIND_CANCEL, 1, &wire::MessageIdV1::of(*id)),
@@ -215,21 +210,23 @@ impl codec::Command for Command {
                 Envelope::required(KIND_CLAIM, 1, &wire::ClaimDueV1::of(claim))
             }
             Self::Claim(claim) => Envelope::required(KIND_CLAIM, 2, &wire::ClaimDueV2::of(claim)),
-            Self::ClaimOne(claim) => Envelope::required(KIND_CLAIM_ONE, 1, &claim_one::ClaimOneV1::of(claim)),
+            Self::ClaimOne(claim) => Envelope::required(KIND_CLAIM_ONE, 1, &wire::ClaimOneV1::of(claim)),
             Self::Settle(all) => Envelope::required(KIND_SETTLE, 1, &wire::SettleV1::of(all)),
             Self::Sweep(sweep) => Envelope::required(KIND_SWEEP, 1, &wire::SweepV1::of(sweep)),
-            Self::Audit(all) => Envelope::required(KIND_AUDIT, 1, &audit::AuditV1::of(all)),
-            Self::PruneAudit(old) => Envelope::required(KIND_PRUNE_AUDIT, 1, &audit::PruneAuditV1::of(*old)),
+            Self::Audit(all) => Envelope::required(KIND_AUDIT, 1, &wire::AuditV1::of(all)),
+            Self::PruneAudit(old) => Envelope::required(KIND_PRUNE_AUDIT, 1, &wire::PruneAuditV1::of(*old)),
             Self::EndHold(hold_ends) => {
-                Envelope::required(KIND_END_HOLD, 1, &held::HoldEndsV1::of(hold_ends))
+                Envelope::required(KIND_END_HOLD, 1, &wire::HoldEndsV1::of(hold_ends))
             }
-            Self::Archive(ended) => Envelope::required(KIND_ARCHIVE, 1, &held::ArchiveV1::of(ended)),
+            Self::Archive(ended) => Envelope::required(KIND_ARCHIVE, 1, &wire::ArchiveV1::of(ended)),
             Self::PruneArchive(old) => {
-                Envelope::required(KIND_PRUNE_ARCHIVE, 1, &held::PruneArchiveV1::of(*old))
+                Envelope::required(KIND_PRUNE_ARCHIVE, 1, &wire::PruneArchiveV1::of(*old))
             }
-            Self::MakeDue(ids) => Envelope::required(KIND_EXPEDITE, 1, &ids::IdsV1::of(ids)),
-            Self::Expedite(ids) => Envelope::required(KIND_EXPEDITE, 2, &ids::IdsV1::of(ids)),
-            Self::DropDeadLetters(ids) => Envelope::required(KIND_DROP_DEAD_LETTERS, 1, &ids::IdsV1::of(ids)),
+            Self::MakeDue(ids) => Envelope::required(KIND_EXPEDITE, 1, &wire::IdsV1::of(ids)),
+            Self::Expedite(ids) => Envelope::required(KIND_EXPEDITE, 2, &wire::IdsV1::of(ids)),
+            Self::DropDeadLetters(ids) => {
+                Envelope::required(KIND_DROP_DEAD_LETTERS, 1, &wire::IdsV1::of(ids))
+            }
         }
     }
 
@@ -238,24 +235,24 @@ impl codec::Command for Command {
         Ok(Decoded::Value(match (envelope.kind, envelope.version) {
             (KIND_INSERT, 1) => Self::Insert(wire::decode_insert_v1(body)?),
             (KIND_INSERT, 2) => Self::Insert(wire::decode_insert(body)?),
-            (KIND_INSERT, 3) => Self::Insert(held::decode_insert_v3(body)?),
-            (KIND_INSERT, 4) => Self::Insert(virtual_times::decode_insert_v4(body)?),
+            (KIND_INSERT, 3) => Self::Insert(wire::decode_insert_v3(body)?),
+            (KIND_INSERT, 4) => Self::Insert(wire::decode_insert_v4(body)?),
             (KIND_CANCEL, 1) => Self::Cancel(wire::decode_message_id(body)?),
             (KIND_REPLAY, 1) => Self::Replay(wire::decode_message_id(body)?),
             (KIND_DISCARD, 1) => Self::Discard(wire::decode_message_id(body)?),
             (KIND_CLAIM, 1) => Self::Claim(wire::decode_claim_v1(body)?),
             (KIND_CLAIM, 2) => Self::Claim(wire::decode_claim(body)?),
-            (KIND_CLAIM_ONE, 1) => Self::ClaimOne(claim_one::decode(body)?),
+            (KIND_CLAIM_ONE, 1) => Self::ClaimOne(wire::decode_claim_one(body)?),
             (KIND_SETTLE, 1) => Self::Settle(wire::decode_settle(body)?),
             (KIND_SWEEP, 1) => Self::Sweep(wire::decode_sweep(body)?),
-            (KIND_AUDIT, 1) => Self::Audit(audit::decode(body)?),
-            (KIND_PRUNE_AUDIT, 1) => Self::PruneAudit(audit::decode_prune(body)?),
-            (KIND_END_HOLD, 1) => Self::EndHold(held::decode_hold_ends(body)?),
-            (KIND_ARCHIVE, 1) => Self::Archive(held::decode_archive(body)?),
-            (KIND_PRUNE_ARCHIVE, 1) => Self::PruneArchive(held::decode_prune(body)?),
-            (KIND_EXPEDITE, 1) => Self::MakeDue(ids::decode(body)?),
-            (KIND_EXPEDITE, 2) => Self::Expedite(ids::decode(body)?),
-            (KIND_DROP_DEAD_LETTERS, 1) => Self::DropDeadLetters(ids::decode(body)?),
+            (KIND_AUDIT, 1) => Self::Audit(wire::decode_audit(body)?),
+            (KIND_PRUNE_AUDIT, 1) => Self::PruneAudit(wire::decode_prune_audit(body)?),
+            (KIND_END_HOLD, 1) => Self::EndHold(wire::decode_hold_ends(body)?),
+            (KIND_ARCHIVE, 1) => Self::Archive(wire::decode_archive(body)?),
+            (KIND_PRUNE_ARCHIVE, 1) => Self::PruneArchive(wire::decode_prune_archive(body)?),
+            (KIND_EXPEDITE, 1) => Self::MakeDue(wire::decode_ids(body)?),
+            (KIND_EXPEDITE, 2) => Self::Expedite(wire::decode_ids(body)?),
+            (KIND_DROP_DEAD_LETTERS, 1) => Self::DropDeadLetters(wire::decode_ids(body)?),
             _ => return envelope.unknown(),
         }))
     }
@@ -266,7 +263,7 @@ impl codec::Command for Command {
             Self::Settle(all) => all.iter().map(settlement_size).sum(),
             Self::Claim(claim) => 64 + 64 * claim.wants.len(),
             Self::Sweep(sweep) => 64 + 64 * sweep.unregistered.len(),
-            Self::Audit(all) => all.iter().map(audit::size).sum(),
+            Self::Audit(all) => all.iter().map(audit_size).sum(),
             Self::EndHold(hold_ends) => 64 + 40 * hold_ends.len(),
             Self::Archive(ended) => ended.iter().map(ArchiveEntry::size).sum(),
             Self::MakeDue(ids) | Self::Expedite(ids) | Self::DropDeadLetters(ids) => 64 + 16 * ids.len(),
@@ -297,4 +294,10 @@ pub(crate) fn settlement_size(settlement: &Settlement) -> usize {
     let attempt = settlement.attempt.as_ref();
     let response = attempt.and_then(|attempt| attempt.response.as_deref()).map_or(0, str::len);
     192 + response + settlement.error.as_deref().map_or(0, str::len)
+}
+
+/// Approximate size of an audit record in the log, in bytes.
+fn audit_size(record: &Record) -> usize {
+    let reason = record.reason.as_deref().map_or(0, str::len);
+    64 + record.actor.len() + record.action.len() + record.target.len() + reason
 }

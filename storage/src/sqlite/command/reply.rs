@@ -35,7 +35,7 @@ impl GrantedClaim {
     }
 }
 
-/// The answer to a command.
+/// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The command was of a kind that may be skipped, and was skipped.
@@ -48,7 +48,7 @@ pub enum Reply {
     DeadLetter(DeadLetterOutcome),
     /// Reply to `Claim`.
     Claimed(Vec<GrantedClaim>),
-    /// Reply to `Settle`: one result for each settlement; `false` for those that came too late. Reply to `Hasten`: one for each
+    /// Reply to `Settle`: one result for each settlement; `false` for those that came too late. Reply to `MakeDue`: one for each
     /// message; `false` for those that did not wait for a retry. Reply to `DropDeadLetters`: `false` if it was not a dead letter.
     Settled(Vec<bool>),
     /// Reply to `Sweep`.

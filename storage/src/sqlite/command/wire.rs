@@ -1,19 +1,20 @@
-//! The frozen wire formats, as stored in the log. Never change one: add a version.
+//! The frozen wire formats of the commands, as stored in the log. Never change one: add a version.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::audit::Record;
 use hub_core::codec::{CodecError, decode_body};
 use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
-use hub_core::message::{Attempt, Fingerprint, IdempotencyKey, NewMessage, Priority};
+use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
 use hub_core::port::{BacklogLimits, FreeSlots};
 use hub_core::time::Timestamp;
-use serde::de::DeserializeOwned;
+use hub_core::transaction::TransactionId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{ClaimDue, Insert, Item, Sweep};
+use super::{ArchiveEntry, ClaimDue, ClaimOne, HoldDecision, Insert, Item, PruneArchive, PruneAudit, Sweep};
 
 type Text = Arc<str>;
 
@@ -81,7 +82,7 @@ pub(super) struct ClaimDueV1<S> {
     wants: Vec<WantV1<S>>,
 }
 
-/// The version that added the lift: the time after which a waiting message rises by one priority.
+/// The version that added the aging interval: the time after which a waiting message rises by one priority.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClaimDueV2<S> {
     claim: ClaimDueV1<S>,
@@ -157,12 +158,8 @@ pub(super) struct SweepV1<S> {
     gone: Vec<S>,
 }
 
-pub(super) fn millis(duration: Duration) -> u64 {
+fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    decode_body(bytes)
 }
 
 fn service(text: &Text) -> Result<ServiceName, CodecError> {
@@ -197,28 +194,47 @@ impl InsertV2<Text> {
 
 impl<'a> ItemV1<&'a str> {
     fn of(item: &'a Item) -> Self {
-        let message = &item.message;
+        // Later versions of the insert add the hold and the virtual time. A new field needs such a version, too.
+        let Item { message, claim, virtual_time: _ } = item;
+        let NewMessage {
+            id,
+            sender,
+            target,
+            message_type,
+            content,
+            metadata,
+            correlation_id,
+            priority,
+            created_at,
+            deliver_at,
+            expires_at,
+            too_old_at,
+            max_retries,
+            traceparent,
+            idempotency,
+            hold: _,
+        } = message;
         Self {
-            id: message.id.0.into_bytes(),
-            sender: message.sender.as_str(),
-            target: message.target.as_str(),
-            message_type: &message.message_type,
-            content: &message.content,
-            metadata: message.metadata.as_deref(),
-            correlation_id: message.correlation_id.as_deref(),
-            priority: message.priority.get(),
-            created_at: message.created_at.as_millis(),
-            deliver_at: message.deliver_at.map(Timestamp::as_millis),
-            expires_at: message.expires_at.map(Timestamp::as_millis),
-            too_old_at: message.too_old_at.as_millis(),
-            max_retries: message.max_retries,
-            traceparent: message.traceparent.as_deref(),
-            key: message.idempotency.as_ref().map(|key| KeyV1 {
+            id: id.0.into_bytes(),
+            sender: sender.as_str(),
+            target: target.as_str(),
+            message_type,
+            content,
+            metadata: metadata.as_deref(),
+            correlation_id: correlation_id.as_deref(),
+            priority: priority.get(),
+            created_at: created_at.as_millis(),
+            deliver_at: deliver_at.map(Timestamp::as_millis),
+            expires_at: expires_at.map(Timestamp::as_millis),
+            too_old_at: too_old_at.as_millis(),
+            max_retries: *max_retries,
+            traceparent: traceparent.as_deref(),
+            key: idempotency.as_ref().map(|key| KeyV1 {
                 caller: key.caller.as_str(),
                 key: key.key.as_str(),
                 fingerprint: key.fingerprint.0,
             }),
-            claim: item.claim.as_ref().map(ClaimV1::of),
+            claim: claim.as_ref().map(ClaimV1::of),
         }
     }
 }
@@ -436,7 +452,7 @@ impl<'a> SweepV1<&'a str> {
 }
 
 pub(super) fn decode_message_id(bytes: &[u8]) -> Result<MessageId, CodecError> {
-    body::<MessageIdV1>(bytes).map(|target| MessageId(Uuid::from_bytes(target.id)))
+    decode_body::<MessageIdV1>(bytes).map(|target| MessageId(Uuid::from_bytes(target.id)))
 }
 
 fn insert(items: Vec<ItemV1<Text>>, atomic: bool, limits: BacklogLimits) -> Result<Insert, CodecError> {
@@ -445,31 +461,299 @@ fn insert(items: Vec<ItemV1<Text>>, atomic: bool, limits: BacklogLimits) -> Resu
 }
 
 pub(super) fn decode_insert_v1(bytes: &[u8]) -> Result<Insert, CodecError> {
-    let wire: InsertV1<Text> = body(bytes)?;
+    let wire: InsertV1<Text> = decode_body(bytes)?;
     let limits = BacklogLimits { count: wire.max_backlog, ..BacklogLimits::NONE };
     insert(wire.items, wire.atomic, limits)
 }
 
 pub(super) fn decode_insert(bytes: &[u8]) -> Result<Insert, CodecError> {
-    body::<InsertV2<Text>>(bytes)?.into_insert()
+    decode_body::<InsertV2<Text>>(bytes)?.into_insert()
 }
 
 pub(super) fn decode_claim_v1(bytes: &[u8]) -> Result<ClaimDue, CodecError> {
-    body::<ClaimDueV1<Text>>(bytes)?.into_claim(Duration::ZERO)
+    decode_body::<ClaimDueV1<Text>>(bytes)?.into_claim(Duration::ZERO)
 }
 
 pub(super) fn decode_claim(bytes: &[u8]) -> Result<ClaimDue, CodecError> {
-    let ClaimDueV2 { claim, lift_ms } = body::<ClaimDueV2<Text>>(bytes)?;
+    let ClaimDueV2 { claim, lift_ms } = decode_body::<ClaimDueV2<Text>>(bytes)?;
     claim.into_claim(Duration::from_millis(lift_ms))
 }
 
 pub(super) fn decode_settle(bytes: &[u8]) -> Result<Vec<Settlement>, CodecError> {
-    let wire: SettleV1<Text> = body(bytes)?;
+    let wire: SettleV1<Text> = decode_body(bytes)?;
     wire.settlements.into_iter().map(SettlementV1::into_settlement).collect()
 }
 
 pub(super) fn decode_sweep(bytes: &[u8]) -> Result<Sweep, CodecError> {
-    let wire: SweepV1<Text> = body(bytes)?;
+    let wire: SweepV1<Text> = decode_body(bytes)?;
     let unregistered = wire.gone.iter().map(service).collect::<Result<_, _>>()?;
     Ok(Sweep { limit: wire.limit, retention: Duration::from_millis(wire.retention_ms), unregistered })
+}
+
+/// The version that added held messages.
+#[derive(Serialize, Deserialize)]
+pub(super) struct InsertV3<S> {
+    insert: InsertV2<S>,
+    /// The holds, each with the index of its message.
+    holds: Vec<(u32, HoldV1<S>)>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct HoldEndsV1<S> {
+    hold_ends: Vec<HoldEndV1<S>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct HoldEndV1<S> {
+    id: [u8; 16],
+    dropped: Option<S>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ArchiveV1 {
+    ended: Vec<ArchiveEntryV1>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ArchiveEntryV1 {
+    id: [u8; 16],
+    ended_at: i64,
+    record: Vec<u8>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct PruneArchiveV1 {
+    before: i64,
+    limit: u32,
+}
+
+/// Who decides whether a held message is released.
+#[derive(Serialize, Deserialize)]
+enum HoldV1<S> {
+    Transaction([u8; 16]),
+    Sender { path: S, check_at: i64 },
+}
+
+impl<'a> HoldV1<&'a str> {
+    fn of(hold: &'a HoldKind) -> Self {
+        match hold {
+            HoldKind::Transaction(id) => Self::Transaction(id.0.into_bytes()),
+            HoldKind::Sender { path, check_at } => Self::Sender { path, check_at: check_at.as_millis() },
+        }
+    }
+}
+
+impl HoldV1<Text> {
+    fn into_hold(self) -> HoldKind {
+        match self {
+            Self::Transaction(id) => HoldKind::Transaction(TransactionId(Uuid::from_bytes(id))),
+            Self::Sender { path, check_at } => {
+                HoldKind::Sender { path, check_at: Timestamp::from_millis(check_at) }
+            }
+        }
+    }
+}
+
+impl<'a> InsertV3<&'a str> {
+    pub(super) fn of(insert: &'a Insert) -> Self {
+        let items = (0..).zip(&insert.items);
+        let holds = items.filter_map(|(index, item)| Some((index, HoldV1::of(item.message.hold.as_ref()?))));
+        Self { insert: InsertV2::of(insert), holds: holds.collect() }
+    }
+}
+
+impl InsertV3<Text> {
+    pub(super) fn into_insert(self) -> Result<Insert, CodecError> {
+        let mut insert = self.insert.into_insert()?;
+        for (index, hold) in self.holds {
+            insert.item_mut(index)?.message.hold = Some(hold.into_hold());
+        }
+        Ok(insert)
+    }
+}
+
+impl<'a> HoldEndsV1<&'a str> {
+    pub(super) fn of(hold_ends: &'a [HoldDecision]) -> Self {
+        let hold_end = |decision: &'a HoldDecision| HoldEndV1 {
+            id: decision.message.0.into_bytes(),
+            dropped: decision.drop_reason.as_deref(),
+        };
+        Self { hold_ends: hold_ends.iter().map(hold_end).collect() }
+    }
+}
+
+impl ArchiveV1 {
+    pub(super) fn of(ended: &[ArchiveEntry]) -> Self {
+        let wire = |one: &ArchiveEntry| ArchiveEntryV1 {
+            id: one.id.0.into_bytes(),
+            ended_at: one.ended_at.as_millis(),
+            record: one.record.to_vec(),
+        };
+        Self { ended: ended.iter().map(wire).collect() }
+    }
+}
+
+impl PruneArchiveV1 {
+    pub(super) fn of(old: PruneArchive) -> Self {
+        Self { before: old.before.as_millis(), limit: old.limit }
+    }
+}
+
+pub(super) fn decode_insert_v3(bytes: &[u8]) -> Result<Insert, CodecError> {
+    decode_body::<InsertV3<Text>>(bytes)?.into_insert()
+}
+
+pub(super) fn decode_hold_ends(bytes: &[u8]) -> Result<Vec<HoldDecision>, CodecError> {
+    let HoldEndsV1 { hold_ends } = decode_body::<HoldEndsV1<Text>>(bytes)?;
+    let decision = |hold_end: HoldEndV1<Text>| HoldDecision {
+        message: MessageId(Uuid::from_bytes(hold_end.id)),
+        drop_reason: hold_end.dropped,
+    };
+    Ok(hold_ends.into_iter().map(decision).collect())
+}
+
+pub(super) fn decode_archive(bytes: &[u8]) -> Result<Vec<ArchiveEntry>, CodecError> {
+    let ArchiveV1 { ended } = decode_body(bytes)?;
+    let one = |wire: ArchiveEntryV1| ArchiveEntry {
+        id: TransactionId(Uuid::from_bytes(wire.id)),
+        ended_at: Timestamp::from_millis(wire.ended_at),
+        record: wire.record.into(),
+    };
+    Ok(ended.into_iter().map(one).collect())
+}
+
+pub(super) fn decode_prune_archive(bytes: &[u8]) -> Result<PruneArchive, CodecError> {
+    let PruneArchiveV1 { before, limit } = decode_body(bytes)?;
+    Ok(PruneArchive { before: Timestamp::from_millis(before), limit })
+}
+
+/// The version that added virtual times, which put messages further ahead in the queue of their target.
+#[derive(Serialize, Deserialize)]
+pub(super) struct InsertV4<S> {
+    insert: InsertV3<S>,
+    extra_room: bool,
+    /// The virtual times, each with the index of its message.
+    turns: Vec<(u32, i64)>,
+}
+
+impl<'a> InsertV4<&'a str> {
+    pub(super) fn of(insert: &'a Insert) -> Self {
+        let items = (0..).zip(&insert.items);
+        let turns = items.filter_map(|(index, item)| Some((index, item.virtual_time?.as_millis())));
+        Self { insert: InsertV3::of(insert), extra_room: insert.extra_headroom, turns: turns.collect() }
+    }
+}
+
+pub(super) fn decode_insert_v4(bytes: &[u8]) -> Result<Insert, CodecError> {
+    let wire: InsertV4<Text> = decode_body(bytes)?;
+    let mut insert = wire.insert.into_insert()?;
+    insert.extra_headroom = wire.extra_room;
+    for (index, virtual_time) in wire.turns {
+        insert.item_mut(index)?.virtual_time = Some(Timestamp::from_millis(virtual_time));
+    }
+    Ok(insert)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ClaimOneV1 {
+    owner: u64,
+    term: u64,
+    message: [u8; 16],
+    lease_ms: u64,
+}
+
+impl ClaimOneV1 {
+    pub(super) fn of(claim: &ClaimOne) -> Self {
+        Self {
+            owner: claim.owner.0,
+            term: claim.term,
+            message: claim.message.0.into_bytes(),
+            lease_ms: millis(claim.lease),
+        }
+    }
+}
+
+pub(super) fn decode_claim_one(bytes: &[u8]) -> Result<ClaimOne, CodecError> {
+    let ClaimOneV1 { owner, term, message, lease_ms } = decode_body(bytes)?;
+    Ok(ClaimOne {
+        owner: NodeId(owner),
+        term,
+        message: MessageId(Uuid::from_bytes(message)),
+        lease: Duration::from_millis(lease_ms),
+    })
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct IdsV1 {
+    ids: Vec<[u8; 16]>,
+}
+
+impl IdsV1 {
+    pub(super) fn of(messages: &[MessageId]) -> Self {
+        Self { ids: messages.iter().map(|id| id.0.into_bytes()).collect() }
+    }
+}
+
+pub(super) fn decode_ids(bytes: &[u8]) -> Result<Vec<MessageId>, CodecError> {
+    let IdsV1 { ids } = decode_body(bytes)?;
+    Ok(ids.into_iter().map(|id| MessageId(Uuid::from_bytes(id))).collect())
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct AuditV1<S> {
+    records: Vec<RecordV1<S>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct RecordV1<S> {
+    id: [u8; 16],
+    at: i64,
+    actor: S,
+    action: S,
+    target: S,
+    reason: Option<S>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct PruneAuditV1 {
+    before: i64,
+    limit: u32,
+}
+
+impl PruneAuditV1 {
+    pub(super) fn of(old: PruneAudit) -> Self {
+        Self { before: old.before.as_millis(), limit: old.limit }
+    }
+}
+
+pub(super) fn decode_prune_audit(bytes: &[u8]) -> Result<PruneAudit, CodecError> {
+    let PruneAuditV1 { before, limit } = decode_body(bytes)?;
+    Ok(PruneAudit { before: Timestamp::from_millis(before), limit })
+}
+
+impl<'a> AuditV1<&'a str> {
+    pub(super) fn of(records: &'a [Record]) -> Self {
+        let wire = |record: &'a Record| RecordV1 {
+            id: record.id.into_bytes(),
+            at: record.at.as_millis(),
+            actor: &*record.actor,
+            action: &*record.action,
+            target: &*record.target,
+            reason: record.reason.as_deref(),
+        };
+        Self { records: records.iter().map(wire).collect() }
+    }
+}
+
+pub(super) fn decode_audit(bytes: &[u8]) -> Result<Vec<Record>, CodecError> {
+    let AuditV1 { records } = decode_body::<AuditV1<Text>>(bytes)?;
+    let record = |wire: RecordV1<Text>| Record {
+        id: Uuid::from_bytes(wire.id),
+        at: Timestamp::from_millis(wire.at),
+        actor: wire.actor,
+        action: wire.action,
+        target: wire.target,
+        reason: wire.reason,
+    };
+    Ok(records.into_iter().map(record).collect())
 }

@@ -268,7 +268,7 @@ fn claims_that_nobody_waits_for_any_more_are_given_back() {
     feed.publish(granted(request(5), vec![claim(5)]));
     drop(feed.register_claim(request(6), 1));
     feed.publish(Effects { term: 2, ..Effects::default() });
-    assert!(feed.state().claim_requests.is_empty());
+    assert!(feed.state.lock().claim_requests.is_empty());
     assert_eq!(unused(&feed), []);
 }
 
@@ -419,7 +419,7 @@ fn run(steps: &[Step], deaf: bool) -> Result<(), String> {
     if ends != world.written {
         return Err(format!("{:?} were written, {ends:?} used or given back", world.written));
     }
-    let left = world.feed.state().reserved.len();
+    let left = world.feed.state.lock().reserved.len();
     if left > 0 || world.slots.free(&target()) != SLOTS {
         return Err(format!("{left} reservations and {} free slots are left", world.slots.free(&target())));
     }

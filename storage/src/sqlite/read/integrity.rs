@@ -36,9 +36,9 @@ impl Reader {
         self.report_damage_if_current(&options, found)
     }
 
-    /// Reads the row of every open message, and reports damage like [`Self::check_pages`]. A claim notices most damage by itself, but
-    /// silently passes over a row with a wrong id. The node cannot just restore the id: it may have applied entries without that
-    /// row, and would then differ from the other nodes.
+    /// Reads the row of every open message, and reports damage like [`Self::check_pages`]. A claim notices most damage by itself,
+    /// but silently passes over a row with a wrong id. The node cannot just restore the id: it may have applied entries without
+    /// that row, and would then differ from the other nodes.
     pub(in crate::sqlite) async fn check_deliveries(&self) -> Result<(), DbError> {
         let pool = self.pool();
         let mut connection = pool.acquire().await.map_err(DbError::sql("checking open messages"))?;
@@ -66,7 +66,7 @@ impl Reader {
     ) -> Result<(), DbError> {
         // Damage no longer matters if a copy has replaced the database in the meantime.
         if self.pool().connect_options().get_filename() == options.get_filename() {
-            found.inspect_err(|fault| self.report_damage(fault))
+            found.inspect_err(|error| self.report_damage(error))
         } else {
             Ok(())
         }

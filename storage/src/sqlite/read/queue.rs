@@ -28,7 +28,7 @@ const ANY_WORK: &str = "SELECT \
      (SELECT min(d.ends_at) FROM deliveries d INDEXED BY deliveries_end WHERE d.owner IS NULL) AS ends_at, \
      (SELECT min(h.expires_at) FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL) AS expires_at";
 
-/// Messages of a target that wait for a later retry, walked priority by priority in the order in which they are due.
+/// Messages of a target that wait for a later retry, scanned priority by priority in the order in which they are due.
 const RETRIES: &str = "SELECT d.id AS id FROM (SELECT 9 AS priority UNION ALL SELECT 8 UNION ALL SELECT 7 UNION ALL SELECT 6 \
       UNION ALL SELECT 5 UNION ALL SELECT 4 UNION ALL SELECT 3 UNION ALL SELECT 2 UNION ALL SELECT 1 \
       UNION ALL SELECT 0) p CROSS JOIN deliveries d INDEXED BY deliveries_retry \

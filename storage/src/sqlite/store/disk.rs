@@ -42,7 +42,7 @@ impl DiskLimit {
         self.bytes.max(size / 100 * u64::from(self.percent))
     }
 
-    /// `spare` is the space that new messages can use but other files cannot. Half of the limit must be truly free.
+    /// `reusable` is the space that new messages can use but other files cannot. Half of the limit must be truly free.
     fn headroom(self, space: DiskSpace, reusable: u64) -> DiskHeadroom {
         let required = self.required_free(space.total);
         if space.free < MIN_FREE_BYTES.min(required / 8) {
@@ -70,7 +70,7 @@ impl DiskGuard {
         Self { folder, limit, cached: Mutex::new(None) }
     }
 
-    /// The disk space at most 250 ms before `now`. `spare` returns the number of reusable bytes in the hub's files.
+    /// The disk space at most 250 ms before `now`. `reusable` returns the number of reusable bytes in the hub's files.
     pub fn headroom(&self, now: Instant, reusable: impl FnOnce() -> u64) -> Result<DiskHeadroom, StoreError> {
         self.headroom_with(now, reusable, || {
             let found = rustix::fs::statvfs(&self.folder)?;

@@ -48,7 +48,7 @@ impl Inner {
         }
     }
 
-    /// Makes a message due now that was put off because this node's copy was damaged, if the copy is intact again. If the
+    /// Makes a message due now that was postponed because this node's copy was damaged, if the copy is intact again. If the
     /// deadline passes, the message is only delivered later.
     pub(super) async fn resume_postponed(&self, id: MessageId, deadline: Instant) {
         let ports = &self.ports;

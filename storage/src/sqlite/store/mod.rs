@@ -4,11 +4,11 @@ mod audit;
 mod disk;
 mod expedite;
 mod queue;
-mod retention;
 mod scrub;
 mod service;
 mod transactions;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -39,7 +39,7 @@ pub use service::StoreService;
 const KEY_EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// Maximum size of the messages or settlements in one command, in bytes, if the batch can be split.
 const MAX_COMMAND_BYTES: usize = 512 << 10;
-/// Pause before a command is proposed again.
+/// Backoff before a command is proposed again.
 const PROPOSE_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Settings of the store.
@@ -65,7 +65,7 @@ pub struct StorePorts {
     pub purgeable_log_bytes: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// The formats that the cluster writes. The store proposes no command that needs newer ones.
     pub formats: Arc<dyn Fn() -> Formats + Send + Sync>,
-    /// Copies of messages on other nodes.
+    /// Replicas of messages on other nodes.
     pub replicas: Arc<dyn MessageReplicas>,
     /// The feed that receives the machine's effects and stamps entries for the group.
     pub feed: Arc<Feed>,
@@ -303,13 +303,30 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.dead_letter_sizes(target, before, limit).await?)
     }
 
+    /// Finds them here, and proposes their ids, so that every node deletes the same ones.
     async fn drop_dead_letters(
         &self,
         cutoff: RetentionCutoff,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
-        self.inner.drop_dead_letters(cutoff, limit, deadline).await
+        let inner = &self.inner;
+        let Some(term) = inner.leader_term() else { return Ok(Vec::new()) };
+        let found = inner.ports.reader.dead_letters_past(cutoff, inner.ports.clock.now(), limit).await?;
+        if found.is_empty() {
+            return Ok(Vec::new());
+        }
+        let command = Command::DropDeadLetters(found.iter().map(|(id, _)| *id).collect());
+        let proposal = Submitted { request: inner.ports.ids.request_id(), command };
+        let dropped = match inner.propose_in_term(term, proposal, deadline).await? {
+            Reply::Settled(dropped) => dropped,
+            other => return Err(unexpected_reply(&other)),
+        };
+        let mut counts = BTreeMap::new();
+        for ((_, target), _) in found.into_iter().zip(dropped).filter(|(_, dropped)| *dropped) {
+            *counts.entry(target).or_insert(0) += 1;
+        }
+        Ok(counts.into_iter().collect())
     }
 }
 
@@ -341,7 +358,7 @@ fn insert_commands(
     commands
 }
 
-/// Joins the answers to the parts of a batch.
+/// Joins the responses to the parts of a batch.
 fn join_results<T>(responses: Vec<Result<Vec<T>, StoreError>>) -> Result<Vec<T>, StoreError> {
     let some_done = responses.iter().any(|response| matches!(response, Ok(_) | Err(StoreError::Unknown(_))));
     let mut results = Vec::new();
@@ -451,7 +468,7 @@ impl Inner {
             .ok_or_else(|| StoreError::Unknown("no reply".to_owned()))
     }
 
-    /// Deletes up to `most` rows, of which `old` were found, if this node leads in `term`. Returns whether there may be more.
+    /// Deletes up to `limit` rows, of which `old` were found, if this node leads in `term`. Returns whether there may be more.
     async fn prune(
         &self,
         term: u64,

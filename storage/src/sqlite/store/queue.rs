@@ -72,7 +72,7 @@ impl Store {
             inner.settle(damaged, deadline).await?;
         }
         pending.complete();
-        // They may have been repaired before they were put off.
+        // They may have been repaired before they were postponed.
         join_all(postponed.into_iter().map(|id| inner.resume_postponed(id, deadline))).await;
         Ok(claimed)
     }

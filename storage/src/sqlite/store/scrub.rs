@@ -14,7 +14,7 @@ use crate::sqlite::read::Reader;
 /// Interval between two full searches.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Pause before asking again for a message that no other node could provide.
+/// Backoff before asking again for a message that no other node could provide.
 const FETCH_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Time limit for making a repaired message due.
@@ -25,8 +25,8 @@ pub(super) async fn run(inner: &Inner, stop: &CancellationToken) {
     let reader = &inner.ports.reader;
     let work = async {
         loop {
-            if let Err(fault) = scrub(reader).await {
-                tracing::error!(error = %fault, "cannot search the message database for damage");
+            if let Err(error) = scrub(reader).await {
+                tracing::error!(error = %error, "cannot search the message database for damage");
             }
             tokio::time::sleep(SCRUB_INTERVAL).await;
         }

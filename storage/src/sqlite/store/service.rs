@@ -1,11 +1,10 @@
-//! The background part of the store: turns leadership into signals, measures lines, gives unused claims back, repairs damage, and
+//! The background part of the store: turns leadership into signals, measures queues, releases unused claims, repairs damage, and
 //! makes the database file smaller when the disk is low.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use hub_core::control::Formats;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::ServiceName;
@@ -21,12 +20,13 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit when the node stops.
 const SHUTDOWN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause between two measurements of the lines.
+/// The shortest interval between two measurements of the queues.
 const MIN_MEASURE_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest pause while no message joins a line. A line that has ended would otherwise give the next message an old place.
+/// The interval while no message joins a queue. A queue that has emptied would otherwise give the next message an old virtual
+/// time.
 const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The pause between two steps that make the database file smaller, and the pause after a step that failed.
+/// The interval between two steps that make the database file smaller, and the backoff after a step that failed.
 const SHRINK_INTERVAL: Duration = Duration::from_millis(250);
 const SHRINK_BACKOFF: Duration = Duration::from_secs(10);
 
@@ -41,19 +41,17 @@ impl StoreService {
     }
 
     /// Runs until `stop`.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let Self { inner } = self;
-            tokio::join!(
-                watch_leadership(&inner, &stop),
-                release_unused_claims(&inner, &stop),
-                check_pages(&inner, &stop),
-                measure_queues(&inner, &stop),
-                shrink(&inner, &stop),
-                scrub::run(&inner, &stop)
-            );
-            release(&inner, inner.ports.feed.take_unused(), SHUTDOWN_RELEASE_TIMEOUT).await;
-        })
+    pub async fn run(self, stop: CancellationToken) {
+        let Self { inner } = self;
+        tokio::join!(
+            watch_leadership(&inner, &stop),
+            release_unused_claims(&inner, &stop),
+            check_pages(&inner, &stop),
+            measure_queues(&inner, &stop),
+            shrink(&inner, &stop),
+            scrub::run(&inner, &stop)
+        );
+        release(&inner, inner.ports.feed.take_unused(), SHUTDOWN_RELEASE_TIMEOUT).await;
     }
 }
 
@@ -68,18 +66,18 @@ async fn check_pages(inner: &Inner, stop: &CancellationToken) {
     }
 }
 
-/// Measures the lines of the targets while this node leads.
+/// Measures the queues of the targets while this node leads.
 async fn measure_queues(inner: &Inner, stop: &CancellationToken) {
     let load = |targets: Vec<ServiceName>| async move {
-        let mut fair_queue = HashMap::new();
-        // Version 0.1 cannot read the places of messages in a line.
+        let mut queues = HashMap::new();
+        // Version 0.1 cannot read virtual times.
         if !inner.supports(Formats::V0_2) {
-            return Ok(fair_queue);
+            return Ok(queues);
         }
         for target in targets {
-            fair_queue.extend(inner.ports.reader.queue_stats(&target).await?.map(|stats| (target, stats)));
+            queues.extend(inner.ports.reader.queue_stats(&target).await?.map(|stats| (target, stats)));
         }
-        Ok::<_, DbError>(fair_queue)
+        Ok::<_, DbError>(queues)
     };
     let clock = &*inner.ports.clock;
     let fair_queue = inner.ports.feed.fair_queue();

@@ -241,7 +241,10 @@ fn bind_insert(query: Query, insert: &PendingInsert<'_>) -> Query {
         hold: _,
     } = message;
     let query = query.bind(*seq).bind(blob(*id));
-    let query = bind_update(query, update.as_ref().unwrap_or(&RowUpdate::initial(*seq, message)));
+    let query = match update {
+        Some(update) => bind_update(query, update),
+        None => bind_update(query, &RowUpdate::initial(*seq, message)),
+    };
     bind_message(query, message.to_message())
         .bind(correlation_id.clone())
         .bind(deliver_at.map(Timestamp::as_millis))

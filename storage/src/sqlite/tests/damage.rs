@@ -27,20 +27,20 @@ async fn a_flipped_byte_is_noticed_or_harmless() {
     assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(40)));
     let wanted = existing_messages(&machine, 1..=40).await.unwrap();
     close(machine).await;
-    let whole = std::fs::read(folder.path().join("messages-0.db")).unwrap();
+    let intact = std::fs::read(folder.path().join("messages-0.db")).unwrap();
     let pointer = std::fs::read(folder.path().join("current")).unwrap();
     let mut noticed = 0;
-    let places: Vec<_> = (0..whole.len()).step_by(whole.len() / 150).map(|at| at | 1).collect();
+    let places: Vec<_> = (0..intact.len()).step_by(intact.len() / 150).map(|at| at | 1).collect();
     for at in &places {
         let other = tempfile::tempdir().unwrap();
-        let mut damaged = whole.clone();
+        let mut damaged = intact.clone();
         damaged[*at] ^= 0x40;
         std::fs::write(other.path().join("messages-0.db"), damaged).unwrap();
         std::fs::write(other.path().join("current"), &pointer).unwrap();
         let read = match open(other.path()).await {
             Ok(machine) if machine.applied() == mark(40) => existing_messages(&machine, 1..=40).await,
             Ok(machine) => panic!("byte {at}: applied {:?}", machine.applied()),
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         };
         match read {
             Ok(messages) => assert_eq!(messages, wanted, "byte {at}"),
@@ -76,7 +76,7 @@ async fn a_damaged_key_still_leads_to_its_message() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     machine.apply(vec![with_key(1)], mark(1)).await.unwrap();
-    let whole = repeat(&mut machine, 2).await;
+    let intact = repeat(&mut machine, 2).await;
     let damage = [
         "message = x'00'",
         "message = zeroblob(16)",
@@ -93,7 +93,7 @@ async fn a_damaged_key_still_leads_to_its_message() {
             .execute(machine.writer().pause().await.unwrap().connection())
             .await
             .unwrap();
-        assert_eq!(repeat(&mut machine, index).await, whole, "{damage}");
+        assert_eq!(repeat(&mut machine, index).await, intact, "{damage}");
         let mend = "REPLACE INTO idempotency SELECT * FROM kept; DROP TABLE kept";
         sqlx::raw_sql(mend).execute(machine.writer().pause().await.unwrap().connection()).await.unwrap();
     }
@@ -117,7 +117,7 @@ async fn a_damaged_counter_is_corrected_before_a_message_is_judged_by_it() {
     let target: ServiceName = "target".parse().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     apply(&mut machine, 1..=3).await;
-    let whole = machine.reader().backlog(&target).await.unwrap();
+    let intact = machine.reader().backlog(&target).await.unwrap();
     close(machine).await;
     for damage in [
         "backlog SET depth = 0",
@@ -130,7 +130,7 @@ async fn a_damaged_counter_is_corrected_before_a_message_is_judged_by_it() {
     ] {
         change(folder.path(), &format!("UPDATE {damage}")).await;
         let machine = open(folder.path()).await.unwrap();
-        assert_eq!(machine.reader().backlog(&target).await.unwrap(), whole, "{damage}");
+        assert_eq!(machine.reader().backlog(&target).await.unwrap(), intact, "{damage}");
         close(machine).await;
     }
     change(folder.path(), "UPDATE backlog SET depth = 1000").await;
@@ -140,7 +140,7 @@ async fn a_damaged_counter_is_corrected_before_a_message_is_judged_by_it() {
         insert.limits = BacklogLimits { count: 4, ..BacklogLimits::NONE };
     }
     let reply = machine.apply(vec![next], mark(4)).await.unwrap().remove(0).remove(0);
-    assert!(matches!(&reply, Reply::Inserted(judged) if judged[0].is_ok()), "{reply:?}");
+    assert!(matches!(&reply, Reply::Inserted(results) if results[0].is_ok()), "{reply:?}");
     close(machine).await;
     change(folder.path(), "UPDATE deliveries SET target = 'other' WHERE seq = 1").await;
     assert!(
@@ -179,9 +179,9 @@ async fn a_counter_of_dead_letters_stays_if_an_index_has_lost_them() {
     let path = DatabaseFolder::open(folder.path()).unwrap().database();
     empty_index(&path, "messages_dead").await;
     let mut connection = database::connect(&path).await.unwrap();
-    let (_, mut ledger) = table::machine::read_state(&mut connection).await.unwrap();
-    recount(&mut connection, &mut ledger).await.unwrap();
-    assert_eq!(ledger.backlog[&target].dead_letters, 1);
+    let (_, mut state) = table::machine::read_state(&mut connection).await.unwrap();
+    recount(&mut connection, &mut state).await.unwrap();
+    assert_eq!(state.backlog[&target].dead_letters, 1);
 }
 
 #[tokio::test]
@@ -197,10 +197,10 @@ async fn an_index_that_lost_its_entries_is_found_and_made_again() {
         empty_index(&database, index).await;
         let reader = Reader::open(&database, 1, None);
         assert_eq!(reader.record(id(5)).await.unwrap().is_none(), index == "messages_id", "{index}");
-        let lacking = reader.incomplete_indexes().await.unwrap();
-        let names: Vec<_> = lacking.iter().map(|index| index.name).collect();
+        let incomplete = reader.incomplete_indexes().await.unwrap();
+        let names: Vec<_> = incomplete.iter().map(|index| index.name).collect();
         assert_eq!(names, [index]);
-        reader.rebuild(lacking[0]).await.unwrap();
+        reader.rebuild(incomplete[0]).await.unwrap();
         assert!(reader.incomplete_indexes().await.unwrap().is_empty());
         assert!(reader.record(id(5)).await.unwrap().is_some());
     }
@@ -226,9 +226,9 @@ async fn indexes_of_held_messages_and_ended_transactions_are_made_again_too() {
     for index in ["held_end", "archive_age", "sqlite_autoindex_archive_1"] {
         empty_index(&database, index).await;
         let reader = Reader::open(&database, 1, None);
-        let lacking = reader.incomplete_indexes().await.unwrap();
-        assert_eq!(lacking.iter().map(|index| index.name).collect::<Vec<_>>(), [index]);
-        reader.rebuild(lacking[0]).await.unwrap();
+        let incomplete = reader.incomplete_indexes().await.unwrap();
+        assert_eq!(incomplete.iter().map(|index| index.name).collect::<Vec<_>>(), [index]);
+        reader.rebuild(incomplete[0]).await.unwrap();
         assert!(reader.incomplete_indexes().await.unwrap().is_empty());
     }
 }
@@ -272,8 +272,8 @@ async fn a_repair_makes_damaged_rows_of_open_messages_again() {
     assert!(matches!(open(folder.path()).await, Err(DbError::Corrupt(_))));
     repair(folder.path(), true).await.unwrap();
     let mut machine = open(folder.path()).await.unwrap();
-    let renewed = machine.reader().record(id(2)).await.unwrap().unwrap();
-    assert!(renewed.status == Status::Pending && renewed.error_message.is_some(), "{renewed:?}");
+    let rebuilt = machine.reader().record(id(2)).await.unwrap().unwrap();
+    assert!(rebuilt.status == Status::Pending && rebuilt.error_message.is_some(), "{rebuilt:?}");
     let want = FreeSlots { target: "target".parse().unwrap(), count: 9, lease: Duration::from_secs(20) };
     let claim = ClaimDue { owner: NodeId(1), term: 1, wants: vec![want], aging_interval: Duration::ZERO };
     let commands = vec![Submitted { request: RequestId(Uuid::from_u128(6)), command: Command::Claim(claim) }];
@@ -336,29 +336,29 @@ async fn five_messages(folder: &Path) -> SqliteMachine {
 }
 
 #[tokio::test]
-async fn a_walk_leaves_out_damaged_messages_and_names_them() {
+async fn an_export_leaves_out_damaged_messages_and_names_them() {
     let folder = tempfile::tempdir().unwrap();
     close(five_messages(folder.path()).await).await;
     let damage = "UPDATE messages SET content = 'x' WHERE seq IN (2, 5); UPDATE deliveries SET attempt = 3 WHERE seq = 4; \
                   UPDATE attempts SET outcome = 'failee'";
     change(folder.path(), damage).await;
-    let mut walk = Export::open(folder.path()).await.unwrap();
-    let batch = walk.messages(0).await.unwrap();
-    assert_eq!(batch.messages.iter().map(|whole| whole.seq).collect::<Vec<_>>(), [1, 3, 4]);
+    let mut export = Export::open(folder.path()).await.unwrap();
+    let batch = export.messages(0).await.unwrap();
+    assert_eq!(batch.messages.iter().map(|stored| stored.seq).collect::<Vec<_>>(), [1, 3, 4]);
     assert!(batch.attempts.is_empty());
-    let waits = batch.messages[2].delivery.as_ref().unwrap();
-    assert!(waits.may_have_arrived && waits.attempt == 0, "its row is damaged, but not the message");
-    assert!(walk.messages(4).await.unwrap().messages.is_empty());
-    assert_eq!(walk.damaged(), [id(2), id(5)]);
-    let all = walk.totals();
+    let delivery = batch.messages[2].delivery.as_ref().unwrap();
+    assert!(delivery.may_have_arrived && delivery.attempt == 0, "its row is damaged, but not the message");
+    assert!(export.messages(4).await.unwrap().messages.is_empty());
+    assert_eq!(export.damaged(), [id(2), id(5)]);
+    let all = export.totals();
     assert_eq!((all.messages, all.open), (5, 4));
     let done = CopyProgress { messages: 3, open: 2, ..CopyProgress::default() };
-    let intact = walk.intact_totals(done).await.unwrap();
+    let intact = export.intact_totals(done).await.unwrap();
     assert_eq!((intact.messages, intact.open, intact.dead_letters), (3, 2, 0));
 }
 
 #[tokio::test]
-async fn a_walk_leaves_out_a_message_that_may_still_be_held() {
+async fn an_export_leaves_out_a_message_that_may_still_be_held() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     let mut entries: Vec<_> = (1..=3).map(entry).collect();
@@ -373,22 +373,22 @@ async fn a_walk_leaves_out_a_message_that_may_still_be_held() {
     close(machine).await;
     let damage = "UPDATE held SET id = zeroblob(16); UPDATE deliveries SET id = zeroblob(16) WHERE seq = 1";
     change(folder.path(), damage).await;
-    let mut walk = Export::open(folder.path()).await.unwrap();
-    let batch = walk.messages(0).await.unwrap();
-    assert_eq!(batch.messages.iter().map(|whole| whole.seq).collect::<Vec<_>>(), [1, 3]);
+    let mut export = Export::open(folder.path()).await.unwrap();
+    let batch = export.messages(0).await.unwrap();
+    assert_eq!(batch.messages.iter().map(|stored| stored.seq).collect::<Vec<_>>(), [1, 3]);
     assert!(batch.messages[0].delivery.is_some(), "it was released");
-    assert_eq!(walk.damaged(), [id(2)]);
+    assert_eq!(export.damaged(), [id(2)]);
 }
 
 #[tokio::test]
-async fn a_walk_leaves_out_totals_under_a_damaged_name() {
+async fn an_export_leaves_out_totals_under_a_damaged_name() {
     let folder = tempfile::tempdir().unwrap();
     close(five_messages(folder.path()).await).await;
     let damage = "INSERT INTO backlog SELECT 'no name', depth, in_flight, accepted_total, delivered_total, dead_letters, bytes \
                   FROM backlog";
     change(folder.path(), damage).await;
-    let mut walk = Export::open(folder.path()).await.unwrap();
-    assert_eq!(walk.cumulative_totals().await.unwrap().len(), 1);
+    let mut export = Export::open(folder.path()).await.unwrap();
+    assert_eq!(export.cumulative_totals().await.unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -396,8 +396,8 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
     let folder = tempfile::tempdir().unwrap();
     let machine = five_messages(folder.path()).await;
     let reader = machine.reader();
-    let whole = reader.record(id(3)).await.unwrap().unwrap();
-    assert_eq!((whole.status, whole.attempts.len()), (Status::Cancelled, 1));
+    let intact = reader.record(id(3)).await.unwrap().unwrap();
+    assert_eq!((intact.status, intact.attempts.len()), (Status::Cancelled, 1));
     let listed = async || reader.list(&Filter::default(), None, 10).await.unwrap().items.len();
     for (damage, delivered) in [
         ("content = replace(content, 'abc', 'abd')", 1),
@@ -423,18 +423,18 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
             "a damaged message is shown: {damage}"
         );
         let mut paused = machine.writer().pause().await.unwrap();
-        let whole_ones =
+        let readable =
             record::messages(paused.connection(), &[id(3), id(4)], reader.damaged()).await.unwrap();
-        assert_eq!(whole_ones.len(), delivered, "{damage}");
+        assert_eq!(readable.len(), delivered, "{damage}");
         drop(paused);
-        reader.replace(&whole).await.unwrap();
+        reader.replace(&intact).await.unwrap();
         assert!(reader.damaged().is_empty(), "{damage}");
-        assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), whole, "{damage}");
+        assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), intact, "{damage}");
         assert_eq!(listed().await, 5, "{damage}");
     }
-    let later = Record { status: Status::Expired, ..whole.clone() };
+    let later = Record { status: Status::Expired, ..intact.clone() };
     reader.replace(&later).await.unwrap();
-    assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), whole, "its end follows the log");
+    assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), intact, "its end follows the log");
 }
 
 /// All columns of a message, as SQL literals.
@@ -479,7 +479,7 @@ async fn a_replica_restores_every_column_that_it_has() {
 /// Five messages, of which the row of the third has a flipped bit in its id. The indexes have the true id.
 async fn with_flipped_id(folder: &Path, byte: usize) -> (Reader, Record) {
     let machine = five_messages(folder).await;
-    let whole = machine.reader().record(id(3)).await.unwrap().unwrap();
+    let intact = machine.reader().record(id(3)).await.unwrap().unwrap();
     let copy = folder.join("flipped");
     let vacuum = sqlx::query("VACUUM INTO ?").bind(copy.to_str().unwrap().to_owned());
     vacuum.execute(machine.writer().pause().await.unwrap().connection()).await.unwrap();
@@ -488,19 +488,19 @@ async fn with_flipped_id(folder: &Path, byte: usize) -> (Reader, Record) {
     let at = bytes.windows(row.len()).position(|window| window == row).unwrap();
     bytes[at + byte] ^= 0x20;
     std::fs::write(&copy, bytes).unwrap();
-    (Reader::open(&copy, 1, None), whole)
+    (Reader::open(&copy, 1, None), intact)
 }
 
 #[tokio::test]
 async fn a_flipped_id_is_restored_before_an_index_takes_it_over() {
     for byte in [0, 7, 15] {
         let folder = tempfile::tempdir().unwrap();
-        let (reader, whole) = with_flipped_id(folder.path(), byte).await;
+        let (reader, intact) = with_flipped_id(folder.path(), byte).await;
         assert!(reader.incomplete_indexes().await.unwrap().is_empty());
         assert_eq!(reader.damaged().all(), [id(3)], "byte {byte}");
         assert!(reader.damage_check().is_some_and(|check| check.status == CheckStatus::Degraded));
         change_file(&folder.path().join("flipped"), "REINDEX messages").await;
-        assert_eq!(reader.record(id(3)).await.unwrap(), Some(whole), "byte {byte}");
+        assert_eq!(reader.record(id(3)).await.unwrap(), Some(intact), "byte {byte}");
     }
 }
 
@@ -508,11 +508,11 @@ async fn a_flipped_id_is_restored_before_an_index_takes_it_over() {
 async fn a_flipped_id_that_indexes_have_taken_over_is_restored_too() {
     for rebuild in ["REINDEX messages", "REINDEX messages_id"] {
         let folder = tempfile::tempdir().unwrap();
-        let (reader, whole) = with_flipped_id(folder.path(), 7).await;
+        let (reader, intact) = with_flipped_id(folder.path(), 7).await;
         change_file(&folder.path().join("flipped"), rebuild).await;
         assert_eq!(reader.record(id(3)).await.unwrap(), None, "{rebuild}");
         reader.scrub_messages().await.unwrap();
-        assert_eq!(reader.record(id(3)).await.unwrap(), Some(whole), "{rebuild}");
+        assert_eq!(reader.record(id(3)).await.unwrap(), Some(intact), "{rebuild}");
         assert_eq!(reader.damaged().all(), [id(3)], "{rebuild}");
         reader.recheck(id(3)).await.unwrap();
         assert!(
@@ -527,13 +527,13 @@ async fn a_damaged_attempt_is_replaced_too() {
     let folder = tempfile::tempdir().unwrap();
     let machine = five_messages(folder.path()).await;
     let reader = machine.reader();
-    let whole = reader.record(id(3)).await.unwrap().unwrap();
+    let intact = reader.record(id(3)).await.unwrap().unwrap();
     let damage = "UPDATE attempts SET outcome = 'failee'";
     sqlx::query(damage).execute(machine.writer().pause().await.unwrap().connection()).await.unwrap();
     assert!(matches!(reader.record(id(3)).await, Err(DbError::Corrupt(_))));
     assert_eq!(reader.damaged().wait_for_any().await, [id(3)]);
-    reader.replace(&whole).await.unwrap();
-    assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), whole);
+    reader.replace(&intact).await.unwrap();
+    assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), intact);
 }
 
 #[tokio::test]
@@ -542,11 +542,11 @@ async fn a_message_that_its_index_has_otherwise_is_replaced_too() {
     close(five_messages(folder.path()).await).await;
     let database = DatabaseFolder::open(folder.path()).unwrap().database();
     let reader = Reader::open(&database, 1, None);
-    let whole = reader.record(id(3)).await.unwrap().unwrap();
+    let intact = reader.record(id(3)).await.unwrap().unwrap();
     empty_index(&database, "messages_target").await;
     let reader = Reader::open(&database, 1, None);
     reader.damaged().report(id(3), &DbError::Corrupt("a flipped bit".to_owned()));
-    reader.replace(&whole).await.unwrap();
+    reader.replace(&intact).await.unwrap();
     assert!(reader.damaged().is_empty());
     assert!(reader.incomplete_indexes().await.unwrap().is_empty());
 }

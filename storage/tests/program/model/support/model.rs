@@ -133,7 +133,7 @@ impl Model {
             Command::Sweep(sweep) => Reply::Swept(self.sweep(now, sweep)),
             Command::Audit(_) | Command::PruneAudit(_) => Reply::Audited,
             Command::EndHold(all) => {
-                Reply::HoldsEnded(all.iter().map(|given| self.end_hold(now, given)).collect())
+                Reply::HoldsEnded(all.iter().map(|decision| self.end_hold(now, decision)).collect())
             }
             Command::Archive(_) | Command::PruneArchive(_) => Reply::Archived,
             Command::MakeDue(all) => Reply::Settled(all.iter().map(|id| self.make_due(now, *id)).collect()),
@@ -245,9 +245,9 @@ impl Model {
         (now - first >= limit).then_some(BacklogBound::Age)
     }
 
-    fn end_hold(&mut self, now: i64, given: &HoldDecision) -> Option<Status> {
-        let row = self.rows.get_mut(&given.message)?;
-        if row.word == "held" && given.drop_reason.is_some() {
+    fn end_hold(&mut self, now: i64, decision: &HoldDecision) -> Option<Status> {
+        let row = self.rows.get_mut(&decision.message)?;
+        if row.word == "held" && decision.drop_reason.is_some() {
             row.end(now, "cancelled");
         } else if row.word == "held" {
             let age = row.new.too_old_at.as_millis() - row.new.created_at.as_millis();

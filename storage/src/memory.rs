@@ -1,4 +1,4 @@
-//! Rate limits kept by this node alone: each live node allows its share of the requests.
+//! The cache of a node that has no shared one. It keeps rate limits alone: each live node allows its share of the requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -56,14 +56,14 @@ impl LocalCache {
         };
         let elapsed = self.0.clock.instant().saturating_duration_since(self.0.started);
         let now = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
-        let mut kept = self.0.meters.lock();
+        let mut stored = self.0.meters.lock();
         let mut meters: Vec<Gcra> =
-            request.demands().map(|one| kept.by_key.get(&one.key).copied().unwrap_or_default()).collect();
-        let verdict = decide(&request, &mut meters, now);
+            request.demands().map(|one| stored.by_key.get(&one.key).copied().unwrap_or_default()).collect();
+        let decision = decide(&request, &mut meters, now);
         for (demand, meter) in request.demands().zip(meters) {
-            kept.store(&demand.key, meter, now);
+            stored.store(&demand.key, meter, now);
         }
-        verdict
+        decision
     }
 
     /// The number of keys in memory.
@@ -75,8 +75,8 @@ impl LocalCache {
 
 impl Meters {
     fn store(&mut self, key: &Key, meter: Gcra, now: u64) {
-        if let Some(known) = self.by_key.get_mut(key) {
-            *known = meter;
+        if let Some(existing) = self.by_key.get_mut(key) {
+            *existing = meter;
         } else if !meter.is_full(now) {
             if self.by_key.len() >= self.sweep_at.max(MIN_SWEEP_SIZE) {
                 self.by_key.retain(|_, meter| !meter.is_full(now));
@@ -138,7 +138,7 @@ mod tests {
         Arc::new(FakeClock(Instant::now(), AtomicU64::new(0)))
     }
 
-    fn ask(caller: &str, permits: u32) -> LimitRequest {
+    fn limit_request(caller: &str, permits: u32) -> LimitRequest {
         let rate = Rate::per_second(9, 9).unwrap();
         LimitRequest {
             caller: Some(PermitDemand { key: Key::Caller(caller.into()), rate, permits }),
@@ -156,13 +156,13 @@ mod tests {
         let live = Arc::new(AtomicUsize::new(3));
         let seen = Arc::clone(&live);
         let cache = LocalCache::new(clock.clone(), Arc::new(move || seen.load(Ordering::SeqCst)));
-        assert!(taken(&cache, &ask("a", 3)));
-        assert!(!taken(&cache, &ask("a", 1)), "a third of nine");
+        assert!(taken(&cache, &limit_request("a", 3)));
+        assert!(!taken(&cache, &limit_request("a", 1)), "a third of nine");
         clock.1.store(1, Ordering::SeqCst);
-        assert!(taken(&cache, &ask("a", 3)), "three a second");
+        assert!(taken(&cache, &limit_request("a", 3)), "three a second");
         live.store(1, Ordering::SeqCst);
         clock.1.store(2, Ordering::SeqCst);
-        assert!(taken(&cache, &ask("a", 9)), "alone: all of them");
+        assert!(taken(&cache, &limit_request("a", 9)), "alone: all of them");
     }
 
     #[test]
@@ -171,10 +171,10 @@ mod tests {
         let cache = LocalCache::new(clock.clone(), Arc::new(|| 1));
         for caller in 0..5_000 {
             clock.1.store(caller, Ordering::SeqCst);
-            assert!(taken(&cache, &ask(&format!("caller-{caller}"), 1)));
+            assert!(taken(&cache, &limit_request(&format!("caller-{caller}"), 1)));
         }
         assert!(cache.key_count() <= MIN_SWEEP_SIZE, "{}", cache.key_count());
-        assert!(taken(&cache, &ask("caller-4999", 8)));
-        assert!(!taken(&cache, &ask("caller-4999", 1)), "a caller that used some is remembered");
+        assert!(taken(&cache, &limit_request("caller-4999", 8)));
+        assert!(!taken(&cache, &limit_request("caller-4999", 1)), "a caller that used some is remembered");
     }
 }
