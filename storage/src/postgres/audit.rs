@@ -96,20 +96,20 @@ impl AuditLog for Store {
 
 /// Deletes old records; returns whether there may be more.
 async fn prune(
-    link: &PoolHandle,
+    pool: &PoolHandle,
     retention: Duration,
     limit: u32,
     deadline: Instant,
 ) -> Result<bool, PgError> {
     let query = sqlx::query(PRUNE).bind(row::millis(retention)).bind(i64::from(limit));
-    let rows = link.write("deleting old audit records", deadline, query).await?;
+    let rows = pool.write("deleting old audit records", deadline, query).await?;
     let gone = rows.first().map_or(Ok(0), row::scalar::<i64>)?;
     Ok(gone >= i64::from(limit))
 }
 
 /// Reads one page.
 async fn page(
-    link: &PoolHandle,
+    pool: &PoolHandle,
     filter: &Filter,
     after: Option<Uuid>,
     limit: u32,
@@ -126,7 +126,7 @@ async fn page(
             .bind(filter.before.map(Timestamp::as_millis))
             .bind(i64::from(limit) + 1)
     };
-    let rows = link.read("reading the audit log", deadline, query).await?;
+    let rows = pool.read("reading the audit log", deadline, query).await?;
     Ok(Page::from_overfetch(rows.iter().map(read_record).collect::<Result<_, _>>()?, limit))
 }
 

@@ -1,4 +1,4 @@
-//! The counters of each target. Each process adds to parts of its own, and a reader adds up all parts. [`super::load`] holds
+//! The counters of each target. Each process adds to shards of its own, and a reader adds up all shards. [`super::load`] holds
 //! what the flushers know of the counters.
 
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -13,7 +13,7 @@ use super::error::PgError;
 use super::pool_handle::PoolHandle;
 use super::row;
 
-/// A part is replaced after this many additions. Each addition leaves a dead row behind. While a session holds an old
+/// A shard is replaced after this many additions. Each addition leaves a dead row behind. While a session holds an old
 /// snapshot, dead rows cannot be removed, and every read would scan them again.
 const MAX_SHARD_USES: u32 = 2_000;
 
@@ -50,7 +50,7 @@ pub(super) const SCHEDULED: &str = "SELECT sum(x.count)::int8 AS count, coalesce
       WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
       AND d.due > (SELECT hub_now()) AND d.status = 'pending') AS x";
 
-/// Merges parts that have not been used for a while.
+/// Merges shards that have not been used for a while.
 pub(super) const MERGE_SHARDS: &str = "WITH old AS (DELETE FROM backlog b WHERE b.slot <> 0 \
       AND b.touched_at < hub_now() - interval '1 minute' RETURNING b.*) \
      INSERT INTO backlog AS b (target, slot, depth, bytes, in_flight, accepted_total, delivered_total, dead_letters, \
@@ -61,13 +61,13 @@ pub(super) const MERGE_SHARDS: &str = "WITH old AS (DELETE FROM backlog b WHERE 
       delivered_total = b.delivered_total + excluded.delivered_total, \
       dead_letters = b.dead_letters + excluded.dead_letters, touched_at = excluded.touched_at";
 
-/// The parts of this process. Each is used by one statement at a time.
+/// The shards of this process. Each is used by one statement at a time.
 pub(super) struct CounterShards {
     next: AtomicI64,
     free: Mutex<Vec<CounterShard>>,
 }
 
-/// A part in use. It is not returned after a failure, because the server may still be working on it.
+/// A shard in use. It is not returned after a failure, because the server may still be working on it.
 #[derive(Debug)]
 pub(super) struct CounterShard {
     pub(super) number: i64,
@@ -75,7 +75,7 @@ pub(super) struct CounterShard {
 }
 
 impl CounterShards {
-    /// Creates parts numbered from `start`, which no other process should use.
+    /// Creates shards numbered from `start`, which no other process should use.
     pub(super) const fn new(start: i64) -> Self {
         Self { next: AtomicI64::new(start), free: Mutex::new(Vec::new()) }
     }
@@ -98,11 +98,11 @@ impl CounterShards {
 
 /// One target's counters.
 pub(super) async fn for_target(
-    link: &PoolHandle,
+    pool: &PoolHandle,
     target: &ServiceName,
     deadline: Instant,
 ) -> Result<Backlog, PgError> {
-    let rows = link
+    let rows = pool
         .read("reading a backlog", deadline, || sqlx::query(SUM_ONE).bind(target.as_str().to_owned()))
         .await?;
     rows.first().map_or_else(|| Ok(Backlog::default()), read_backlog)
@@ -110,12 +110,12 @@ pub(super) async fn for_target(
 
 /// One target's messages that are scheduled for later.
 pub(super) async fn scheduled(
-    link: &PoolHandle,
+    pool: &PoolHandle,
     target: &ServiceName,
     deadline: Instant,
 ) -> Result<Scheduled, PgError> {
     let query = || sqlx::query(SCHEDULED).bind(target.as_str().to_owned());
-    let rows = link.read("counting scheduled messages", deadline, query).await?;
+    let rows = pool.read("counting scheduled messages", deadline, query).await?;
     let Some(row) = rows.first() else { return Ok(Scheduled::default()) };
     Ok(Scheduled {
         count: row::get::<i64>(row, "count")?.cast_unsigned(),
@@ -125,10 +125,10 @@ pub(super) async fn scheduled(
 
 /// All targets' counters.
 pub(super) async fn for_all_targets(
-    link: &PoolHandle,
+    pool: &PoolHandle,
     deadline: Instant,
 ) -> Result<Vec<(ServiceName, Backlog)>, PgError> {
-    let rows = link.read("reading the backlogs", deadline, || sqlx::query(SUM_ALL)).await?;
+    let rows = pool.read("reading the backlogs", deadline, || sqlx::query(SUM_ALL)).await?;
     rows.iter().map(|row| Ok((row::service(row, "target")?, read_backlog(row)?))).collect()
 }
 

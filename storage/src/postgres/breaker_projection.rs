@@ -1,5 +1,5 @@
-//! Copies of the circuit breakers in the table `circuit_breaker_state`, for people who query the database. The hub itself bases
-//! no decision on them.
+//! The projection of the circuit breakers in the table `circuit_breaker_state`, for people who query the database. The hub itself
+//! bases no decision on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -40,13 +40,13 @@ const RETAIN: &str = "WITH gone AS (DELETE FROM circuit_breaker_state c WHERE NO
 /// The number of rows, the newest revision of this generation, and whether any row is of a later state.
 const INSPECT: &str = "SELECT count(*) AS count, coalesce(max(revision) FILTER (WHERE generation = $2::int8), 0) AS newest, \
       coalesce(bool_or((generation, revision) > ($2::int8, $1::int8)), false) AS superseded FROM circuit_breaker_state";
-/// Another session may have locked the table: a copy then gives up soon and is written later. It does not wait for standbys
+/// Another session may have locked the table: a write then gives up soon and is repeated later. It does not wait for standbys
 /// either.
 pub(super) const SESSION_SETTINGS: &str = "SET lock_timeout = '1s'; SET synchronous_commit = local";
 
-/// Writes the copies over a connection of their own, so that a locked table delays no message.
+/// Writes the projection over a connection of its own, so that a locked table delays no message.
 pub struct PgBreakerProjection {
-    link: PoolHandle,
+    pool: PoolHandle,
     generation: i64,
     /// The newest revision that this process knows to be written.
     written: AtomicI64,
@@ -59,8 +59,8 @@ impl PgBreakerProjection {
     /// [`SetupError::Url`].
     pub fn new(url: &SecretString, generation: u64, clock: Arc<dyn Clock>) -> Result<Self, SetupError> {
         let pool = Pool::new(setup::parse(url)?, 1, clock).with_session_settings(SESSION_SETTINGS);
-        let link = PoolHandle::new(&Arc::new(pool), 1);
-        Ok(Self { link, generation: generation.cast_signed(), written: AtomicI64::new(0) })
+        let pool = PoolHandle::new(&Arc::new(pool), 1);
+        Ok(Self { pool, generation: generation.cast_signed(), written: AtomicI64::new(0) })
     }
 }
 
@@ -134,7 +134,7 @@ impl BreakerProjection for PgBreakerProjection {
             .bind(texts(|copy| metadata(copy).to_string()))
             .bind(revision.cast_signed())
             .bind(self.generation);
-        self.link.write("copying breakers", deadline, query).await.map_err(projection_error)?;
+        self.pool.write("copying breakers", deadline, query).await.map_err(projection_error)?;
         self.written.fetch_max(revision.cast_signed(), Ordering::AcqRel);
         Ok(())
     }
@@ -149,7 +149,7 @@ impl BreakerProjection for PgBreakerProjection {
         let names: Vec<String> = kept.iter().map(ToString::to_string).collect();
         let query = sqlx::query(RETAIN).bind(names).bind(revision.cast_signed()).bind(self.generation);
         let rows = self
-            .link
+            .pool
             .write("removing copies of breakers", deadline, query)
             .await
             .map_err(projection_error)?;
@@ -167,7 +167,7 @@ impl BreakerProjection for PgBreakerProjection {
     ) -> Result<bool, ProjectionError> {
         let query = || sqlx::query(INSPECT).bind(revision.cast_signed()).bind(self.generation);
         let rows = self
-            .link
+            .pool
             .read("looking at the copies of breakers", deadline, query)
             .await
             .map_err(projection_error)?;

@@ -39,8 +39,8 @@ const SCAN_OVERLAP_MS: i64 = 5_000;
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// No lease is ended for this long after an outage of the database. The nodes need the time to write results of attempts whose
-/// leases have expired meanwhile. Otherwise, messages that have arrived would be delivered again. `OUTAGE_GRACE_PERIOD` in the node's
-/// `unwritten` must not be shorter.
+/// leases have expired meanwhile. Otherwise, messages that have arrived would be delivered again. `STORE_LEASE_GRACE` in the
+/// workers' `pending_results` must not be shorter.
 pub(super) const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// How far the searches for expired leases have come.
@@ -203,16 +203,16 @@ async fn run_in_transaction(
     };
     let (claimed, claimed_at) = match granted.await {
         Ok(claimed) => claimed,
-        Err(fault) => return guard.release_after_transaction(Err(fault)).map_err(PgError::into_read_error),
+        Err(error) => return guard.release_after_transaction(Err(error)).map_err(PgError::into_read_error),
     };
     let committed = execute_command(connection, during, deadline, "COMMIT").await;
     match guard.release_after_transaction(committed) {
         Ok(_) => Ok(claimed),
-        Err(fault) => {
+        Err(error) => {
             inner
                 .signals
                 .push_unused(claimed.into_iter().map(|one| UnusedClaim { claim: one.claim, claimed_at }));
-            Err(fault.into())
+            Err(error.into())
         }
     }
 }

@@ -1,11 +1,11 @@
-//! The gap between the cluster's time and the database's clock. The hub passes and gets all times in the cluster's time. But the
-//! database decides by its own clock when a message is due and when it ends, and notes what happens by that clock, too. Those
+//! The offset between the cluster's time and the database's clock. The hub passes and gets all times in the cluster's time. But
+//! the database decides by its own clock when a message is due and when it ends, and notes what happens by that clock, too. Those
 //! times are converted when they are written or read.
 
 use hub_core::time::{Moment, Timestamp};
 
 /// A smaller difference between the database's clock and the true date does not count, in milliseconds. Otherwise, times would
-/// change a little with the speed of each answer. `insert.sql` and `lapse.sql` contain the same limit.
+/// change a little with the speed of each answer. `insert.sql` and `expire_leases.sql` contain the same limit.
 const MIN_OFFSET_MS: i64 = 1_000;
 
 /// How far the cluster's time is ahead of the true date, in milliseconds: see [`Moment`].
@@ -21,19 +21,19 @@ impl ClockOffset {
     /// `before` and `after` are this node's clock around a statement that read `there` from the database's clock. The statement
     /// may have waited before or after that, so only what neither of them explains is a difference between the clocks.
     pub(super) const fn measure(before: Moment, database_time: Timestamp, after: Moment) -> Self {
-        let most = database_time.as_millis().saturating_sub(before.date.as_millis());
-        let least = database_time.as_millis().saturating_sub(after.date.as_millis());
-        let ahead = if least >= MIN_OFFSET_MS {
-            least
-        } else if most <= -MIN_OFFSET_MS {
-            most
+        let max_offset = database_time.as_millis().saturating_sub(before.date.as_millis());
+        let min_offset = database_time.as_millis().saturating_sub(after.date.as_millis());
+        let ahead = if min_offset >= MIN_OFFSET_MS {
+            min_offset
+        } else if max_offset <= -MIN_OFFSET_MS {
+            max_offset
         } else {
             0
         };
         Self(ahead.saturating_sub(cluster_lead(after)))
     }
 
-    /// The gap, for a statement.
+    /// The offset, for a statement.
     pub(super) const fn millis(self) -> i64 {
         self.0
     }

@@ -63,7 +63,7 @@ pub(super) const DISCARD: &str = "WITH ended AS (UPDATE messages m SET status = 
      ON CONFLICT (target, slot) DO UPDATE SET dead_letters = b.dead_letters + excluded.dead_letters, \
       touched_at = excluded.touched_at";
 
-/// Pause before a retry.
+/// Backoff before a retry.
 const RETRY_BACKOFF_MS: u64 = 50;
 
 type Statement<'q> = Query<'q, sqlx::Postgres, PgArguments>;
@@ -295,11 +295,11 @@ async fn cancel_rows(
         return Ok(CommandOutcome::Conflict(open.status));
     };
     if open.lease_expired {
-        let lapse = sqlx::query(EXPIRE_LEASE)
+        let expire = sqlx::query(EXPIRE_LEASE)
             .bind(names.0.0)
             .bind(rows.clock_offset.millis())
             .execute(&mut *connection);
-        with_deadline("ending a lease", deadline, lapse).await?;
+        with_deadline("ending a lease", deadline, expire).await?;
     }
     execute_change(connection, status_change(CANCEL, next, names), deadline).await?;
     // If the first query waited for the end of an attempt, only the second one found that attempt.

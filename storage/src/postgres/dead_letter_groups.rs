@@ -69,15 +69,15 @@ pub(super) async fn dead_groups(
         None => sqlx::query(GROUP_ALL).bind(limit).bind(visible_to),
         Some(target) => sqlx::query(GROUP_FOR_TARGET).bind(limit).bind(visible_to).bind(target.as_str()),
     };
-    let link = &inner.reads;
+    let pool = &inner.reads;
     let before = inner.ports.clock.moment();
-    let groups = link.read(during, deadline, groups).await?;
+    let groups = pool.read(during, deadline, groups).await?;
     let after = inner.ports.clock.moment();
     let more = || match target {
         None => sqlx::query(HAS_MORE).bind(limit),
         Some(target) => sqlx::query(HAS_MORE_FOR_TARGET).bind(limit).bind(target.as_str()),
     };
-    let more = link.read(during, deadline, more).await?;
+    let more = pool.read(during, deadline, more).await?;
     let more = more.first().map_or(Ok(false), row::scalar)?;
     let groups = groups.iter().map(|row| read_group(row, before, after)).collect::<Result<_, _>>()?;
     Ok(DeadGroups { groups, complete: !more })

@@ -38,10 +38,10 @@ struct Node {
 
 impl Node {
     async fn start() -> Self {
-        let place = Namespace::on_shared(Kind::Postgres).await.unwrap();
-        let url = SecretString::from(place.url().to_owned());
+        let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
+        let url = SecretString::from(namespace.url().to_owned());
         prepare(&url, deadline()).await.unwrap();
-        PgConnection::connect(place.url()).await.unwrap().execute(LATIN1).await.unwrap();
+        PgConnection::connect(namespace.url()).await.unwrap().execute(LATIN1).await.unwrap();
         let slots = Arc::new(TestSlots::default());
         let ids = Arc::new(SequentialIds::default());
         let ports = Ports {

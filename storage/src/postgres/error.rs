@@ -130,9 +130,9 @@ impl PgError {
 }
 
 impl From<PgError> for StoreError {
-    fn from(fault: PgError) -> Self {
-        let reason = fault.to_string();
-        match fault {
+    fn from(error: PgError) -> Self {
+        let reason = error.to_string();
+        match error {
             PgError::Unreachable(_) | PgError::Blocked(_) => Self::Unavailable { reason, retryable: true },
             PgError::Rejected { code, .. } => {
                 let lasting = PERMANENT_CODES.iter().any(|class| code.starts_with(class));

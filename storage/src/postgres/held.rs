@@ -77,7 +77,7 @@ async fn end_chunk(
     let rest: Vec<Uuid> = hold_ends.into_keys().filter(|id| !statuses.contains_key(id)).collect();
     // An earlier call, or a try whose answer was lost, may have released or dropped them.
     let read = read_statuses(inner, rest, deadline).await;
-    statuses.extend(read.map_err(|fault| StoreError::Unknown(fault.to_string()))?);
+    statuses.extend(read.map_err(|error| StoreError::Unknown(error.to_string()))?);
     Ok(())
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Inner {
     pub(super) work: PoolHandle,
     /// Connections for users' reads, so that they never delay deliveries.
     pub(super) reads: PoolHandle,
-    /// A connection for trial writes, which check whether messages can be written.
+    /// A connection for probe writes, which check whether messages can be written.
     pub(super) probes: PoolHandle,
     pub(super) queue: WriteQueue,
     pub(super) write_health: WriteHealth,

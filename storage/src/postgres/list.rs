@@ -1,4 +1,4 @@
-//! Lists messages by running the walks of [`listing`](crate::list) on the indexes of PostgreSQL.
+//! Lists messages by running the scans of [`list`](crate::list) on the indexes of PostgreSQL.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -52,8 +52,8 @@ async fn read(
     deadline: Instant,
 ) -> Result<Page, PgError> {
     let mut found = Vec::new();
-    for walk in plan_scans(filter) {
-        found.push(run(&walk, connection, filter, ScanState::new(filter, after, limit), deadline).await?);
+    for scan in plan_scans(filter) {
+        found.push(run(&scan, connection, filter, ScanState::new(filter, after, limit), deadline).await?);
     }
     let ids = PageCandidates::merge(found, limit);
     let sizes = sizes(connection, ids.candidates(), deadline).await?;
@@ -81,25 +81,25 @@ async fn sizes(
 }
 
 async fn run(
-    walk: &IndexScan,
+    scan: &IndexScan,
     connection: &mut PgConnection,
     filter: &Filter,
-    mut path: ScanState,
+    mut state: ScanState,
     deadline: Instant,
 ) -> Result<ScanResult, PgError> {
     loop {
-        let mut query = query(walk, filter, &path);
+        let mut query = query(scan, filter, &state);
         let rows = query.build().fetch_all(&mut *connection);
         let rows = with_deadline("walking over messages", deadline, rows).await?;
         let step =
             rows.iter().map(|found| Ok((row::message_id(found, "id")?, row::get::<bool>(found, "matches")?)));
-        if let Some(found) = path.step(step.collect::<Result<_, PgError>>()?) {
+        if let Some(found) = state.step(step.collect::<Result<_, PgError>>()?) {
             return Ok(found);
         }
     }
 }
 
-/// The SQL for a walk.
+/// The SQL for a scan.
 struct ScanSql {
     /// Text before the statement.
     prefix: &'static str,
@@ -119,9 +119,9 @@ impl ScanSql {
         Self { key: Some((column, sought.to_owned())), ..self }
     }
 
-    fn for_walk(walk: &IndexScan) -> Self {
+    fn for_walk(scan: &IndexScan) -> Self {
         const MESSAGES: ScanSql = ScanSql::new("m.id", " FROM messages m WHERE true");
-        match walk {
+        match scan {
             IndexScan::All => MESSAGES,
             IndexScan::Target(target) => MESSAGES.with_key("m.target_service", target.as_str()),
             IndexScan::Sender(sender) => MESSAGES.with_key("m.sender_service", sender.as_str()),
@@ -154,19 +154,19 @@ impl ScanSql {
     }
 }
 
-/// Selects the next ids of the path, each with whether the rest of the filter matches.
+/// Selects the next ids of the scan, each with whether the rest of the filter matches.
 ///
 /// Compares and sorts by the whole tuple `(key, id)`, because only the intended index has that order. If the query asked for
 /// one key sorted by id, and few rows had that key, the planner would use the primary key and scan all other rows.
-pub(super) fn query(walk: &IndexScan, filter: &Filter, path: &ScanState) -> QueryBuilder<Postgres> {
-    let ScanSql { prefix, id, tables, key } = ScanSql::for_walk(walk);
+pub(super) fn query(scan: &IndexScan, filter: &Filter, state: &ScanState) -> QueryBuilder<Postgres> {
+    let ScanSql { prefix, id, tables, key } = ScanSql::for_walk(scan);
     let mut query = QueryBuilder::new(prefix);
     query.push("SELECT ").push(id).push(", (true");
-    push_conditions(walk, filter, &mut query);
+    push_conditions(scan, filter, &mut query);
     query.push(") AS matches").push(tables);
     let bounds = [
-        (" >= ", path.until.map_or(Uuid::nil(), |until| until.0)),
-        (" < ", path.from.map_or(Uuid::max(), |from| from.0)),
+        (" >= ", state.until.map_or(Uuid::nil(), |until| until.0)),
+        (" < ", state.from.map_or(Uuid::max(), |from| from.0)),
     ];
     for (compare, bound) in bounds {
         match &key {
@@ -183,14 +183,14 @@ pub(super) fn query(walk: &IndexScan, filter: &Filter, path: &ScanState) -> Quer
     if let Some((column, _)) = key {
         query.push(column).push(" DESC, ");
     }
-    query.push(id).push(" DESC LIMIT ").push_bind(i64::from(path.batch_size));
+    query.push(id).push(" DESC LIMIT ").push_bind(i64::from(state.batch_size));
     query
 }
 
-/// Adds every condition of the filter. Repeating those that the walk already guarantees costs nothing.
-fn push_conditions(walk: &IndexScan, filter: &Filter, query: &mut QueryBuilder<Postgres>) {
+/// Adds every condition of the filter. Repeating those that the scan already guarantees costs nothing.
+fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<Postgres>) {
     if let Some(status) = filter.status {
-        let column = match walk {
+        let column = match scan {
             IndexScan::Open | IndexScan::OpenOfTarget(_) | IndexScan::Claimed => "d.status",
             IndexScan::Correlation(_) => "coalesce(d.status, m.status)",
             IndexScan::RareStatus(_) | IndexScan::DeadLettersOfTarget(_) => "e.status",

@@ -8,7 +8,7 @@ use hub_core::id::ServiceName;
 use hub_core::message::{NewMessage, QueueStats};
 use hub_core::port::{BacklogBound, BacklogLimits};
 use hub_core::time::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
 use super::error::PgError;
@@ -83,7 +83,7 @@ struct State {
     estimates: HashMap<ServiceName, Load>,
     /// This node's own changes during a read, which may not have seen them.
     concurrent_changes: HashMap<ServiceName, Load>,
-    /// Before this time, no message of the target can have waited longer than `age`.
+    /// Before this time, no message of the target can have waited longer than `age_limit`.
     age_ok_until: HashMap<ServiceName, Timestamp>,
     age_limit: Option<Duration>,
 }
@@ -99,13 +99,9 @@ impl State {
 }
 
 impl LoadTracker {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Records a change made by this node.
     pub(super) fn add(&self, target: &ServiceName, by: Load) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.estimates.entry(target.clone()).or_default().add(by);
         state.concurrent_changes.entry(target.clone()).or_default().add(by);
     }
@@ -117,18 +113,18 @@ impl LoadTracker {
         limits: &BacklogLimits,
         now: Timestamp,
     ) -> BTreeSet<&'a ServiceName> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.set_age_limit(limits.age);
-        let near = |known: i64, more: i64, bound: u64| {
-            let after = u64::try_from(known + more).unwrap_or(0);
+        let near = |estimate: i64, more: i64, bound: u64| {
+            let after = u64::try_from(estimate + more).unwrap_or(0);
             after.saturating_mul(10) > bound.saturating_mul(NEAR_LIMIT_TENTHS)
         };
         let is_near = |target: &ServiceName, more: Load| {
-            let known = state.estimates.get(target).copied().unwrap_or_default();
+            let estimate = state.estimates.get(target).copied().unwrap_or_default();
             let young = || state.age_ok_until.get(target).is_some_and(|until| now < *until);
-            near(known.depth, more.depth, limits.count)
-                || near(known.bytes, more.bytes, limits.bytes)
-                || (limits.age.is_some() && known.depth > 0 && !young())
+            near(estimate.depth, more.depth, limits.count)
+                || near(estimate.bytes, more.bytes, limits.bytes)
+                || (limits.age.is_some() && estimate.depth > 0 && !young())
         };
         more.iter().filter(|(target, more)| is_near(target, **more)).map(|(target, _)| *target).collect()
     }
@@ -143,7 +139,7 @@ impl LoadTracker {
         deadline: Instant,
     ) -> Result<HashMap<ServiceName, ExactLoad>, PgError> {
         let mut loads = exact_loads(pool, targets.iter().copied(), deadline).await?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.set_age_limit(limits.age);
         for target in targets {
             let exact = *loads.entry((*target).clone()).or_default();
@@ -156,7 +152,7 @@ impl LoadTracker {
         Ok(loads)
     }
 
-    /// Reads the lines of these targets.
+    /// Reads the queue statistics of these targets.
     pub(super) async fn queue_stats(
         &self,
         pool: &PoolHandle,
@@ -170,10 +166,10 @@ impl LoadTracker {
 
     /// Reads all targets' counters.
     pub(super) async fn refresh(&self, pool: &PoolHandle, deadline: Instant) -> Result<(), PgError> {
-        self.state().concurrent_changes.clear();
+        self.state.lock().concurrent_changes.clear();
         let rows = pool.read("reading the backlogs", deadline, || sqlx::query(ALL_LOADS)).await?;
         let mut read = rows.iter().map(read_load).collect::<Result<HashMap<_, _>, _>>()?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for (target, by) in &state.concurrent_changes {
             read.entry(target.clone()).or_default().add(*by);
         }
@@ -225,7 +221,7 @@ mod tests {
         loads.add(&target, Load { depth: 1, bytes: 1 });
         let more = HashMap::from([(&target, Load::default())]);
         assert_eq!(loads.near_limit(&more, &limits(60), now).len(), 1);
-        loads.state().age_ok_until.insert(target.clone(), now.plus(Duration::from_secs(60)));
+        loads.state.lock().age_ok_until.insert(target.clone(), now.plus(Duration::from_secs(60)));
         assert!(loads.near_limit(&more, &limits(60), now).is_empty());
         assert_eq!(loads.near_limit(&more, &limits(30), now).len(), 1);
     }

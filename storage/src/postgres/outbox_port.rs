@@ -33,9 +33,9 @@ pub trait Outbox: Send + Sync + 'static {
     /// Asks whether this node can publish one more due message of `target`. If so, returns how long the sweeper leaves the
     /// message alone (`publish_after`). `None`: the broker has no room, and the message follows later.
     fn reserve(&self, target: &ServiceName) -> Option<Duration>;
-    /// Reports that a message promised by `undertake` was not written, or already existed.
+    /// Reports that a message reserved with [`Self::reserve`] was not written, or already existed.
     fn cancel_reservation(&self, target: &ServiceName);
-    /// Publishes messages that were promised by `undertake` and are now committed. Must not block.
+    /// Publishes messages that were reserved with [`Self::reserve`] and are now committed. Must not block.
     fn publish(&self, messages: Vec<Outgoing>);
     /// Adds committed dead letters to the dead-letter queues. Must not block.
     fn publish_dead_letters(&self, notices: Vec<DeadLetterNotice>);

@@ -87,10 +87,10 @@ const VACUUM_ANALYZE: &str = "VACUUM ANALYZE";
 
 #[tokio::test]
 async fn waiting_rows_are_not_walked_over() {
-    let place = Namespace::on_shared(Kind::Postgres).await.unwrap();
+    let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
     let deadline = RealClock.instant() + Duration::from_secs(60);
-    prepare(&SecretString::from(place.url().to_owned()), deadline).await.unwrap();
-    let mut connection = PgConnection::connect(place.url()).await.unwrap();
+    prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
+    let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(FAVOR_PARALLEL_PLANS).await.unwrap();
     connection.execute(pool::SESSION_SETTINGS).await.unwrap();
     let mut walks = bad_plans(&mut connection, "empty").await;
@@ -163,10 +163,10 @@ fn walk(value: &Value, visit: &mut impl FnMut(&Value)) {
 /// With thousands of targets and claims, looking at all claims for each target would take seconds.
 #[tokio::test]
 async fn claims_are_read_once_for_all_targets() {
-    let place = Namespace::on_shared(Kind::Postgres).await.unwrap();
+    let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
     let deadline = RealClock.instant() + Duration::from_secs(60);
-    prepare(&SecretString::from(place.url().to_owned()), deadline).await.unwrap();
-    let mut connection = PgConnection::connect(place.url()).await.unwrap();
+    prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
+    let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(ALL_CLAIMED).await.unwrap();
     connection.execute(pool::SESSION_SETTINGS).await.unwrap();
     let plan = explain(&mut connection, backlog::SUM_ALL).await;
@@ -214,10 +214,10 @@ fn lists() -> Vec<(Filter, &'static str)> {
 
 #[tokio::test]
 async fn each_query_uses_the_index_that_fits_its_filter() {
-    let place = Namespace::on_shared(Kind::Postgres).await.unwrap();
+    let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
     let deadline = RealClock.instant() + Duration::from_secs(60);
-    prepare(&SecretString::from(place.url().to_owned()), deadline).await.unwrap();
-    let mut connection = PgConnection::connect(place.url()).await.unwrap();
+    prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
+    let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(FEW_TARGETS).await.unwrap();
     connection.execute(pool::SESSION_SETTINGS).await.unwrap();
     let mut statements = vec![

@@ -19,7 +19,8 @@ use super::error::{PgError, execute_command, with_deadline};
 use super::metrics::ConnectionMetrics;
 use super::setup::{self, SetupError};
 
-/// Logins at a time. Each takes a new process of the server, and a busy server would end none of many before [`CONNECT_TIMEOUT`] is over.
+/// Logins at a time. Each takes a new process of the server, and a busy server would end none of many before [`CONNECT_TIMEOUT`]
+/// is over.
 const MAX_CONCURRENT_LOGINS: usize = 2;
 /// Time limit for making a connection. A busy server may need seconds for it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -147,16 +148,16 @@ impl Drop for CountGuard {
 }
 
 /// The right to make a connection. Counts one login until it is dropped.
-struct Login(Arc<ConnectionCounts>);
+struct LoginPermit(Arc<ConnectionCounts>);
 
-impl Login {
+impl LoginPermit {
     fn new(connections: &Arc<ConnectionCounts>) -> Self {
         connections.logins.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(connections))
     }
 }
 
-impl Drop for Login {
+impl Drop for LoginPermit {
     fn drop(&mut self) {
         self.0.logins.fetch_sub(1, Ordering::Relaxed);
         self.0.changed.notify_waiters();
@@ -166,7 +167,7 @@ impl Drop for Login {
 /// What the first in the queue gets.
 enum Checkout {
     Idle(PooledConnection),
-    Login(Login),
+    Login(LoginPermit),
 }
 
 /// A connection.
@@ -190,7 +191,7 @@ impl PooledConnection {
 }
 
 impl Pool {
-    /// Allows `most` connections. Makes none yet.
+    /// Allows `max_connections` connections. Makes none yet.
     pub(super) fn new(options: PgConnectOptions, max_connections: u32, clock: Arc<dyn Clock>) -> Self {
         let max_connections = usize::try_from(max_connections).unwrap_or(usize::MAX);
         Self {
@@ -284,7 +285,7 @@ impl Pool {
             if let Some(made) = made {
                 // Only a setting was sent, so nothing can have been done.
                 let set = made.set_purpose(purpose, deadline).await;
-                return set.map_err(|fault| PgError::Unreachable(fault.to_string()));
+                return set.map_err(|error| PgError::Unreachable(error.to_string()));
             }
         }
     }
@@ -304,7 +305,7 @@ impl Pool {
                 return Ok(Checkout::Idle(pooled));
             }
             if self.may_connect() {
-                return Ok(Checkout::Login(Login::new(&self.counts)));
+                return Ok(Checkout::Login(LoginPermit::new(&self.counts)));
             }
             if let Some(refusal) = self.fail_fast_error() {
                 return Err(refusal);
@@ -333,15 +334,15 @@ impl Pool {
     /// Makes a connection; `None` if the server allows no further one but answers on the existing ones.
     async fn connect(
         &self,
-        _login: Login,
+        _login: LoginPermit,
         deadline: Instant,
         metrics: Option<&ConnectionMetrics>,
     ) -> Result<Option<PooledConnection>, PgError> {
-        if let Some(fault) = self.fail_fast_error() {
-            return Err(fault);
+        if let Some(error) = self.fail_fast_error() {
+            return Err(error);
         }
-        let begun = self.now();
-        let until = deadline.min(begun + CONNECT_TIMEOUT);
+        let started = self.now();
+        let until = deadline.min(started + CONNECT_TIMEOUT);
         let made = with_deadline("connecting", until, async {
             // Boxed: connections are rarely made, but each caller's future would have room for this.
             let mut connection = Box::pin(certificates::connect(&self.options)).await?;
@@ -356,7 +357,7 @@ impl Pool {
             // Checked here, too, because the hub may have started while the database was unreachable.
             Ok((_, true)) => Err(PgError::Unreachable(SetupError::UnfinishedCopy.to_string())),
             Ok((connection, false)) => Ok(connection),
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         };
         let now = self.now();
         let mut state = self.state.lock();
@@ -372,14 +373,14 @@ impl Pool {
                     _count_guard: count_guard,
                 }))
             }
-            Err(fault) => {
+            Err(error) => {
                 metrics.into_iter().for_each(ConnectionMetrics::record_unreachable);
                 let busy = state
                     .last_response
                     .is_some_and(|at| now.saturating_duration_since(at) < RECENT_RESPONSE_WINDOW);
                 let server_full =
-                    fault.is_too_many_connections() || (busy && !matches!(fault, PgError::Unreachable(_)));
-                let reason = match fault {
+                    error.is_too_many_connections() || (busy && !matches!(error, PgError::Unreachable(_)));
+                let reason = match error {
                     PgError::Indeterminate { reason, .. } | PgError::Rejected { reason, .. } => reason,
                     other => other.to_string(),
                 };
@@ -387,7 +388,7 @@ impl Pool {
                 if server_full && self.has_connections() {
                     return Ok(None);
                 }
-                state.record_failure(begun);
+                state.record_failure(started);
                 Err(PgError::Unreachable(reason))
             }
         }
@@ -474,8 +475,8 @@ mod tests {
 
     #[tokio::test]
     async fn reads_leave_the_connection_for_new_messages_alone() {
-        let place = Namespace::on_shared(Kind::Postgres).await.unwrap();
-        let url = SecretString::from(place.url().to_owned());
+        let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
+        let url = SecretString::from(namespace.url().to_owned());
         let pool = Pool::new(setup::parse(&url).unwrap(), 3, Arc::new(RealClock));
         let deadline = pool.now() + Duration::from_secs(60);
         setup::prepare(&url, deadline).await.unwrap();

@@ -36,7 +36,7 @@ pub(super) struct ConnectionGuard<'a> {
 }
 
 impl PoolHandle {
-    /// Allows `most` concurrent statements.
+    /// Allows `max_concurrency` concurrent statements.
     pub(super) fn new(pool: &Arc<Pool>, max_concurrency: u32) -> Self {
         let permits = Semaphore::new(usize::try_from(max_concurrency.max(1)).unwrap_or(1));
         Self {
@@ -63,11 +63,11 @@ impl PoolHandle {
     }
 
     /// Refuses all statements for this reason, or stops refusing them with `None`.
-    pub(super) fn blocked(&self, reason: Option<String>) {
-        self.blocked.send_if_modified(|known| {
-            let news = *known != reason;
-            *known = reason;
-            news
+    pub(super) fn set_blocked(&self, reason: Option<String>) {
+        self.blocked.send_if_modified(|current| {
+            let changed = *current != reason;
+            *current = reason;
+            changed
         });
     }
 
@@ -76,7 +76,7 @@ impl PoolHandle {
         self.blocked.borrow().clone()
     }
 
-    /// [`Self::blocked_reason`] as a fault.
+    /// [`Self::blocked_reason`] as an error.
     pub(super) fn blocked_error(&self) -> Option<PgError> {
         self.blocked_reason().map(PgError::Blocked)
     }
@@ -102,11 +102,11 @@ impl PoolHandle {
     pub(super) async fn try_is_writable(&self, deadline: Instant) -> Option<Result<bool, PgError>> {
         let permit = self.permits.try_acquire().ok()?;
         let guard = self.checkout(permit, self.purpose, deadline).await;
-        let asked = match guard {
+        let writable = match guard {
             Ok(guard) => self.check_writable(guard, deadline).await,
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         };
-        match asked {
+        match writable {
             // The connection was dead, which says nothing about the server.
             Err(PgError::Indeterminate { .. }) if self.pool.now() < deadline => {
                 Some(self.is_writable(deadline).await)
@@ -126,8 +126,8 @@ impl PoolHandle {
         mut guard: ConnectionGuard<'_>,
         deadline: Instant,
     ) -> Result<bool, PgError> {
-        let asked = sqlx::query_scalar(IS_READ_ONLY).fetch_one(guard.connection());
-        match with_deadline("asking whether it takes writes", deadline, asked).await {
+        let writable = sqlx::query_scalar(IS_READ_ONLY).fetch_one(guard.connection());
+        match with_deadline("asking whether it takes writes", deadline, writable).await {
             Ok(true) => {
                 // The next connection may lead to another server, or have other settings.
                 self.pool.purge();
@@ -222,7 +222,7 @@ impl ConnectionGuard<'_> {
         self.record_use(&result);
         match &result {
             Ok(_) => self.handle.pool.release(self.pooled),
-            Err(fault @ PgError::Rejected { .. }) if !fault.is_read_only() => {
+            Err(error @ PgError::Rejected { .. }) if !error.is_read_only() => {
                 self.handle.pool.release(self.pooled);
             }
             Err(PgError::Rejected { .. } | PgError::Indeterminate { .. }) => {
@@ -239,7 +239,7 @@ impl ConnectionGuard<'_> {
         match &result {
             Ok(_) => self.handle.pool.release(self.pooled),
             Err(PgError::Indeterminate { .. }) => self.handle.pool.report_lost(self.acquired_at),
-            Err(fault) if fault.is_read_only() => self.handle.pool.report_lost(self.acquired_at),
+            Err(error) if error.is_read_only() => self.handle.pool.report_lost(self.acquired_at),
             Err(_) => {}
         }
         result

@@ -25,7 +25,7 @@ const SERVER_INFO: &str = "SELECT current_setting('server_version') AS server, c
 const TARGETS: &str =
     "SELECT target FROM backlog GROUP BY target ORDER BY sum(accepted_total) DESC LIMIT 1000";
 
-/// If a trial write takes longer, the server is asked what blocks it.
+/// If a probe write takes longer, the server is asked what blocks it.
 const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(700);
 
 /// The result of an examination.
@@ -106,7 +106,7 @@ async fn inspect(connection: &mut PgConnection) -> Result<Report, SetupError> {
     })
 }
 
-/// Returns why the server refuses messages, if it does. Makes a trial write, unless sessions of the hub are already blocked: it
+/// Returns why the server refuses messages, if it does. Makes a probe write, unless sessions of the hub are already blocked: it
 /// would only wait with them.
 async fn write_problem(
     options: &PgConnectOptions,
@@ -115,19 +115,19 @@ async fn write_problem(
 ) -> Option<String> {
     match write_blockers::find_blocker(&mut connection, deadline).await {
         Ok(None) => {}
-        found => return found.unwrap_or_else(|fault| Some(fault.to_string())),
+        found => return found.unwrap_or_else(|error| Some(error.to_string())),
     }
     let mut trial = pin!(write_blockers::probe_write(&mut connection, true, deadline));
     tokio::select! {
-        done = &mut trial => return done.err().map(|fault| fault.to_string()),
+        done = &mut trial => return done.err().map(|error| error.to_string()),
         () = tokio::time::sleep(SLOW_WRITE_THRESHOLD) => {}
     }
-    let asked = async {
+    let blocker = async {
         let mut other = certificates::connect(options).await.ok()?;
         write_blockers::find_blocker(&mut other, deadline).await.ok()?
     };
-    match asked.await {
-        None => trial.await.err().map(|fault| fault.to_string()),
+    match blocker.await {
+        None => trial.await.err().map(|error| error.to_string()),
         found => found,
     }
 }

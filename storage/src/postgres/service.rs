@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use hub_core::id::ServiceName;
 use hub_core::port::StoreError;
 use sqlx::Row as _;
@@ -24,11 +23,11 @@ const BACKLOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between searches for due messages and expired leases, extended by up to the same time. They find only the messages of
 /// nodes that had no slot for them or died; this node's own need no search.
 const DUE_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest pause after slow work.
+/// The longest delay after slow work.
 const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(10);
 /// Interval between runs of the upkeep, which creates partitions and folds counters, extended by up to the same time.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
-/// Time limit for releasing unused claims, the pause before a retry, and the limit when the node stops. If all fail, the leases
+/// Time limit for releasing unused claims, the backoff before a retry, and the limit when the node stops. If all fail, the leases
 /// expire by themselves.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const RELEASE_BACKOFF: Duration = Duration::from_millis(500);
@@ -46,40 +45,37 @@ impl Service {
 
     /// Runs until `stop`. Messages that wait by then are still written, and settlements are accepted after it. Stop it once no
     /// more messages are accepted.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let inner = self.inner;
-            let flushers = TaskTracker::new();
-            for _ in 0..inner.options.flushers.clamp(1, 8) {
-                flushers.spawn(accept::run(Arc::clone(&inner)));
-            }
-            flushers.close();
-            inner.signals.start();
-            inner.fair_queues.enable(inner.ports.clock.now());
-            let work = async {
-                tokio::join!(
-                    poll_backlogs(&inner),
-                    poll_due(&inner),
-                    run_maintenance(&inner),
-                    release_unused_claims(&inner),
-                    write_health::monitor(&inner),
-                    unpublished::run(&inner),
-                );
-            };
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = work => {}
-            }
-            for target in inner.signals.stop() {
-                inner.ports.slots.release(&target);
-            }
-            inner.queue.close();
-            flushers.wait().await;
-            if let Err(error) = release(&inner, &inner.signals.take_unused(), SHUTDOWN_RELEASE_TIMEOUT).await
-            {
-                tracing::debug!(%error, "cannot release unused claims, which will expire by themselves");
-            }
-        })
+    pub async fn run(self, stop: CancellationToken) {
+        let inner = self.inner;
+        let flushers = TaskTracker::new();
+        for _ in 0..inner.options.flushers.clamp(1, 8) {
+            flushers.spawn(accept::run(Arc::clone(&inner)));
+        }
+        flushers.close();
+        inner.signals.start();
+        inner.fair_queues.enable(inner.ports.clock.now());
+        let work = async {
+            tokio::join!(
+                poll_backlogs(&inner),
+                poll_due(&inner),
+                run_maintenance(&inner),
+                release_unused_claims(&inner),
+                write_health::monitor(&inner),
+                unpublished::run(&inner),
+            );
+        };
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = work => {}
+        }
+        for target in inner.signals.stop() {
+            inner.ports.slots.release(&target);
+        }
+        inner.queue.close();
+        flushers.wait().await;
+        if let Err(error) = release(&inner, &inner.signals.take_unused(), SHUTDOWN_RELEASE_TIMEOUT).await {
+            tracing::debug!(%error, "cannot release unused claims, which will expire by themselves");
+        }
     }
 }
 
@@ -88,7 +84,7 @@ async fn sleep_with_jitter(inner: &Inner, min_delay: Duration) {
     tokio::time::sleep(min_delay + Duration::from_millis(more)).await;
 }
 
-/// The pause after work that began at `started`, so that it takes at most a twentieth of the time. While a session holds an old
+/// The delay after work that began at `started`, so that it takes at most a twentieth of the time. While a session holds an old
 /// snapshot, every read scans dead rows again.
 fn throttle_delay(inner: &Inner, started: Instant) -> Duration {
     (inner.ports.clock.instant().saturating_duration_since(started) * 20).min(MAX_THROTTLE_DELAY)
@@ -101,10 +97,10 @@ async fn poll_backlogs(inner: &Inner) {
             tracing::debug!(%error, "the backlogs could not be read");
         }
         let clock = &*inner.ports.clock;
-        let look = |targets: Vec<ServiceName>| async move {
+        let read_stats = |targets: Vec<ServiceName>| async move {
             inner.loads.queue_stats(&inner.reads, &targets, clock.now(), inner.default_deadline()).await
         };
-        inner.fair_queues.measure(clock, look).await;
+        inner.fair_queues.measure(clock, read_stats).await;
         tokio::time::sleep(BACKLOG_POLL_INTERVAL.max(throttle_delay(inner, started))).await;
     }
 }

@@ -52,7 +52,7 @@ pub(super) const ALREADY_SETTLED: &str = "SELECT a.id, a.number FROM \
 /// Maximum number of settlements in one statement.
 const MAX_BATCH_SIZE: usize = 512;
 const OPERATION: &str = "ending attempts";
-/// The pause before a statement is repeated.
+/// The backoff before a statement is repeated.
 const RETRY_BACKOFF_MS: u64 = 50;
 
 /// Identifies an attempt: the id of its message, and its number.
@@ -212,12 +212,12 @@ async fn write_results<'q>(
     indeterminate: &mut bool,
     query: impl Fn(i64, Charset) -> Query<'q, Postgres, PgArguments> + Send,
 ) -> Result<Vec<PgRow>, StoreError> {
-    retry_loop(inner, OPERATION, deadline, indeterminate, query).await.map_err(|fault| match fault {
-        _ if *indeterminate => StoreError::Unknown(fault.to_string()),
+    retry_loop(inner, OPERATION, deadline, indeterminate, query).await.map_err(|error| match error {
+        _ if *indeterminate => StoreError::Unknown(error.to_string()),
         PgError::Rejected { .. } => {
-            StoreError::Unavailable { reason: fault.to_string(), retryable: !fault.is_row_rejection() }
+            StoreError::Unavailable { reason: error.to_string(), retryable: !error.is_row_rejection() }
         }
-        fault => fault.into(),
+        error => error.into(),
     })
 }
 
@@ -271,23 +271,23 @@ async fn retry_loop<'q>(
     loop {
         let shard = inner.shards.acquire();
         let query = query(shard.number, charset);
-        let fault = match inner.work.write(during, deadline, query).await {
+        let error = match inner.work.write(during, deadline, query).await {
             Ok(rows) => {
                 inner.shards.release(shard);
                 return Ok(rows);
             }
-            Err(fault) if fault.is_data_exception() && charset == Charset::Unicode => {
+            Err(error) if error.is_data_exception() && charset == Charset::Unicode => {
                 charset = Charset::Ascii;
                 continue;
             }
-            Err(fault) => fault,
+            Err(error) => error,
         };
-        *indeterminate |= matches!(fault, PgError::Indeterminate { .. });
-        let again = fault.is_transaction_conflict() || *indeterminate;
+        *indeterminate |= matches!(error, PgError::Indeterminate { .. });
+        let again = error.is_transaction_conflict() || *indeterminate;
         let backoff =
             Duration::from_millis(RETRY_BACKOFF_MS / 2 + inner.ports.ids.random_below(RETRY_BACKOFF_MS));
         if !again || inner.ports.clock.instant() + backoff >= deadline {
-            return Err(fault);
+            return Err(error);
         }
         tokio::time::sleep(backoff).await;
     }
@@ -314,5 +314,5 @@ async fn already_settled(
             .bind(array(&attempt_rows, |row| row.outcome))
     };
     let rows = inner.work.read("reading attempts", deadline, query).await;
-    rows.map_err(|fault| StoreError::Unknown(fault.to_string()))
+    rows.map_err(|error| StoreError::Unknown(error.to_string()))
 }

@@ -41,18 +41,18 @@ pub enum SetupError {
     #[error("DATABASE_URL is not a PostgreSQL URL: {0}")]
     Url(String),
     /// The server does not answer. It may do so later.
-    #[error("PostgreSQL at {place} does not answer: {reason}")]
+    #[error("PostgreSQL at {address} does not answer: {reason}")]
     Unreachable {
         /// Host and port.
-        place: String,
+        address: String,
         /// The reason.
         reason: String,
     },
     /// The user, password or database name is wrong.
-    #[error("PostgreSQL at {place} refuses the login: {reason}")]
+    #[error("PostgreSQL at {address} refuses the login: {reason}")]
     Login {
         /// Host and port.
-        place: String,
+        address: String,
         /// The server's message.
         reason: String,
     },
@@ -153,13 +153,13 @@ pub(super) async fn with_connection<T>(
     deadline: Instant,
     work: impl AsyncFnOnce(PgConnection) -> Result<T, SetupError>,
 ) -> Result<T, SetupError> {
-    let place = format!("{}:{}", options.get_host(), options.get_port());
+    let address = format!("{}:{}", options.get_host(), options.get_port());
     let visited = async {
         let connected = certificates::connect(options).await;
-        work(connected.map_err(|error| connect_error(&place, &error))?).await
+        work(connected.map_err(|error| connect_error(&address, &error))?).await
     };
     let done = tokio::time::timeout_at(deadline.into(), visited).await;
-    done.unwrap_or_else(|_| Err(SetupError::Unreachable { place, reason: "no answer in time".to_owned() }))
+    done.unwrap_or_else(|_| Err(SetupError::Unreachable { address, reason: "no answer in time".to_owned() }))
 }
 
 /// Does what [`prepare`] does, on an existing connection.
@@ -279,11 +279,11 @@ pub(super) async fn pending_migrations(connection: &mut PgConnection) -> Result<
 
 /// Returns the versions of the applied migrations.
 async fn applied_migrations(connection: &mut PgConnection) -> Result<Vec<i64>, SetupError> {
-    let there: bool = sqlx::query_scalar("SELECT to_regclass('_sqlx_migrations') IS NOT NULL")
+    let has_table: bool = sqlx::query_scalar("SELECT to_regclass('_sqlx_migrations') IS NOT NULL")
         .fetch_one(&mut *connection)
         .await
         .map_err(setup_error)?;
-    if !there {
+    if !has_table {
         return Ok(Vec::new());
     }
     sqlx::query_scalar("SELECT version FROM _sqlx_migrations WHERE success ORDER BY version")
@@ -292,14 +292,14 @@ async fn applied_migrations(connection: &mut PgConnection) -> Result<Vec<i64>, S
         .map_err(setup_error)
 }
 
-fn connect_error(place: &str, error: &sqlx::Error) -> SetupError {
-    let place = place.to_owned();
+fn connect_error(address: &str, error: &sqlx::Error) -> SetupError {
+    let address = address.to_owned();
     let code = error.as_database_error().and_then(|error| error.code()).unwrap_or_default().into_owned();
     let reason = error.to_string();
     if code.starts_with("28") || code.starts_with("3D") {
-        return SetupError::Login { place, reason };
+        return SetupError::Login { address, reason };
     }
-    SetupError::Unreachable { place, reason }
+    SetupError::Unreachable { address, reason }
 }
 
 pub(super) fn setup_error(error: sqlx::Error) -> SetupError {

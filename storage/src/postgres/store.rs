@@ -6,25 +6,22 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::delivery::Settlement;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
+use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Claimed, Consistency, DeadLetterOutcome,
-    DeliveryQueue, FreeSlots, MessageStore, QueueSignal, RetentionCutoff, RetryScope, Scheduled, StoreError,
-    SweepReport,
+    DeliveryQueue, FreeSlots, HeldMessage, HoldResolution, MessageStore, QueueSignal, RetentionCutoff,
+    RetryScope, Scheduled, StoreError, SweepReport, TransactionStore,
 };
 use hub_core::time::Timestamp;
+use hub_core::transaction::{Transaction, TransactionId};
 
-use super::accept;
-use super::backlog;
-use super::claim;
-use super::dead_letter_groups;
-use super::dead_letter_retention;
 use super::error::PgError;
-use super::expedite;
 use super::inner::Inner;
 use super::setup::PARTITION_RIGHTS_HINT;
-use super::sweep;
-use super::{commands, list, record, settle};
+use super::{
+    accept, archive, backlog, claim, commands, dead_letter_groups, dead_letter_retention, expedite, held,
+    list, record, settle, sweep,
+};
 use crate::rabbitmq::{OutboxStore, RowClaimRequest};
 
 /// The store and delivery queue of this node; cheap to clone. Accepting messages and signals require its
@@ -61,11 +58,11 @@ impl Store {
     /// [`StoreError::Unavailable`]: it does not answer before `deadline`.
     pub async fn is_writable(&self, deadline: Instant) -> Result<bool, StoreError> {
         let inner = &self.inner;
-        let asked = match inner.work.try_is_writable(deadline).await {
-            Some(asked) => asked,
+        let writable = match inner.work.try_is_writable(deadline).await {
+            Some(writable) => writable,
             None => inner.reads.is_writable(deadline).await,
         };
-        asked.map_err(PgError::into_read_error)
+        writable.map_err(PgError::into_read_error)
     }
 }
 
@@ -106,10 +103,10 @@ impl MessageStore for Store {
         &self,
         target: Option<&ServiceName>,
         visible_to: Option<&ServiceName>,
-        most: u32,
+        limit: u32,
     ) -> Result<DeadGroups, StoreError> {
         let deadline = self.inner.default_deadline();
-        dead_letter_groups::dead_groups(&self.inner, target, visible_to, most, deadline)
+        dead_letter_groups::dead_groups(&self.inner, target, visible_to, limit, deadline)
             .await
             .map_err(PgError::into_read_error)
     }
@@ -221,5 +218,46 @@ impl DeliveryQueue for Store {
 
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
         claim::due(&self.inner, self.inner.default_deadline()).await.map_err(PgError::into_read_error)
+    }
+}
+
+#[async_trait]
+impl TransactionStore for Store {
+    async fn end_hold(
+        &self,
+        messages: Vec<(MessageId, HoldResolution)>,
+        deadline: Instant,
+    ) -> Result<Vec<Option<Status>>, StoreError> {
+        held::end_hold(self.inner(), &messages, deadline).await
+    }
+
+    async fn held(
+        &self,
+        before: Timestamp,
+        after: Option<MessageId>,
+        limit: u32,
+    ) -> Result<Vec<HeldMessage>, StoreError> {
+        held::list_held(self.inner(), before, after, limit).await.map_err(PgError::into_read_error)
+    }
+
+    async fn archive(&self, ended: Vec<Arc<Transaction>>, deadline: Instant) -> Result<(), StoreError> {
+        archive::write(self.inner(), &ended, deadline).await
+    }
+
+    async fn archived(
+        &self,
+        id: TransactionId,
+        deadline: Instant,
+    ) -> Result<Option<Transaction>, StoreError> {
+        archive::read(self.inner(), id, deadline).await.map_err(PgError::into_read_error)
+    }
+
+    async fn prune_archive(
+        &self,
+        retention: Duration,
+        limit: u32,
+        deadline: Instant,
+    ) -> Result<bool, StoreError> {
+        archive::prune(self.inner(), retention, limit, deadline).await.map_err(PgError::into_read_error)
     }
 }

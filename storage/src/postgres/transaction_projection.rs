@@ -1,5 +1,5 @@
-//! Copies of transactions in the table `transactions`, for people who query the database. The hub itself bases no decision on
-//! them.
+//! The projection of transactions in the table `transactions`, for people who query the database. The hub itself bases no
+//! decision on it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -53,7 +53,7 @@ const RETAIN: &str = concat!(
 );
 const PRUNE: &str = "DELETE FROM transactions t USING (SELECT o.id FROM transactions o \
       WHERE o.finished_at < hub_now() - $1 * interval '1 millisecond' ORDER BY o.finished_at LIMIT $2) old WHERE t.id = old.id";
-/// The number of open transactions, whether any row is of a later state, and whether one copy is as new as it was written.
+/// The number of open transactions, whether any row is of a later state, and whether one row is as new as it was written.
 const INSPECT: &str = concat!(
     "SELECT count(*) AS count, coalesce(bool_or((generation, revision) > ($2::int8, $1::int8)), false) AS superseded, \
       $3::uuid IS NULL OR EXISTS (SELECT 1 FROM transactions t WHERE t.id = $3 \
@@ -61,16 +61,16 @@ const INSPECT: &str = concat!(
     open!()
 );
 
-/// How long a copy is kept after its transaction has ended.
+/// How long a row is kept after its transaction has ended.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Maximum number of old copies deleted at a time.
+/// Maximum number of old rows deleted at a time.
 const MAX_PRUNE_ROWS: i64 = 2_000;
 
-/// Writes the copies over a connection of their own, so that a locked table delays no message.
+/// Writes the projection over a connection of its own, so that a locked table delays no message.
 pub struct PgTransactionProjection {
     pool: PoolHandle,
     generation: i64,
-    /// A copy from the last write, with its revision. Its absence shows that the database has lost rows.
+    /// A row from the last write, with its revision. Its absence shows that the database has lost rows.
     sentinel: Mutex<Option<(Uuid, i64)>>,
 }
 
@@ -81,8 +81,8 @@ impl PgTransactionProjection {
     /// [`SetupError::Url`].
     pub fn new(url: &SecretString, generation: u64, clock: Arc<dyn Clock>) -> Result<Self, SetupError> {
         let pool = Pool::new(setup::parse(url)?, 1, clock).with_session_settings(SESSION_SETTINGS);
-        let link = PoolHandle::new(&Arc::new(pool), 1);
-        Ok(Self { pool: link, generation: generation.cast_signed(), sentinel: Mutex::default() })
+        let pool = PoolHandle::new(&Arc::new(pool), 1);
+        Ok(Self { pool, generation: generation.cast_signed(), sentinel: Mutex::default() })
     }
 }
 
@@ -182,7 +182,7 @@ impl Port for PgTransactionProjection {
             .write("removing old copies of transactions", deadline, query)
             .await
             .map_err(projection_error)?;
-        // If the query removed an earlier copy, that copy is not lost.
+        // If the query removed an earlier row, that row is not lost.
         self.sentinel.lock().take_if(|(_, written)| *written < revision.cast_signed());
         Ok(())
     }

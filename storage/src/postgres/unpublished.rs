@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use hub_core::id::{MessageId, ServiceName};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -17,7 +17,7 @@ use crate::rabbitmq::PUBLISH_LEASE;
 /// Marks messages as not being published by any node, and returns those that exist.
 pub(super) const PARK: &str = "UPDATE deliveries SET publish_after = NULL \
      WHERE id = ANY($1) AND owner IS NULL AND publish_after IS NOT NULL RETURNING id";
-/// Pause before looking again, because a stalled server may write them only now.
+/// Interval between polls, because a stalled server may write them only now.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number kept here; the sweepers find the others when they are overdue.
 const MAX_TRACKED: usize = 50_000;
@@ -30,13 +30,9 @@ pub(super) struct Unpublished {
 }
 
 impl Unpublished {
-    fn rows(&self) -> MutexGuard<'_, BTreeMap<Uuid, (ServiceName, Instant)>> {
-        self.rows.lock()
-    }
-
     /// Adds a message that may have been written.
     pub(super) fn add(&self, id: MessageId, target: &ServiceName, now: Instant) {
-        let mut rows = self.rows();
+        let mut rows = self.rows.lock();
         if rows.len() < MAX_TRACKED {
             rows.insert(id.0, (target.clone(), now + PUBLISH_LEASE));
         }
@@ -48,7 +44,7 @@ impl Unpublished {
 /// Looks for these messages for as long as the store runs.
 pub(super) async fn run(inner: &Inner) {
     loop {
-        if inner.unpublished.rows().is_empty() {
+        if inner.unpublished.rows.lock().is_empty() {
             inner.unpublished.notify.notified().await;
         }
         if let Err(error) = park_written(inner).await {
@@ -59,12 +55,12 @@ pub(super) async fn run(inner: &Inner) {
 }
 
 async fn park_written(inner: &Inner) -> Result<(), PgError> {
-    let ids: Vec<Uuid> = inner.unpublished.rows().keys().copied().collect();
+    let ids: Vec<Uuid> = inner.unpublished.rows.lock().keys().copied().collect();
     let query = sqlx::query(PARK).bind(ids);
     let found = inner.work.write("looking for messages to publish", inner.default_deadline(), query).await?;
     let found = found.iter().map(row::scalar::<Uuid>).collect::<Result<Vec<_>, _>>()?;
     let now = inner.ports.clock.instant();
-    let mut rows = inner.unpublished.rows();
+    let mut rows = inner.unpublished.rows.lock();
     let targets: Vec<ServiceName> =
         found.iter().filter_map(|id| rows.remove(id)).map(|(target, _)| target).collect();
     // By then a sweeper has found the message, or it does not exist.

@@ -47,7 +47,7 @@ const VACUUM_LAG: &str = "SELECT coalesce(greatest( \
       (SELECT max(age(s.xmin)) FROM pg_replication_slots s), \
       (SELECT max(age(p.transaction)) FROM pg_prepared_xacts p WHERE p.database = current_database())), 0)::bigint";
 
-/// Makes a trial write, with a large row if `large` is set.
+/// Makes a probe write, with a large row if `large` is set.
 pub(super) async fn probe_write(
     connection: &mut PgConnection,
     large: bool,
@@ -75,8 +75,8 @@ pub(super) async fn find_blocker(
 /// Shows in the metrics how far vacuum lags behind.
 pub(super) async fn record_vacuum_lag(inner: &Inner) {
     let during = "asking what holds back vacuum";
-    let asked = inner.reads.read(during, inner.default_deadline(), || sqlx::query(VACUUM_LAG)).await;
-    match asked.and_then(|rows| rows.first().map_or(Ok(0), row::scalar)) {
+    let result = inner.reads.read(during, inner.default_deadline(), || sqlx::query(VACUUM_LAG)).await;
+    match result.and_then(|rows| rows.first().map_or(Ok(0), row::scalar)) {
         Ok(lag) => inner.ports.metrics.vacuum_lag.set(lag),
         Err(error) => tracing::debug!(%error, "it is not known what holds back vacuum"),
     }
@@ -95,16 +95,16 @@ fn describe_blocker(row: &PgRow) -> sqlx::Result<String> {
     let text = |column: &str| row.try_get::<Option<String>, _>(column).map(Option::unwrap_or_default);
     let user = text("usename")?;
     let program = text("application_name")?;
-    let mut told = format!("the table {relation} is locked by session {session} of {user:?}");
+    let mut description = format!("the table {relation} is locked by session {session} of {user:?}");
     if !program.is_empty() {
-        told.push_str(&format!(" ({program})"));
+        description.push_str(&format!(" ({program})"));
     }
     // The server shows this only to users with the right to see it.
     if let Some(seconds) = row.try_get::<Option<i64>, _>("seconds")? {
         let state = text("state")?;
-        told.push_str(&format!(", {state}, whose transaction began {seconds} s ago"));
+        description.push_str(&format!(", {state}, whose transaction began {seconds} s ago"));
     }
-    Ok(told)
+    Ok(description)
 }
 
 #[cfg(test)]
@@ -120,9 +120,9 @@ mod tests {
 
     #[tokio::test]
     async fn an_open_transaction_holds_back_vacuum_until_it_ends() {
-        let place = Namespace::on_shared(Kind::Postgres).await.unwrap();
-        let mut forgotten = PgConnection::connect(place.url()).await.unwrap();
-        let mut other = PgConnection::connect(place.url()).await.unwrap();
+        let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
+        let mut forgotten = PgConnection::connect(namespace.url()).await.unwrap();
+        let mut other = PgConnection::connect(namespace.url()).await.unwrap();
         for begin in ["BEGIN; SELECT txid_current()", "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"] {
             assert_eq!(lag(&mut other).await, 0);
             forgotten.execute(begin).await.unwrap();

@@ -1,10 +1,10 @@
-//! Tracks whether messages can be written, and if not, why. The last real writes show that, or a small trial write if there are
-//! none. Writes that would hang are refused at once until a trial succeeds.
+//! Tracks whether messages can be written, and if not, why. The last real writes show that, or a small probe write if there are
+//! none. Writes that would hang are refused at once until a probe succeeds.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::claim::OUTAGE_GRACE_PERIOD;
 use super::error::PgError;
@@ -15,9 +15,9 @@ use super::write_blockers;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// If a write takes longer, the server is asked what blocks it.
 const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(500);
-/// If there is no real write for this long, the hub makes a trial write.
+/// If there is no real write for this long, the hub makes a probe write.
 const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval between trial writes while writes are refused.
+/// The interval between probe writes while writes are refused.
 const FAILING_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for the server to report what blocks writes.
 const BLOCKER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,10 +37,10 @@ struct State {
     started: u64,
     /// When a write last succeeded.
     last_success: Option<Instant>,
-    /// When the hub last made a trial write.
+    /// When the hub last made a probe write.
     last_probe: Option<Instant>,
     failure: Option<WriteFailure>,
-    /// Writes are held back, because they would hang.
+    /// Writes are blocked, because they would hang.
     blocked: bool,
     outage: Outage,
     /// The tables for the coming days cannot be created.
@@ -99,18 +99,14 @@ pub(super) struct InFlightWrite<'a> {
 
 impl Drop for InFlightWrite<'_> {
     fn drop(&mut self) {
-        self.health.state().in_flight.retain(|(number, _)| *number != self.number);
+        self.health.0.lock().in_flight.retain(|(number, _)| *number != self.number);
     }
 }
 
 impl WriteHealth {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     /// Records the start of a write.
     pub(super) fn begin(&self, now: Instant) -> InFlightWrite<'_> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.started += 1;
         let number = state.started;
         state.in_flight.push((number, now));
@@ -119,7 +115,7 @@ impl WriteHealth {
 
     /// Records the end of a write.
     pub(super) fn record_result(&self, result: &Result<(), PgError>, now: Instant) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         match result {
             Ok(()) => {
                 state.last_success = Some(now);
@@ -131,54 +127,55 @@ impl WriteHealth {
                     state.failure = None;
                 }
             }
-            Err(fault) if fault.affects_all_writes() => {
-                let out_of_resources = fault.code().is_some_and(|code| code.starts_with("53"));
-                state.failure = Some(WriteFailure { at: now, reason: fault.to_string(), out_of_resources });
+            Err(error) if error.affects_all_writes() => {
+                let out_of_resources = error.code().is_some_and(|code| code.starts_with("53"));
+                state.failure = Some(WriteFailure { at: now, reason: error.to_string(), out_of_resources });
             }
             Err(_) => {}
         }
         state.update_outage(now);
     }
 
-    /// Records whether writes are held back.
+    /// Records whether writes are blocked.
     fn set_blocked(&self, blocked: bool, now: Instant) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.blocked = blocked;
         state.update_outage(now);
     }
 
     /// Whether the nodes have had time to write what had to wait while the server could write nothing.
     pub(super) fn is_past_grace_period(&self, now: Instant) -> bool {
-        self.state().outage.is_over(now)
+        self.0.lock().outage.is_over(now)
     }
 
     /// Why the latest writes were refused.
     pub(super) fn failure_reason(&self) -> Option<String> {
-        self.state().failure.as_ref().map(|failure| failure.reason.clone())
+        self.0.lock().failure.as_ref().map(|failure| failure.reason.clone())
     }
 
     /// Records whether the tables for the coming days can be created, if that is known.
     pub(super) fn set_can_create_partitions(&self, found: Option<bool>) {
         if let Some(may) = found {
-            self.state().partitions_run_out = !may;
+            self.0.lock().partitions_run_out = !may;
         }
     }
 
     /// Whether tables for messages will run out after the days that already have one.
     pub(super) fn partitions_run_out(&self) -> bool {
-        self.state().partitions_run_out
+        self.0.lock().partitions_run_out
     }
 
     fn is_slow(&self, now: Instant) -> bool {
-        self.state()
+        self.0
+            .lock()
             .in_flight
             .iter()
             .any(|(_, since)| now.saturating_duration_since(*since) >= SLOW_WRITE_THRESHOLD)
     }
 
-    /// Returns whether the trial write must be large; `None` if none is due.
+    /// Returns whether the probe write must be large; `None` if none is due.
     fn next_probe(&self, now: Instant) -> Option<bool> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let rest = if state.failure.is_some() { FAILING_PROBE_INTERVAL } else { IDLE_PROBE_INTERVAL };
         let last = state.last_probe.max(state.last_success.filter(|_| state.failure.is_none()));
         if last.is_some_and(|last| now.saturating_duration_since(last) < rest) {
@@ -203,21 +200,21 @@ pub(super) async fn monitor(inner: &Inner) {
     }
 }
 
-/// Holds back all statements for this reason. `None` lets them through again.
+/// Blocks all statements for this reason. `None` lets them through again.
 fn set_blocked(inner: &Inner, reason: Option<String>) {
     inner.write_health.set_blocked(reason.is_some(), inner.ports.clock.instant());
-    inner.work.blocked(reason);
+    inner.work.set_blocked(reason);
 }
 
-/// Whether the server reports that something blocks writes. If so, further writes are held back.
+/// Whether the server reports that something blocks writes. If so, further writes are blocked.
 async fn check_blocked(inner: &Inner) -> bool {
     let deadline = inner.ports.clock.instant() + BLOCKER_QUERY_TIMEOUT;
-    let asked = async {
+    let blocker = async {
         let mut guard = inner.reads.acquire(deadline).await?;
         let found = write_blockers::find_blocker(guard.connection(), deadline).await;
         guard.release(found)
     };
-    match asked.await {
+    match blocker.await {
         Ok(Some(reason)) => {
             set_blocked(inner, Some(reason));
             true
@@ -230,7 +227,7 @@ async fn check_blocked(inner: &Inner) -> bool {
     }
 }
 
-/// Makes a trial write and acts on the outcome.
+/// Makes a probe write and acts on the outcome.
 async fn run_probe(inner: &Inner, large: bool) {
     let mut probe = pin!(async {
         let deadline = inner.ports.clock.instant() + NO_TIMEOUT;
@@ -253,9 +250,9 @@ fn handle_probe_result(inner: &Inner, done: Result<(), PgError>) {
     let now = inner.ports.clock.instant();
     match done {
         // Another session has locked the tables. If a reason is known, keep it: it may say more.
-        Err(fault) if fault.is_lock_timeout() => {
+        Err(error) if error.is_lock_timeout() => {
             if inner.work.blocked_error().is_none() {
-                set_blocked(inner, Some(fault.to_string()));
+                set_blocked(inner, Some(error.to_string()));
             }
         }
         done => {

@@ -52,7 +52,7 @@ impl Admin {
     }
 
     /// Checks that the user may create, write to and read from queues of the prefix, by doing all three with a temporary
-    /// queue that belongs to this connection. `mark` makes its name unique.
+    /// queue that belongs to this connection. `request_id` makes its name unique.
     ///
     /// # Errors
     /// [`Error::Permission`] if one is not permitted.

@@ -17,7 +17,7 @@ use super::prefetch::{AckTag, PrefetchBuffers};
 use super::signals::Signals;
 use crate::postgres::{DeadLetterNotice, Outbox, Outgoing};
 
-/// A letter that cannot be published within this time is left to the sweeper of any node.
+/// An envelope that cannot be published within this time is left to the sweeper of any node.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of dead letters that wait for their queue while the broker cannot be reached.
 const MAX_QUEUED_DEAD_LETTERS: usize = 10_000;
@@ -63,20 +63,20 @@ impl Shared {
         }
     }
 
-    /// Publishes messages that the gate has admitted.
+    /// Publishes messages that flow control has admitted.
     pub(super) fn publish_reserved(&self, messages: Vec<Outgoing>) {
         let deadline = self.now() + PUBLISH_TIMEOUT;
-        for bundle in MessageBatch::group(messages, |target| self.buffers.max_batch_size(target)) {
-            if !self.buffers.is_subscribed(&bundle.target) {
+        for batch in MessageBatch::group(messages, |target| self.buffers.max_batch_size(target)) {
+            if !self.buffers.is_subscribed(&batch.target) {
                 // This node does not consume the queue yet: let the dispatcher ask for it.
-                self.signals.notify_due(&bundle.target);
+                self.signals.notify_due(&batch.target);
             }
             // The service holds the receiver for as long as it runs. After that, the sweepers of other nodes find the rows.
-            drop(self.envelopes.send(Envelope { payload: Payload::Work(bundle), deadline }));
+            drop(self.envelopes.send(Envelope { payload: Payload::Work(batch), deadline }));
         }
     }
 
-    /// Publishes messages whose rows this node has undertaken to publish without asking the gate for each.
+    /// Publishes messages whose rows this node has leased for publishing without asking flow control for each.
     pub(super) fn publish_unreserved(&self, messages: Vec<Outgoing>) {
         for message in &messages {
             self.flow_control.force_reserve(&message.target, 1);
@@ -105,7 +105,7 @@ impl Shared {
     /// Acknowledges deliveries.
     pub(super) fn acknowledge(&self, tags: impl IntoIterator<Item = AckTag>) {
         for tag in tags {
-            // As with letters, the service holds the receiver.
+            // As with envelopes, the service holds the receiver.
             let _ = self.acks.send(tag);
         }
     }

@@ -36,9 +36,9 @@ impl<T> CancelSafeOp<T> {
 
     /// Waits for the current operation, if there is one; returns its result.
     pub(super) async fn join(&mut self) -> Option<T> {
-        let answer = self.0.as_mut()?.await;
+        let output = self.0.as_mut()?.await;
         self.0 = None;
-        Some(answer)
+        Some(output)
     }
 
     /// Like [`Self::join`], but waits only briefly.

@@ -18,16 +18,16 @@ use super::connection::channel;
 use super::error::Error;
 use super::prefetch::AckTag;
 
-/// A consumer. After it has ended, it stays here until all its letters are acknowledged.
+/// A consumer. After it has ended, it stays here until all its envelopes are acknowledged.
 struct ConsumerChannel {
     channel: Channel,
     shared: bool,
-    /// Number of its unacknowledged letters.
+    /// Number of its unacknowledged envelopes.
     open: u32,
     active: bool,
 }
 
-/// An unacknowledged letter.
+/// An unacknowledged envelope.
 struct Unacked {
     consumer_id: u64,
     /// Its delivery tag on its channel.
@@ -143,8 +143,8 @@ impl ConsumerChannels {
     ) -> impl Stream<Item = ConsumerEvent> + Send + 'static {
         let StartedConsumer { channel, shared, consumer } = started;
         self.consumers.insert(consumer_id, ConsumerChannel { channel, shared, open: 0, active: true });
-        let said = consumer.map(Some).chain(futures::stream::iter([None]));
-        said.map(move |delivery| ConsumerEvent { target: target.clone(), consumer_id, delivery })
+        let deliveries = consumer.map(Some).chain(futures::stream::iter([None]));
+        deliveries.map(move |delivery| ConsumerEvent { target: target.clone(), consumer_id, delivery })
     }
 
     /// Everything needed to end this consumer, if it exists.
@@ -153,7 +153,7 @@ impl ConsumerChannels {
         Some(CancelHandle { channel: consuming.channel.clone(), consumer_tag: consumer_tag(consumer_id) })
     }
 
-    /// Records that a consumer has ended. Its channel stays open until all its letters are acknowledged.
+    /// Records that a consumer has ended. Its channel stays open until all its envelopes are acknowledged.
     pub(super) fn on_cancelled(&mut self, consumer_id: u64) {
         if let Some(ended) = self.consumers.get_mut(&consumer_id) {
             ended.active = false;
@@ -164,12 +164,12 @@ impl ConsumerChannels {
     }
 
     /// Records that the channel of a consumer has failed. It takes no more acknowledgements, and the broker delivers its
-    /// letters again. Returns whether other consumers shared the channel.
+    /// envelopes again. Returns whether other consumers shared the channel.
     pub(super) fn on_channel_failed(&mut self, consumer_id: u64) -> bool {
         self.consumers.remove(&consumer_id).is_some_and(|consumer_id| consumer_id.shared)
     }
 
-    /// Records the arrival of a letter with this many messages.
+    /// Records the arrival of an envelope with this many messages.
     pub(super) fn track_delivery(&mut self, consumer_id: u64, delivery_tag: u64, count: u32) -> AckTag {
         let number = self.next_id();
         if let Some(consumer_id) = self.consumers.get_mut(&consumer_id) {
@@ -179,7 +179,7 @@ impl ConsumerChannels {
         AckTag { epoch: self.epoch, number }
     }
 
-    /// Acknowledges one message of a letter. The letter itself is acknowledged with its last message.
+    /// Acknowledges one message of an envelope. The envelope itself is acknowledged with its last message.
     pub(super) fn acknowledge(&mut self, tag: AckTag) {
         if tag.epoch != self.epoch {
             return;
@@ -204,7 +204,7 @@ impl ConsumerChannels {
         self.acking.push(ack.boxed());
     }
 
-    /// Waits until the acknowledgement of a letter was sent; returns its number of messages.
+    /// Waits until the acknowledgement of an envelope was sent; returns its number of messages.
     pub(super) async fn next_acknowledged(&mut self) -> u32 {
         match self.acking.next().await {
             Some(Ok(count)) => count,

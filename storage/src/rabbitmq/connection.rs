@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use lapin::{Channel, Connection, ConnectionProperties};
 
 use super::error::Error;
@@ -16,13 +15,8 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for closing a connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Opens a connection with the name `name`. Boxed, because it contains most of the AMQP client, which each crate that awaits it
-/// would compile again.
-pub(super) fn open(options: &Options, name: String) -> BoxFuture<'_, Result<Connection, Error>> {
-    Box::pin(connect(options, name))
-}
-
-async fn connect(options: &Options, name: String) -> Result<Connection, Error> {
+/// Opens a connection with the name `name`.
+pub(super) async fn open(options: &Options, name: String) -> Result<Connection, Error> {
     let uri = options.uri()?;
     let properties = ConnectionProperties::default().with_connection_name(name.into());
     let authorities = options.authorities.clone();

@@ -40,7 +40,7 @@ struct ActiveConsumer {
     prefetch: u16,
 }
 
-/// The result of changing a consumer as the dispatcher wishes.
+/// The result of changing a consumer to match the dispatcher's demand.
 struct ConsumerChange {
     target: ServiceName,
     /// The number and prefetch of the new consumer; `None` if the old one only ends.
@@ -126,7 +126,7 @@ impl Consumers {
         }
     }
 
-    /// Starts, changes and ends consumers as the dispatcher wishes, without waiting for the results.
+    /// Starts, changes and ends consumers to match the dispatcher's demand, without waiting for the results.
     fn reconcile(&self, session: &mut ConsumerSession) {
         for (target, desired) in self.shared.buffers.take_demand_changes() {
             let active = session.active.get(&target);
@@ -217,7 +217,7 @@ impl Consumers {
         session: &mut ConsumerSession,
     ) {
         let shared = &self.shared;
-        let Some(bundle) = decode(&shared.options.prefix, delivery) else {
+        let Some(batch) = decode(&shared.options.prefix, delivery) else {
             if is_probe(delivery) {
                 let tag = session.channels.track_delivery(consumer_id, delivery.delivery_tag, 0);
                 return session.channels.acknowledge(tag);
@@ -228,12 +228,12 @@ impl Consumers {
             shared.flow_control.on_consumed(target, 1);
             return session.channels.acknowledge(tag);
         };
-        let count = bundle.count();
+        let count = batch.count();
         let now = shared.now();
         shared.metrics.consumed.inc_by(count.into());
         shared.flow_control.on_consumed(target, count);
         let tag = session.channels.track_delivery(consumer_id, delivery.delivery_tag, count);
-        let MessageBatch { priority, ids, .. } = bundle;
+        let MessageBatch { priority, ids, .. } = batch;
         for id in ids {
             if let Some(duplicate) = shared.buffers.push(target, BufferKey::new(priority, id), tag, now) {
                 shared.metrics.stale.inc();
@@ -243,7 +243,7 @@ impl Consumers {
         shared.signals.notify_due(target);
     }
 
-    /// Returns unwanted messages, and acknowledges those whose claims have lapsed.
+    /// Returns unwanted messages, and acknowledges those whose claims have expired.
     fn clean_up(&self, session: &mut ConsumerSession) {
         let shared = &self.shared;
         for tag in shared.buffers.remove_expired(shared.ports.clock.now()) {

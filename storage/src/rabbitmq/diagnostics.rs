@@ -21,7 +21,7 @@ const MAX_DEPTH_POLLS: u32 = 5;
 /// The broker removes a queue that was left behind after this many milliseconds.
 const QUEUE_EXPIRY_MS: i64 = 60_000;
 
-/// Creates a queue, writes to it and reads from it. Its name cannot clash with that of a service or of another trial.
+/// Creates a queue, writes to it and reads from it. Its name cannot clash with that of a service or of another check.
 ///
 /// # Errors
 /// [`Error::Permission`] names the operation that is not permitted.

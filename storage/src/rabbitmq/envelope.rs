@@ -1,4 +1,4 @@
-//! Letters: what the hub sends to the broker. A letter carries routing data, and either the ids of one or more messages to
+//! Envelopes: what the hub sends to the broker. An envelope carries routing data, and either the ids of one or more messages to
 //! deliver, or the id of a dead letter and its reason. It never carries the content of a message.
 
 use std::collections::HashMap;
@@ -27,7 +27,7 @@ pub(super) struct MessageBatch {
     pub(super) ids: Vec<MessageId>,
 }
 
-/// The part of a bundle's body that the hub reads.
+/// The part of a batch's body that the hub reads.
 #[derive(Deserialize)]
 struct Body {
     ids: Vec<MessageId>,
@@ -55,10 +55,10 @@ impl MessageBatch {
         u32::try_from(self.ids.len()).unwrap_or(u32::MAX)
     }
 
-    /// Groups messages into bundles, in order; `most` returns the maximum size of a bundle for a target.
+    /// Groups messages into batches, in order; `max_size` returns the maximum size of a batch for a target.
     pub(super) fn group(messages: Vec<Outgoing>, max_size: impl Fn(&ServiceName) -> usize) -> Vec<Self> {
         let mut batches: Vec<Self> = Vec::new();
-        // The last bundle of each kind, and its maximum size.
+        // The last batch of each kind, and its maximum size.
         let mut last: HashMap<(ServiceName, Priority), (usize, usize)> = HashMap::new();
         for Outgoing { id, target, priority } in messages {
             let kind = (target, priority);
@@ -80,7 +80,7 @@ impl MessageBatch {
         batches
     }
 
-    /// Splits the bundle into messages.
+    /// Splits the batch into messages.
     pub(super) fn into_messages(self) -> impl Iterator<Item = Outgoing> {
         let Self { target, priority, ids } = self;
         ids.into_iter().map(move |id| Outgoing { id, target: target.clone(), priority })

@@ -1,8 +1,8 @@
 //! Estimates how many messages of each target are in the broker, and so whether there is room for more. Pure logic.
 //!
 //! For each target it knows the queue's depth at the last check, and what it has published and consumed since. This is an
-//! estimate, because other nodes do the same at the same time, and the queue counts letters, each of which may contain
-//! several ids. The queue itself has the same limit, in letters, and refuses the excess.
+//! estimate, because other nodes do the same at the same time, and the queue counts envelopes, each of which may contain
+//! several ids. The queue itself has the same limit, in envelopes, and refuses the excess.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -46,7 +46,7 @@ impl FlowControl {
         Self { limit, state: Mutex::default() }
     }
 
-    /// Opens or closes the gate for all targets, depending on whether the broker can be reached and accepts messages.
+    /// Allows or stops publishing for all targets, depending on whether the broker can be reached and accepts messages.
     pub(super) fn set_open(&self, open: bool) {
         self.state.lock().open = open;
     }
@@ -254,7 +254,7 @@ mod tests {
     }
 
     proptest! {
-        /// In any sequence of events, the gate admits no more than fit besides those pending and queued.
+        /// In any sequence of events, flow control admits no more than fit besides those pending and queued.
         #[test]
         fn never_more_than_the_limit(ops in prop::collection::vec((0..5_u8, 0..8_u32), 0..200)) {
             let flow = FlowControl::new(6);

@@ -34,8 +34,8 @@ impl Health {
         let mut state = self.0.lock();
         match error {
             Some(error) => {
-                let told = chain(error);
-                state.unusable.insert(queue, told.clone()) != Some(told)
+                let reason = chain(error);
+                state.unusable.insert(queue, reason.clone()) != Some(reason)
             }
             None => state.unusable.remove(&queue).is_some(),
         }

@@ -26,7 +26,7 @@ pub struct Options {
     pub authorities: Option<String>,
     /// The first part of the names of all queues.
     pub prefix: Prefix,
-    /// Maximum number of letters of one target in the broker, and approximately of ids; the rest waits in the store. Default
+    /// Maximum number of envelopes of one target in the broker, and approximately of ids; the rest waits in the store. Default
     /// 2,000. The queues are declared with this value, so all hubs that share a broker and a prefix must use the same one.
     pub window: u32,
     /// Maximum number of dead letters in one dead-letter queue; the oldest are dropped first. Default 10,000.

@@ -1,6 +1,6 @@
 //! The interface that the RabbitMQ client needs from the store that keeps the rows.
 //!
-//! An open row without a claim is in one of two states. With a `publish_after`, a node has undertaken to publish it; once
+//! An open row without a claim is in one of two states. With a `publish_after`, a node holds a lease to publish it; once
 //! that time has passed, the broker's copy may be lost. Without one, the row is *parked*: it is not in the broker, because it
 //! is not due or because the broker already holds enough messages for its target. It is published when it is due and there is
 //! room.
@@ -13,10 +13,10 @@ use hub_core::port::{Claimed, StoreError};
 
 use crate::postgres::Outgoing;
 
-/// How long a node that undertakes to publish a row keeps the others from doing so.
+/// How long a node that leases a row for publishing keeps the others from doing so.
 pub const PUBLISH_LEASE: Duration = Duration::from_secs(25);
 
-/// Counts of one target's unclaimed rows that nodes have undertaken to publish.
+/// Counts of one target's unclaimed rows that nodes have leased for publishing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingPublishes {
     /// The target.
@@ -39,10 +39,10 @@ pub struct RowClaimRequest {
 /// Access to the rows. Each call is one durable step, so its result may be acted on.
 #[async_trait]
 pub trait OutboxStore: Send + Sync + 'static {
-    /// Undertakes to publish parked rows of `target` that are due, for [`PUBLISH_LEASE`]; highest priority first.
+    /// Leases parked rows of `target` that are due, for [`PUBLISH_LEASE`]; highest priority first.
     async fn take_parked(&self, target: &ServiceName, limit: u32) -> Result<Vec<Outgoing>, StoreError>;
 
-    /// Undertakes again to publish rows of `target` whose `publish_after` has passed; oldest first.
+    /// Renews the lease on rows of `target` whose `publish_after` has passed; oldest first.
     async fn take_overdue(&self, target: &ServiceName, limit: u32) -> Result<Vec<Outgoing>, StoreError>;
 
     /// The targets that have overdue rows.

@@ -13,7 +13,7 @@ use super::outbox_store::OutboxStore;
 
 /// Maximum rows parked in one step.
 const MAX_BATCH_SIZE: usize = 500;
-/// The pause after the store failed to park rows.
+/// The backoff after the store failed to park rows.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The rows to park. They outlive the connection over which they were refused.

@@ -1,8 +1,8 @@
 //! Messages that the broker has delivered to this node and that are not acknowledged yet: waiting to be claimed, or claimed.
 //! Pure logic; the caller supplies the time.
 //!
-//! A message waits on the shelf of its target until the dispatcher wants it; then it is held until its attempt is settled. It
-//! can be acknowledged only over the connection that delivered it: a new connection delivers it again.
+//! A message waits in the prefetch buffer of its target until the dispatcher wants it; then it is held until its attempt is
+//! settled. It can be acknowledged only over the connection that delivered it: a new connection delivers it again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -12,10 +12,10 @@ use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{AGING_INTERVAL, Priority};
 use hub_core::time::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Maximum number of unacknowledged letters of one target's consumer on one node.
+/// Maximum number of unacknowledged envelopes of one target's consumer on one node.
 pub(super) const MAX_PREFETCH: u16 = 200;
 
 /// Identifies one delivery by the broker: its number on one connection.
@@ -27,7 +27,7 @@ pub(super) struct AckTag {
     pub(super) number: u64,
 }
 
-/// A message's place on a shelf. Places sort in order of delivery. Priority is only a head start, so no message waits
+/// A message's position in a buffer. Keys sort in order of delivery. Priority is only a head start, so no message waits
 /// forever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BufferKey {
@@ -77,7 +77,7 @@ struct State {
     epoch: u64,
     buffers: HashMap<ServiceName, PrefetchBuffer>,
     claimed: HashMap<MessageId, ClaimedMessage>,
-    /// Targets whose wish changed since it was last read.
+    /// Targets whose demand changed since it was last read.
     changed: BTreeSet<ServiceName>,
 }
 
@@ -92,30 +92,26 @@ pub(super) struct Evicted {
     pub(super) tags: Vec<AckTag>,
 }
 
-/// The shelves of all targets.
+/// The prefetch buffers of all targets.
 #[derive(Debug)]
 pub(super) struct PrefetchBuffers {
     min_prefetch: u16,
     state: Mutex<State>,
-    /// Wakes the consumers when a wish has changed.
+    /// Wakes the consumers when a target's demand has changed.
     pub(super) demand_changed: Notify,
 }
 
 impl PrefetchBuffers {
-    /// Creates empty shelves, with the minimum prefetch of a consumer.
+    /// Creates empty prefetch buffers, with the minimum prefetch of a consumer.
     pub(super) fn new(min_prefetch: u16) -> Self {
         let min_prefetch = min_prefetch.clamp(1, MAX_PREFETCH);
         Self { min_prefetch, state: Mutex::default(), demand_changed: Notify::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Starts a new connection and returns its number. Waiting messages are delivered again over it, and nothing can be
     /// acknowledged over the old one.
     pub(super) fn next_epoch(&self) -> u64 {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.epoch += 1;
         for buffer in state.buffers.values_mut() {
             buffer.waiting.clear();
@@ -138,7 +134,7 @@ impl PrefetchBuffers {
         tag: AckTag,
         now: Instant,
     ) -> Option<AckTag> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let buffer = state.buffers.entry(target.clone()).or_default();
         buffer.idle_since.get_or_insert(now);
         buffer.waiting.insert(key, tag)
@@ -146,7 +142,7 @@ impl PrefetchBuffers {
 
     /// Takes the first messages. Records that the target is wanted, and how many messages it can use at a time.
     pub(super) fn take(&self, target: &ServiceName, count: u32, now: Instant) -> Vec<(BufferKey, AckTag)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { buffers, changed, .. } = &mut *state;
         let buffer = buffers.entry(target.clone()).or_default();
         // Twice as many as can be in progress, so that none has to wait for a round trip to the broker.
@@ -174,11 +170,11 @@ impl PrefetchBuffers {
         (key, tag): (BufferKey, AckTag),
         now: Instant,
     ) -> Option<AckTag> {
-        let is_old = tag.epoch != self.state().epoch;
+        let is_old = tag.epoch != self.state.lock().epoch;
         if is_old { None } else { self.push(target, key, tag, now) }
     }
 
-    /// Records that a taken message was claimed. Returns the tag of an earlier, lapsed claim on the same message, to
+    /// Records that a taken message was claimed. Returns the tag of an earlier, expired claim on the same message, to
     /// acknowledge it. A message that was claimed past the broker has no `tag`.
     pub(super) fn mark_claimed(
         &self,
@@ -186,7 +182,7 @@ impl PrefetchBuffers {
         target: &ServiceName,
         tag: Option<AckTag>,
     ) -> Option<AckTag> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let tag = tag.filter(|tag| tag.epoch == state.epoch);
         let held = ClaimedMessage {
             target: target.clone(),
@@ -201,19 +197,19 @@ impl PrefetchBuffers {
         old.and_then(|old| old.tag)
     }
 
-    /// Records that an attempt has ended. Returns its target and the tag to acknowledge; `None` for a claim that lapsed and
+    /// Records that an attempt has ended. Returns its target and the tag to acknowledge; `None` for a claim that expired and
     /// was removed or replaced.
     pub(super) fn release(&self, claim: &Claim) -> Option<(ServiceName, Option<AckTag>)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.claimed.get(&claim.message).filter(|held| held.attempt == claim.attempt)?;
         let held = state.claimed.remove(&claim.message)?;
         state.decrement_claimed(&held.target);
         Some((held.target, held.tag))
     }
 
-    /// Removes claims that lapsed by `now`, and returns their tags: their messages are published again from their rows.
+    /// Removes claims that expired by `now`, and returns their tags: their messages are published again from their rows.
     pub(super) fn remove_expired(&self, now: Timestamp) -> Vec<AckTag> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let lapsed: Vec<ClaimedMessage> =
             state.claimed.extract_if(|_, held| held.lease_end <= now).map(|(_, held)| held).collect();
         for held in &lapsed {
@@ -224,7 +220,7 @@ impl PrefetchBuffers {
 
     /// Stops consuming the target for now. Its waiting messages are [`Self::evict_idle`] at once.
     pub(super) fn unsubscribe(&self, target: &ServiceName) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { buffers, changed, .. } = &mut *state;
         let Some(buffer) = buffers.get_mut(target) else { return };
         let subscribed = buffer.desired_prefetch.take().is_some();
@@ -236,10 +232,10 @@ impl PrefetchBuffers {
         }
     }
 
-    /// Takes the waiting messages of all targets that are not wanted, or from which nothing was taken for `patience`, and
+    /// Takes the waiting messages of all targets that are not wanted, or from which nothing was taken for `idle_timeout`, and
     /// stops consuming them: they are held back or paused, or this node has no slots for them.
     pub(super) fn evict_idle(&self, now: Instant, idle_timeout: Duration) -> Vec<Evicted> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { buffers, changed, .. } = &mut *state;
         let mut all = Vec::new();
         for (target, buffer) in buffers.iter_mut() {
@@ -260,36 +256,36 @@ impl PrefetchBuffers {
         all
     }
 
-    /// The wishes that changed since the last call.
+    /// The desired prefetches that changed since the last call.
     pub(super) fn take_demand_changes(&self) -> Vec<(ServiceName, Option<u16>)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let changed = std::mem::take(&mut state.changed);
         let desired =
             |target: &ServiceName| state.buffers.get(target).and_then(|buffer| buffer.desired_prefetch);
         changed.into_iter().map(|target| (target.clone(), desired(&target))).collect()
     }
 
-    /// Marks a wish to be checked again, because its consumer is gone.
+    /// Marks a target's demand to be checked again, because its consumer is gone.
     pub(super) fn mark_changed(&self, target: &ServiceName) {
-        self.state().changed.insert(target.clone());
+        self.state.lock().changed.insert(target.clone());
     }
 
     /// The targets to consume on this node.
     pub(super) fn subscribed_targets(&self) -> Vec<ServiceName> {
-        let state = self.state();
+        let state = self.state.lock();
         let subscribed = state.buffers.iter().filter(|(_, buffer)| buffer.desired_prefetch.is_some());
         subscribed.map(|(target, _)| target.clone()).collect()
     }
 
     /// Whether to consume the target on this node.
     pub(super) fn is_subscribed(&self, target: &ServiceName) -> bool {
-        self.state().buffers.get(target).is_some_and(|buffer| buffer.desired_prefetch.is_some())
+        self.state.lock().buffers.get(target).is_some_and(|buffer| buffer.desired_prefetch.is_some())
     }
 
-    /// How many messages of the target may share a letter: a part of the prefetch, less the messages that wait here. When
-    /// messages pile up, this is one, because a queue counts and limits its letters, not its messages.
+    /// How many messages of the target may share an envelope: a part of the prefetch, less the messages that wait here. When
+    /// messages pile up, this is one, because a queue counts and limits its envelopes, not its messages.
     pub(super) fn max_batch_size(&self, target: &ServiceName) -> usize {
-        let state = self.state();
+        let state = self.state.lock();
         let buffer = state.buffers.get(target);
         let share = buffer.map_or(0, |buffer| usize::from(buffer.desired_prefetch.unwrap_or(0) / 4));
         share.saturating_sub(buffer.map_or(0, |buffer| buffer.waiting.len())).max(1)
@@ -297,13 +293,13 @@ impl PrefetchBuffers {
 
     /// Number of waiting messages of the target.
     pub(super) fn waiting(&self, target: &ServiceName) -> u32 {
-        let state = self.state();
+        let state = self.state.lock();
         state.buffers.get(target).map_or(0, |buffer| u32::try_from(buffer.waiting.len()).unwrap_or(u32::MAX))
     }
 
     /// Number of waiting messages, and of held ones.
     pub(super) fn counts(&self) -> (usize, usize) {
-        let state = self.state();
+        let state = self.state.lock();
         (state.buffers.values().map(|buffer| buffer.waiting.len()).sum(), state.claimed.len())
     }
 }
@@ -330,7 +326,7 @@ mod tests {
         Instant::now()
     }
 
-    fn place(priority: u8, id: u128) -> BufferKey {
+    fn buffer_key(priority: u8, id: u128) -> BufferKey {
         BufferKey::new(Priority::new(priority).unwrap(), MessageId(Uuid::from_u128(id)))
     }
 
@@ -351,10 +347,13 @@ mod tests {
         let target: ServiceName = "a".parse().unwrap();
         for (number, (priority, id)) in [(4, 3), (9, 4), (4, 2), (0, 1)].into_iter().enumerate() {
             let tag = AckTag { epoch, number: number as u64 };
-            assert_eq!(buffers.push(&target, place(priority, id), tag, now), None);
+            assert_eq!(buffers.push(&target, buffer_key(priority, id), tag, now), None);
         }
         let duplicate = AckTag { epoch, number: 9 };
-        assert_eq!(buffers.push(&target, place(0, 1), duplicate, now), Some(AckTag { epoch, number: 3 }));
+        assert_eq!(
+            buffers.push(&target, buffer_key(0, 1), duplicate, now),
+            Some(AckTag { epoch, number: 3 })
+        );
         assert_eq!(ids(&buffers.take(&target, 2, now)), [4, 2]);
         assert_eq!(ids(&buffers.take(&target, 5, now)), [3, 1]);
     }
@@ -363,7 +362,8 @@ mod tests {
     fn none_waits_for_ever() {
         // Ids begin with their time in milliseconds.
         let minute = |at: u128| (at * 60_000) << 80;
-        let [lowest, usual, highest] = [place(0, minute(0)), place(4, minute(41)), place(9, minute(41))];
+        let [lowest, usual, highest] =
+            [buffer_key(0, minute(0)), buffer_key(4, minute(41)), buffer_key(9, minute(41))];
         assert!(highest < lowest && lowest < usual);
     }
 
@@ -392,7 +392,7 @@ mod tests {
         buffers.take(&target, 20, now);
         assert_eq!(buffers.max_batch_size(&target), 10);
         for number in 1..=9 {
-            buffers.push(&target, place(4, number.into()), AckTag { epoch, number }, now);
+            buffers.push(&target, buffer_key(4, number.into()), AckTag { epoch, number }, now);
         }
         assert_eq!(buffers.max_batch_size(&target), 1);
     }
@@ -405,13 +405,13 @@ mod tests {
         let target: ServiceName = "a".parse().unwrap();
         buffers.take(&target, 1, now);
         buffers.take_demand_changes();
-        buffers.push(&target, place(4, 1), AckTag { epoch, number: 1 }, now);
+        buffers.push(&target, buffer_key(4, 1), AckTag { epoch, number: 1 }, now);
         let idle_timeout = Duration::from_secs(15);
         assert!(buffers.evict_idle(now + idle_timeout / 2, idle_timeout).is_empty());
         let evicted = buffers.evict_idle(now + idle_timeout, idle_timeout);
         assert_eq!((evicted.len(), evicted[0].ids.len(), evicted[0].tags.len()), (1, 1, 1));
         assert_eq!(buffers.take_demand_changes(), [(target.clone(), None)]);
-        assert!(!buffers.is_subscribed(&target) && buffers.state().buffers.is_empty());
+        assert!(!buffers.is_subscribed(&target) && buffers.state.lock().buffers.is_empty());
     }
 
     #[test]
@@ -422,7 +422,7 @@ mod tests {
         let left: ServiceName = "left".parse().unwrap();
         let kept: ServiceName = "kept".parse().unwrap();
         let arrive = |target, number| {
-            buffers.push(target, place(4, u128::from(number)), AckTag { epoch, number }, now);
+            buffers.push(target, buffer_key(4, u128::from(number)), AckTag { epoch, number }, now);
         };
         let goes_back = || -> Vec<_> {
             let evicted = buffers.evict_idle(now, Duration::from_secs(15)).into_iter();
@@ -455,7 +455,7 @@ mod tests {
         let epoch = buffers.next_epoch();
         let target: ServiceName = "a".parse().unwrap();
         for number in 1..=3 {
-            buffers.push(&target, place(4, u128::from(number)), AckTag { epoch, number }, now);
+            buffers.push(&target, buffer_key(4, u128::from(number)), AckTag { epoch, number }, now);
         }
         let mut taken = buffers.take(&target, 3, now);
         let third = taken.pop().unwrap();
@@ -481,7 +481,7 @@ mod tests {
         let epoch = buffers.next_epoch();
         let target: ServiceName = "a".parse().unwrap();
         let tag = AckTag { epoch, number: 1 };
-        buffers.push(&target, place(4, 1), tag, now);
+        buffers.push(&target, buffer_key(4, 1), tag, now);
         let taken = buffers.take(&target, 1, now);
         buffers.mark_claimed(&claim(taken[0].0.id, 1), &target, Some(tag));
         assert!(buffers.remove_expired(Timestamp::from_millis(99)).is_empty());

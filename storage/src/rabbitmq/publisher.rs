@@ -1,4 +1,4 @@
-//! Publishes letters: many at a time on one channel. The broker confirms each, and none waits for another.
+//! Publishes envelopes: many at a time on one channel. The broker confirms each, and none waits for another.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -23,32 +23,32 @@ use super::queue_name::QueueKind;
 use super::sender::{PublishResult, Sender};
 use super::topology::Topology;
 
-/// Maximum unconfirmed letters.
+/// Maximum unconfirmed envelopes.
 const MAX_UNCONFIRMED: usize = 1_000;
-/// How long to wait for the results of letters after the connection has failed.
+/// How long to wait for the results of envelopes after the connection has failed.
 const CONFIRM_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Publishes the letters that it receives, over one connection at a time.
+/// Publishes the envelopes that it receives, over one connection at a time.
 pub(super) struct Publisher {
     pub(super) shared: Arc<Shared>,
     pub(super) envelopes: mpsc::UnboundedReceiver<Envelope>,
     pub(super) dead_letters: mpsc::Receiver<Envelope>,
-    /// Letters that were received, but not confirmed when the last connection ended.
+    /// Envelopes that were received, but not confirmed when the last connection ended.
     pub(super) retries: VecDeque<Envelope>,
     pub(super) parker: Parker,
 }
 
-/// The letters in progress on one connection.
+/// The envelopes in progress on one connection.
 pub(super) struct PublisherSession {
     sender: Sender,
-    /// Letters to send.
+    /// Envelopes to send.
     queued: VecDeque<Envelope>,
     in_flight: FuturesUnordered<BoxFuture<'static, PublishResult>>,
     blocked: bool,
 }
 
 impl Publisher {
-    /// Prepares a channel, and continues with the letters left by the last connection.
+    /// Prepares a channel, and continues with the envelopes left by the last connection.
     pub(super) async fn open_session(
         &mut self,
         connection: &Connection,
@@ -91,8 +91,8 @@ impl Publisher {
                 _ = self.envelopes.recv_many(&mut gathered, capacity), if capacity > 0 && session.queued.is_empty() => {
                     session.queued.extend(gathered.drain(..));
                 }
-                Some(burial) = self.dead_letters.recv(), if capacity > 0 && session.queued.is_empty() => {
-                    session.queued.push_back(burial);
+                Some(notice) = self.dead_letters.recv(), if capacity > 0 && session.queued.is_empty() => {
+                    session.queued.push_back(notice);
                 }
                 () = self.parker.step() => {}
                 () = session.sender.wait_for_late() => {}
@@ -131,7 +131,7 @@ impl Publisher {
         }
     }
 
-    /// Sends as many letters as may be in progress. Letters to a queue that cannot be used are given up.
+    /// Sends as many envelopes as may be in progress. Envelopes to a queue that cannot be used are given up.
     fn send(&self, session: &mut PublisherSession) {
         let now = self.shared.now();
         while session.capacity() > 0 {
@@ -175,7 +175,7 @@ impl Publisher {
         match confirmation {
             Confirmation::Ack(None) | Confirmation::NotRequested => envelope.on_confirmed(&self.shared),
             Confirmation::Ack(Some(back)) => {
-                // The returned message names its own letter: when several are confirmed at once, their results arrive in any
+                // The returned message names its own envelope: when several are confirmed at once, their results arrive in any
                 // order.
                 let (kind, target) = envelope.destination();
                 topology.invalidate(kind, target);
@@ -197,7 +197,7 @@ impl Publisher {
         Ok(())
     }
 
-    /// Called when the connection has ended: unconfirmed letters are sent over the next one.
+    /// Called when the connection has ended: unconfirmed envelopes are sent over the next one.
     pub(super) async fn close_session(&mut self, mut session: PublisherSession) {
         let shared = &self.shared;
         shared.flow_control.set_open(false);
@@ -210,7 +210,7 @@ impl Publisher {
             }
         };
         if tokio::time::timeout(CONFIRM_DRAIN_TIMEOUT, lost).await.is_err() {
-            // A broker that is frozen or cut off does not answer. The gate still counts what was sent, so no letter may be
+            // A broker that is frozen or cut off does not answer. Flow control still counts what was sent, so no envelope may be
             // forgotten.
             session.sender.cancel();
             let silent =
@@ -222,7 +222,7 @@ impl Publisher {
 }
 
 impl PublisherSession {
-    /// How many more letters may be sent now.
+    /// How many more envelopes may be sent now.
     fn capacity(&self) -> usize {
         let counted = self.in_flight.len().saturating_sub(self.sender.late_count());
         if self.blocked { 0 } else { MAX_UNCONFIRMED.saturating_sub(counted) }
@@ -237,11 +237,11 @@ impl Envelope {
     pub(super) fn destination(&self) -> (QueueKind, &ServiceName) {
         match &self.payload {
             Payload::Work(batch) => (QueueKind::Work, &batch.target),
-            Payload::DeadLetter(burial) => (QueueKind::DeadLetter, &burial.target),
+            Payload::DeadLetter(notice) => (QueueKind::DeadLetter, &notice.target),
         }
     }
 
-    /// Records that the broker has the letter.
+    /// Records that the broker has the envelope.
     fn on_confirmed(&self, shared: &Shared) {
         shared.metrics.confirmed.inc_by(self.count().into());
         match &self.payload {
@@ -250,7 +250,7 @@ impl Envelope {
         }
     }
 
-    /// Records that this node no longer publishes the letter.
+    /// Records that this node no longer publishes the envelope.
     fn abandon(&self, shared: &Shared) {
         match &self.payload {
             Payload::Work(batch) => shared.flow_control.cancel(&batch.target, batch.count()),

@@ -31,7 +31,7 @@ impl fmt::Debug for Queue {
     }
 }
 
-/// A message taken from a shelf to be claimed.
+/// A message taken from a prefetch buffer to be claimed.
 struct TakenMessage {
     target: ServiceName,
     tag: AckTag,

@@ -1,4 +1,4 @@
-//! Publishes one letter and reports the result. A slow queue delays only its own letters.
+//! Publishes one envelope and reports the result. A slow queue delays only its own envelopes.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use super::envelope::Envelope;
 use super::error::Error;
 use super::topology::Topology;
 
-/// A letter that is not confirmed within this time is late.
+/// An envelope that is not confirmed within this time is late.
 const LATE_THRESHOLD: Duration = Duration::from_secs(1);
 /// How much longer to wait for its confirmation. After that, the row is left to the sweeper.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(19);
 
-/// How publishing one letter ended.
+/// How publishing one envelope ended.
 pub(super) struct PublishResult {
     pub(super) envelope: Envelope,
-    /// `None` if the confirmation did not arrive in time, or the letter was given up.
+    /// `None` if the confirmation did not arrive in time, or the envelope was given up.
     pub(super) result: Option<Result<Confirmation, Error>>,
 }
 
-/// What letters need to be sent over one connection.
+/// What envelopes need to be sent over one connection.
 #[derive(Clone)]
 pub(super) struct Sender {
     channel: Channel,
@@ -38,14 +38,14 @@ pub(super) struct Sender {
     cancelled: CancellationToken,
 }
 
-/// Counts late letters.
+/// Counts late envelopes.
 #[derive(Default)]
 struct LateCounter {
     count: AtomicUsize,
     increased: Notify,
 }
 
-/// Counts a letter as late until it is dropped.
+/// Counts an envelope as late until it is dropped.
 struct LateGuard<'a>(&'a LateCounter);
 
 impl<'a> LateGuard<'a> {
@@ -74,12 +74,12 @@ impl Sender {
         }
     }
 
-    /// The number of late letters. Other letters do not wait for them.
+    /// The number of late envelopes. Other envelopes do not wait for them.
     pub(super) fn late_count(&self) -> usize {
         self.late_count.count.load(Ordering::Relaxed)
     }
 
-    /// Waits until another letter is late.
+    /// Waits until another envelope is late.
     pub(super) async fn wait_for_late(&self) {
         self.late_count.increased.notified().await;
     }
@@ -89,7 +89,7 @@ impl Sender {
         self.cancelled.cancel();
     }
 
-    /// Publishes a letter as soon as its queue is known to answer, and waits for the confirmation.
+    /// Publishes an envelope as soon as its queue is known to answer, and waits for the confirmation.
     pub(super) async fn deliver(self, queue: String, envelope: Envelope) -> PublishResult {
         let result =
             self.cancelled.run_until_cancelled(self.publish_with_timeout(&queue, &envelope)).await.flatten();

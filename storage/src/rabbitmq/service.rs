@@ -5,7 +5,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use hub_core::backoff::Backoff;
 use hub_core::port::{DeliveryQueue, QueueSignal};
 use lapin::Connection;
@@ -74,38 +73,36 @@ impl Service {
 
     /// Runs until `stop`. After `drain`, nothing more is consumed or taken from the store, and unclaimed messages on this
     /// node go to the other nodes at once. Newly accepted messages are still published.
-    pub fn run(mut self, drain: CancellationToken, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let shared = Arc::clone(&self.shared);
-            let store = Arc::clone(&self.store);
-            let signals = async {
-                loop {
-                    let signal = store.next().await;
-                    if let QueueSignal::Due(target) = &signal {
-                        // Rows that the store reports as due are not in the broker.
-                        shared.flow_control.mark_parked(target);
-                    }
-                    shared.signals.forward(signal);
+    pub async fn run(mut self, drain: CancellationToken, stop: CancellationToken) {
+        let shared = Arc::clone(&self.shared);
+        let store = Arc::clone(&self.store);
+        let signals = async {
+            loop {
+                let signal = store.next().await;
+                if let QueueSignal::Due(target) = &signal {
+                    // Rows that the store reports as due are not in the broker.
+                    shared.flow_control.mark_parked(target);
                 }
-            };
-            tokio::select! {
-                () = signals => {}
-                () = self.supervise(&drain, &stop) => {}
+                shared.signals.forward(signal);
             }
-        })
+        };
+        tokio::select! {
+            () = signals => {}
+            () = self.supervise(&drain, &stop) => {}
+        }
     }
 
     async fn supervise(&mut self, drain: &CancellationToken, stop: &CancellationToken) {
         let shared = Arc::clone(&self.shared);
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         while !stop.is_cancelled() {
-            let begun = shared.now();
+            let started = shared.now();
             let ended = self.run_session(drain, stop).await;
             shared.flow_control.reset_depths();
             shared.metrics.on_disconnect();
             let Err(error) = ended else { return };
             shared.health.record_disconnect(&error, shared.now());
-            if shared.now().saturating_duration_since(begun) >= BACKOFF_RESET_AFTER {
+            if shared.now().saturating_duration_since(started) >= BACKOFF_RESET_AFTER {
                 backoff.reset();
             }
             if backoff.is_first() {
@@ -184,7 +181,7 @@ async fn consume_and_sweep(
     tokio::select! {
         error = consumers.run(connection, topology) => error,
         error = sweeper.run(topology) => error,
-        // The consumers' channels close, so the broker gives unacknowledged letters to the other nodes.
+        // The consumers' channels close, so the broker gives unacknowledged envelopes to the other nodes.
         () = drain.cancelled() => {
             sweeper.operation.join_with_timeout().await;
             std::future::pending().await

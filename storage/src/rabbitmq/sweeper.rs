@@ -77,11 +77,11 @@ impl Sweeper {
             let next = tokio::time::sleep(shared.jittered(FULL_SWEEP_INTERVAL));
             tokio::pin!(next);
             loop {
-                let pause = if self.is_draining() { DRAIN_POLL_INTERVAL } else { FULL_SWEEP_INTERVAL };
+                let interval = if self.is_draining() { DRAIN_POLL_INTERVAL } else { FULL_SWEEP_INTERVAL };
                 tokio::select! {
                     () = &mut next => break,
                     () = shared.refill.notified() => {}
-                    () = tokio::time::sleep(pause) => {}
+                    () = tokio::time::sleep(interval) => {}
                 }
                 if let Err(error) = self.refill(topology).await {
                     return error;
@@ -103,12 +103,12 @@ impl Sweeper {
         let services = (shared.ports.services)();
         self.remove_unregistered(&services);
         for some in services.chunks(MAX_CONCURRENT_CHECKS) {
-            let mut asked = Vec::new();
+            let mut checks = Vec::new();
             for target in some {
-                asked.push(topology.ensure(QueueKind::Work, target).boxed());
-                asked.push(topology.ensure(QueueKind::DeadLetter, target).boxed());
+                checks.push(topology.ensure(QueueKind::Work, target).boxed());
+                checks.push(topology.ensure(QueueKind::DeadLetter, target).boxed());
             }
-            for found in join_all(asked).await {
+            for found in join_all(checks).await {
                 ignore_queue_error(found)?;
             }
         }
@@ -188,8 +188,8 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Publishes overdue rows again if the queue and this node's shelves hold fewer messages than they should. Messages on
-    /// another node's shelf also seem to be missing: they arrive twice, and the second copy is dropped.
+    /// Publishes overdue rows again if the queue and this node's prefetch buffers hold fewer messages than they should. Messages
+    /// in another node's buffer also seem to be missing: they arrive twice, and the second copy is dropped.
     async fn republish_lost(&mut self, topology: &Topology, pending: PendingPublishes) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let PendingPublishes { target, total, overdue } = &pending;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, Shared as Together, WeakShared};
+use futures::future::{BoxFuture, WeakShared};
 use hub_core::id::ServiceName;
 use lapin::Connection;
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ type QueueKey = (QueueKind, ServiceName);
 type Check = BoxFuture<'static, Result<(), Error>>;
 
 /// A check in progress. All callers share the result.
-type Asked = Together<Check>;
+type SharedCheck = futures::future::Shared<Check>;
 
 /// What is known about a queue.
 enum QueueState {
@@ -76,7 +76,7 @@ impl Topology {
     }
 
     /// Declares the queue and checks that it answers, unless this was already done. A queue that cannot be used is reported,
-    /// and tried again only after a pause.
+    /// and tried again only after a backoff.
     pub(super) async fn ensure(&self, kind: QueueKind, service: &ServiceName) -> Result<(), Error> {
         let key = (kind, service.clone());
         let check = {
@@ -114,7 +114,7 @@ impl Topology {
     }
 
     /// Records the result of a check, once for all callers that waited for it, and not if another check has begun.
-    fn record_check(&self, key: QueueKey, check: &Asked, found: &Result<(), Error>) {
+    fn record_check(&self, key: QueueKey, check: &SharedCheck, found: &Result<(), Error>) {
         let mut states = self.states.lock();
         let is_it = |one: &WeakShared<Check>| one.upgrade().is_some_and(|one| one.ptr_eq(check));
         if !matches!(states.get(&key), Some(QueueState::Checking(current)) if is_it(current)) {

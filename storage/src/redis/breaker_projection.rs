@@ -1,8 +1,8 @@
-//! Copies of breakers in a hash, and a message for each of their transitions, for programs that query Redis. The hub itself bases
-//! no decision on them.
+//! The projection of breakers in a hash, and a message for each of their transitions, for programs that query Redis. The hub
+//! itself bases no decision on it.
 //!
 //! `circuit_breakers` holds each service's breaker as JSON. `circuit_breakers:changes` announces each transition once, even
-//! if another node takes over the copying, because the copy records what was announced. A subscriber that missed something
+//! if another node takes over the projection, because the entry records what was announced. A subscriber that missed something
 //! can read the hash.
 
 use std::collections::HashSet;
@@ -19,12 +19,12 @@ use super::error::ClientError;
 use super::service::Handle;
 use crate::projection_json::{record, transition};
 
-/// Maximum copies in one script, because requests that need the same server must not wait for it.
+/// Maximum entries in one script, because requests that need the same server must not wait for it.
 const MAX_BATCH_SIZE: usize = 100;
 /// The script that writes them.
 const SCRIPT: &str = include_str!("copies.lua");
 
-/// Copies below the key prefix of one cluster.
+/// The projection below the key prefix of one cluster.
 pub struct RedisBreakerProjection {
     redis: Handle,
     script: Script,
@@ -37,7 +37,7 @@ pub struct RedisBreakerProjection {
 struct ProjectionState {
     /// Generation and revision of the last state that was copied completely.
     watermark: Option<(u64, u64)>,
-    /// Number of copies.
+    /// Number of entries.
     count: usize,
     /// For each service, the epoch up to which transitions were announced; `None` if none should be announced.
     announced: Vec<Option<u64>>,
@@ -57,7 +57,7 @@ impl RedisBreakerProjection {
         }
     }
 
-    /// The hash that holds the copies.
+    /// The hash that holds the entries.
     #[must_use]
     pub fn hash(&self) -> &str {
         &self.hash
@@ -82,7 +82,7 @@ impl RedisBreakerProjection {
             invocation.arg(what).arg(self.redis.generation()).arg(revision).arg(arguments);
             async move { invocation.invoke_async(&mut connection).await }
         };
-        self.redis.execute(deadline, command).await.map_err(|fault| projection_error(&fault))
+        self.redis.execute(deadline, command).await.map_err(|error| projection_error(&error))
     }
 
     async fn inspect(
@@ -105,16 +105,16 @@ impl RedisBreakerProjection {
         }
     }
 
-    /// Services with a copy.
+    /// Services with an entry.
     async fn services(&self, deadline: Instant) -> Result<Vec<String>, ProjectionError> {
         let command = |mut connection| {
             let command = redis::cmd("HKEYS").arg(&self.hash).to_owned();
             async move { command.query_async(&mut connection).await }
         };
-        self.redis.execute(deadline, command).await.map_err(|fault| projection_error(&fault))
+        self.redis.execute(deadline, command).await.map_err(|error| projection_error(&error))
     }
 
-    /// The script's arguments for one copy: its value, and the transitions that were not announced yet.
+    /// The script's arguments for one entry: its value, and the transitions that were not announced yet.
     fn script_args(&self, copy: &BreakerSnapshot, announced: Option<u64>, revision: u64) -> Vec<String> {
         let mut value = record(copy);
         value.insert("generation".to_owned(), self.redis.generation().into());
@@ -134,7 +134,7 @@ impl RedisBreakerProjection {
     }
 }
 
-/// Writes a copy under a separate name, announces its transition, and removes it: everything that this user must be allowed
+/// Writes an entry under a separate name, announces its transition, and removes it: everything that this user must be allowed
 /// to do.
 pub(super) async fn check_permissions(
     connection: &mut ConnectionManager,
@@ -155,12 +155,12 @@ pub(super) async fn check_permissions(
     redis::cmd("DEL").arg(&watermark).query_async(connection).await
 }
 
-fn projection_error(fault: &ClientError) -> ProjectionError {
-    match fault {
+fn projection_error(error: &ClientError) -> ProjectionError {
+    match error {
         ClientError::NotConnected | ClientError::Bypassed(_) => {
-            ProjectionError::Unavailable(fault.to_string())
+            ProjectionError::Unavailable(error.to_string())
         }
-        _ => ProjectionError::Failed(fault.to_string()),
+        _ => ProjectionError::Failed(error.to_string()),
     }
 }
 
@@ -172,11 +172,11 @@ impl BreakerProjection for RedisBreakerProjection {
         revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError> {
-        for part in copies.chunks(MAX_BATCH_SIZE) {
-            let services: Vec<String> = part.iter().map(|copy| copy.service.to_string()).collect();
+        for chunk in copies.chunks(MAX_BATCH_SIZE) {
+            let services: Vec<String> = chunk.iter().map(|copy| copy.service.to_string()).collect();
             let state = self.inspect(&services, revision, deadline).await?;
             let mut args = vec![self.channel.clone()];
-            for (copy, announced) in part.iter().zip(state.announced) {
+            for (copy, announced) in chunk.iter().zip(state.announced) {
                 args.extend(self.script_args(copy, announced, revision));
             }
             self.run("write", revision, &args, deadline).await?;
@@ -198,10 +198,10 @@ impl BreakerProjection for RedisBreakerProjection {
             gone = self.services(deadline).await?;
             gone.retain(|service| !kept.contains(service.as_str()));
         }
-        let mut parts = gone.chunks(MAX_BATCH_SIZE);
-        let last = parts.next_back().unwrap_or_default();
-        for part in parts {
-            self.run("finish", revision, part, deadline).await?;
+        let mut chunks = gone.chunks(MAX_BATCH_SIZE);
+        let last = chunks.next_back().unwrap_or_default();
+        for chunk in chunks {
+            self.run("finish", revision, chunk, deadline).await?;
         }
         self.run("finish", revision, last, deadline).await.map(drop)
     }
@@ -214,7 +214,7 @@ impl BreakerProjection for RedisBreakerProjection {
     ) -> Result<bool, ProjectionError> {
         let state = self.inspect(&[], revision, deadline).await?;
         let own = (self.redis.generation(), revision);
-        // If a later leader has written its copies, this node has nothing to correct.
+        // If a later leader has written its entries, this node has nothing to correct.
         Ok(state
             .watermark
             .is_some_and(|watermark| watermark > own || (watermark == own && state.count == count)))

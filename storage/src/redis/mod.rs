@@ -1,4 +1,4 @@
-//! The shared cache on Redis, and copies of breakers for other programs. Everything in it may vanish at any time. While it
+//! The shared cache on Redis, and a projection of breakers for other programs. Everything in it may vanish at any time. While it
 //! does not answer, this node decides by itself.
 
 mod breaker_projection;

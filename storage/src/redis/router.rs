@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use parking_lot::{RwLock, RwLockWriteGuard};
+use parking_lot::RwLock;
 use redis::aio::{ConnectionLike, ConnectionManager, ConnectionManagerConfig};
 use redis::{
     Client, Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisFuture, RedisResult, TlsCertificates, Value,
@@ -58,10 +58,6 @@ impl Router {
         Ok(Self { info, authorities, config, state })
     }
 
-    fn state(&self) -> RwLockWriteGuard<'_, RouterState> {
-        self.state.write()
-    }
-
     pub(super) fn manager(&self) -> ConnectionManager {
         self.state.read().manager.clone()
     }
@@ -73,9 +69,9 @@ impl Router {
 
     /// A connection to the server at this address, which is receiving the keys.
     pub(super) fn importing_connection(&self, address: &str) -> RedisResult<Connection> {
-        let mut state = self.state();
+        let mut state = self.state.write();
         let manager = match state.importing.clone() {
-            Some((known, manager)) if known == address => manager,
+            Some((current, manager)) if current == address => manager,
             _ => self.connect(Some(address))?,
         };
         state.importing = Some((address.to_owned(), manager.clone()));
@@ -85,17 +81,17 @@ impl Router {
     /// Replaces the connection: one that broke unnoticed, or was refused once, does not recover by itself. In a Redis
     /// Cluster, this alternates between the server in the URL and the one that last had the keys, because either may be gone.
     pub(super) fn reconnect(&self) -> Result<(), ClientError> {
-        let mut state = self.state();
-        let place = state.moved_to.clone().filter(|_| !state.follows_redirect);
-        state.manager = self.connect(place.as_deref())?;
-        state.follows_redirect = place.is_some();
+        let mut state = self.state.write();
+        let address = state.moved_to.clone().filter(|_| !state.follows_redirect);
+        state.manager = self.connect(address.as_deref())?;
+        state.follows_redirect = address.is_some();
         state.importing = None;
         Ok(())
     }
 
     /// Switches to the server at this address, which has the keys.
     pub(super) fn follow_redirect(&self, address: &str) -> RedisResult<()> {
-        let mut state = self.state();
+        let mut state = self.state.write();
         // Another caller may have switched already.
         if !(state.follows_redirect && state.moved_to.as_deref() == Some(address)) {
             state.manager = self.connect(Some(address))?;
@@ -106,9 +102,9 @@ impl Router {
         Ok(())
     }
 
-    fn connect(&self, place: Option<&str>) -> RedisResult<ConnectionManager> {
+    fn connect(&self, address: Option<&str>) -> RedisResult<ConnectionManager> {
         let info = self.info.clone();
-        let addr = place.and_then(|place| parse_address(info.addr(), place));
+        let addr = address.and_then(|address| parse_address(info.addr(), address));
         let info = match addr {
             Some(addr) => info.set_addr(addr),
             None => info,
@@ -126,8 +122,8 @@ impl ConnectionLike for Connection {
             // Others use the connection, too, and `ASKING` applies only to the next command.
             let mut both = redis::pipe();
             both.cmd("ASKING").ignore().add_command(command.clone());
-            let (answer,) = both.query_async(&mut self.manager).await?;
-            Ok(answer)
+            let (response,) = both.query_async(&mut self.manager).await?;
+            Ok(response)
         })
     }
 
@@ -162,8 +158,8 @@ fn connect(
 }
 
 /// The address `HOST:PORT`, reached in the same way as `like`. A server that does not know its own name omits the host.
-fn parse_address(like: &ConnectionAddr, place: &str) -> Option<ConnectionAddr> {
-    let (name, port) = place.rsplit_once(':')?;
+fn parse_address(like: &ConnectionAddr, address: &str) -> Option<ConnectionAddr> {
+    let (name, port) = address.rsplit_once(':')?;
     let port = port.parse().ok()?;
     let host = |own: &str| if matches!(name, "" | "?") { own.to_owned() } else { name.to_owned() };
     match like {
@@ -185,7 +181,7 @@ mod tests {
     #[test]
     fn a_server_that_does_not_know_its_name_is_where_the_url_says() {
         let like = ConnectionAddr::Tcp("cache".to_owned(), 6379);
-        for (place, found) in [
+        for (address, found) in [
             ("10.0.0.7:7001", Some(("10.0.0.7", 7001))),
             (":7001", Some(("cache", 7001))),
             ("?:7001", Some(("cache", 7001))),
@@ -193,7 +189,7 @@ mod tests {
             ("nowhere", None),
         ] {
             let found = found.map(|(host, port)| ConnectionAddr::Tcp(host.to_owned(), port));
-            assert_eq!(parse_address(&like, place), found, "{place}");
+            assert_eq!(parse_address(&like, address), found, "{address}");
         }
     }
 }

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use futures::future::BoxFuture;
 use hub_core::backoff::Backoff;
 use hub_core::id::MessageId;
 use hub_core::limit::{LimitDecision, LimitRequest};
@@ -50,7 +49,7 @@ struct Inner {
     ids: Arc<dyn IdSource>,
     /// The address without credentials.
     address: String,
-    /// Whether Redis decides: mirrors `standing`, but without a lock.
+    /// Whether Redis decides: mirrors `mode`, but without a lock.
     shared: AtomicBool,
     mode: Mutex<CacheMode>,
     /// Notifies the service that Redis has failed.
@@ -112,13 +111,11 @@ impl Inner {
 
 impl Service {
     /// Runs until `stop`.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = self.0.supervise() => {}
-            }
-        })
+    pub async fn run(self, stop: CancellationToken) {
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = self.0.supervise() => {}
+        }
     }
 }
 
@@ -126,8 +123,8 @@ impl Inner {
     async fn supervise(&self) {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
-            while let Err(fault) = self.client.health_check(HEALTH_CHECK_TIMEOUT).await {
-                self.fall_back(&fault);
+            while let Err(error) = self.client.health_check(HEALTH_CHECK_TIMEOUT).await {
+                self.fall_back(&error);
                 self.reconnect();
                 self.sleep_with_jitter(backoff.next_delay()).await;
             }
@@ -149,8 +146,8 @@ impl Inner {
             tokio::select! {
                 () = self.failed.notified() => {}
                 () = tokio::time::sleep(HEALTH_CHECK_INTERVAL) => {
-                    if let Err(fault) = self.client.health_check(HEALTH_CHECK_TIMEOUT).await {
-                        self.fall_back(&fault);
+                    if let Err(error) = self.client.health_check(HEALTH_CHECK_TIMEOUT).await {
+                        self.fall_back(&error);
                     }
                 }
             }
@@ -225,11 +222,11 @@ impl SharedCache for Handle {
         let inner = &self.0;
         if inner.is_shared() {
             match inner.client.take(request).await {
-                Ok(verdict) => {
+                Ok(decision) => {
                     Counters::increment(&inner.counters.shared);
-                    return Ok(verdict);
+                    return Ok(decision);
                 }
-                Err(fault) => inner.fall_back(&fault),
+                Err(error) => inner.fall_back(&error),
             }
         }
         Counters::increment(&inner.counters.local);
@@ -241,8 +238,8 @@ impl SharedCache for Handle {
         if !inner.is_shared() {
             return Ok(None);
         }
-        let found = inner.client.get_record(id).await.unwrap_or_else(|fault| {
-            inner.fall_back(&fault);
+        let found = inner.client.get_record(id).await.unwrap_or_else(|error| {
+            inner.fall_back(&error);
             None
         });
         let found = found.filter(|record| record.message.id == id && is_cacheable(record.status));
@@ -254,9 +251,9 @@ impl SharedCache for Handle {
         let inner = &self.0;
         if inner.is_shared()
             && is_cacheable(record.status)
-            && let Err(fault) = inner.client.put_record(record, time).await
+            && let Err(error) = inner.client.put_record(record, time).await
         {
-            inner.fall_back(&fault);
+            inner.fall_back(&error);
         }
         Ok(())
     }

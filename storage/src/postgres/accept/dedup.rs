@@ -36,7 +36,7 @@ struct FoundByKey {
     fingerprint: Vec<u8>,
 }
 
-/// Returns verdicts for the `rows` that already exist, found by id or else by key.
+/// Returns outcomes for the `rows` that already exist, found by id or else by key.
 pub(super) async fn find_existing(
     connection: &mut PgConnection,
     rows: &[&PendingRow],
@@ -87,19 +87,19 @@ pub(super) async fn find_existing(
 
 /// Whether a message was accepted under each key with the same body.
 pub(in crate::postgres) async fn find_repeats(
-    link: &PoolHandle,
+    pool: &PoolHandle,
     keys: &[IdempotencyKey],
     deadline: Instant,
 ) -> Result<Vec<bool>, PgError> {
-    match query_repeats(link, keys, deadline).await {
-        Err(fault) if fault.is_data_exception() => {}
+    match query_repeats(pool, keys, deadline).await {
+        Err(error) if error.is_data_exception() => {}
         result => return result,
     }
     let mut repeats = Vec::with_capacity(keys.len());
     for key in keys {
-        match query_repeats(link, std::slice::from_ref(key), deadline).await {
+        match query_repeats(pool, std::slice::from_ref(key), deadline).await {
             // The server cannot store this key, so no message has it.
-            Err(fault) if fault.is_data_exception() => repeats.push(false),
+            Err(error) if error.is_data_exception() => repeats.push(false),
             result => repeats.extend(result?),
         }
     }
@@ -107,14 +107,14 @@ pub(in crate::postgres) async fn find_repeats(
 }
 
 async fn query_repeats(
-    link: &PoolHandle,
+    pool: &PoolHandle,
     keys: &[IdempotencyKey],
     deadline: Instant,
 ) -> Result<Vec<bool>, PgError> {
     let callers: Vec<String> = keys.iter().map(|key| text::escape(&key.caller).into_owned()).collect();
     let names: Vec<String> = keys.iter().map(|key| text::escape(&key.key).into_owned()).collect();
     let query = || sqlx::query(FIND_KEYS).bind(callers.clone()).bind(names.clone());
-    let results = link.read("looking up idempotency keys", deadline, query).await?;
+    let results = pool.read("looking up idempotency keys", deadline, query).await?;
     let mut first: HashMap<i64, Vec<u8>> = HashMap::new();
     for row in &results {
         first.insert(row::get(row, "ordinal")?, row::get(row, "fingerprint")?);

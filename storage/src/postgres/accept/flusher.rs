@@ -20,7 +20,7 @@ use crate::postgres::error::{PgError, execute_command};
 use crate::postgres::inner::Inner;
 use crate::postgres::load::Load;
 
-/// The pause before a statement is repeated.
+/// The backoff before a statement is repeated.
 const RETRY_BACKOFF_MS: u64 = 50;
 /// How many times a statement is repeated at once: after a collision, with a partition that was missing, or without messages
 /// that the server cannot store.
@@ -45,7 +45,7 @@ async fn flush(inner: &Inner, units: Vec<WriteUnit>) {
             reserve(inner, &mut batch, started);
             write(inner, &mut batch, deadline).await
         }
-        Err(fault) => Err(fault.into_read_error()),
+        Err(error) => Err(error.into_read_error()),
     };
     let unknown = matches!(written, Err(StoreError::Unknown(_)));
     let refused = batch.atomic && batch.has_rejection();
@@ -59,9 +59,9 @@ async fn flush(inner: &Inner, units: Vec<WriteUnit>) {
 
 /// Does what [`enforce_backlog_limits`] does, and refuses messages with an idempotency key that the server cannot even look up.
 async fn admit_rows(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Result<(), PgError> {
-    let Err(fault) = enforce_backlog_limits(inner, batch, deadline).await else { return Ok(()) };
-    if !fault.is_data_exception() || !unstorable::reject_unstorable(inner, batch, &fault, deadline).await? {
-        return Err(fault);
+    let Err(error) = enforce_backlog_limits(inner, batch, deadline).await else { return Ok(()) };
+    if !error.is_data_exception() || !unstorable::reject_unstorable(inner, batch, &error, deadline).await? {
+        return Err(error);
     }
     enforce_backlog_limits(inner, batch, deadline).await
 }
@@ -97,12 +97,12 @@ async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Inst
     }
     // A message that was accepted before is not refused for lack of room.
     let rows: Vec<&PendingRow> = full.iter().filter_map(|(at, _)| batch.rows.get(*at)).collect();
-    let mut lease = inner.work.acquire(deadline).await?;
-    let found = dedup::find_existing(lease.connection(), &rows, inner.ports.node, deadline).await;
-    let mut known = lease.release(found)?;
+    let mut guard = inner.work.acquire(deadline).await?;
+    let found = dedup::find_existing(guard.connection(), &rows, inner.ports.node, deadline).await;
+    let mut existing = guard.release(found)?;
     for (at, bound) in full {
         if let Some(row) = batch.rows.get_mut(at) {
-            row.outcome = Some(known.remove(&row.message.id.0).unwrap_or(RowOutcome::BacklogFull(bound)));
+            row.outcome = Some(existing.remove(&row.message.id.0).unwrap_or(RowOutcome::BacklogFull(bound)));
         }
     }
     Ok(())
@@ -112,7 +112,7 @@ fn message_bytes(message: &NewMessage) -> i64 {
     i64::try_from(message.bytes()).unwrap_or(i64::MAX)
 }
 
-/// Reserves a slot, or room in the broker, for each message that can start at once. The others get their place in the line.
+/// Reserves a slot, or room in the broker, for each message that can start at once. The others get their place in the fair queue.
 fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
     let ports = &inner.ports;
     for row in batch.rows.iter_mut().filter(|row| row.outcome.is_none() && row.message.may_start(now)) {
@@ -121,8 +121,10 @@ fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
             None => row.lease = ports.slots.try_reserve(&row.message.target),
         }
         if row.publish_grace.is_none() && row.lease.is_none() {
-            row.head_start =
-                inner.fair_queues.assign_virtual_time(&row.message, now).map(|place| now.since(place));
+            row.head_start = inner
+                .fair_queues
+                .assign_virtual_time(&row.message, now)
+                .map(|virtual_time| now.since(virtual_time));
         }
     }
 }
@@ -179,17 +181,17 @@ async fn write(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Result<()
 async fn repair(
     inner: &Inner,
     batch: &mut Batch,
-    fault: &PgError,
+    error: &PgError,
     deadline: Instant,
 ) -> Option<Result<(), PgError>> {
-    if fault.is_missing_partition() {
+    if error.is_missing_partition() {
         return Some(make_partitions(inner, batch, deadline).await);
     }
-    if fault.is_data_exception() {
-        let refused = unstorable::reject_unstorable(inner, batch, fault, deadline).await;
+    if error.is_data_exception() {
+        let refused = unstorable::reject_unstorable(inner, batch, error, deadline).await;
         return refused.map(|some| some.then_some(())).transpose();
     }
-    fault.is_transaction_conflict().then_some(Ok(()))
+    error.is_transaction_conflict().then_some(Ok(()))
 }
 
 /// Refuses the units that still wait in the queue, because the server is gone or writes nothing.
@@ -208,15 +210,15 @@ async fn try_write(
     deadline: Instant,
 ) -> Result<(), PgError> {
     let during = "writing messages";
-    let part = inner.shards.acquire();
-    let mut lease = inner.work.acquire_for_accept(deadline).await?;
-    let connection = lease.connection();
+    let shard = inner.shards.acquire();
+    let mut guard = inner.work.acquire_for_accept(deadline).await?;
+    let connection = guard.connection();
     let mut committed = false;
     let work = async {
         if batch.atomic {
             execute_command(connection, during, deadline, "BEGIN").await?;
         }
-        let new = statement::insert(connection, batch.open(), &inner.ports, part.number, deadline).await?;
+        let new = statement::insert(connection, batch.open(), &inner.ports, shard.number, deadline).await?;
         committed = !batch.atomic && !new.is_empty();
         let old: Vec<&PendingRow> = batch.open().filter(|row| !new.contains(&row.message.id.0)).collect();
         let mut outcomes = HashMap::new();
@@ -237,15 +239,15 @@ async fn try_write(
         Ok(outcomes)
     };
     let done = work.await;
-    let closed = if batch.atomic { lease.release_after_transaction(done) } else { lease.release(done) };
+    let closed = if batch.atomic { guard.release_after_transaction(done) } else { guard.release(done) };
     let outcomes = match closed {
         // The new messages are committed. Only looking up the others failed.
-        Err(fault @ (PgError::Rejected { .. } | PgError::Corrupt(_))) if committed => {
-            return Err(PgError::Indeterminate { during, reason: fault.to_string() });
+        Err(error @ (PgError::Rejected { .. } | PgError::Corrupt(_))) if committed => {
+            return Err(PgError::Indeterminate { during, reason: error.to_string() });
         }
         closed => closed?,
     };
-    inner.shards.release(part);
+    inner.shards.release(shard);
     apply_outcomes(batch, outcomes, repeated);
     Ok(())
 }

@@ -34,23 +34,23 @@ struct QueuedUnit {
     ticket: Arc<Ticket>,
 }
 
-/// Splits messages, in order, into parts that are each written in one statement.
+/// Splits messages, in order, into units that are each written in one statement.
 fn split_into_units(messages: Vec<NewMessage>, mode: AcceptMode) -> Vec<(usize, Vec<NewMessage>)> {
     let mut units = Vec::new();
-    let mut part: Vec<NewMessage> = Vec::new();
+    let mut chunk: Vec<NewMessage> = Vec::new();
     let mut bytes = 0;
     for message in messages {
         let size = message.size_hint();
-        let full = part.len() >= MAX_UNIT_ROWS || bytes + size > MAX_FLUSH_BYTES;
-        if mode == AcceptMode::Each && !part.is_empty() && full {
-            units.push((bytes, std::mem::take(&mut part)));
+        let full = chunk.len() >= MAX_UNIT_ROWS || bytes + size > MAX_FLUSH_BYTES;
+        if mode == AcceptMode::Each && !chunk.is_empty() && full {
+            units.push((bytes, std::mem::take(&mut chunk)));
             bytes = 0;
         }
         bytes += size;
-        part.push(message);
+        chunk.push(message);
     }
-    if !part.is_empty() {
-        units.push((bytes, part));
+    if !chunk.is_empty() {
+        units.push((bytes, chunk));
     }
     units
 }
@@ -84,7 +84,7 @@ pub(super) async fn accept(
     let mut unknown = false;
     for one in queued {
         match await_response(inner, one, deadline).await {
-            Ok(part) => results.extend(part),
+            Ok(chunk) => results.extend(chunk),
             Err(error) => {
                 unknown |= matches!(error, StoreError::Unknown(_));
                 failed = failed.filter(|_| !unknown).or(Some(error));

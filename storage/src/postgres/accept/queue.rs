@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::message::NewMessage;
 use hub_core::port::{AcceptRefusal, Accepted, StoreError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 /// Maximum number of rows and bytes in one flush. A larger unit is written alone.
@@ -74,12 +74,8 @@ struct State {
 }
 
 impl WriteQueue {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub(super) fn push(&self, unit: WriteUnit) -> Result<(), StoreError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.closed {
             return Err(StoreError::Unavailable {
                 reason: "the store is stopping".to_owned(),
@@ -106,7 +102,7 @@ impl WriteQueue {
         let mut waited_since = None;
         loop {
             let notified = self.notify.notified();
-            let next = self.state().next_action(waited_since);
+            let next = self.state.lock().next_action(waited_since);
             match next {
                 FlusherAction::Write { units, more } => {
                     if more {
@@ -133,14 +129,14 @@ impl WriteQueue {
 
     /// Removes everything that waits. It will not be written.
     pub(super) fn drain(&self) -> Vec<WriteUnit> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (state.rows, state.bytes) = (0, 0);
         state.units.drain(..).filter(|unit| unit.ticket.try_transition(Ticket::TAKEN)).collect()
     }
 
     /// Stops accepting units; those already waiting are still written.
     pub(in crate::postgres) fn close(&self) {
-        self.state().closed = true;
+        self.state.lock().closed = true;
         self.notify.notify_one();
     }
 }
@@ -149,7 +145,7 @@ impl WriteQueue {
 enum FlusherAction {
     /// Write these units. `more`: others are waiting.
     Write { units: Vec<WriteUnit>, more: bool },
-    /// Let more units accumulate during the current flush. `begun`: the number of flushes started so far.
+    /// Let more units accumulate during the current flush. `flushes_started`: the number of flushes started so far.
     Linger { flushes_started: u64 },
     /// Wait for the first unit.
     Sleep,
@@ -165,13 +161,13 @@ pub(super) struct Flush<'a> {
 
 impl Drop for Flush<'_> {
     fn drop(&mut self) {
-        let mut state = self.queue.state();
+        let mut state = self.queue.state.lock();
         state.flushes_in_flight = state.flushes_in_flight.saturating_sub(1);
     }
 }
 
 impl State {
-    /// `waited_since`: the number of flushes started before the flusher ran out of patience.
+    /// `waited_since`: the number of flushes started before the flusher's linger time ran out.
     fn next_action(&mut self, waited_since: Option<u64>) -> FlusherAction {
         // No flush has started in all that time: the current one is holding up the others.
         let is_stuck = waited_since == Some(self.flushes_started);
@@ -269,9 +265,9 @@ mod tests {
         let first = begins(&queue).expect("nothing is under way");
         push();
         assert!(begins(&queue).is_none(), "waiting units accumulate");
-        queue.state().rows = CONCURRENT_FLUSH_MIN_ROWS;
+        queue.state.lock().rows = CONCURRENT_FLUSH_MIN_ROWS;
         let second = begins(&queue).expect("a crowd");
-        queue.state().rows = 0;
+        queue.state.lock().rows = 0;
         push();
         drop(first);
         assert!(begins(&queue).is_none(), "one is still under way");

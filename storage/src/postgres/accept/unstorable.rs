@@ -24,11 +24,11 @@ pub(super) async fn reject_unstorable(
     let unstorable = if let [only] = *open {
         HashSet::from([only.message.id.0])
     } else {
-        let part = inner.shards.acquire();
-        let mut lease = inner.work.acquire_for_accept(deadline).await?;
-        let found = bisect(lease.connection(), &open, &inner.ports, part.number, deadline).await;
-        let found = lease.release_after_transaction(found)?;
-        inner.shards.release(part);
+        let shard = inner.shards.acquire();
+        let mut guard = inner.work.acquire_for_accept(deadline).await?;
+        let found = bisect(guard.connection(), &open, &inner.ports, shard.number, deadline).await;
+        let found = guard.release_after_transaction(found)?;
+        inner.shards.release(shard);
         found
     };
     if !unstorable.is_empty() {
@@ -46,7 +46,7 @@ async fn bisect(
     connection: &mut PgConnection,
     rows: &[&PendingRow],
     ports: &Ports,
-    part: i64,
+    shard: i64,
     deadline: Instant,
 ) -> Result<HashSet<Uuid>, PgError> {
     let during = "trying to write messages";
@@ -60,10 +60,10 @@ async fn bisect(
         let (first, second) = rows.split_at(rows.len() / 2);
         for half in [first, second] {
             execute_command(connection, during, deadline, "BEGIN").await?;
-            let tried = statement::insert(connection, half.iter().copied(), ports, part, deadline).await;
+            let tried = statement::insert(connection, half.iter().copied(), ports, shard, deadline).await;
             execute_command(connection, during, deadline, "ROLLBACK").await?;
             match tried {
-                Err(fault) if fault.is_data_exception() => failed.push(half),
+                Err(error) if error.is_data_exception() => failed.push(half),
                 tried => drop(tried?),
             }
         }

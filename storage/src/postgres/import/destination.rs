@@ -83,14 +83,14 @@ pub(super) async fn inspect(
     deadline: Instant,
 ) -> Result<DestinationState, PgError> {
     let during = "checking the contents of the database";
-    let there =
+    let tables_exist =
         sqlx::query_as("SELECT to_regclass('store_copy') IS NOT NULL, to_regclass('messages') IS NOT NULL");
-    let (copies, messages): (bool, bool) =
-        with_deadline(during, deadline, there.fetch_one(&mut *connection)).await?;
+    let (has_copy_table, messages): (bool, bool) =
+        with_deadline(during, deadline, tables_exist.fetch_one(&mut *connection)).await?;
     if !messages {
         return Ok(DestinationState::Empty);
     }
-    if copies {
+    if has_copy_table {
         let rows =
             with_deadline(during, deadline, sqlx::query(SELECT_PROGRESS).fetch_all(&mut *connection)).await?;
         if let Some(row) = rows.first() {

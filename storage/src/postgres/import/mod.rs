@@ -1,4 +1,4 @@
-//! Receives a copy of an embedded store. Each part is written in one transaction with its progress. No hub uses the database
+//! Receives a copy of an embedded store. Each batch is written in one transaction with its progress. No hub uses the database
 //! until the copy is finished.
 
 mod destination;
@@ -26,7 +26,7 @@ const SESSION_SETTINGS: &str = "SET statement_timeout = 0; SET idle_in_transacti
      SET client_min_messages = warning; SET timezone = 'UTC'; \
      SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
 
-/// Time limits for connecting, for one part of the copy, and for the migrations and the final counts.
+/// Time limits for connecting, for one batch of the copy, and for the migrations and the final counts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const BATCH_TIMEOUT: Duration = Duration::from_secs(120);
 const LONG_OPERATION_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -54,7 +54,7 @@ pub enum ImportError {
     /// Hubs are connected to it.
     #[error("hubs are using the database: they have {0} open connections")]
     InUse(i64),
-    /// Writing failed. The parts already written stay.
+    /// Writing failed. The batches already written stay.
     #[error("the database failed: {0}")]
     Interrupted(String),
     /// The written data differs from the source.
@@ -63,8 +63,8 @@ pub enum ImportError {
 }
 
 impl From<PgError> for ImportError {
-    fn from(fault: PgError) -> Self {
-        match fault {
+    fn from(error: PgError) -> Self {
+        match error {
             PgError::Corrupt(reason) => Self::Mismatch(reason),
             other => Self::Interrupted(other.to_string()),
         }

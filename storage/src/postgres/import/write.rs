@@ -1,4 +1,4 @@
-//! Writes the parts of a copy, and finishes it.
+//! Writes the batches of a copy, and finishes it.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -37,7 +37,7 @@ const COUNT_ROWS: &str = "SELECT (SELECT count(*) FROM messages) AS messages, (S
 pub(super) struct KnownPartitions(HashSet<i64>);
 
 impl Import {
-    /// Writes one part of the messages.
+    /// Writes one batch of the messages.
     pub(crate) async fn write(&mut self, batch: &Batch) -> Result<(), ImportError> {
         let Some(last) = batch.messages.last() else { return Ok(()) };
         let deadline = self.clock.instant() + BATCH_TIMEOUT;
@@ -76,7 +76,7 @@ impl Import {
         self.commit_batch(done, deadline).await
     }
 
-    /// Writes one part of the keys.
+    /// Writes one batch of the keys.
     pub(crate) async fn write_keys(&mut self, keys: &[StoredKey]) -> Result<(), ImportError> {
         let deadline = self.clock.instant() + BATCH_TIMEOUT;
         self.begin_batch(deadline).await?;

@@ -1,5 +1,5 @@
 -- Claims due messages of several targets. The first message of each priority decides which priority comes next: higher ones go
--- first, but a message rises by one priority for each $6 milliseconds that it waits (`turns` in the core has the full rule).
+-- first, but a message rises by one priority for each $6 milliseconds that it waits (`aging` in the core has the full rule).
 -- Walks the index for each target and priority separately, so that it reads no messages that are not due yet.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now, $6::int8 * interval '1 millisecond' AS lift),
 wants AS MATERIALIZED (

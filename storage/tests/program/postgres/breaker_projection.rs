@@ -1,4 +1,4 @@
-//! Runs the conformance suite of the breaker copies.
+//! Runs the conformance suite of the breaker projection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +83,7 @@ async fn whoever_locks_the_table_holds_up_the_copies_only_for_a_moment() {
     assert!(copies.is_intact(1, 10, deadline()).await.unwrap());
 }
 
-/// The copies have been restored from a backup.
+/// The projection has been restored from a backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_that_was_restored_is_found_out() {
     let db = TestDatabase::with_manual_clock().await;

@@ -1,4 +1,4 @@
-//! Tests of transaction copies: they are written once per state and never replaced by older ones, and open ones are removed
+//! Tests of the transaction projection: its rows are written once per state and never replaced by older ones, and open ones are removed
 //! when the transaction no longer exists.
 
 use std::sync::Arc;
@@ -25,7 +25,7 @@ fn open(number: u64, version: u64) -> Arc<Transaction> {
     })
 }
 
-/// Number, status and version of each copy.
+/// Number, status and version of each row.
 async fn projected_rows(db: &TestDatabase) -> Vec<(i64, String, i64)> {
     let query = "SELECT ('x' || left(replace(id::text, '-', ''), 12))::bit(48)::bigint, status, version \
          FROM transactions ORDER BY id";

@@ -1,4 +1,4 @@
-//! Tests of breaker copies in Redis: the conformance suite, the messages on the channel, and lost data.
+//! Tests of the breaker projection in Redis: the conformance suite, the messages on the channel, and lost data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -156,12 +156,12 @@ async fn each_move_is_told_once_whoever_leads() {
     let mut subscriber = Subscriber::subscribe(place.url(), one.channel()).await;
     let deadline = || ManualClock::default().instant() + Duration::from_secs(60);
     let named = |epoch| ("a".to_owned(), epoch);
-    // Transitions before the first copies are not published.
+    // Transitions before the first entries are not published.
     one.write(vec![with_transitions("a", &[4, 5])], 10, deadline()).await.unwrap();
     one.finish(None, 10, deadline()).await.unwrap();
     one.write(vec![with_transitions("a", &[4, 5, 6, 7])], 11, deadline()).await.unwrap();
     assert_eq!((subscriber.next().await, subscriber.next().await), (named(6), named(7)));
-    // This node dies before it has finished. The next one publishes what is new to the copies, including transitions of new
+    // This node dies before it has finished. The next one publishes what is new to the projection, including transitions of new
     // breakers.
     other
         .write(vec![with_transitions("a", &[4, 5, 6, 7, 8]), with_transitions("b", &[13])], 13, deadline())
@@ -172,7 +172,7 @@ async fn each_move_is_told_once_whoever_leads() {
     one.write(vec![with_transitions("a", &[4, 5, 6, 7, 8])], 12, deadline()).await.unwrap();
     other.write(vec![with_transitions("b", &[13])], 13, deadline()).await.unwrap();
     other.finish(None, 13, deadline()).await.unwrap();
-    // Everything is lost: the copies are written again, and nothing is published twice.
+    // Everything is lost: the entries are written again, and nothing is published twice.
     assert!(other.is_intact(2, 13, deadline()).await.unwrap());
     let _: () =
         connect(place.url()).await.del(&[other.hash(), &format!("{}:mark", other.hash())]).await.unwrap();

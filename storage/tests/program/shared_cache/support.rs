@@ -93,7 +93,7 @@ pub(crate) fn no_refill_rate(burst: u32) -> Rate {
     Rate::every(Duration::from_secs(24 * 3600), burst)
 }
 
-/// The ruling on a demand of the caller `name`.
+/// The result of a demand of the caller `name`.
 pub(crate) async fn take(node: &Handle, name: &str, rate: Rate, permits: u32) -> DemandResult {
     let demand = PermitDemand { key: Key::Caller(name.into()), rate, permits };
     let verdict = node.take_permits(&LimitRequest { caller: Some(demand), ..LimitRequest::default() }).await;
