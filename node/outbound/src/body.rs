@@ -55,7 +55,7 @@ impl Body for RequestBody {
 
 /// How much of the body of a target's response is kept.
 pub const MAX_KEPT_BODY: usize = 1024;
-/// Bodies of up to this length are read to the end, so that the connection can be reused. Answers that count only as a whole,
+/// Bodies of up to this length are read to the end, so that the connection can be reused. Responses that count only as a whole,
 /// such as those of participants, may be this long.
 pub const MAX_DRAINED_BODY: usize = 64 * 1024;
 
@@ -70,20 +70,20 @@ pub enum BodyEnd {
     Failed(TransportError),
 }
 
-/// Reads the response body, and puts its first `keep` bytes into `kept`. Stops after [`MAX_DRAINED_BODY`].
-pub(super) async fn read(mut body: Incoming, keep: usize, kept: &mut BytesMut) -> BodyEnd {
-    let mut seen = 0_usize;
+/// Reads the response body, and puts its first `limit` bytes into `kept`. Stops after [`MAX_DRAINED_BODY`].
+pub(super) async fn read(mut body: Incoming, limit: usize, kept: &mut BytesMut) -> BodyEnd {
+    let mut received = 0_usize;
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else { return BodyEnd::Failed(TransportError::Broken) };
         let Ok(data) = frame.into_data() else { continue };
-        seen = seen.saturating_add(data.len());
-        let remaining = keep.saturating_sub(kept.len()).min(data.len());
+        received = received.saturating_add(data.len());
+        let remaining = limit.saturating_sub(kept.len()).min(data.len());
         kept.extend_from_slice(data.get(..remaining).unwrap_or_default());
-        if seen > MAX_DRAINED_BODY {
+        if received > MAX_DRAINED_BODY {
             break;
         }
     }
-    if seen > keep { BodyEnd::Truncated } else { BodyEnd::Complete }
+    if received > limit { BodyEnd::Truncated } else { BodyEnd::Complete }
 }
 
 /// Undecided: the request has neither left nor been held back.
@@ -93,7 +93,7 @@ const SENT: u8 = 1;
 /// The caller was told that the request has not left.
 const CANCELLED: u8 = 2;
 
-/// Whether a request may have left this machine. The answer is final: if the request has not left when the question is asked, it
+/// Whether a request may have left this machine. The result is final: if the request has not left when a caller checks, it
 /// never will.
 #[derive(Clone, Debug, Default)]
 pub struct SendState(Arc<State>);
@@ -134,6 +134,6 @@ impl SendState {
     /// The first stage that is set is final.
     fn resolve(&self, stage: u8) -> u8 {
         let resolved = self.0.stage.compare_exchange(PENDING, stage, Ordering::AcqRel, Ordering::Acquire);
-        resolved.map_or_else(|known| known, |_| stage)
+        resolved.map_or_else(|earlier| earlier, |_| stage)
     }
 }

@@ -1,31 +1,23 @@
-//! The client: pooled connections, one request, one response read within limits, or a class of failure.
+//! The client: sends one request, and returns its response, read within limits, or a class of failure.
 
-use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::future::BoxFuture;
 use hub_core::delivery::TransportError;
 use hub_core::reloadable::Reloadable;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
-use hyper::http::uri::Authority;
-use hyper::rt::Timer;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::connect::capture_connection;
-use hyper_util::client::legacy::{Builder, Client, ResponseFuture};
-use hyper_util::rt::TokioTimer;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::body::{self, BodyEnd, RequestBody};
 use super::connections::{ConnectionFactory, Connections, DEFAULT_LIFETIMES, Lifetimes};
 use super::connector::ConnectionInfo;
-use super::connector::TimeoutConnector;
 use super::failure::{BuildError, Disposition, classify};
 use super::{Guard, Resolver, SendState};
 
@@ -33,7 +25,7 @@ use super::{Guard, Resolver, SendState};
 const HUB_DEFER: &str = "hub-defer";
 /// How long a body may take if the status alone decides.
 const OPTIONAL_BODY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause before each repeat of a request that the target has not processed, in milliseconds. A target that refuses all of
+/// The backoff before each repeat of a request that the target has not processed, in milliseconds. A target that refuses all of
 /// them counts as unreachable.
 const UNPROCESSED_BACKOFF_MS: [u64; 4] = [0, 10, 50, 250];
 
@@ -66,7 +58,7 @@ impl Options {
         self.build_with_lifetimes(DEFAULT_LIFETIMES, guard, resolver)
     }
 
-    /// A client that trusts its connections for as long as `trust` says.
+    /// A client whose connections have these `lifetimes`.
     pub(super) fn build_with_lifetimes(
         self,
         lifetimes: Lifetimes,
@@ -116,7 +108,7 @@ pub struct CallResponse {
     pub body: Bytes,
 }
 
-/// An answer that counts only if its body can be understood.
+/// A response that counts only if its body can be understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullResponse {
     /// The target's response.
@@ -160,14 +152,14 @@ impl Outbound {
     /// connection: every call of the hub can be repeated, because of its method or its `Idempotency-Key`. A request that an
     /// HTTP/2 target has certainly not processed (`GOAWAY`, `REFUSED_STREAM`) is repeated several times, and counts as not sent.
     ///
-    /// An answer that breaks a rule of HTTP/2 cannot be read, but shows that the request arrived. If the method only reads, the
-    /// request is repeated over HTTP/1.1. Otherwise the call fails, like any other whose answer was lost. The target's next
+    /// A response that breaks a rule of HTTP/2 cannot be read, but shows that the request arrived. If the method only reads, the
+    /// request is repeated over HTTP/1.1. Otherwise the call fails, like any other whose response was lost. The target's next
     /// requests use only HTTP/1.1.
     ///
     /// # Errors
     /// The class of the failure.
-    pub fn call(&self, call: Call) -> BoxFuture<'_, Result<CallResponse, TransportError>> {
-        Box::pin(async move { Ok(self.exchange(call, OPTIONAL_BODY_TIMEOUT).await?.response) })
+    pub async fn call(&self, call: Call) -> Result<CallResponse, TransportError> {
+        Ok(self.exchange(call, OPTIONAL_BODY_TIMEOUT).await?.response)
     }
 
     /// Makes one call like [`Self::call`], for a response whose body counts: the body may use the whole time limit, and the
@@ -175,24 +167,22 @@ impl Outbound {
     ///
     /// # Errors
     /// The class of a failure before there was a status.
-    pub fn call_with_body(&self, call: Call) -> BoxFuture<'_, Result<FullResponse, TransportError>> {
-        Box::pin(self.exchange(call, Duration::MAX))
+    pub async fn call_with_body(&self, call: Call) -> Result<FullResponse, TransportError> {
+        self.exchange(call, Duration::MAX).await
     }
 
     /// Connects to the host of `uri`, and closes the connection.
     ///
     /// # Errors
     /// The class of the failure.
-    pub fn check_connect(&self, uri: Uri, limit: Duration) -> BoxFuture<'_, Result<(), TransportError>> {
-        Box::pin(async move {
-            let guarded = self.connections.get().guarded.clone();
-            let mut connecting = pin!(guarded.clone().connect(uri.clone()));
-            match timeout(limit, &mut connecting).await {
-                Ok(Ok(_stream)) => Ok(()),
-                Ok(Err(failure)) => Err(failure.class()),
-                Err(_) => Err(guarded.timeout_failure(&uri, limit).class()),
-            }
-        })
+    pub async fn check_connect(&self, uri: Uri, limit: Duration) -> Result<(), TransportError> {
+        let guarded = self.connections.get().guarded.clone();
+        let mut connecting = pin!(guarded.clone().connect(uri.clone()));
+        match timeout(limit, &mut connecting).await {
+            Ok(Ok(_stream)) => Ok(()),
+            Ok(Err(failure)) => Err(failure.class()),
+            Err(_) => Err(guarded.timeout_failure(&uri, limit).class()),
+        }
     }
 
     async fn exchange(&self, call: Call, body_timeout: Duration) -> Result<FullResponse, TransportError> {
@@ -201,9 +191,10 @@ impl Outbound {
         let response = match self.send(call, deadline.as_mut()).await? {
             ResponseHead::Parsed(response) => response,
             ResponseHead::StatusOnly(status) => {
-                let answer = CallResponse { status, retry_after: None, deferred: false, body: Bytes::new() };
+                let response =
+                    CallResponse { status, retry_after: None, deferred: false, body: Bytes::new() };
                 let body_end = BodyEnd::Failed(TransportError::Broken);
-                return Ok(FullResponse { response: answer, content_type: None, body_end });
+                return Ok(FullResponse { response, content_type: None, body_end });
             }
         };
         let (mut head, incoming) = response.into_parts();
@@ -217,9 +208,9 @@ impl Outbound {
             () = deadline => BodyEnd::Failed(TransportError::Timeout),
         };
         let deferred = head.status == StatusCode::ACCEPTED && head.headers.contains_key(HUB_DEFER);
-        let answer =
+        let response =
             CallResponse { status: head.status.as_u16(), retry_after, deferred, body: body.freeze() };
-        Ok(FullResponse { response: answer, content_type: head.headers.remove(CONTENT_TYPE), body_end })
+        Ok(FullResponse { response, content_type: head.headers.remove(CONTENT_TYPE), body_end })
     }
 
     /// Sends the request, and again if only the connection was at fault.
@@ -242,8 +233,8 @@ impl Outbound {
             };
             let error = match result {
                 Ok(response) => {
-                    if let Some(record) = response.extensions().get::<Arc<ConnectionInfo>>() {
-                        record.responded();
+                    if let Some(info) = response.extensions().get::<Arc<ConnectionInfo>>() {
+                        info.responded();
                     }
                     if over_http1 {
                         connections.pool.prefer_http1(&call.uri, true);
@@ -252,8 +243,8 @@ impl Outbound {
                 }
                 Err(error) => error,
             };
-            let verdict = classify(&error, &send_state, may_be_http2(&call.uri) && !over_http1);
-            match verdict {
+            let disposition = classify(&error, &send_state, may_be_http2(&call.uri) && !over_http1);
+            match disposition {
                 Disposition::StatusOnly(status) => return Ok(ResponseHead::StatusOnly(status)),
                 Disposition::Unprocessed if may_have_arrived => {
                     back_off(backoff.next(), deadline.as_mut(), TransportError::Broken).await?;
@@ -275,16 +266,16 @@ impl Outbound {
                 Disposition::Failed(_) | Disposition::Retry => return Err(TransportError::Broken),
             }
             if may_have_arrived {
-                // The departure watches only the newest request, so it has to remember this one.
+                // The send state tracks only the newest request, so it has to remember this one.
                 send_state.start();
             }
-            tracing::debug!(target = ?call.uri.authority(), ?verdict, "a request is repeated on a new connection");
+            tracing::debug!(target = ?call.uri.authority(), verdict = ?disposition, "a request is repeated on a new connection");
             sending = connections.pool.send_unpooled(request(&call), over_http1);
         }
     }
 }
 
-/// Waits before a repeat. Returns `failure` if no pause is left, or if the call's time is `over` first.
+/// Waits before a repeat. Returns `failure` if no delay is left, or if the `deadline` comes first.
 async fn back_off(
     delay: Option<Duration>,
     deadline: Pin<&mut Sleep>,
@@ -312,135 +303,6 @@ fn request(call: &Call) -> Request<RequestBody> {
     request
 }
 
-/// Targets are renewed in this many groups, one after the other, so that not all connections are remade at once.
-const SHARDS: u32 = 16;
-
-type HttpClient = Client<TimeoutConnector, RequestBody>;
-
-/// Connections that are kept for later requests, but not forever, so that traffic follows a target whose name moves. Cheap to
-/// clone; clones share them.
-#[derive(Clone, Debug)]
-pub(super) struct Pool(Arc<Shared>);
-
-struct Shared {
-    builder: Builder,
-    connectors: [TimeoutConnector; 2],
-    max_age: Duration,
-    /// These keep no connection.
-    unpooled: Clients,
-    shards: Vec<Mutex<Shard>>,
-    hasher: RandomState,
-}
-
-impl std::fmt::Debug for Shared {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pool").field("groups", &self.shards.len()).finish_non_exhaustive()
-    }
-}
-
-/// Two clients with the same settings, the second of which never uses HTTP/2.
-struct Clients([HttpClient; 2]);
-
-impl Clients {
-    fn new(builder: &Builder, connectors: &[TimeoutConnector; 2]) -> Self {
-        Self(connectors.each_ref().map(|connector| builder.build(connector.clone())))
-    }
-
-    fn send(&self, request: Request<RequestBody>, over_http1: bool) -> ResponseFuture {
-        let Self([usual, http1]) = self;
-        if over_http1 { http1.request(request) } else { usual.request(request) }
-    }
-}
-
-struct Shard {
-    clients: Clients,
-    /// Those of its targets that get requests only over HTTP/1.1.
-    http1_only: Vec<Http1Fallback>,
-    /// After this time, its connections get no more requests.
-    expires_at: Instant,
-}
-
-/// A target that gave an answer in HTTP/2 which cannot be read.
-struct Http1Fallback {
-    target: Authority,
-    /// Whether it has answered over HTTP/1.1. If not, it may know only HTTP/2, which the next connections then use again.
-    confirmed: bool,
-}
-
-pub(super) fn now() -> Instant {
-    TokioTimer::new().now()
-}
-
-impl Pool {
-    /// The second of the `connectors` never uses HTTP/2. `age` is the longest time for which a connection gets requests.
-    pub(super) fn new(builder: Builder, connectors: [TimeoutConnector; 2], max_age: Duration) -> Self {
-        let mut unpooled = builder.clone();
-        unpooled.pool_max_idle_per_host(0);
-        let single = Clients::new(&unpooled, &connectors);
-        let now = now();
-        let shard = |number| {
-            let expires_at = now + max_age * number / SHARDS;
-            Mutex::new(Shard {
-                clients: Clients::new(&builder, &connectors),
-                http1_only: Vec::new(),
-                expires_at,
-            })
-        };
-        let shards = (1..=SHARDS).map(shard).collect();
-        Self(Arc::new(Shared {
-            builder,
-            connectors,
-            max_age,
-            unpooled: single,
-            shards,
-            hasher: RandomState::new(),
-        }))
-    }
-
-    /// Sends a request on an existing connection, or on a new one, and tells whether it can use only HTTP/1.1.
-    fn send(&self, request: Request<RequestBody>) -> (ResponseFuture, bool) {
-        let Some(shard) = self.0.shard(request.uri()) else {
-            return (self.send_unpooled(request, false), false);
-        };
-        let mut shard = shard.lock();
-        let now = now();
-        if shard.expires_at <= now {
-            // Requests under way keep their connections; those that are idle close.
-            shard.clients = Clients::new(&self.0.builder, &self.0.connectors);
-            shard.http1_only.retain(|fallback| fallback.confirmed);
-            shard.expires_at = now + self.0.max_age;
-        }
-        let over_http1 =
-            shard.http1_only.iter().any(|fallback| request.uri().authority() == Some(&fallback.target));
-        (shard.clients.send(request, over_http1), over_http1)
-    }
-
-    /// Sends a request on a new connection of its own.
-    fn send_unpooled(&self, request: Request<RequestBody>, over_http1: bool) -> ResponseFuture {
-        self.0.unpooled.send(request, over_http1)
-    }
-
-    /// Uses only HTTP/1.1 for this target from now on. If it has not answered over that yet, HTTP/2 is tried again once its
-    /// connections are renewed.
-    fn prefer_http1(&self, target: &Uri, confirmed: bool) {
-        let Some((shard, target)) = self.0.shard(target).zip(target.authority()) else { return };
-        let mut shard = shard.lock();
-        let known = shard.http1_only.iter_mut().find(|fallback| fallback.target == *target);
-        match known {
-            Some(fallback) => fallback.confirmed |= confirmed,
-            None => shard.http1_only.push(Http1Fallback { target: target.clone(), confirmed }),
-        }
-    }
-}
-
-impl Shared {
-    fn shard(&self, target: &Uri) -> Option<&Mutex<Shard>> {
-        let shards = u64::try_from(self.shards.len()).ok()?;
-        let number = self.hasher.hash_one(target.authority()).checked_rem(shards)?;
-        self.shards.get(usize::try_from(number).ok()?)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
@@ -463,7 +325,7 @@ mod tests {
         }
     }
 
-    /// New connections, each of which gets requests for at most `age`.
+    /// New connections, each of which gets requests for at most `max_age`.
     fn connections(max_age: Duration) -> Arc<Connections> {
         let lifetimes = Lifetimes { max_age, ..DEFAULT_LIFETIMES };
         let client =
@@ -487,7 +349,7 @@ mod tests {
                 hello[..length].windows(OFFER.len()).any(|part| part == OFFER)
             };
             tokio::select! {
-                answer = connections.pool.send(request(&call)).0 => panic!("{answer:?}"),
+                response = connections.pool.send(request(&call)).0 => panic!("{response:?}"),
                 offered = handshake => assert_eq!(offered, is_offered),
             }
             connections.pool.prefer_http1(&call.uri, true);
@@ -505,8 +367,8 @@ mod tests {
         ] {
             let connections = connections(age);
             connections.pool.prefer_http1(&call.uri, confirmed);
-            // Nothing is sent, because nobody awaits the answer.
-            let (_answer, over_http1) = connections.pool.send(request(&call));
+            // Nothing is sent, because nobody awaits the response.
+            let (_response, over_http1) = connections.pool.send(request(&call));
             assert_eq!(over_http1, expected, "{age:?} {confirmed}");
         }
     }

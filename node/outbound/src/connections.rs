@@ -1,4 +1,4 @@
-//! How connections are made, and how long they are trusted.
+//! How connections are made, and how long they are used.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
-use super::client::Pool;
 use super::connector::{GuardedConnector, TimeoutConnector};
+use super::pool::Pool;
 use super::{Guard, Options, Resolver};
 
-/// How long connections are trusted.
+/// How long connections are used.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lifetimes {
     /// A connection gets requests for at most this long. After that, the target's name is looked up again.
@@ -44,11 +44,11 @@ pub(super) struct Connections {
 impl ConnectionFactory {
     /// No connection is made yet.
     pub(super) fn connections(&self, connect_timeout_ms: u32) -> Connections {
-        let limit = Duration::from_millis(u64::from(connect_timeout_ms));
-        let guarded = GuardedConnector::new(Arc::clone(&self.resolver), Arc::clone(&self.guard), limit);
+        let timeout = Duration::from_millis(u64::from(connect_timeout_ms));
+        let guarded = GuardedConnector::new(Arc::clone(&self.resolver), Arc::clone(&self.guard), timeout);
         let https =
             || HttpsConnectorBuilder::new().with_tls_config(self.tls.clone()).https_or_http().enable_http1();
-        let usual = https().enable_http2().wrap_connector(guarded.clone());
+        let negotiated = https().enable_http2().wrap_connector(guarded.clone());
         // It offers no protocol in the handshake, so servers expect HTTP/1.1.
         let http1 = https().wrap_connector(guarded.clone());
         let mut builder = Client::builder(TokioExecutor::new());
@@ -66,7 +66,8 @@ impl ConnectionFactory {
             .http1_allow_spaces_after_header_name_in_responses(true)
             .http1_allow_obsolete_multiline_headers_in_responses(true)
             .http1_ignore_invalid_headers_in_responses(true);
-        let connectors = [usual, http1].map(|https| TimeoutConnector::new(https, guarded.clone(), limit));
+        let connectors =
+            [negotiated, http1].map(|https| TimeoutConnector::new(https, guarded.clone(), timeout));
         let pool = Pool::new(builder, connectors, self.lifetimes.max_age);
         Connections { pool, guarded }
     }

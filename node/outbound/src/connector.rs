@@ -35,12 +35,12 @@ pub(super) struct GuardedConnector {
 
 impl std::fmt::Debug for GuardedConnector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Guarded").field("limit", &self.timeout).finish_non_exhaustive()
+        f.debug_struct("GuardedConnector").field("timeout", &self.timeout).finish_non_exhaustive()
     }
 }
 
 impl GuardedConnector {
-    /// `limit` is shared by the permitted addresses of one name.
+    /// `timeout` is shared by the permitted addresses of one name.
     pub(super) fn new(resolver: Arc<dyn Resolver>, guard: Arc<dyn Guard>, timeout: Duration) -> Self {
         Self { dns: SharedResolver::new(resolver), guard, timeout }
     }

@@ -136,8 +136,8 @@ impl Delivery<'_> {
 }
 
 /// Adds headers that a service asked for. They were checked when it registered.
-pub fn add_service_headers(headers: &mut HeaderMap, asked: &[(Arc<str>, Arc<str>)]) {
-    for (name, value) in asked {
+pub fn add_service_headers(headers: &mut HeaderMap, service_headers: &[(Arc<str>, Arc<str>)]) {
+    for (name, value) in service_headers {
         if let (Ok(name), Some(value)) = (HeaderName::from_bytes(name.as_bytes()), header(value)) {
             headers.insert(name, value);
         }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::client::now;
+use super::pool::now;
 
 /// Why a name has no address.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -44,13 +44,13 @@ type LookupResult = Result<Vec<SocketAddr>, ResolveError>;
 /// A host and its port.
 type HostPort = (Box<str>, u16);
 
-/// A look-up under way, or one whose answer nobody has taken.
+/// A look-up under way, or one whose result nobody has taken.
 struct Lookup {
     started_at: Instant,
     result: Shared<BoxFuture<'static, LookupResult>>,
 }
 
-/// After this time, a look-up is no longer joined, because its answer may be this old.
+/// After this time, a look-up is no longer joined, because its result may be this old.
 const MAX_SHARED_LOOKUP_AGE: Duration = Duration::from_secs(30);
 
 /// Resolves names, and tells "no such name" (the target's fault) from "no answer" (ours).
@@ -70,16 +70,16 @@ impl SharedResolver {
 
     pub(super) async fn resolve(&self, host: &str, port: u16) -> LookupResult {
         let name: HostPort = (host.into(), port);
-        let response = self.join(&name);
-        let found = response.clone().await;
+        let result = self.join(&name);
+        let found = result.clone().await;
         let mut running = self.running.lock();
-        if running.get(&name).is_some_and(|lookup| lookup.result.ptr_eq(&response)) {
+        if running.get(&name).is_some_and(|lookup| lookup.result.ptr_eq(&result)) {
             running.remove(&name);
         }
         found
     }
 
-    /// The answer of the look-up under way, or of a new one.
+    /// The result of the look-up under way, or of a new one.
     fn join(&self, name: &HostPort) -> Shared<BoxFuture<'static, LookupResult>> {
         let now = now();
         let mut running = self.running.lock();
@@ -87,8 +87,8 @@ impl SharedResolver {
         let lookup = running.entry(name.clone()).or_insert_with(|| {
             let resolver = Arc::clone(&self.resolver);
             let (host, port) = name.clone();
-            let response = async move { resolver.resolve(&host, port).await }.boxed().shared();
-            Lookup { started_at: now, result: response }
+            let result = async move { resolver.resolve(&host, port).await }.boxed().shared();
+            Lookup { started_at: now, result }
         });
         lookup.result.clone()
     }
@@ -133,12 +133,12 @@ async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut task = JoinSet::new();
     task.spawn(async move {
         let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;
-        let look = move || -> io::Result<Vec<SocketAddr>> {
-            // The thread keeps it, even if nobody waits for the answer any more.
+        let resolve = move || -> io::Result<Vec<SocketAddr>> {
+            // The thread keeps it, even if nobody waits for the result any more.
             let _permit = permit;
             Ok((host.as_str(), port).to_socket_addrs()?.collect())
         };
-        tokio::task::spawn_blocking(look).await?
+        tokio::task::spawn_blocking(resolve).await?
     });
     let Some(found) = task.join_next().await else { return Err(io::ErrorKind::Interrupted.into()) };
     found?

@@ -1,4 +1,4 @@
-//! Why there was no answer, sorted into the domain's classes.
+//! Why there was no response, sorted into the domain's classes.
 
 use std::error::Error;
 use std::io;
@@ -46,8 +46,8 @@ impl ConnectFailure {
     /// The failure to report after one address of a name has failed with `self` and another with `next`. A machine without IPv6
     /// cannot use some addresses, whatever the target does: that does not excuse a target that failed at the others.
     pub(super) fn combine(self, next: Self) -> Self {
-        let is_excuse = next.class() == TransportError::Local && !matches!(self, Self::Forbidden);
-        if is_excuse { self } else { next }
+        let keep_first = next.class() == TransportError::Local && !matches!(self, Self::Forbidden);
+        if keep_first { self } else { next }
     }
 
     pub(super) fn class(&self) -> TransportError {
@@ -67,8 +67,8 @@ impl ConnectFailure {
 
 /// Errors of this machine, not of the target: out of file descriptors, buffers, memory or local ports.
 fn is_local_error(error: &io::Error) -> bool {
-    let is_local = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
-    error.raw_os_error().is_some_and(|code| is_local.iter().any(|errno| errno.raw_os_error() == code))
+    let local_errors = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
+    error.raw_os_error().is_some_and(|code| local_errors.iter().any(|errno| errno.raw_os_error() == code))
 }
 
 /// What is wrong with the target's certificate, if that is why the handshake failed.
@@ -101,12 +101,12 @@ pub(super) enum Disposition {
     Unprocessed,
     /// The connection ended for reasons of its own: the request may be sent again on a new one.
     Retry,
-    /// The answer breaks a rule of HTTP/2, such as a header name in upper case, and nothing of it can be read. HTTP/1.1 is more
+    /// The response breaks a rule of HTTP/2, such as a header name in upper case, and nothing of it can be read. HTTP/1.1 is more
     /// tolerant.
     InvalidHttp2,
     /// The target answered with this status. The rest of the head is malformed.
     StatusOnly(u16),
-    /// There is no answer.
+    /// There is no response.
     Failed(TransportError),
 }
 
@@ -123,9 +123,9 @@ pub(super) fn classify(error: &legacy::Error, send_state: &SendState, may_be_htt
         return Disposition::Failed(TransportError::Connect);
     }
     let Some(connected) = error.connect_info() else { return Disposition::Failed(TransportError::Broken) };
-    let mut known = Extensions::new();
-    connected.get_extras(&mut known);
-    let Some(info) = known.get::<Arc<ConnectionInfo>>() else {
+    let mut extensions = Extensions::new();
+    connected.get_extras(&mut extensions);
+    let Some(info) = extensions.get::<Arc<ConnectionInfo>>() else {
         return Disposition::Failed(TransportError::Broken);
     };
     if connected.is_negotiated_h2() {

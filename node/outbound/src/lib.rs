@@ -9,6 +9,7 @@ mod dns;
 mod failure;
 mod guard;
 mod participant_response;
+mod pool;
 mod retry_after;
 mod spans;
 

@@ -1,4 +1,4 @@
-//! Turns a call to a transaction's participant into an HTTP request, and the response into an answer that the domain understands.
+//! Turns a call to a transaction's participant into an HTTP request, and the response into a result that the domain understands.
 
 use std::time::Duration;
 
@@ -174,7 +174,7 @@ pub fn check_back_request(
     })
 }
 
-/// Turns the response, or the failure, into an answer that the domain understands.
+/// Turns the response, or the failure, into a result that the domain understands.
 #[must_use]
 pub fn parse_response(full_response: &Result<FullResponse, TransportError>) -> transaction::CallResult {
     match full_response {

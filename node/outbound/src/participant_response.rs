@@ -1,5 +1,5 @@
-//! The meaning of a participant's answer, from its status, type and body. Participants are written in every language, so a
-//! clear answer is understood in any form, and an unclear one is never taken for a yes.
+//! The meaning of a participant's response, from its status, type and body. Participants are written in every language, so a
+//! clear response is understood in any form, and an unclear one is never taken for a yes.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use super::{BodyEnd, MAX_DRAINED_BODY};
 
-/// Reads an answer. An empty body, plain text and JSON without a state have no meaning: only the status counts then.
+/// Interprets a response. An empty body, plain text and JSON without a state have no meaning: only the status counts then.
 pub(super) fn interpret(
     status: u16,
     content_type: Option<&str>,
@@ -40,7 +40,7 @@ pub(super) fn interpret(
         }
         None => CallResult::Response {
             status,
-            state: parsed.standing,
+            state: parsed.state,
             reason: parsed.reason.as_deref().map(|reason| truncate(reason).into()),
         },
     }
@@ -54,7 +54,7 @@ fn truncate(text: &str) -> &str {
 /// The contents of a body.
 #[derive(Debug, Default)]
 struct ParsedBody {
-    standing: Option<BranchState>,
+    state: Option<BranchState>,
     reason: Option<String>,
     /// The part of it that makes no sense.
     unrecognized: Option<String>,
@@ -73,17 +73,17 @@ impl ParsedBody {
             self.reason = Some(text);
         } else if is("state") || is("vote") {
             let yes = is("vote") && text.eq_ignore_ascii_case("yes");
-            let standing = if yes { Some(BranchState::Prepared) } else { BranchState::from_name(&text) };
-            match (standing, self.standing) {
+            let state = if yes { Some(BranchState::Prepared) } else { BranchState::from_name(&text) };
+            match (state, self.state) {
                 (None, _) => {
                     self.unrecognized =
-                        Some(format!("the {} {:?}", name.to_ascii_lowercase(), truncate(&text)))
+                        Some(format!("the {} {:?}", name.to_ascii_lowercase(), truncate(&text)));
                 }
-                (Some(standing), Some(other)) if standing != other => {
+                (Some(state), Some(other)) if state != other => {
                     self.unrecognized =
-                        Some(format!("two states, {} and {}", other.as_str(), standing.as_str()));
+                        Some(format!("two states, {} and {}", other.as_str(), state.as_str()));
                 }
-                (standing, _) => self.standing = standing,
+                (state, _) => self.state = state,
             }
         }
     }
@@ -124,7 +124,7 @@ fn parse_word(text: &str) -> ParsedBody {
     if ["no", "false"].iter().any(|no| text.eq_ignore_ascii_case(no)) {
         return ParsedBody::unrecognized(format!("{text:?}"));
     }
-    ParsedBody { standing: BranchState::from_name(text), ..ParsedBody::default() }
+    ParsedBody { state: BranchState::from_name(text), ..ParsedBody::default() }
 }
 
 /// The text of a string, or another value as it was written; `None` if there is none.
@@ -192,7 +192,7 @@ mod tests {
     const JSON: Option<&str> = Some("application/json; charset=utf-8");
     const HTML: Option<&str> = Some("text/html");
 
-    /// What follows from it as an answer to `prepare`, and to `commit`.
+    /// What follows from it as a response to `prepare`, and to `commit`.
     fn follows(response: &CallResult) -> (String, &'static str) {
         let vote = match response.to_prepare() {
             Prepared::Voted(Vote::Prepared) => "yes".to_owned(),

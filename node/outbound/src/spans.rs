@@ -13,8 +13,8 @@ pub fn trace_request(span: &dyn Span, call: &Call) {
     span.set("http.request.method", call.method.as_str().into());
     span.set("url.full", call.uri.to_string().into());
     span.set("server.address", call.uri.host().unwrap_or_default().into());
-    let usual = if call.uri.scheme_str() == Some("https") { 443 } else { 80 };
-    let port = call.uri.port_u16().unwrap_or(usual);
+    let default_port = if call.uri.scheme_str() == Some("https") { 443 } else { 80 };
+    let port = call.uri.port_u16().unwrap_or(default_port);
     span.set("server.port", i64::from(port).into());
 }
 

@@ -43,7 +43,7 @@ struct Receiver {
 }
 
 impl Receiver {
-    async fn start(then: Behavior) -> Self {
+    async fn start(behavior: Behavior) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let connections = Arc::<AtomicUsize>::default();
@@ -55,7 +55,7 @@ impl Receiver {
             let mut open = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 connected.fetch_add(1, Ordering::SeqCst);
-                open.spawn(serve(stream, then.clone(), Arc::clone(&asked)));
+                open.spawn(serve(stream, behavior.clone(), Arc::clone(&asked)));
             }
         });
         Self { address, connections, requests, _tasks: tasks }
@@ -66,10 +66,10 @@ impl Receiver {
     }
 }
 
-async fn serve(mut stream: TcpStream, then: Behavior, requests: Arc<AtomicUsize>) {
+async fn serve(mut stream: TcpStream, behavior: Behavior, requests: Arc<AtomicUsize>) {
     while read_request(&mut stream).await {
         requests.fetch_add(1, Ordering::SeqCst);
-        match &then {
+        match &behavior {
             Behavior::Answer(bytes) => {
                 if stream.write_all(bytes).await.is_err() {
                     return;
@@ -189,7 +189,7 @@ async fn keeps_a_kib_of_a_long_answer_and_gives_the_connection_up() {
 async fn hears_a_long_answer_whole_and_says_when_it_is_not() {
     let head = "HTTP/1.1 200 OK\r\ncontent-type: text/x\r\ncontent-length: 9\r\n\r\nhalf".to_owned();
     let whole = Behavior::Answer(ok(&vec![b'x'; MAX_DRAINED_BODY]));
-    for (then, body_limit, body, body_end) in [
+    for (behavior, body_limit, body, body_end) in [
         (whole.clone(), MAX_DRAINED_BODY, MAX_DRAINED_BODY, BodyEnd::Complete),
         (whole, MAX_KEPT_BODY, MAX_KEPT_BODY, BodyEnd::Truncated),
         (
@@ -206,7 +206,7 @@ async fn hears_a_long_answer_whole_and_says_when_it_is_not() {
         ),
         (Behavior::Answer(head.into()), MAX_DRAINED_BODY, 4, BodyEnd::Failed(TransportError::Timeout)),
     ] {
-        let receiver = Receiver::start(then).await;
+        let receiver = Receiver::start(behavior).await;
         let is_late = body_end == BodyEnd::Failed(TransportError::Timeout);
         let limit = if is_late { Duration::from_millis(300) } else { LONG_TIMEOUT };
         let full_response =

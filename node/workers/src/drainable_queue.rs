@@ -33,9 +33,9 @@ impl DrainableQueue {
 
     /// The signal for the dispatcher when a drain starts or ends; `None` if nothing changes for it.
     fn on_drain_change(&self, drains: bool) -> Option<QueueSignal> {
-        let turned = self.paused.swap(drains, Ordering::AcqRel) != drains;
-        let told = turned && self.started.load(Ordering::Acquire);
-        told.then_some(if drains { QueueSignal::Stopped } else { QueueSignal::Started })
+        let has_changed = self.paused.swap(drains, Ordering::AcqRel) != drains;
+        let must_signal = has_changed && self.started.load(Ordering::Acquire);
+        must_signal.then_some(if drains { QueueSignal::Stopped } else { QueueSignal::Started })
     }
 
     /// Passes a signal on to the dispatcher, or drops it. Dropped work is requested again at the next start.

@@ -14,8 +14,8 @@ pub(crate) fn hit(point: &str) {
     static PLAN: OnceLock<Option<(String, u64)>> = OnceLock::new();
     static VISITS: AtomicU64 = AtomicU64::new(0);
     let plan = PLAN.get_or_init(|| {
-        let said = std::env::var(ENV_VAR).ok()?;
-        let (point, visits) = said.split_once('=')?;
+        let value = std::env::var(ENV_VAR).ok()?;
+        let (point, visits) = value.split_once('=')?;
         Some((point.to_owned(), visits.parse().ok()?))
     });
     let Some((planned, visits)) = plan else { return };

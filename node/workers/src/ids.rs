@@ -38,10 +38,6 @@ impl Ids {
         fill(&mut seed);
         Self { state: Mutex::new(State { random: SmallRng::from_seed(seed), millis: 0, tail: 0 }) }
     }
-
-    fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
-        act(&mut self.state.lock())
-    }
 }
 
 impl State {
@@ -76,15 +72,15 @@ impl State {
 
 impl IdSource for Ids {
     fn message_id(&self, now: Timestamp) -> MessageId {
-        MessageId(self.with(|state| state.next(now)))
+        MessageId(self.state.lock().next(now))
     }
 
     fn request_id(&self) -> RequestId {
-        RequestId(Builder::from_random_bytes(self.with(|state| state.random.random())).into_uuid())
+        RequestId(Builder::from_random_bytes(self.state.lock().random.random()).into_uuid())
     }
 
     fn random_below(&self, bound: u64) -> u64 {
-        if bound == 0 { 0 } else { self.with(|state| state.random.random_range(0..bound)) }
+        if bound == 0 { 0 } else { self.state.lock().random.random_range(0..bound) }
     }
 
     fn fill_secret(&self, bytes: &mut [u8]) {
@@ -123,10 +119,11 @@ mod tests {
     #[test]
     fn the_tail_never_spills_into_the_version() {
         let ids = Ids::new();
-        ids.with(|state| {
+        {
+            let mut state = ids.state.lock();
             state.millis = 5;
             state.tail = (1 << TAIL_BITS) - 1;
-        });
+        }
         let id = ids.message_id(Timestamp::from_millis(5)).0;
         assert_eq!((id.as_u128() >> 80, id.get_version_num()), (6, 7));
     }

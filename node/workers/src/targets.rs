@@ -34,13 +34,13 @@ pub struct TargetPolicy {
     members: watch::Receiver<State>,
     /// The addresses of nodes that have a name, as [`Self::spawn_resolver`] last found them.
     resolved: Reloadable<BTreeMap<String, Vec<IpAddr>>>,
-    /// The places of the members, as they were last parsed.
+    /// The URLs of the members, as they were last parsed.
     member_urls: Reloadable<Vec<MemberUrls>>,
 }
 
 /// The addresses at which a node is reached.
 struct MemberUrls {
-    of: Member,
+    member: Member,
     /// For clients.
     rest: Option<TargetUrl>,
     /// For other nodes.
@@ -48,9 +48,9 @@ struct MemberUrls {
 }
 
 impl MemberUrls {
-    fn of(member: &Member) -> Self {
+    fn parse(member: &Member) -> Self {
         let raft = format!("http://{}", member.raft_addr).parse().ok();
-        Self { of: member.clone(), rest: member.rest_url.parse().ok(), raft }
+        Self { member: member.clone(), rest: member.rest_url.parse().ok(), raft }
     }
 }
 
@@ -77,14 +77,14 @@ impl TargetPolicy {
         Self { allowed, own_ports, members, resolved: BTreeMap::new().into(), member_urls: Vec::new().into() }
     }
 
-    /// The places of all members. Each registration needs them, so they are parsed only after a change.
+    /// The URLs of all members. Each registration needs them, so they are parsed only after a change.
     fn member_urls(&self) -> Arc<Vec<MemberUrls>> {
         let known = self.member_urls.get();
         let state = self.members.borrow();
-        if known.iter().map(|urls| &urls.of).eq(state.members.values()) {
+        if known.iter().map(|urls| &urls.member).eq(state.members.values()) {
             return known;
         }
-        self.member_urls.set(state.members.values().map(MemberUrls::of).collect());
+        self.member_urls.set(state.members.values().map(MemberUrls::parse).collect());
         self.member_urls.get()
     }
 

@@ -59,9 +59,9 @@ impl SelfSigned {
 }
 
 /// How a client reacts to the certificate of `host`.
-async fn call_host(own: &SelfSigned, client: &Outbound, host: &str) -> Result<u16, TransportError> {
+async fn call_host(self_signed: &SelfSigned, client: &Outbound, host: &str) -> Result<u16, TransportError> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let acceptor = own.acceptor(&["http/1.1"]);
+    let acceptor = self_signed.acceptor(&["http/1.1"]);
     let uri = format!("https://{host}:{}/", listener.local_addr().unwrap().port()).parse().unwrap();
     let mut server = JoinSet::new();
     server.spawn(async move {
@@ -93,13 +93,16 @@ async fn a_server_whose_own_certificate_is_named_is_trusted() {
 #[tokio::test]
 async fn it_says_what_is_wrong_with_a_certificate() {
     let trusted = SelfSigned::new(|_| {});
-    for (own, client, fault) in [
+    for (self_signed, client, fault) in [
         (SelfSigned::new(|_| {}), trusted.client(), CertificateFault::UnknownIssuer),
         (SelfSigned::new(|_| {}), client(), CertificateFault::UnknownIssuer),
     ] {
-        assert_eq!(call_host(&own, &client, "127.0.0.1").await, Err(TransportError::Certificate(fault)));
+        assert_eq!(
+            call_host(&self_signed, &client, "127.0.0.1").await,
+            Err(TransportError::Certificate(fault))
+        );
     }
-    for (own, fault) in [
+    for (self_signed, fault) in [
         (SelfSigned::new(|params| params.not_after = date_time_ymd(2001, 1, 1)), CertificateFault::Expired),
         (
             SelfSigned::new(|params| params.not_before = date_time_ymd(4000, 1, 1)),
@@ -107,7 +110,7 @@ async fn it_says_what_is_wrong_with_a_certificate() {
         ),
     ] {
         assert_eq!(
-            call_host(&own, &own.client(), "127.0.0.1").await,
+            call_host(&self_signed, &self_signed.client(), "127.0.0.1").await,
             Err(TransportError::Certificate(fault))
         );
     }

@@ -109,9 +109,9 @@ async fn a_connection_that_is_given_up_in_good_order_costs_no_attempt() {
     /// Settings, and `GOAWAY` without an error: no request was processed.
     const GOAWAY_FRAMES: [u8; 26] =
         [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    let own = SelfSigned::new(|_| {});
+    let self_signed = SelfSigned::new(|_| {});
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let acceptor = own.acceptor(&["h2"]);
+    let acceptor = self_signed.acceptor(&["h2"]);
     let uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
     let mut server = JoinSet::new();
     server.spawn(async move {
@@ -129,14 +129,14 @@ async fn a_connection_that_is_given_up_in_good_order_costs_no_attempt() {
     });
     let mut call = call(uri, LONG_TIMEOUT);
     call.headers.insert("idempotency-key", HeaderValue::from_static("one"));
-    assert_eq!(own.client().call(call).await.map(|response| response.status), Ok(200));
+    assert_eq!(self_signed.client().call(call).await.map(|response| response.status), Ok(200));
 }
 
 #[tokio::test]
 async fn a_connection_that_has_died_in_silence_is_replaced() {
-    let own = SelfSigned::new(|_| {});
+    let self_signed = SelfSigned::new(|_| {});
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let acceptor = own.acceptor(&["h2"]);
+    let acceptor = self_signed.acceptor(&["h2"]);
     let uri: Uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
     let dies = Arc::new(Notify::new());
     let mut server = JoinSet::new();
@@ -156,8 +156,8 @@ async fn a_connection_that_has_died_in_silence_is_replaced() {
             kept.push(connection);
         }
     });
-    let client =
-        own.client_with_lifetimes(Lifetimes { keep_alive: Duration::from_millis(400), ..LONG_LIFETIMES });
+    let client = self_signed
+        .client_with_lifetimes(Lifetimes { keep_alive: Duration::from_millis(400), ..LONG_LIFETIMES });
     for _ in 0..2 {
         assert_eq!(
             client.call(call(uri.clone(), LONG_TIMEOUT)).await.map(|response| response.status),

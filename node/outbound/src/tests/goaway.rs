@@ -34,10 +34,10 @@ struct Target {
 
 impl Target {
     async fn new() -> Self {
-        let own = SelfSigned::new(|_| {});
+        let self_signed = SelfSigned::new(|_| {});
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
-        Self { listener, acceptor: own.acceptor(&["h2"]), uri, client: own.client() }
+        Self { listener, acceptor: self_signed.acceptor(&["h2"]), uri, client: self_signed.client() }
     }
 
     async fn accept(&self) -> tokio_rustls::server::TlsStream<TcpStream> {

@@ -1,4 +1,4 @@
-//! Answers that real servers give on a bad day, and how each caller in the hub interprets them.
+//! Responses that real servers give on a bad day, and how each caller in the hub interprets them.
 
 use hub_core::delivery::{AttemptResult, RetryPolicy, TargetResponse};
 use hub_core::time::Timestamp;
@@ -11,7 +11,7 @@ use super::*;
 use crate::connections::Lifetimes;
 use crate::participant;
 
-/// What the server does after its answer.
+/// What the server does after its response.
 #[derive(Clone, Copy, Debug)]
 enum AfterResponse {
     Stay,
@@ -34,7 +34,7 @@ enum Caller {
 impl Caller {
     const ALL: [Self; 4] = [Self::Delivery, Self::HealthCheck, Self::Participant, Self::HeldMessage];
 
-    /// The body of a good answer to this caller.
+    /// The body of a good response to this caller.
     const fn body(self) -> &'static str {
         match self {
             Self::Delivery | Self::HealthCheck => "fine",
@@ -43,7 +43,7 @@ impl Caller {
         }
     }
 
-    /// Makes a call, and returns how the caller interprets the answer.
+    /// Makes a call, and returns how the caller interprets the response.
     async fn interpret(self, client: &Outbound, uri: Uri, limit: Duration) -> &'static str {
         let call = match self {
             Self::Delivery | Self::Participant => call(uri, limit),
@@ -87,7 +87,7 @@ impl Caller {
     }
 }
 
-/// Answers every request with `answer`, in which `{body}` and `{length}` stand for those of a good answer.
+/// Answers every request with `answer`, in which `{body}` and `{length}` stand for those of a good response.
 async fn serve(caller: Caller, response: &str, then: AfterResponse) -> (Uri, JoinSet<()>) {
     let body = caller.body();
     let response = response.replace("{body}", body).replace("{length}", &body.len().to_string());
@@ -222,7 +222,7 @@ async fn every_caller_makes_the_best_of_an_odd_answer() {
     assert!(rows.len() >= 30);
 }
 
-/// The answer 200 in HTTP/2, with one header and without a body.
+/// The response 200 in HTTP/2, with one header and without a body.
 fn http2_response(name: &str, value: &str) -> Vec<u8> {
     const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     // `:status: 200`, and the mark of a header that is written out.
@@ -241,9 +241,9 @@ fn http2_response(name: &str, value: &str) -> Vec<u8> {
 #[tokio::test]
 async fn an_answer_that_http2_does_not_allow_is_asked_for_again_over_http1() {
     for (name, value) in [("X-Odd", "1"), ("x-odd", "\u{1}"), ("connection", "close")] {
-        let own = SelfSigned::new(|_| {});
+        let self_signed = SelfSigned::new(|_| {});
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let acceptor = own.acceptor(&["h2", "http/1.1"]);
+        let acceptor = self_signed.acceptor(&["h2", "http/1.1"]);
         let uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
         let mut server = JoinSet::new();
         server.spawn(async move {
@@ -263,7 +263,7 @@ async fn an_answer_that_http2_does_not_allow_is_asked_for_again_over_http1() {
         let mut call = Call { method: Method::GET, body: Bytes::new(), ..call(uri, LONG_TIMEOUT) };
         call.headers.insert("idempotency-key", HeaderValue::from_static("one"));
         assert_eq!(
-            own.client().call(call).await.map(|response| response.status),
+            self_signed.client().call(call).await.map(|response| response.status),
             Ok(200),
             "{name}: {value:?}"
         );
@@ -272,9 +272,9 @@ async fn an_answer_that_http2_does_not_allow_is_asked_for_again_over_http1() {
 
 #[tokio::test]
 async fn a_message_whose_http2_answer_cannot_be_read_is_left_to_the_next_attempt() {
-    let own = SelfSigned::new(|_| {});
+    let self_signed = SelfSigned::new(|_| {});
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let acceptor = own.acceptor(&["h2", "http/1.1"]);
+    let acceptor = self_signed.acceptor(&["h2", "http/1.1"]);
     let uri: Uri = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
     let mut server = JoinSet::new();
     server.spawn(async move {
@@ -289,8 +289,8 @@ async fn a_message_whose_http2_answer_cannot_be_read_is_left_to_the_next_attempt
             second.flush().await.unwrap();
         }
     });
-    let client =
-        own.client_with_lifetimes(Lifetimes { max_age: Duration::from_secs(3_600), ..LONG_LIFETIMES });
+    let client = self_signed
+        .client_with_lifetimes(Lifetimes { max_age: Duration::from_secs(3_600), ..LONG_LIFETIMES });
     assert_eq!(client.call(call(uri.clone(), LONG_TIMEOUT)).await, Err(TransportError::Broken));
     for _ in 0..3 {
         assert_eq!(

@@ -8,13 +8,14 @@ use hub_core::time::ClockSample;
 
 use super::{HubClock, implausible_clock};
 
-/// The pause before the clock is read again.
+/// How often the clock is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest wait. A machine without a network may never learn the date, and its services need the hub all the same.
 pub const DATE_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// While this node `is_alone`, waits for a clock that can be right, and reports the reason to `say`. A message accepted earlier
-/// would expire too soon, because hub time jumps once the clock is set. A node with others does not wait: they may need it.
+/// While this node `is_alone`, waits for a clock that can be right, and reports the reason to `report`. A message accepted
+/// earlier would expire too soon, because hub time jumps once the clock is set. A node with others does not wait: they may need
+/// it.
 pub async fn wait_for_date(
     clock: &HubClock,
     node: NodeId,

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::HubClock;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
-/// See the module.
+/// Advances hub time whenever an entry is applied.
 pub struct ClockFollower {
     /// The control state.
     pub state: watch::Receiver<State>,

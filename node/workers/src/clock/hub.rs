@@ -73,7 +73,7 @@ impl HubClock {
     /// Once settled, it also never goes back before a time already returned; until then, a clock that was wrong at the start may
     /// be set back.
     pub fn reset(&self, samples: &[ClockSample], floor: Timestamp) -> Vec<SkewedClock> {
-        let _change = self.write_lock.lock();
+        let _guard = self.write_lock.lock();
         let since_boot = self.source.since_boot();
         let before = self.settled.load(Ordering::Acquire).then(|| ClockState::clone(&self.time.load()));
         let last_returned =
@@ -83,11 +83,11 @@ impl HubClock {
         let mut clock = LeaderClock::start(samples, floor, since_boot);
         let off = clock.adjust(samples, since_boot);
         self.measure_lead(&clock, samples, since_boot);
-        let begun = before.map_or_else(
+        let restarted = before.map_or_else(
             || ClockState::new(clock.clone()),
             |before| ClockState { clock: clock.clone(), ..before },
         );
-        self.time.store(Arc::new(begun));
+        self.time.store(Arc::new(restarted));
         if samples.len() > 1 {
             self.settle();
         }
@@ -107,7 +107,7 @@ impl HubClock {
 
     /// Adjusts hub time towards the median of a round of samples. Returns the nodes whose clocks are too far off.
     pub fn adjust(&self, samples: &[ClockSample]) -> Vec<SkewedClock> {
-        let _change = self.write_lock.lock();
+        let _guard = self.write_lock.lock();
         let mut time = ClockState::clone(&self.time.load());
         let since_boot = self.source.since_boot();
         // While no clock can be right, hub time goes on from the last time in the state. With the first one that can be, it
@@ -135,7 +135,7 @@ impl HubClock {
         if self.time.load().clock.now(self.source.since_boot()) >= time {
             return;
         }
-        let _change = self.write_lock.lock();
+        let _guard = self.write_lock.lock();
         let before = ClockState::clone(&self.time.load());
         let since_boot = self.source.since_boot();
         // Until a clock has shown the date, the cluster's time is the best date known.
@@ -147,7 +147,7 @@ impl HubClock {
     }
 
     /// How far this machine's wall clock is from the date on which the cluster agrees. Hub time is no measure for it: after a
-    /// founding with a wrong clock, it stays ahead of the true date.
+    /// bootstrap with a wrong clock, it stays ahead of the true date.
     #[must_use]
     pub fn wall_offset(&self) -> Duration {
         let wall = self.source.wall();

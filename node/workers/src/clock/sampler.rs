@@ -16,13 +16,13 @@ use crate::control_port::LeaderView;
 
 /// How long the other nodes may take to answer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause between two rounds while this node has not reached any other.
+/// The interval between two rounds while this node has not reached any other.
 const ISOLATED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Asks the other nodes for their wall clocks.
 #[async_trait]
 pub trait PeerClocks: Send + Sync + 'static {
-    /// The wall clocks of the live voters that answer within `limit`, without this node's.
+    /// The wall clocks of the live voters that answer within `timeout`, without this node's.
     async fn wall_clocks(&self, timeout: Duration) -> Vec<ClockSample>;
 }
 

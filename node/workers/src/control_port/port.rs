@@ -131,11 +131,11 @@ impl ControlPort {
             (handle.group.as_str().to_owned(), last)
         });
         let others = live.iter().map(|node| (*node, self.parts.peers.logged(*node)));
-        let reach = |(node, logged): &(NodeId, BTreeMap<String, u64>)| {
+        let log_position = |(node, logged): &(NodeId, BTreeMap<String, u64>)| {
             let [control, messages] = Group::ALL.map(|group| logged.get(group.as_str()).copied());
             (messages, control, Reverse(*node))
         };
-        others.chain([(me, own.collect())]).max_by_key(reach).map_or(me, |(node, _)| node)
+        others.chain([(me, own.collect())]).max_by_key(log_position).map_or(me, |(node, _)| node)
     }
 
     fn draining(&self, state: &State) -> Option<&'static str> {

@@ -47,11 +47,15 @@ fn check_groups(
     node: NodeId,
     rule: impl Fn(VoterCounts) -> QuorumCheck,
 ) -> Option<QuorumCheck> {
-    status.nodes.iter().find(|known| known.id == node)?;
+    status.nodes.iter().find(|member| member.id == node)?;
     let live: BTreeSet<NodeId> =
-        status.nodes.iter().filter(|known| known.live).map(|known| known.id).collect();
-    let refused: BTreeSet<NodeId> =
-        status.nodes.iter().filter(|known| is_certificate_rejected(known)).map(|known| known.id).collect();
+        status.nodes.iter().filter(|member| member.live).map(|member| member.id).collect();
+    let rejected: BTreeSet<NodeId> = status
+        .nodes
+        .iter()
+        .filter(|member| is_certificate_rejected(member))
+        .map(|member| member.id)
+        .collect();
     let checks: Vec<QuorumCheck> = status
         .groups()
         .map(|(group, state)| {
@@ -59,7 +63,7 @@ fn check_groups(
             let check = if voters.is_empty() || voters.contains(&node) {
                 let live = voters.iter().filter(|voter| live.contains(voter));
                 let remaining =
-                    live.clone().filter(|voter| **voter != node && !refused.contains(voter)).count();
+                    live.clone().filter(|voter| **voter != node && !rejected.contains(voter)).count();
                 rule(VoterCounts { all: voters.len(), live: live.count(), remaining })
             } else {
                 QuorumCheck { safe: true, reason: format!("node {node} does not vote") }
@@ -69,7 +73,7 @@ fn check_groups(
         .collect();
     let safe = checks.iter().all(|check| check.safe);
     let certificates =
-        refused.iter().map(|id| format!("node {id} cannot connect again until its certificate is replaced"));
+        rejected.iter().map(|id| format!("node {id} cannot connect again until its certificate is replaced"));
     let reasons: Vec<String> = checks.into_iter().map(|check| check.reason).chain(certificates).collect();
     Some(QuorumCheck { safe, reason: reasons.join("; ") })
 }
@@ -150,15 +154,15 @@ mod tests {
 
     #[test]
     fn a_voter_whose_certificate_is_refused_does_not_count() {
-        for (refused, safe) in [(&[1, 2, 3][..], false), (&[3], false), (&[2], true)] {
+        for (rejected, safe) in [(&[1, 2, 3][..], false), (&[3], false), (&[2], true)] {
             let mut status = status(&[1, 2, 3], &[1, 2, 3], &[]);
-            for node in status.nodes.iter_mut().filter(|node| refused.contains(&node.id.0)) {
+            for node in status.nodes.iter_mut().filter(|node| rejected.contains(&node.id.0)) {
                 let check = Check::RAFT_CERTIFICATE.to_owned();
                 node.troubles.push(Trouble { check, detail: String::new(), failing: false });
             }
             for check in [check_stop(&status, NodeId(2)).unwrap(), check_removal(&status, NodeId(2)).unwrap()]
             {
-                assert_eq!(check.safe, safe, "{refused:?}: {}", check.reason);
+                assert_eq!(check.safe, safe, "{rejected:?}: {}", check.reason);
                 assert!(check.reason.ends_with("until its certificate is replaced"), "{}", check.reason);
             }
         }

@@ -62,8 +62,8 @@ pub struct ReadinessFacts {
 pub fn readiness(facts: &ReadinessFacts) -> Readiness {
     let claimed = facts.claimed.iter().map(|why| check("cluster", (CheckStatus::Failing, why.clone())));
     let mut checks: Vec<Check> = claimed.collect();
-    checks.push(check("control", control(&facts.control, facts.is_member)));
-    checks.extend(facts.messages.as_ref().map(|group| check("messages", messages(group))));
+    checks.push(check("control", control_check(&facts.control, facts.is_member)));
+    checks.extend(facts.messages.as_ref().map(|group| check("messages", messages_check(group))));
     checks.extend(facts.store.iter().cloned());
     checks.push(check("clock", clock_check(facts.clock_offset)));
     checks.push(check("drain", drain_check(facts.draining)));
@@ -123,7 +123,7 @@ fn no_quorum_detail(facts: &GroupFacts) -> String {
 
 /// The check of `control`. Without a majority, the registry is served as last known: degraded, but in service. That requires
 /// that the node knows something: it was a member when it stopped, and has waited for a leader since its start.
-fn control(facts: &GroupFacts, is_member: bool) -> (CheckStatus, String) {
+fn control_check(facts: &GroupFacts, is_member: bool) -> (CheckStatus, String) {
     let behind = lag(&facts.status);
     let waited = facts.leaderless_for.is_some_and(|since| since >= FIRST_CONTACT_TIMEOUT);
     if facts.quorum_lost && (facts.caught_up || (is_member && waited)) {
@@ -133,8 +133,8 @@ fn control(facts: &GroupFacts, is_member: bool) -> (CheckStatus, String) {
         (CheckStatus::Failing, "no leader has contacted this node since its start".to_owned())
     } else if !facts.caught_up || behind > MAX_LAG {
         (CheckStatus::Failing, format!("catching up, {behind} entries behind"))
-    } else if let Some(follows) = learner_check(facts) {
-        follows
+    } else if let Some(learner) = learner_check(facts) {
+        learner
     } else if facts.leaderless_for.is_some() {
         (CheckStatus::Degraded, "a leader is being elected".to_owned())
     } else {
@@ -143,14 +143,14 @@ fn control(facts: &GroupFacts, is_member: bool) -> (CheckStatus, String) {
 }
 
 /// The check of `messages`. Without a majority, no message can be accepted.
-fn messages(facts: &GroupFacts) -> (CheckStatus, String) {
+fn messages_check(facts: &GroupFacts) -> (CheckStatus, String) {
     let behind = lag(&facts.status);
     if facts.quorum_lost {
         (CheckStatus::Failing, format!("the message store accepts nothing: {}", no_quorum_detail(facts)))
     } else if !facts.caught_up || behind > MAX_LAG {
         (CheckStatus::Failing, format!("catching up, {behind} entries behind"))
-    } else if let Some(follows) = learner_check(facts) {
-        follows
+    } else if let Some(learner) = learner_check(facts) {
+        learner
     } else if facts.leaderless_for.is_some() {
         (CheckStatus::Degraded, "a leader is being elected".to_owned())
     } else {

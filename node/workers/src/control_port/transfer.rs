@@ -9,7 +9,7 @@ use tracing::{debug, info, warn};
 
 /// Time limit for one transfer attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause after a failed attempt, and between two checks while no leader is known.
+/// The backoff after a failed attempt, and between two checks while no leader is known.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A replicated group that this node can see and control.

@@ -11,7 +11,7 @@ use crate::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 
 /// How long one attempt to catch up may take.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a failed attempt.
+/// The backoff after a failed attempt.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Without these tasks, the node would go on with a leadership that has ended.
@@ -28,7 +28,7 @@ pub struct LeaderView {
     pub leaderless_since: Option<Instant>,
 }
 
-/// A group that this node follows.
+/// A group that this node watches.
 #[derive(Clone, Debug)]
 pub struct GroupWatch {
     /// Its leadership, and notification of changes.
@@ -47,7 +47,7 @@ impl GroupWatch {
     }
 }
 
-/// Starts to follow a group.
+/// Starts to watch a group.
 pub fn watch_group<C: Command, R: Reply>(
     group: Group,
     replicator: &Arc<dyn Replicator<C, R>>,

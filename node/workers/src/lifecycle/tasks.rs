@@ -65,7 +65,7 @@ pub struct TaskFailure {
 #[error("task panicked: {0}")]
 struct Panicked(String);
 
-/// One run of a task. Boxed, because what starts and watches a task is large, and would be compiled again for each of them.
+/// One run of a task.
 type TaskFuture = BoxFuture<'static, Result<(), TaskError>>;
 
 struct StageState {
@@ -128,21 +128,18 @@ impl Tasks {
     where
         F: Future<Output = Result<(), TaskError>> + Send + 'static,
     {
-        self.run_once(kind, Box::pin(task(self.tokens(kind.stage))));
-    }
-
-    /// Starts a worker.
-    pub fn spawn_worker(&self, kind: TaskKind, worker: impl Worker) {
-        self.spawn_once(kind, |tokens| worker.run(tokens).map(Ok));
-    }
-
-    fn run_once(&self, kind: TaskKind, run: TaskFuture) {
+        let run = Box::pin(task(self.tokens(kind.stage)));
         let tasks = self.clone();
         self.track(kind, async move {
             if let Err(error) = tasks.run_guarded(kind, run).await {
                 tasks.on_failure(kind, error);
             }
         });
+    }
+
+    /// Starts a worker.
+    pub fn spawn_worker(&self, kind: TaskKind, worker: impl Worker) {
+        self.spawn_once(kind, |tokens| worker.run(tokens).map(Ok));
     }
 
     /// Starts a task that `make` can create again after a failure. It ends for good when it returns `Ok`.
@@ -153,21 +150,15 @@ impl Tasks {
     ) where
         F: Future<Output = Result<(), TaskError>> + Send + 'static,
     {
-        self.run_with_restarts(kind, Box::new(move |tokens| Box::pin(make(tokens))));
-    }
-
-    fn run_with_restarts(
-        &self,
-        kind: TaskKind,
-        mut make: Box<dyn FnMut(ShutdownTokens) -> TaskFuture + Send>,
-    ) {
         let tasks = self.clone();
         self.track(kind, async move {
             let tokens = tasks.tokens(kind.stage);
             let mut backoff = Backoff::new(INITIAL_RESTART_BACKOFF, MAX_RESTART_BACKOFF);
             loop {
                 let started = tasks.0.clock.instant();
-                let Err(error) = tasks.run_guarded(kind, make(tokens.clone())).await else { return };
+                let Err(error) = tasks.run_guarded(kind, Box::pin(make(tokens.clone()))).await else {
+                    return;
+                };
                 tasks.on_failure(kind, error);
                 if kind.on_error == OnError::StopNode || tokens.soft.is_cancelled() {
                     return;

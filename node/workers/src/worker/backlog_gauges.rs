@@ -21,9 +21,9 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// How often the store is queried.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The pause after a query is this many times as long as the query took, within the two limits.
+/// The idle time after a query is this many times as long as the query took, within the two limits.
 const IDLE_FACTOR: u32 = 20;
-/// The longest pause: one slow query must not hide what waits.
+/// The longest interval: one slow query must not hide what waits.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of services with a label of their own.
 const MAX_LABELS: usize = 1_000;
@@ -95,7 +95,7 @@ impl Worker for BacklogGauges {
             let leads = leadership.borrow_and_update().leadership.ready;
             tokio::select! {
                 () = tokens.soft.cancelled() => break,
-                changed = leadership.wait_for(|seen| seen.leadership.ready != leads) => if changed.is_err() {
+                changed = leadership.wait_for(|view| view.leadership.ready != leads) => if changed.is_err() {
                     break;
                 },
                 () = self.poll(), if leads => {}
@@ -183,7 +183,7 @@ impl Gauges {
     }
 
     fn set(&self, counts: &BTreeMap<String, Counts>) {
-        let _changing = self.update_lock.lock();
+        let _guard = self.update_lock.lock();
         self.open.reset();
         self.dead.reset();
         self.oldest_due.reset();
@@ -198,7 +198,7 @@ impl Gauges {
     }
 }
 
-/// Exports the board to Prometheus.
+/// Exports the gauges to Prometheus.
 struct GaugeCollector(Arc<Gauges>);
 
 impl Collector for GaugeCollector {
@@ -207,7 +207,7 @@ impl Collector for GaugeCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _changing = self.0.update_lock.lock();
+        let _guard = self.0.update_lock.lock();
         [self.0.open.collect(), self.0.dead.collect(), self.0.oldest_due.collect()].concat()
     }
 }

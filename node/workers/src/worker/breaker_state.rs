@@ -102,7 +102,7 @@ impl BreakerStateExporter {
             if label != OTHERS {
                 self.states.with_label_values(&[label]).set(gauge_value(record.state()));
             }
-            // Changes before this node's first look were counted by the nodes that saw them.
+            // Changes before this node's first update were counted by the nodes that saw them.
             if let Some(before) = &before {
                 // A service that registers anew may get its earlier record back.
                 let old = old.or_else(|| before.decisions.get(service)?.breaker.as_ref());
@@ -123,9 +123,12 @@ impl BreakerStateExporter {
     }
 
     fn count(&self, service: &ServiceName, seen: u64, record: &Record) {
-        let fresh = record.transitions.iter().filter(|moved| moved.epoch > seen && moved.from != moved.to);
-        for moved in fresh {
-            self.transitions.with_label_values(&[self.counted.label(service), moved.to.as_str()]).inc();
+        let fresh = record
+            .transitions
+            .iter()
+            .filter(|transition| transition.epoch > seen && transition.from != transition.to);
+        for transition in fresh {
+            self.transitions.with_label_values(&[self.counted.label(service), transition.to.as_str()]).inc();
         }
     }
 }
@@ -161,7 +164,7 @@ mod tests {
 
     use super::*;
 
-    fn moved(state: &mut State, service: &str, epoch: u64, from: Standing, to: Standing) {
+    fn transition(state: &mut State, service: &str, epoch: u64, from: Standing, to: Standing) {
         let service: ServiceName = service.parse().unwrap();
         let mut record = state.breakers.get(&service).map_or_else(Record::default, |old| (**old).clone());
         let at = Timestamp::from_millis(1_000);
@@ -189,16 +192,16 @@ mod tests {
     fn states_are_shown_and_moves_are_counted_from_the_first_look_on() {
         let registry = Registry::new();
         let (sender, state) = watch::channel(State::default());
-        sender.send_modify(|state| moved(state, "a", 3, Standing::Closed, Standing::Open));
+        sender.send_modify(|state| transition(state, "a", 3, Standing::Closed, Standing::Open));
         let mut metrics = BreakerStateExporter::new(&registry, state).unwrap();
         metrics.update();
         assert!(text(&registry).contains("hub_breaker_state{service=\"a\"} 2"));
         assert!(!text(&registry).contains("hub_breaker_transitions_total{"));
         sender.send_modify(|state| {
-            moved(state, "a", 4, Standing::Open, Standing::Closed);
-            moved(state, "a", 5, Standing::Closed, Standing::Open);
-            moved(state, "a", 6, Standing::Open, Standing::Open);
-            moved(state, "b", 7, Standing::Closed, Standing::Open);
+            transition(state, "a", 4, Standing::Open, Standing::Closed);
+            transition(state, "a", 5, Standing::Closed, Standing::Open);
+            transition(state, "a", 6, Standing::Open, Standing::Open);
+            transition(state, "b", 7, Standing::Closed, Standing::Open);
         });
         metrics.update();
         let shown = text(&registry);
@@ -228,7 +231,7 @@ mod tests {
         };
         metrics.update();
         for count in 1..=3 {
-            sender.send_modify(|state| moved(state, "a", 1, Standing::Closed, Standing::Open));
+            sender.send_modify(|state| transition(state, "a", 1, Standing::Closed, Standing::Open));
             metrics.update();
             assert!(shows(count), "{}", text(&registry));
             sender.send_modify(|state| drop(state.breakers.remove(&"a".parse::<ServiceName>().unwrap())));
@@ -244,9 +247,9 @@ mod tests {
         let mut metrics = BreakerStateExporter::new(&registry, state).unwrap();
         metrics.labels = Labels::new(1);
         sender.send_modify(|state| {
-            moved(state, "a", 1, Standing::Open, Standing::Closed);
-            moved(state, "b", 1, Standing::Open, Standing::Closed);
-            moved(state, "c", 1, Standing::Closed, Standing::Open);
+            transition(state, "a", 1, Standing::Open, Standing::Closed);
+            transition(state, "b", 1, Standing::Open, Standing::Closed);
+            transition(state, "c", 1, Standing::Closed, Standing::Open);
         });
         metrics.update();
         assert!(text(&registry).contains("hub_breaker_state{service=\"(others)\"} 2"), "{}", text(&registry));

@@ -12,7 +12,7 @@ use tracing::warn;
 
 /// How long dead letters are gathered after the first, so that one line can count them.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
-/// The pause after that.
+/// How long to stay quiet after that.
 const LOG_COOLDOWN: Duration = Duration::from_secs(9);
 
 /// Messages of one service that became dead letters for one reason.
@@ -43,6 +43,6 @@ pub(super) async fn log(mut dead: UnboundedReceiver<DeadLetterEvent>, drain: Can
 }
 
 async fn sleep_unless_draining(duration: Duration, drain: &CancellationToken) {
-    // Cancelled or elapsed: both end the pause.
+    // Cancelled or elapsed: both end the wait.
     let _ = tokio::time::timeout(duration, drain.cancelled()).await;
 }

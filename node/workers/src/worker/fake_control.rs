@@ -116,11 +116,11 @@ impl Replicator<Command, Reply> for FakeControl {
         if self.leadership.borrow().term != term {
             return Err(ProposeError::LeadershipMoved);
         }
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for proposal in proposals {
-            answers.push(self.propose(proposal, deadline).await?);
+            results.push(self.propose(proposal, deadline).await?);
         }
-        Ok(answers)
+        Ok(results)
     }
 
     async fn read_barrier(&self, _: Instant) -> Result<u64, ReadError> {

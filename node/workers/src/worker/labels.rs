@@ -42,7 +42,7 @@ impl Labels {
         self.labelled.lock().contains(service)
     }
 
-    /// Takes the label from services for which `holds` is false, so that others can have one. Returns these services.
+    /// Takes the label from services for which `keep` is false, so that others can have one. Returns these services.
     pub fn retain(&self, keep: impl Fn(&ServiceName) -> bool) -> Vec<ServiceName> {
         let mut labelled = self.labelled.lock();
         labelled.extract_if(|service| !keep(service)).collect()

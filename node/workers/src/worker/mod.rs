@@ -15,10 +15,20 @@ pub mod leases;
 #[cfg(test)]
 mod loopback;
 pub mod projector;
-mod registry;
 pub mod relay;
 pub mod rescheduler;
 pub mod sweeper;
 pub mod transaction;
 
-pub use registry::{Registry, services_changed};
+use hub_core::control::State;
+use tokio::sync::watch;
+
+/// The control state as this node has applied it, with notification of its changes.
+pub type Registry = watch::Receiver<State>;
+
+/// Whether the services, or the restore hold, may differ between two states. Under load, most changes concern transactions or
+/// breakers.
+#[must_use]
+pub fn services_changed(before: &State, now: &State) -> bool {
+    !before.services.ptr_eq(&now.services) || before.standstill != now.standstill
+}

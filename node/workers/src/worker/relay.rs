@@ -8,14 +8,14 @@ use tokio::sync::watch;
 use super::Registry;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
-/// See the module.
+/// Forwards the control state, and wakes its receivers only for changes of the cluster.
 pub struct StateRelay {
     from: Registry,
     to: watch::Sender<State>,
 }
 
 impl StateRelay {
-    /// Creates the relay and its receiver, which wakes only when the members, the formats or the standstill change.
+    /// Creates the relay and its receiver, which wakes only when the members, the formats or the restore hold change.
     #[must_use]
     pub fn new(mut from: Registry) -> (Self, Registry) {
         let (to, receiver) = watch::channel(from.borrow_and_update().clone());

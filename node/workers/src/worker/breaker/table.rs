@@ -12,17 +12,19 @@ use hub_core::breaker::{
 };
 use hub_core::control::{Formats, State};
 use hub_core::delivery::Evidence;
-use hub_core::fairness::{AdaptiveConcurrency, RetryBudget};
-use hub_core::id::{NodeId, ServiceName};
-use hub_core::outlier::{InstanceCall, OutlierDetector};
+use hub_core::fairness::{AdaptiveConcurrency, LoadSignal, RetryBudget};
+use hub_core::id::{InstanceId, NodeId, ServiceName};
+use hub_core::outlier::{
+    Cooldown, EjectionChange, InstanceCall, InstanceLoad, OutlierDetector, PickOptions, random_instance,
+};
 use hub_core::port::{BreakerView, Clock, LiveBreaker};
-use hub_core::registry::Service;
+use hub_core::registry::{Instance, Service};
 use hub_core::time::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::guard::{CallGuard, InFlight};
 use super::metrics::Metrics;
-use super::permit::{self, CallGuard, Completion, InFlight};
 use crate::worker::Registry;
 
 /// While votes are collected, a node without failures checks this often whether it can object.
@@ -81,10 +83,10 @@ pub(super) struct Target {
     registered_at: Timestamp,
     pub(super) local: LocalBreaker,
     /// The state of its instances.
-    pub(super) outliers: OutlierDetector,
+    outliers: OutlierDetector,
     /// Whether it had several instances.
     has_multiple_instances: bool,
-    /// The last epoch of the record that was applied, and the epoch of the latest order to resume deliveries.
+    /// The last epoch of the record that was applied, and the epoch of the latest override that resumed deliveries.
     epoch: u64,
     resumed_epoch: u64,
     concurrency: AdaptiveConcurrency,
@@ -122,6 +124,11 @@ impl Target {
         }
     }
 
+    /// The most deliveries in progress that the slow start and the adaptive limit allow.
+    fn max_concurrency(&self) -> u16 {
+        self.local.limit().unwrap_or(u16::MAX).min(self.concurrency.limit())
+    }
+
     /// Applies the current record and the service's current instances.
     fn sync(&mut self, record: Option<&Record>, service: Option<&Service>, now: Timestamp) {
         if self.local.sync(record, now) {
@@ -137,12 +144,12 @@ impl Target {
         }
         let Some(service) = service else { return };
         self.outliers.sync(service);
-        let is_several = service.instances.len() > 1;
-        if self.has_multiple_instances && !is_several {
+        let has_multiple = service.instances.len() > 1;
+        if self.has_multiple_instances && !has_multiple {
             // The remaining instance must not suffer for the failures of the others.
             self.local.reset_window();
         }
-        self.has_multiple_instances = is_several;
+        self.has_multiple_instances = has_multiple;
     }
 }
 
@@ -178,16 +185,16 @@ impl Handle {
         self.0.with(service, Shared::limit)
     }
 
-    /// Begins a delivery if its target may be called. `retry`: whether the message was attempted before.
+    /// Begins a delivery if its target may be called. `is_retry`: whether the message was attempted before.
     #[must_use]
     pub fn try_acquire(&self, service: &Service, is_retry: bool) -> Option<CallGuard> {
         let in_flight = self.0.with(service, |shared, target, context| {
-            let Gate::Allow(pass) = shared.limit(target, context).gate else { return None };
+            let Gate::Allow(permit) = shared.limit(target, context).gate else { return None };
             target.in_flight += 1;
             if !is_retry {
                 target.budget.first_attempt(shared.nanos());
             }
-            let started = target.local.begin(pass, &context.config, context.now);
+            let started = target.local.begin(permit, &context.config, context.now);
             Some(InFlight {
                 registered_at: target.registered_at,
                 started,
@@ -206,13 +213,15 @@ impl Handle {
     #[must_use]
     pub fn slow_start(&self, service: &Service) -> Option<u16> {
         self.0.with(service, |_, target, context| {
-            let moved_at = context.record.and_then(|record| record.transitions.back()).map(|last| last.at);
-            let is_recent = moved_at.is_some_and(|at| context.now.since(at) < context.config.reset_timeout());
+            let transitioned_at =
+                context.record.and_then(|record| record.transitions.back()).map(|last| last.at);
+            let is_recent =
+                transitioned_at.is_some_and(|at| context.now.since(at) < context.config.reset_timeout());
             target.local.limit().filter(|_| is_recent)
         })
     }
 
-    /// Books a retry. Returns how long it has to wait at least, because of the target's other retries.
+    /// Reserves a retry in the budget. Returns how long it has to wait at least, because of the target's other retries.
     #[must_use]
     pub fn reserve_retry(&self, service: &Service) -> Duration {
         let nodes = if self.0.all_deliver { self.0.registry.borrow().members.len() } else { 1 };
@@ -232,8 +241,64 @@ impl Handle {
     /// Requests a probe, because this node holds a due message for the target.
     pub fn request_probe(&self, service: &Service, epoch: u64) {
         self.0.with(service, |_, target, context| target.local.on_probe_requested(epoch, context.now));
-        self.0.table().probe_requests.push((service.name.clone(), epoch));
+        self.0.table.lock().probe_requests.push((service.name.clone(), epoch));
         self.0.wake_worker.notify_one();
+    }
+
+    /// Chooses the instance for a delivery. Without `guard`, the call bypasses the breaker and may go to any instance. `failed`:
+    /// the instance that failed last time. `retries`: how often the message has been retried. `below`: a source of random
+    /// numbers.
+    pub fn choose_instance<'a>(
+        &self,
+        service: &'a Service,
+        guard: Option<&CallGuard>,
+        failed: Option<&InstanceId>,
+        retries: u32,
+        load: impl Fn(&InstanceId) -> InstanceLoad,
+        below: impl Fn(u64) -> u64,
+    ) -> Option<&'a Instance> {
+        let Some(guard) = guard else { return random_instance(service, below) };
+        self.0.with(service, |_, target, context| {
+            let options = PickOptions {
+                failed,
+                allow_trial: failed.is_none() && guard.allows_trial(),
+                prefer_fewest_failures: retries > 1
+                    || target.local.window().consecutive() >= context.config.failure_threshold,
+                now: context.now,
+            };
+            let instance = target.outliers.choose(service, &options, load, below)?;
+            guard.set_instance(|| target.outliers.begin(service, instance, context.now));
+            Some(instance)
+        })
+    }
+
+    /// Puts an instance on cooldown, because it asked for that or because of a fault of the hub itself.
+    pub fn cool_down(&self, service: &Service, instance: &Instance, cooldown: Cooldown) {
+        self.0.with(service, |_, target, _| target.outliers.cool_down(instance, cooldown));
+    }
+
+    /// Ejects an instance that accepts calls but does not answer, until a trial succeeds.
+    pub fn eject(&self, service: &Service, instance: &Instance) {
+        let has_changed =
+            self.0.with(service, |_, target, context| target.outliers.eject(service, instance, context.now));
+        if has_changed {
+            tracing::info!(service = %service.name, instance = %instance.id, "an instance does not answer: others get its messages");
+        }
+    }
+
+    /// When a call to the service last succeeded, as far as this node knows.
+    #[must_use]
+    pub fn last_success(&self, service: &Service) -> Option<Timestamp> {
+        self.0.with(service, |_, target, _| target.local.last_success())
+    }
+
+    /// How long the whole service is on cooldown, if all its instances are.
+    #[must_use]
+    pub fn cooldown(&self, service: &Service) -> Option<Cooldown> {
+        if !self.0.has_instance_state(&service.name) {
+            return None;
+        }
+        self.0.with(service, |_, target, context| target.outliers.cooldown(service, context.now))
     }
 
     /// Waits until a target that was held back may be called, as far as this node can tell.
@@ -249,7 +314,7 @@ impl BreakerView for Handle {
         if let Some(at) = record.and_then(Record::retry_at) {
             return Some(at);
         }
-        let table = self.0.table();
+        let table = self.0.table.lock();
         let local = &table.targets.get(service)?.local;
         match local.gate(
             record,
@@ -268,16 +333,16 @@ impl BreakerView for Handle {
         let record = state.breakers.get(service).map(|record| &**record);
         let base = state.base_breaker_config(service);
         let config = record.map_or(*base, |record| record.settings(base));
-        let table = self.0.table();
+        let table = self.0.table.lock();
         let target = table.targets.get(service)?;
-        let latch = target.local.unhealthy();
+        let unhealthy = target.local.unhealthy();
         let now = self.0.clock.now();
         let registered = state.services.get(service);
         Some(LiveBreaker {
-            verdict: latch.map(|latch| latch.cause),
-            since: latch.map(|latch| latch.since),
+            verdict: unhealthy.map(|unhealthy| unhealthy.cause),
+            since: unhealthy.map(|unhealthy| unhealthy.since),
             window: target.local.window().summary(&config, now),
-            limit: most(target),
+            limit: target.max_concurrency(),
             cooldowns: target.outliers.cooldowns(now).map(|(id, cooldown)| (id.clone(), cooldown)).collect(),
             cooldown: registered.and_then(|service| target.outliers.cooldown(service, now)),
         })
@@ -288,22 +353,14 @@ impl BreakerView for Handle {
 pub(super) struct TargetContext<'a> {
     record: Option<&'a Record>,
     defaults: &'a Config,
-    pub(super) config: Config,
-    pub(super) now: Timestamp,
-}
-
-fn most(target: &Target) -> u16 {
-    target.local.limit().unwrap_or(u16::MAX).min(target.concurrency.limit())
+    config: Config,
+    now: Timestamp,
 }
 
 impl Shared {
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock()
-    }
-
-    /// Whether anything is known of its instances. A quick check before a closer look.
-    pub(super) fn has_instance_state(&self, service: &ServiceName) -> bool {
-        self.table().targets.get(service).is_some_and(|target| !target.outliers.is_empty())
+    /// Whether anything is known of its instances. Cheaper than [`Self::with`].
+    fn has_instance_state(&self, service: &ServiceName) -> bool {
+        self.table.lock().targets.get(service).is_some_and(|target| !target.outliers.is_empty())
     }
 
     /// Nanoseconds since the start.
@@ -323,7 +380,7 @@ impl Shared {
         }
     }
 
-    /// Runs `look` on the state of a target, with the current record applied.
+    /// Runs `inspect` on the state of a target, with the current record applied.
     pub(super) fn with<T>(
         &self,
         service: &Service,
@@ -331,7 +388,7 @@ impl Shared {
     ) -> T {
         let state = self.registry.borrow();
         let ceiling = service.delivery.max_concurrency;
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let context = self.context(&state, &service.name);
         let target = table.targets.entry(service.name.clone());
         let target = target.or_insert_with(|| Target::new(service.created_at, ceiling, self.nanos()));
@@ -351,33 +408,33 @@ impl Shared {
     fn limit(&self, target: &mut Target, context: &TargetContext<'_>) -> ConcurrencyLimit {
         let gate =
             target.local.gate(context.record, self.me, self.has_quorum(), context.defaults, context.now);
-        let max = if matches!(gate, Gate::Allow(CallPermit::Normal)) { most(target) } else { 1 };
+        let max = if matches!(gate, Gate::Allow(CallPermit::Normal)) { target.max_concurrency() } else { 1 };
         ConcurrencyLimit { gate, max }
     }
 
-    /// Records the end of a delivery. `visit`: the instance, if one was chosen, and what the result says about it.
+    /// Records the end of a delivery. `instance_call`: the instance, if one was chosen, and what the result says about it.
     pub(super) fn finish(
         &self,
         service: &ServiceName,
         in_flight: &InFlight,
-        visit: Option<(&InstanceCall, Evidence)>,
+        instance_call: Option<(&InstanceCall, Evidence)>,
         call: &CallSample,
     ) -> Option<Timestamp> {
         let state = self.registry.borrow();
         let context = self.context(&state, service);
         let registered = state.services.get(service).map(|service| &**service);
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let target = table.targets.get_mut(service)?;
         if target.registered_at != in_flight.registered_at {
             target.in_flight = target.in_flight.saturating_sub(1);
             return None;
         }
         target.sync(context.record, registered, context.now);
-        let Completion { any_works, sign, transition } =
-            permit::finish(target, registered.zip(visit), call, &context);
-        // While another instance works, the service does not wait for the one that asked for a pause.
+        let Completion { any_works, load_signal, transition } =
+            finish_at_instance(target, registered.zip(instance_call), call, &context);
+        // While another instance works, the service does not wait for the one that asked for a cooldown.
         let call = &CallSample { retry_after: call.retry_after.filter(|_| !any_works), ..*call };
-        target.concurrency.finish(in_flight.mark, target.in_flight, sign);
+        target.concurrency.finish(in_flight.mark, target.in_flight, load_signal);
         target.in_flight = target.in_flight.saturating_sub(1);
         let finished =
             target.local.finish_among(in_flight.started, call, &context.config, context.now, any_works);
@@ -386,34 +443,39 @@ impl Shared {
             Some(false) => target.vote_changed_at = None,
             None => {}
         }
-        let pass = in_flight.started.permit;
+        let permit = in_flight.started.permit;
         let whose = (service, context.record);
         let others_first =
-            target.local.failed_probe_retry_at(pass, call, whose, context.defaults, context.now);
+            target.local.failed_probe_retry_at(permit, call, whose, context.defaults, context.now);
         drop((table, state));
-        permit::log_transition(service, visit.map(|(visit, _)| visit), transition);
+        log_transition(service, instance_call.map(|(instance_call, _)| instance_call), transition);
         if let Some((_, outcome)) = finished.probe_outcome {
             self.metrics.probed(outcome);
         }
         // A probe that said nothing about the target may leave a lease to give back.
-        if finished.verdict_change.is_some() || pass != CallPermit::Normal {
+        if finished.verdict_change.is_some() || permit != CallPermit::Normal {
             self.wake_worker.notify_one();
         }
         // A delivery that was already in progress may have corrected the verdict. Waiting messages then need no trial.
-        if pass != CallPermit::Normal || finished.verdict_change == Some(false) {
+        if permit != CallPermit::Normal || finished.verdict_change == Some(false) {
             self.unblocked.notify_one();
         }
         others_first
     }
 
-    pub(super) fn release(&self, service: &ServiceName, in_flight: &InFlight, visit: Option<&InstanceCall>) {
-        let mut table = self.table();
+    pub(super) fn release(
+        &self,
+        service: &ServiceName,
+        in_flight: &InFlight,
+        instance_call: Option<&InstanceCall>,
+    ) {
+        let mut table = self.table.lock();
         let Some(target) = table.targets.get_mut(service) else { return };
         target.in_flight = target.in_flight.saturating_sub(1);
         if target.registered_at == in_flight.registered_at {
             target.local.cancel(in_flight.started);
-            if let Some(visit) = visit {
-                target.outliers.cancel(visit);
+            if let Some(instance_call) = instance_call {
+                target.outliers.cancel(instance_call);
             }
         }
         drop(table);
@@ -424,19 +486,19 @@ impl Shared {
 
     /// Takes the requested probes.
     pub(super) fn take_probe_requests(&self) -> Vec<(ServiceName, u64)> {
-        std::mem::take(&mut self.table().probe_requests)
+        std::mem::take(&mut self.table.lock().probe_requests)
     }
 
     /// Records that the cluster granted a probe to this process.
     pub(super) fn on_probe_granted(&self, service: &ServiceName, record: &Record) {
-        if let Some(target) = self.table().targets.get_mut(service) {
+        if let Some(target) = self.table.lock().targets.get_mut(service) {
             target.local.granted(record.epoch);
         }
     }
 
     /// Records that the cluster did not grant a probe.
     pub(super) fn on_probe_denied(&self, service: &ServiceName, refused: &Refused) {
-        if let Some(target) = self.table().targets.get_mut(service) {
+        if let Some(target) = self.table.lock().targets.get_mut(service) {
             target.local.on_probe_rejected(refused);
         }
     }
@@ -446,7 +508,7 @@ impl Shared {
         let now = self.clock.now();
         let instant = self.clock.instant();
         let mut pending = PendingReports::default();
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.targets.retain(|service, target| state.services.contains_key(service) || target.in_flight > 0);
         self.metrics.remove_stale_labels(state);
         for (service, target) in &mut table.targets {
@@ -460,9 +522,9 @@ impl Shared {
                 continue;
             }
             if record.is_some_and(|record| matches!(record.phase, Phase::Open { .. }))
-                && let Some(turned) = target.vote_changed_at.take()
+                && let Some(changed_at) = target.vote_changed_at.take()
             {
-                self.metrics.decision.observe(instant.saturating_duration_since(turned).as_secs_f64());
+                self.metrics.decision.observe(instant.saturating_duration_since(changed_at).as_secs_f64());
             }
             // Before the upgrade is finished, a node may run a version that cannot read that a lease was not used.
             if let Some(record) = record
@@ -490,7 +552,7 @@ impl Shared {
                 NextReport::Due(_) => {}
                 NextReport::At(at) => pending.check_at(at),
                 NextReport::Nothing if self.is_collecting_votes(record) => {
-                    pending.check_at(now.plus(VOTE_POLL_INTERVAL))
+                    pending.check_at(now.plus(VOTE_POLL_INTERVAL));
                 }
                 NextReport::Nothing => {}
             }
@@ -500,14 +562,66 @@ impl Shared {
 
     /// Whether votes are being collected, so that nodes may object.
     fn is_collecting_votes(&self, record: Option<&Record>) -> bool {
-        let gathers =
+        let is_collecting =
             |record: &Record| matches!(&record.phase, Phase::Closed(closed) if closed.decide_at.is_some());
-        self.has_quorum() && record.is_some_and(gathers)
+        self.has_quorum() && record.is_some_and(is_collecting)
     }
 }
 
 impl PendingReports {
     fn check_at(&mut self, at: Timestamp) {
         self.next_check = Some(self.next_check.map_or(at, |next| next.min(at)));
+    }
+}
+
+/// The consequences of a finished delivery.
+struct Completion {
+    /// Another instance works, so a failure does not count against the service.
+    any_works: bool,
+    /// What it says about the load that the service can handle.
+    load_signal: LoadSignal,
+    /// The instance began to fail, or works again.
+    transition: Option<EjectionChange>,
+}
+
+/// Records a finished delivery at the chosen instance.
+fn finish_at_instance(
+    target: &mut Target,
+    called: Option<(&Service, (&InstanceCall, Evidence))>,
+    call: &CallSample,
+    context: &TargetContext<'_>,
+) -> Completion {
+    let slow = context.config.is_slow(call.took);
+    let load_signal = LoadSignal::from_evidence(call.evidence, slow);
+    let Some((service, (instance_call, at_instance))) = called else {
+        return Completion { any_works: false, load_signal, transition: None };
+    };
+    let instance_sample = CallSample { evidence: at_instance, ..*call };
+    let transition =
+        target.outliers.finish(service, instance_call, &instance_sample, &context.config, context.now);
+    let any_works = target.outliers.any_healthy(service, &context.config);
+    // The repeated failure of one instance says nothing about the load of the others.
+    let has_failed = call.evidence.at_instance() == Evidence::Failure;
+    let is_its_own = any_works && has_failed && target.outliers.is_failing(instance_call);
+    Completion {
+        any_works,
+        load_signal: if is_its_own { LoadSignal::Unknown } else { load_signal },
+        transition,
+    }
+}
+
+/// Logs that an instance began to fail, or works again.
+fn log_transition(
+    service: &ServiceName,
+    instance_call: Option<&InstanceCall>,
+    transition: Option<EjectionChange>,
+) {
+    let Some((instance_call, transition)) = instance_call.zip(transition) else { return };
+    let instance = instance_call.instance();
+    match transition {
+        EjectionChange::Ejected => {
+            tracing::info!(%service, %instance, "an instance fails: others get its messages");
+        }
+        EjectionChange::Restored => tracing::info!(%service, %instance, "an instance works again"),
     }
 }

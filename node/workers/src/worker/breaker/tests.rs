@@ -13,8 +13,8 @@ use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use tokio::sync::watch;
 
+use super::guard::CallGuard;
 use super::metrics::Metrics;
-use super::permit::CallGuard;
 use super::table::Handle;
 use super::worker::needs_processing;
 use crate::clock::HubClock;

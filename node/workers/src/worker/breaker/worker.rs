@@ -18,19 +18,20 @@ use tokio::sync::watch;
 
 use super::options::Ports;
 use super::table::{PendingReports, Shared};
-use super::timer;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Time limit for a report to the cluster: later, it would be outdated.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause after a failed report.
+/// The backoff after a failed report.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-/// The pause before the same outcome of a probe is reported again.
+/// The delay before the same outcome of a probe is reported again.
 const OUTCOME_RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long there must be no leader before this node decides on its own: an election is shorter.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The wait when nothing is due.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Maximum breakers in one command of the timer.
+const MAX_BATCH_SIZE: usize = 1_000;
 
 type ProposalResult = Result<Committed<Reply>, ProposeError>;
 
@@ -84,7 +85,7 @@ impl BreakerWorker {
 
     /// Starts the calls that are needed. Returns how long to sleep if nothing happens, and the state that it has seen.
     fn start_due_work(&mut self) -> (Duration, State) {
-        let alone = self.check_quorum();
+        let next_quorum_check = self.check_quorum();
         let state = self.ports.registry.borrow().clone();
         let PendingReports { reports, outcomes, next_check } =
             self.shared.collect_reports(&state, !self.reporting);
@@ -108,7 +109,7 @@ impl BreakerWorker {
             |at: Option<Timestamp>| at.map_or(IDLE_TIMEOUT, |at| at.since(now).max(Duration::from_millis(1)));
         let instant = self.ports.clock.instant();
         let again = again.map_or(IDLE_TIMEOUT, |at| at.saturating_duration_since(instant));
-        (until(next_check).min(until(due)).min(again).min(alone), state)
+        (until(next_check).min(until(due)).min(again).min(next_quorum_check), state)
     }
 
     /// Notes whether proposals can succeed. Returns when to check again.
@@ -147,7 +148,7 @@ impl BreakerWorker {
                 Completion::DefaultsSet(wanted, result)
             });
         }
-        let (due, next) = timer::due(state, self.ports.clock.now().max(state.clock));
+        let (due, next) = due_breakers(state, self.ports.clock.now().max(state.clock));
         if !due.is_empty() && !self.advancing && state.revision >= self.advanced {
             self.advancing = true;
             self.propose(
@@ -204,8 +205,8 @@ impl BreakerWorker {
             let result = match term {
                 None => control.propose(proposal, deadline).await,
                 Some(term) => {
-                    let answers = control.propose_in_term(term, vec![proposal], deadline).await;
-                    answers.and_then(|list| {
+                    let results = control.propose_in_term(term, vec![proposal], deadline).await;
+                    results.and_then(|list| {
                         list.into_iter().next().ok_or_else(|| ProposeError::Unknown("no answer".to_owned()))
                     })
                 }
@@ -308,4 +309,19 @@ pub(super) fn needs_processing(seen: &State, now: &State, advanced: u64) -> bool
         && seen.formats == now.formats
         && seen.cluster == now.cluster;
     !is_same || (seen.revision < advanced && advanced <= now.revision)
+}
+
+/// The breakers that are due, each at its epoch, and when the next one will be.
+fn due_breakers(state: &State, now: Timestamp) -> (Vec<(ServiceName, u64)>, Option<Timestamp>) {
+    let mut due = Vec::new();
+    let mut next = None::<Timestamp>;
+    for (service, record) in &state.breakers {
+        let Some(at) = record.due_at() else { continue };
+        if at > now {
+            next = Some(next.map_or(at, |first| first.min(at)));
+        } else if due.len() < MAX_BATCH_SIZE {
+            due.push((service.clone(), record.epoch));
+        }
+    }
+    (due, next)
 }

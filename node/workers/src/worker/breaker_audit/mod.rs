@@ -1,7 +1,7 @@
-//! The scribe: on the node that leads `control`, it records operator actions on breakers.
+//! The audit writer: on the node that leads `control`, it records operator actions on breakers.
 //!
-//! The replicated records say who changed a breaker, so nothing depends on the process that received the order: if it dies
-//! right after the order is in the log, the leader records it, and a new leader goes through all records once. The same
+//! The replicated records say who changed a breaker, so nothing depends on the process that received the request: if it dies
+//! right after the change is in the log, the leader records it, and a new leader goes through all records once. The same
 //! change has the same id wherever it is recorded, and is written once.
 
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// How long one write may take.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a failed write.
+/// The backoff after a failed write.
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 /// Maximum records in one write.
 const MAX_BATCH_SIZE: usize = 500;
 
-/// The ports of the scribe.
+/// The ports of the audit writer.
 pub struct Ports {
     /// The control state.
     pub state: watch::Receiver<State>,
@@ -45,7 +45,7 @@ pub struct BreakerAuditWriter {
 }
 
 impl BreakerAuditWriter {
-    /// Creates a scribe that has written nothing yet.
+    /// Creates a audit writer that has written nothing yet.
     #[must_use]
     pub const fn new(ports: Ports) -> Self {
         Self { ports, written: None }
@@ -119,8 +119,8 @@ fn new_records(before: Option<&State>, now: &State) -> Vec<audit::Record> {
 fn records_for(service: &ServiceName, old: Option<&Arc<Record>>, new: &Record) -> Vec<audit::Record> {
     // Epochs only rise, even if a name is used again.
     let seen = old.map_or(0, |old| old.epoch);
-    let fresh = new.transitions.iter().filter(|moved| moved.epoch > seen);
-    fresh.filter_map(|moved| audit::Record::from_breaker_transition(service, moved)).collect()
+    let fresh = new.transitions.iter().filter(|transition| transition.epoch > seen);
+    fresh.filter_map(|transition| audit::Record::from_breaker_transition(service, transition)).collect()
 }
 
 #[cfg(test)]

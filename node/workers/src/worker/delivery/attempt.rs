@@ -1,4 +1,4 @@
-//! Makes one attempt: checks again that the target may be called, sends the request, interprets the answer, and remembers which
+//! Makes one attempt: checks again that the target may be called, sends the request, interprets the response, and remembers which
 //! instance failed.
 
 use std::collections::HashMap;
@@ -19,7 +19,7 @@ use hub_core::reloadable::Reloadable;
 use hub_core::time::{Moment, Timestamp};
 use hub_outbound::delivery::Delivery;
 use hub_outbound::{Call, CallResponse, Outbound, retry_after, trace_request, trace_response};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 
@@ -73,7 +73,7 @@ impl AttemptRunner {
     /// Attempts one claimed message and passes the result to the settler. The slot is free as soon as the target has answered.
     pub(super) async fn run(self: Arc<Self>, claimed: Claimed, slot: SlotGuard) {
         let settlement = match self.prepare(&claimed, &slot) {
-            Ok((prepared, permit)) => self.attempt(&claimed, &slot, prepared, permit).await,
+            Ok((prepared, guard)) => self.attempt(&claimed, &slot, prepared, guard).await,
             Err(NotStarted::Expired) => unused_claim(claimed.claim, SettleOutcome::Expired),
             Err(NotStarted::Released) => {
                 self.shared.limiter.release(slot.target(), 1);
@@ -112,7 +112,7 @@ impl AttemptRunner {
             return Err(NotStarted::Released);
         }
         // The attempt gets its full time even if the message expires meanwhile. Otherwise, the target would count as failing only
-        // because the hub did not wait for its answer.
+        // because the hub did not wait for its response.
         let timeout = Duration::from_millis(u64::from(service.delivery.timeout_ms));
         // After the end of the lease, another node could deliver the same message.
         if claimed.claim.lease_end.since(now) < timeout {
@@ -121,16 +121,16 @@ impl AttemptRunner {
         // Like a retry, a test adds nothing to the budget of retries, and is not the trial of an instance.
         let is_retry =
             claimed.retry_count > 0 || claimed.last_error.is_some() || claimed.message.id.is_test();
-        let permit = self.shared.breakers.try_acquire(&service, is_retry).ok_or(NotStarted::Released)?;
-        let timeout = permit.deadline().map_or(timeout, |end| end.since(now).min(timeout));
-        let instance = self.choose_instance(&service, claimed, &permit).ok_or(NotStarted::Released)?;
+        let guard = self.shared.breakers.try_acquire(&service, is_retry).ok_or(NotStarted::Released)?;
+        let timeout = guard.deadline().map_or(timeout, |end| end.since(now).min(timeout));
+        let instance = self.choose_instance(&service, claimed, &guard).ok_or(NotStarted::Released)?;
         let span = self.tracer.as_deref().map(|tracer| span(tracer, claimed));
-        Ok((PreparedAttempt { service, instance, timeout, started_at: now, span }, permit))
+        Ok((PreparedAttempt { service, instance, timeout, started_at: now, span }, guard))
     }
 
-    fn choose_instance(&self, service: &Service, claimed: &Claimed, permit: &CallGuard) -> Option<Instance> {
+    fn choose_instance(&self, service: &Service, claimed: &Claimed, guard: &CallGuard) -> Option<Instance> {
         let failed = self.failed_instances.take(claimed.message.id);
-        let table = self.shared.table();
+        let table = self.shared.table.lock();
         let target = table.target(&service.name);
         let now = self.shared.clock.instant();
         let load = |id: &InstanceId| {
@@ -140,7 +140,7 @@ impl AttemptRunner {
         let retries = claimed.retry_count;
         self.shared
             .breakers
-            .choose_instance(service, Some(permit), failed.as_ref(), retries, load, below)
+            .choose_instance(service, Some(guard), failed.as_ref(), retries, load, below)
             .cloned()
     }
 
@@ -149,30 +149,35 @@ impl AttemptRunner {
         claimed: &Claimed,
         slot: &SlotGuard,
         prepared: PreparedAttempt,
-        permit: CallGuard,
+        guard: CallGuard,
     ) -> Settlement {
         // A test changes nothing for other messages, so the breaker and the record of the instance leave it out.
         let counts = !claimed.message.id.is_test();
         // But if the test is the breaker's probe, it reports its end: otherwise, the probe would seem to have been cut off.
-        let permit = Some(permit).filter(|permit| counts || permit.deadline().is_some());
-        let mut at = counts.then(|| InstanceGuard::start(slot, prepared.instance.id.clone()));
+        let guard = Some(guard).filter(|guard| counts || guard.deadline().is_some());
+        let mut instance_guard = counts.then(|| InstanceGuard::start(slot, prepared.instance.id.clone()));
         self.metrics.in_flight.inc();
-        let left_at = self.shared.clock.instant();
+        let sent_at = self.shared.clock.instant();
         let (result, maybe_sent) = self.call(claimed, &prepared).await;
-        let took = self.shared.clock.instant().saturating_duration_since(left_at);
+        let took = self.shared.clock.instant().saturating_duration_since(sent_at);
         self.metrics.in_flight.dec();
-        match (&result, &mut at) {
-            (Some(Ok(result)), Some(at)) => {
-                at.set_response(ResponseSummary { took, is_success: (200..300).contains(&result.status) });
+        match (&result, &mut instance_guard) {
+            (Some(Ok(response)), Some(instance_guard)) => {
+                instance_guard.set_response(ResponseSummary {
+                    took,
+                    is_success: (200..300).contains(&response.status),
+                });
             }
-            // The other requests at this instance will probably get no answer either.
-            (Some(Err(TransportError::Timeout)), Some(at)) if at.is_unresponsive(&prepared.service) => {
+            // The other requests at this instance will probably get no response either.
+            (Some(Err(TransportError::Timeout)), Some(instance_guard))
+                if instance_guard.is_unresponsive(&prepared.service) =>
+            {
                 self.shared.breakers.eject(&prepared.service, &prepared.instance);
             }
             _ => {}
         }
         match result {
-            Some(result) => self.complete(claimed, prepared, permit, result, took),
+            Some(result) => self.complete(claimed, prepared, guard, result, took),
             None if maybe_sent => self.complete_cancelled(claimed, prepared, took),
             None => {
                 self.metrics.released.inc();
@@ -181,7 +186,7 @@ impl AttemptRunner {
         }
     }
 
-    /// Returns the answer, or `None` if the attempt was cancelled, and whether the request may have left.
+    /// Returns the response, or `None` if the attempt was cancelled, and whether the request may have left.
     async fn call(
         &self,
         claimed: &Claimed,
@@ -198,7 +203,7 @@ impl AttemptRunner {
         }
         tokio::select! {
             result = self.outbound.call(call) => {
-                let status = result.as_ref().map(|result| result.status).map_err(|error| *error);
+                let status = result.as_ref().map(|response| response.status).map_err(|error| *error);
                 if let Some(span) = span {
                     trace_response(span, status);
                 }
@@ -226,21 +231,21 @@ impl AttemptRunner {
         delivery.call(prepared.timeout)
     }
 
-    /// Stops calling the instance for a while if its answer asks for that, or after a fault of the hub itself.
-    fn apply_cooldown(&self, prepared: &PreparedAttempt, reaction: &AttemptResult, now: Timestamp) {
-        let cooldown = if reaction.attempt == AttemptOutcome::HubFault {
+    /// Stops calling the instance for a while if its response asks for that, or after a fault of the hub itself.
+    fn apply_cooldown(&self, prepared: &PreparedAttempt, classified: &AttemptResult, now: Timestamp) {
+        let cooldown = if classified.attempt == AttemptOutcome::HubFault {
             Some((LOCAL_FAULT_COOLDOWN, CooldownCause::HubFault))
         } else {
-            reaction.cooldown.map(|pause| (pause, CooldownCause::Throttled))
+            classified.cooldown.map(|duration| (duration, CooldownCause::Throttled))
         };
-        if let Some((pause, cause)) = cooldown {
-            let cooldown = Cooldown { until: now.plus(pause), cause };
+        if let Some((duration, cause)) = cooldown {
+            let cooldown = Cooldown { until: now.plus(duration), cause };
             self.shared.breakers.cool_down(&prepared.service, &prepared.instance, cooldown);
         }
     }
 
-    /// Interprets an answer or a failure by the service's rules for retries.
-    fn react(
+    /// Interprets a response or a failure by the service's rules for retries.
+    fn classify_result(
         &self,
         claimed: &Claimed,
         service: &Service,
@@ -254,7 +259,7 @@ impl AttemptRunner {
         let retries_done = claimed.retry_count;
         let below = |bound| self.ids.random_below(bound);
         match result {
-            Ok(result) if result.deferred => {
+            Ok(response) if response.deferred => {
                 AttemptResult::from_deferral(policy, retries_done, max_retries, now, below)
             }
             _ => AttemptResult::from_response(target_response, policy, retries_done, max_retries, now, below),
@@ -264,22 +269,22 @@ impl AttemptRunner {
     /// Decides whether an ambiguous failure counts against the service, by what the message and the service did before.
     fn attribute(
         &self,
-        reaction: AttemptResult,
+        classified: AttemptResult,
         claimed: &Claimed,
         service: &Service,
-        permit: &CallGuard,
+        guard: &CallGuard,
         now: Timestamp,
     ) -> AttemptResult {
         let subject = CallSubject {
             id: claimed.message.id.0,
             created_at: claimed.message.created_at,
-            is_repeat: claimed.last_error == reaction.error,
+            is_repeat: claimed.last_error == classified.error,
         };
         // The count of retries may stand still, so the backoff grows with the attempts.
         let step = claimed.claim.attempt.saturating_sub(1);
         let backoff_end =
             || now.plus(service.retry.backoff(step, None, |bound| self.ids.random_below(bound)));
-        reaction.with_recurrence(permit.record_ambiguous(service, &subject), backoff_end)
+        classified.with_recurrence(guard.record_ambiguous(service, &subject), backoff_end)
     }
 
     /// Decides what a 410 means for its message, and pauses the service if it is gone.
@@ -287,11 +292,11 @@ impl AttemptRunner {
         &self,
         claimed: &Claimed,
         prepared: &PreparedAttempt,
-        reaction: &AttemptResult,
+        classified: &AttemptResult,
         now: Timestamp,
     ) -> SettleOutcome {
         let message = &claimed.message;
-        let is_repeat = claimed.last_error == reaction.error;
+        let is_repeat = claimed.last_error == classified.error;
         let last_success = self.shared.breakers.last_success(&prepared.service);
         match GoneScope::classify(&prepared.service, message.created_at, is_repeat, last_success, now) {
             GoneScope::Undecided { until } => SettleOutcome::RetryAt { at: until, counted: false },
@@ -301,56 +306,62 @@ impl AttemptRunner {
                 SettleOutcome::RetryAt { at: now.plus(GONE_RETRY_DELAY), counted: false }
             }
             GoneScope::Service | GoneScope::Message => {
-                self.dead_letter(&prepared.service, DeadReason::Gone, reaction)
+                self.dead_letter(&prepared.service, DeadReason::Gone, classified)
             }
         }
     }
 
     /// Makes the message a dead letter, and logs that.
-    fn dead_letter(&self, service: &Service, reason: DeadReason, reaction: &AttemptResult) -> SettleOutcome {
+    fn dead_letter(
+        &self,
+        service: &Service,
+        reason: DeadReason,
+        classified: &AttemptResult,
+    ) -> SettleOutcome {
         let service = service.name.clone();
         // The receiver outlives every attempt.
-        let _ = self.dead.send(DeadLetterEvent { service, reason, count: 1, error: reaction.error.clone() });
+        let _ =
+            self.dead.send(DeadLetterEvent { service, reason, count: 1, error: classified.error.clone() });
         SettleOutcome::Dead(reason)
     }
 
-    /// Applies an answer or a failure to the message and to the target. A test does not affect the target, and has a `begun`
+    /// Applies a response or a failure to the message and to the target. A test does not affect the target, and has a `guard`
     /// only if it is the breaker's probe.
     fn complete(
         &self,
         claimed: &Claimed,
         prepared: PreparedAttempt,
-        permit: Option<CallGuard>,
+        guard: Option<CallGuard>,
         result: Result<CallResponse, TransportError>,
         took: Duration,
     ) -> Settlement {
         let Moment { time: now, date } = self.shared.clock.moment();
         let target_response = match &result {
-            Ok(result) => TargetResponse::Http {
-                status: result.status,
-                retry_after: result.retry_after.as_deref().and_then(|value| retry_after(value, date)),
+            Ok(response) => TargetResponse::Http {
+                status: response.status,
+                retry_after: response.retry_after.as_deref().and_then(|value| retry_after(value, date)),
             },
             Err(error) => TargetResponse::Failed(*error),
         };
-        let mut reaction = self.react(claimed, &prepared.service, &result, &target_response, now);
+        let mut classified = self.classify_result(claimed, &prepared.service, &result, &target_response, now);
         let policy = &prepared.service.retry;
-        let asked =
+        let requested_delay =
             if let TargetResponse::Http { retry_after, .. } = target_response { retry_after } else { None };
         let is_test = claimed.message.id.is_test();
-        if let Some(permit) = permit.as_ref().filter(|_| !is_test && reaction.evidence == Evidence::Ambiguous)
+        if let Some(guard) = guard.as_ref().filter(|_| !is_test && classified.evidence == Evidence::Ambiguous)
         {
-            reaction = self.attribute(reaction, claimed, &prepared.service, permit, now);
+            classified = self.attribute(classified, claimed, &prepared.service, guard, now);
         }
         // A 410 pauses the service, and must not pass for a success after the service is resumed.
-        let is_counted = !is_test && reaction.outcome != Outcome::Gone;
-        let evidence = |said| if is_counted { said } else { Evidence::NotCounted };
-        let call = breaker::CallSample::new(evidence(reaction.evidence), took, asked, policy);
-        let after_others = permit.and_then(|permit| permit.finish_at(&call, evidence(reaction.at_instance)));
+        let is_counted = !is_test && classified.outcome != Outcome::Gone;
+        let evidence = |observed| if is_counted { observed } else { Evidence::NotCounted };
+        let call = breaker::CallSample::new(evidence(classified.evidence), took, requested_delay, policy);
+        let after_others = guard.and_then(|guard| guard.finish_at(&call, evidence(classified.at_instance)));
         if !is_test {
-            self.apply_cooldown(&prepared, &reaction, now);
+            self.apply_cooldown(&prepared, &classified, now);
         }
-        let mut waits_as_asked = false;
-        let outcome = match reaction.outcome {
+        let mut honours_retry_after = false;
+        let outcome = match classified.outcome {
             Outcome::Delivered => {
                 self.metrics.delivered(&prepared.service.name, now.since(claimed.message.created_at));
                 SettleOutcome::Delivered
@@ -359,14 +370,14 @@ impl AttemptRunner {
                 if prepared.service.instances.len() > 1 {
                     self.failed_instances.insert(claimed.message.id, prepared.instance.id.clone());
                 }
-                // The pause that an instance asks for does not hold for the others: they may get the message earlier.
-                let for_all =
-                    reaction.cooldown.is_none() || self.shared.breakers.cooldown(&prepared.service).is_some();
-                waits_as_asked = for_all && asked.is_some();
+                // The delay that an instance asks for does not hold for the others: they may get the message earlier.
+                let for_all = classified.cooldown.is_none()
+                    || self.shared.breakers.cooldown(&prepared.service).is_some();
+                honours_retry_after = for_all && requested_delay.is_some();
                 let below = |bound| self.ids.random_below(bound);
                 let at =
                     if for_all { at } else { now.plus(policy.backoff(claimed.retry_count, None, below)) };
-                let has_called = reaction.attempt != AttemptOutcome::HubFault;
+                let has_called = classified.attempt != AttemptOutcome::HubFault;
                 let in_budget =
                     has_called.then(|| now.plus(self.shared.breakers.reserve_retry(&prepared.service)));
                 let at = [in_budget, after_others].into_iter().flatten().fold(at, Timestamp::max);
@@ -375,14 +386,14 @@ impl AttemptRunner {
             // A failed test leaves no dead letter, so there is nothing to log.
             Outcome::Gone if is_test => SettleOutcome::Dead(DeadReason::Gone),
             Outcome::DeadLetter(reason) if is_test => SettleOutcome::Dead(reason),
-            Outcome::Gone => self.on_gone(claimed, &prepared, &reaction, now),
-            Outcome::DeadLetter(reason) => self.dead_letter(&prepared.service, reason, &reaction),
+            Outcome::Gone => self.on_gone(claimed, &prepared, &classified, now),
+            Outcome::DeadLetter(reason) => self.dead_letter(&prepared.service, reason, &classified),
         };
-        let mut attempt = self.attempt_record(claimed, prepared, reaction.attempt, result, took);
-        if waits_as_asked {
+        let mut attempt = self.attempt_record(claimed, prepared, classified.attempt, result, took);
+        if honours_retry_after {
             attempt.error_class = Some(Attempt::RETRY_AFTER.into());
         }
-        Settlement { claim: claimed.claim.clone(), outcome, attempt: Some(attempt), error: reaction.error }
+        Settlement { claim: claimed.claim.clone(), outcome, attempt: Some(attempt), error: classified.error }
     }
 
     /// Ends an attempt that was cancelled when its request may already have left. The message is attempted again, and this
@@ -434,7 +445,7 @@ pub(super) fn attempt_record(
     took: Duration,
 ) -> Attempt {
     let (http_status, error_class, response) = match result {
-        Ok(result) => (Some(result.status), None, body_text(&result.body)),
+        Ok(response) => (Some(response.status), None, body_text(&response.body)),
         Err(error) => (None, Some(error.as_str().into()), None),
     };
     let duration_ms = u32::try_from(took.as_millis()).unwrap_or(u32::MAX);
@@ -446,7 +457,7 @@ fn unused_claim(claim: hub_core::delivery::Claim, outcome: SettleOutcome) -> Set
     Settlement { claim, outcome, attempt: None, error: None }
 }
 
-/// The start of the target's answer as text. Replaces NUL and whatever is not UTF-8.
+/// The start of the target's response as text. Replaces NUL and whatever is not UTF-8.
 fn body_text(body: &[u8]) -> Option<Arc<str>> {
     if body.is_empty() {
         return None;
@@ -471,13 +482,9 @@ struct Generations {
 }
 
 impl FailedInstances {
-    fn lock(&self) -> MutexGuard<'_, Generations> {
-        self.0.lock()
-    }
-
     /// Remembers a failed attempt.
     pub(super) fn insert(&self, message: MessageId, instance: InstanceId) {
-        let mut generations = self.lock();
+        let mut generations = self.0.lock();
         if generations.new.len() >= GENERATION_SIZE {
             generations.old = std::mem::take(&mut generations.new);
         }
@@ -486,7 +493,7 @@ impl FailedInstances {
 
     /// Takes the instance that failed last, for the next attempt.
     pub(super) fn take(&self, message: MessageId) -> Option<InstanceId> {
-        let mut generations = self.lock();
+        let mut generations = self.0.lock();
         let new = generations.new.remove(&message);
         let old = generations.old.remove(&message);
         new.or(old)
@@ -510,7 +517,7 @@ mod tests {
         let second: InstanceId = "b".parse().unwrap();
         for number in 0..10 * GENERATION_SIZE {
             failures.insert(message(number), first.clone());
-            let generations = failures.lock();
+            let generations = failures.0.lock();
             assert!(generations.new.len() + generations.old.len() <= 2 * GENERATION_SIZE);
         }
         assert_eq!(failures.take(message(0)), None, "the oldest are forgotten");

@@ -46,12 +46,12 @@ impl DirectDelivery for DirectSender {
             Err(error) => TargetResponse::Failed(*error),
         };
         let policy = RetryPolicy::default();
-        let reaction = match &response {
+        let classified = match &response {
             Ok(response) if response.deferred => AttemptResult::from_deferral(&policy, 0, 0, now.time, |_| 0),
             _ => AttemptResult::from_response(&target_response, &policy, 0, 0, now.time, |_| 0),
         };
         let made = (1, self.node);
-        let attempt = attempt_record(made, instance.id.clone(), now.time, reaction.attempt, response, took);
-        Some(DirectAttempt { attempt, error: reaction.error })
+        let attempt = attempt_record(made, instance.id.clone(), now.time, classified.attempt, response, took);
+        Some(DirectAttempt { attempt, error: classified.error })
     }
 }

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
 use hub_core::breaker::{CallPermit, Gate};
+use hub_core::control::State;
 use hub_core::delivery::Admission;
 use hub_core::id::ServiceName;
 use hub_core::limit::{DemandResult, LimitRequest};
@@ -17,15 +18,14 @@ use hub_core::time::Timestamp;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::allowance::Allowance;
 use super::attempt::AttemptRunner;
-use super::parked::{Parked, earlier};
 use super::permits::{self, PermitDecision};
 use super::shared::{Shared, SlotGuard};
+use super::slots::SlotTable;
 
 /// Time limit for a call to the queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a failed call.
+/// The backoff after a failed call.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// Minimum interval between searches for due messages.
 const MIN_DUE_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -43,10 +43,10 @@ enum Completion {
     Claimed { slots: Vec<SlotGuard>, result: Result<Vec<Claimed>, StoreError> },
     ClaimedOne { slot: SlotGuard, result: Result<Vec<Claimed>, StoreError> },
     Due(Result<(Vec<ServiceName>, Option<Timestamp>), StoreError>),
-    PermitsFetched { target: ServiceName, permits: u32, ruling: Result<DemandResult, CacheError> },
+    PermitsFetched { target: ServiceName, permits: u32, result: Result<DemandResult, CacheError> },
 }
 
-/// See the module.
+/// The state of the delivery loop.
 pub(super) struct Engine {
     queue: Arc<dyn DeliveryQueue>,
     permits: Arc<dyn SharedCache>,
@@ -101,12 +101,12 @@ impl Engine {
         let mut registry = self.shared.registry();
         let shared = Arc::clone(&self.shared);
         let services = registry.borrow().services.len();
-        shared.table().set_service_count(services);
+        shared.table.lock().set_service_count(services);
         loop {
             let draining = drain.is_cancelled();
             self.shared.set_delivering(self.is_leader && !draining);
             let wait = self.start_due_work();
-            self.runner.metrics.slots_used.set(i64::from(self.shared.table().used()));
+            self.runner.metrics.slots_used.set(i64::from(self.shared.table.lock().used()));
             if draining && self.is_idle() {
                 return;
             }
@@ -120,7 +120,7 @@ impl Engine {
                 Ok(()) = registry.changed() => {
                     let state = registry.borrow_and_update().clone();
                     self.shared.limiter.retain_limited(&state);
-                    self.shared.table().set_service_count(state.services.len());
+                    self.shared.table.lock().set_service_count(state.services.len());
                     if self.parked.on_state_change(state) {
                         self.unpark();
                     }
@@ -133,7 +133,7 @@ impl Engine {
     }
 
     fn is_idle(&self) -> bool {
-        self.calls.is_empty() && self.shared.table().used() == 0
+        self.calls.is_empty() && self.shared.table.lock().used() == 0
     }
 
     fn on_signal(&mut self, signal: QueueSignal) {
@@ -142,12 +142,12 @@ impl Engine {
                 self.runner.metrics.claimed_at_accept(list.len());
                 for claimed in list {
                     let target = claimed.message.target.clone();
-                    self.shared.table().start_reserved(&target);
-                    let held = SlotGuard::new(Arc::clone(&self.shared), target, 1);
-                    self.start(claimed, held);
+                    self.shared.table.lock().start_reserved(&target);
+                    let guard = SlotGuard::new(Arc::clone(&self.shared), target, 1);
+                    self.start(claimed, guard);
                 }
             }
-            QueueSignal::Due(target) => self.shared.table().set_waiting(target),
+            QueueSignal::Due(target) => self.shared.table.lock().set_waiting(target),
             QueueSignal::Later(at) => self.shared.due_at(at),
             QueueSignal::Started => {
                 self.is_leader = true;
@@ -163,7 +163,7 @@ impl Engine {
                     .keys()
                     .for_each(|target| self.queue.release_prefetched(target));
                 self.shared.set_delivering(false);
-                self.shared.table().clear_all_waiting();
+                self.shared.table.lock().clear_all_waiting();
                 self.due_targets.clear();
                 self.shared.reset_next_due();
             }
@@ -171,9 +171,9 @@ impl Engine {
     }
 
     /// Starts an attempt, or releases the claim if this node no longer delivers.
-    fn start(&self, claimed: Claimed, held: SlotGuard) {
+    fn start(&self, claimed: Claimed, guard: SlotGuard) {
         if self.shared.is_delivering() {
-            self.attempts.spawn(Arc::clone(&self.runner).run(claimed, held));
+            self.attempts.spawn(Arc::clone(&self.runner).run(claimed, guard));
         } else {
             self.runner.release(claimed);
         }
@@ -186,8 +186,8 @@ impl Engine {
                 self.on_claimed(slots, result);
             }
             Completion::ClaimedOne { slot, result } => self.on_claimed(vec![slot], result),
-            Completion::PermitsFetched { target, permits, ruling } => {
-                self.shared.limiter.on_fetched(&target, permits, ruling, self.shared.clock.now());
+            Completion::PermitsFetched { target, permits, result } => {
+                self.shared.limiter.on_fetched(&target, permits, result, self.shared.clock.now());
             }
             Completion::Due(result) => {
                 self.polling = false;
@@ -219,31 +219,31 @@ impl Engine {
                 for claimed in list {
                     let slot = slots
                         .iter_mut()
-                        .find(|held| held.target() == &claimed.message.target)
+                        .find(|guard| guard.target() == &claimed.message.target)
                         .and_then(SlotGuard::split)
                         .unwrap_or_else(|| self.extra_slot(&claimed));
                     self.start(claimed, slot);
                 }
-                for held in &slots {
-                    self.shared.limiter.release(held.target(), held.count());
-                    if held.count() == 0 {
+                for guard in &slots {
+                    self.shared.limiter.release(guard.target(), guard.count());
+                    if guard.count() == 0 {
                         // The queue granted everything that was requested, so there may be more.
-                        self.mark_waiting(held.target());
-                    } else if self.due_targets.remove(held.target()) {
+                        self.mark_waiting(guard.target());
+                    } else if self.due_targets.remove(guard.target()) {
                         // No due message is left: ask when the next one becomes due. If none was granted at all, another node may
                         // be taking them, so ask later.
                         let now = self.shared.clock.now();
                         let poll_at =
-                            if served.contains(held.target()) { now } else { now.plus(EMPTY_CLAIM_BACKOFF) };
+                            if served.contains(guard.target()) { now } else { now.plus(EMPTY_CLAIM_BACKOFF) };
                         self.shared.due_at(poll_at);
                     }
                 }
             }
             Err(error) => {
                 tracing::debug!(%error, "nothing was claimed");
-                for held in &slots {
-                    self.shared.limiter.release(held.target(), held.count());
-                    self.mark_waiting(held.target());
+                for guard in &slots {
+                    self.shared.limiter.release(guard.target(), guard.count());
+                    self.mark_waiting(guard.target());
                 }
             }
         }
@@ -251,14 +251,14 @@ impl Engine {
 
     fn mark_waiting(&self, target: &ServiceName) {
         if self.is_leader {
-            self.shared.table().set_waiting(target.clone());
+            self.shared.table.lock().set_waiting(target.clone());
         }
     }
 
     /// Takes a slot for a claim that was not requested: the claim exists, so it is used.
     fn extra_slot(&self, claimed: &Claimed) -> SlotGuard {
         let target = claimed.message.target.clone();
-        self.shared.table().take(&target, 1);
+        self.shared.table.lock().take(&target, 1);
         SlotGuard::new(Arc::clone(&self.shared), target, 1)
     }
 
@@ -276,7 +276,7 @@ impl Engine {
             self.unpark();
         }
         let wait = self.poll_due(now).min(self.parked.remaining(now));
-        if self.claiming || !self.shared.table().any_waiting() {
+        if self.claiming || !self.shared.table.lock().any_waiting() {
             return wait.min(IDLE_TIMEOUT);
         }
         let (wants, slots, retry_at) = self.choose_claims(now);
@@ -289,7 +289,7 @@ impl Engine {
 
     /// Stops claiming messages for a target until its breaker may let them through.
     fn park(&mut self, target: &ServiceName, until: Timestamp) {
-        self.shared.table().clear_waiting(target);
+        self.shared.table.lock().clear_waiting(target);
         self.parked.add(until);
     }
 
@@ -365,11 +365,11 @@ impl Engine {
     }
 
     /// Requests permits for a target with a rate limit.
-    fn fetch_permits(&self, target: ServiceName, ask: LimitRequest) {
+    fn fetch_permits(&self, target: ServiceName, request: LimitRequest) {
         let cache = Arc::clone(&self.permits);
         let fetched = async move {
-            let (permits, ruling) = permits::fetch(&*cache, &ask).await;
-            Completion::PermitsFetched { target, permits, ruling }
+            let (permits, result) = permits::fetch(&*cache, &request).await;
+            Completion::PermitsFetched { target, permits, result }
         };
         self.calls.push(fetched.boxed());
     }
@@ -380,8 +380,8 @@ impl Engine {
             PermitDecision::Granted(count) => (count, None),
             PermitDecision::NotBefore(at) => (0, Some(at)),
             PermitDecision::Pending => (0, None),
-            PermitDecision::Fetch(ask) => {
-                self.fetch_permits(service.name.clone(), ask);
+            PermitDecision::Fetch(request) => {
+                self.fetch_permits(service.name.clone(), request);
                 (0, None)
             }
         }
@@ -393,10 +393,10 @@ impl Engine {
         let mut wants = Vec::new();
         let mut slots = Vec::new();
         let mut retry_at = None::<Timestamp>;
-        let mut room = MAX_CLAIM_SIZE;
-        let waiting = self.shared.table().waiting_after(self.last_served.as_ref());
+        let mut remaining = MAX_CLAIM_SIZE;
+        let waiting = self.shared.table.lock().waiting_after(self.last_served.as_ref());
         for target in waiting {
-            if room == 0 || self.shared.table().is_full(self.shared.clock.instant()) {
+            if remaining == 0 || self.shared.table.lock().is_full(self.shared.clock.instant()) {
                 break;
             }
             let Some(service) = self.shared.service(&target) else { continue };
@@ -410,10 +410,10 @@ impl Engine {
                     continue;
                 }
             }
-            let Some((pass, limit)) = self.check_breaker(&service, now) else { continue };
-            let mut table = self.shared.table();
-            let allowance = Allowance::for_service(&self.shared, &mut table, &service, pass, limit);
-            let count = allowance.count().min(room);
+            let Some((permit, limit)) = self.check_breaker(&service, now) else { continue };
+            let mut table = self.shared.table.lock();
+            let allowance = Allowance::for_service(&self.shared, &mut table, &service, permit, limit);
+            let count = allowance.count().min(remaining);
             if count == 0 {
                 // When attempts stall or an instance goes quiet, slots become available without a notification.
                 retry_at = earlier(retry_at, now.plus(STALL_POLL_INTERVAL));
@@ -429,13 +429,13 @@ impl Engine {
             table.take(&target, count);
             table.clear_waiting(&target);
             drop(table);
-            room -= count;
-            let held = SlotGuard::new(Arc::clone(&self.shared), target.clone(), count);
+            remaining -= count;
+            let guard = SlotGuard::new(Arc::clone(&self.shared), target.clone(), count);
             let want = FreeSlots { target: target.clone(), count, lease: Shared::lease(&service) };
             if allowance == Allowance::Probe {
-                self.claim_probe(want, held);
+                self.claim_probe(want, guard);
             } else {
-                slots.push(held);
+                slots.push(guard);
                 wants.push(want);
             }
             self.last_served = Some(target);
@@ -445,16 +445,16 @@ impl Engine {
 
     /// Whether none of the target's messages is in progress here, and a slot is free.
     fn is_idle_with_free_slot(&self, target: &ServiceName) -> bool {
-        let mut table = self.shared.table();
+        let mut table = self.shared.table.lock();
         table.reclaim(target, self.shared.clock.instant());
         !table.holds_any(target) && table.free(target, 1) > 0
     }
 
     /// Returns what the target's breaker lets through, and how many deliveries at a time. Requests a probe if one is due.
     fn check_breaker(&mut self, service: &Service, now: Timestamp) -> Option<(CallPermit, u16)> {
-        let room = self.shared.breakers.limit(service);
-        match room.gate {
-            Gate::Allow(pass) => Some((pass, room.max)),
+        let limit = self.shared.breakers.limit(service);
+        match limit.gate {
+            Gate::Allow(permit) => Some((permit, limit.max)),
             // If this node cannot start the probe now, another one should.
             Gate::RequestProbe { .. } if !self.is_idle_with_free_slot(&service.name) => None,
             Gate::RequestProbe { epoch } => {
@@ -469,4 +469,113 @@ impl Engine {
             }
         }
     }
+}
+
+/// How many deliveries a target gets beyond its adaptive limit while all its attempts are stalled.
+const EXTRA_WHILE_STALLED: u16 = 2;
+
+/// What may be claimed for a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Allowance {
+    /// Up to this many messages, in their order.
+    InOrder(u32),
+    /// One message that shows whether the target works: if possible, one that has not failed yet.
+    Probe,
+}
+
+impl Allowance {
+    const NONE: Self = Self::InOrder(0);
+
+    /// The allowance of a service whose breaker lets `limit` deliveries through with this permit.
+    fn for_service(
+        shared: &Shared,
+        table: &mut SlotTable,
+        service: &Service,
+        permit: CallPermit,
+        limit: u16,
+    ) -> Self {
+        let target = &service.name;
+        let now = shared.clock.instant();
+        table.reclaim(target, now);
+        let max_concurrency = service.delivery.max_concurrency;
+        match permit {
+            CallPermit::Normal => {
+                let limit = table.limit(service, limit, now);
+                let free = table.free(target, limit);
+                if free > 0
+                    || !table.is_stalled(target, now)
+                    || shared.breakers.last_success(service).is_none()
+                {
+                    return Self::InOrder(free);
+                }
+                // A service that has worked answers none of its deliveries. One more shows whether their messages are the cause.
+                let limit = limit.saturating_add(EXTRA_WHILE_STALLED).min(max_concurrency);
+                Self::probe(table.free(target, limit))
+            }
+            CallPermit::Trial if table.is_stalled(target, now) => {
+                Self::probe(table.free(target, max_concurrency))
+            }
+            // Otherwise, a probe or trial must be the only delivery in progress.
+            CallPermit::Trial | CallPermit::Probe { .. } if table.holds_any(target) => Self::NONE,
+            CallPermit::Trial | CallPermit::Probe { .. } => Self::probe(table.free(target, limit)),
+        }
+    }
+
+    /// A probe, if any of `free` slots is there for it.
+    const fn probe(free: u32) -> Self {
+        if free > 0 { Self::Probe } else { Self::NONE }
+    }
+
+    /// The number of slots that it takes.
+    const fn count(self) -> u32 {
+        match self {
+            Self::InOrder(count) => count,
+            Self::Probe => 1,
+        }
+    }
+}
+
+/// What the dispatcher remembers about parked targets.
+#[derive(Default)]
+struct Parked {
+    /// When the first breaker may let its target through again. The queue is then asked for its messages.
+    until: Option<Timestamp>,
+    /// The control state at the last check.
+    last_state: State,
+}
+
+impl Parked {
+    /// Another target is parked.
+    fn add(&mut self, until: Timestamp) {
+        self.until = earlier(self.until, until);
+    }
+
+    /// Forgets all of them. Returns whether there were any.
+    fn clear(&mut self) -> bool {
+        self.until.take().is_some()
+    }
+
+    /// Whether the time of the first one has come.
+    fn is_due(&self, now: Timestamp) -> bool {
+        self.until.is_some_and(|until| until <= now)
+    }
+
+    /// How long the first one stays parked.
+    fn remaining(&self, now: Timestamp) -> Duration {
+        self.until.map_or(Duration::MAX, |until| until.since(now).max(Duration::from_millis(1)))
+    }
+
+    /// Whether a new control state may let a target through. Transactions and jobs change the state all the time, but concern no
+    /// breaker.
+    fn on_state_change(&mut self, state: State) -> bool {
+        let is_same = state.breakers.ptr_eq(&self.last_state.breakers)
+            && state.services.ptr_eq(&self.last_state.services)
+            && state.breaker_defaults == self.last_state.breaker_defaults;
+        self.last_state = state;
+        !is_same
+    }
+}
+
+fn earlier(first: Option<Timestamp>, other: Timestamp) -> Option<Timestamp> {
+    Some(first.map_or(other, |first| first.min(other)))
 }

@@ -1,5 +1,5 @@
-//! Pauses a service when one of its instances answers 410 (Gone). Its messages then wait. Tells a service that is gone from a
-//! single message that gets this answer.
+//! Pauses a service when one of its instances answers 410 (Gone). Its messages then wait. Distinguishes a service that is gone
+//! from a single message that gets this response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::shared::Shared;
 
-/// Time limit for telling the cluster.
+/// Time limit for the proposal.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What an answer 410 is about.
+/// What a 410 response is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GoneScope {
     /// The service takes no more messages.
@@ -29,7 +29,7 @@ pub(super) enum GoneScope {
 }
 
 impl GoneScope {
-    /// Judges the answer to a message that was accepted at `created_at`. `is_repeat`: its previous attempt got 410, too.
+    /// Classifies the response to a message that was accepted at `created_at`. `is_repeat`: its previous attempt got 410, too.
     pub(super) fn classify(
         service: &Service,
         created_at: Timestamp,
@@ -45,7 +45,7 @@ impl GoneScope {
         if last_success > Some(resumed_at) {
             return Self::Message;
         }
-        // By then, the first of the other messages has its answer.
+        // By then, the first of the other messages has its response.
         let until = resumed_at.plus(Shared::lease(service));
         if now < until { Self::Undecided { until } } else { Self::Service }
     }
@@ -78,7 +78,7 @@ impl GoneReporter {
     }
 }
 
-/// Tells the cluster about services that are gone.
+/// Reports to the cluster the services that are gone.
 pub(super) struct Pauser {
     pub(super) shared: Arc<Shared>,
     pub(super) control: Arc<dyn Replicator<Command, Reply>>,
@@ -96,16 +96,16 @@ impl Pauser {
     /// Runs until the last attempt has ended.
     pub(super) async fn run(self, mut reports: UnboundedReceiver<(Gone, MessageId)>) {
         let abort = self.abort.clone();
-        let tell = async {
+        let work = async {
             while let Some((gone, message)) = reports.recv().await {
                 self.propose_pause(gone, message).await;
             }
         };
-        abort.run_until_cancelled(tell).await;
+        abort.run_until_cancelled(work).await;
     }
 
     async fn propose_pause(&self, gone: Gone, message: MessageId) {
-        // Many attempts may get this answer at the same time.
+        // Many attempts may get this response at the same time.
         let is_new = self
             .shared
             .service(&gone.service)

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use hub_core::id::InstanceId;
 use hub_core::outlier::InstanceLoad;
 
-/// Minimum time without an answer before an instance counts as quiet. If another one has answered since, several calls that wait
+/// Minimum time without a response before an instance counts as quiet. If another one has answered since, several calls that wait
 /// at the same time share it: an instance that has just begun to hang must not collect calls for a second.
 const MIN_QUIET_TIME: Duration = Duration::from_secs(1);
-/// It must also exceed the usual answer time by this factor.
+/// It must also exceed the mean latency by this factor.
 const QUIET_LATENCY_FACTOR: u32 = 4;
 
 /// An instance with attempts in progress.
@@ -26,7 +26,7 @@ struct ActiveInstance {
 #[derive(Debug, Default)]
 pub(super) struct InstanceTracker {
     active: Vec<ActiveInstance>,
-    /// A moving average of the answer times.
+    /// A moving average of the latencies.
     mean_latency: Duration,
     /// When any of them last answered.
     last_response: Option<Instant>,
@@ -40,7 +40,7 @@ impl InstanceTracker {
         }
     }
 
-    /// Records the end of an attempt. `answered`: how long the answer took, if there was one.
+    /// Records the end of an attempt. `latency`: how long the response took, if there was one.
     pub(super) fn end(&mut self, instance: &InstanceId, now: Instant, latency: Option<Duration>) {
         if let Some(took) = latency {
             self.mean_latency = (self.mean_latency * 7 + took) / 8;
@@ -76,9 +76,9 @@ impl InstanceTracker {
         let silence = |active: &ActiveInstance| now.saturating_duration_since(active.last_activity);
         let Some(active) = self.active.iter().find(|active| active.id == *instance) else { return false };
         let silent = self.active.iter().filter(|active| silence(active) >= self.quiet_threshold()).count();
-        let latency = self.last_response.map(|latency| now.saturating_duration_since(latency));
+        let since_response = self.last_response.map(|at| now.saturating_duration_since(at));
         silence(active) >= self.quiet_threshold()
-            && (silent < count || latency.is_some_and(|ago| ago <= silence(active) / 2))
+            && (silent < count || since_response.is_some_and(|ago| ago <= silence(active) / 2))
     }
 
     fn is_quiet(&self, active: &ActiveInstance, now: Instant) -> bool {

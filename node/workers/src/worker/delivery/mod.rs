@@ -2,22 +2,18 @@
 //!
 //! The store needs delivery slots before there is a queue. So [`Options::handle`] creates the [`Handle`] first, and
 //! [`Options::build`] then creates the [`Dispatcher`] for the store's queue. `slots` counts those in use, `instances` counts the
-//! attempts at each instance, `pace` keeps to rate limits, and `shared` decides whether a target may be called. `engine`
+//! attempts at each instance, `permits` keeps to rate limits, and `shared` decides whether a target may be called. `engine`
 //! claims messages and starts attempts, `attempt` makes one and remembers where it failed, `settler` writes the results,
-//! `unwritten` counts those that wait for the store, `parked` knows when to look again at targets whose breakers are open, `gone`
-//! pauses services that no longer take messages, and `helpers` notices panics.
+//! `pending_results` counts those that wait for the store, and `gone` pauses services that no longer take messages.
 
-mod allowance;
 mod attempt;
 mod direct;
 mod dispatcher;
 mod engine;
 mod gone;
-mod helpers;
 mod instances;
 mod metrics;
 mod options;
-mod parked;
 mod pending_results;
 mod permits;
 mod settler;

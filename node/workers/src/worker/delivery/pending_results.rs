@@ -12,10 +12,9 @@ use std::time::Duration;
 use hub_core::delivery::{Claim, Settlement};
 use hub_core::port::{Check, StoreError};
 use hub_core::time::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use self::rejections::Rejections;
-use super::Handle;
 
 /// While writes fail, this node starts no more attempts once this many results are waiting. They take about 20 MB.
 const MAX_PENDING: usize = 10_000;
@@ -25,7 +24,7 @@ const MAX_CLAIM_LATENCY: Duration = Duration::from_secs(5);
 const STORE_LEASE_GRACE: Duration = Duration::from_secs(5);
 /// Once the store has granted claims for this long, it has certainly ended the leases that had expired before.
 const EXPIRY_CERTAIN_AFTER: Duration = MAX_CLAIM_LATENCY.saturating_add(STORE_LEASE_GRACE);
-/// The longest time for which claims wait. If the store refuses only these results, they must not hold up all deliveries.
+/// The longest time for which claims wait. If the store rejects only these results, they must not hold up all deliveries.
 const MAX_CLAIM_DELAY: Duration = Duration::from_secs(60);
 /// After that, messages are claimed for at least this long, even if results are still waiting. If the store grants claims, this
 /// time begins only after [`EXPIRY_CERTAIN_AFTER`]: until then, no result is given up.
@@ -75,25 +74,21 @@ impl State {
 }
 
 impl PendingResults {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     /// Adds a result that is to be written. `lease_end` is that of its claim.
     pub(super) fn add(&self, lease_end: Timestamp) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         *state.leases.entry(lease_end).or_default() += 1;
         state.count += 1;
     }
 
     /// A batch has failed for the first time, and will be written again.
     pub(super) fn on_batch_failed(&self) {
-        self.state().failing += 1;
+        self.0.lock().failing += 1;
     }
 
     /// Such a batch was written, or given up. Returns whether claims wait.
     pub(super) fn on_retry_ended(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.failing = state.failing.saturating_sub(1);
         state.behind = state.leases.keys().next_back().copied().unwrap_or_default();
         state.until.is_some()
@@ -101,7 +96,7 @@ impl PendingResults {
 
     /// These results no longer wait. Returns whether claims wait.
     pub(super) fn remove(&self, lease_ends: impl Iterator<Item = Timestamp>) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         for end in lease_ends {
             let Some(count) = state.leases.get_mut(&end) else { continue };
             *count -= 1;
@@ -119,7 +114,7 @@ impl PendingResults {
         if claims == 0 {
             return;
         }
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let since = *state.granting_since.get_or_insert(now);
         let ended = now.minus(EXPIRY_CERTAIN_AFTER);
         if ended >= since {
@@ -129,34 +124,39 @@ impl PendingResults {
 
     /// The store has ended all leases that had expired by this time. It no longer needs results under such a lease.
     pub(super) fn expired_through(&self) -> Timestamp {
-        self.state().expired_through
+        self.0.lock().expired_through
     }
 
-    /// Records why the store has not taken the result under this claim. Returns whether it refuses those of only a few messages.
+    /// Records why the store has not taken the result under this claim. Returns whether it rejects those of only a few messages.
     pub(super) fn record_rejection(&self, claim: &Claim, error: &StoreError, now: Timestamp) -> bool {
         let reason = match error {
             StoreError::Unavailable { reason, .. } => reason.clone(),
             error => error.to_string(),
         };
-        self.state().rejections.record(claim, reason, now)
+        self.0.lock().rejections.record(claim, reason, now)
     }
 
     /// The store has taken these results.
     pub(super) fn on_accepted(&self, results: &[Settlement]) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         for result in results {
             state.rejections.clear(result.claim.message);
         }
     }
 
+    /// The check that names messages whose results the store has rejected; `None` if there are none.
+    pub(super) fn check(&self, now: Timestamp) -> Option<Check> {
+        self.0.lock().rejections.check(now)
+    }
+
     /// Whether no further attempt may start, because too many results wait.
     pub(super) fn is_full(&self) -> bool {
-        self.state().is_full()
+        self.0.lock().is_full()
     }
 
     /// How long claims have to wait; `None` if messages may be claimed now.
     pub(super) fn claim_delay(&self, now: Timestamp) -> Option<Duration> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let must_wait = state.could_expire(now) || state.is_full();
         let until = match state.until {
             None if !must_wait => return None,
@@ -172,16 +172,6 @@ impl PendingResults {
         }
         state.granting_since = None;
         Some(left)
-    }
-}
-
-impl Handle {
-    /// The check that names messages whose results the store does not take; `None` if there are none.
-    #[must_use]
-    pub fn results_check(&self) -> Option<Check> {
-        let shared = self.shared();
-        let now = shared.clock.now();
-        shared.pending_results.state().rejections.check(now)
     }
 }
 
@@ -236,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn results_that_the_store_refuses_do_not_hold_up_claims_for_ever() {
+    fn results_that_the_store_rejects_do_not_hold_up_claims_for_ever() {
         let pending = PendingResults::default();
         pending.add(at(0));
         pending.on_batch_failed();
@@ -262,7 +252,7 @@ mod tests {
         assert_eq!(
             pending.claim_delay(at(71)),
             None,
-            "it still has to show that it refuses only these results"
+            "it still has to show that it rejects only these results"
         );
         pending.on_granted(1, at(71));
         assert_eq!(pending.expired_through(), at(61));

@@ -1,4 +1,4 @@
-//! Rate limits of deliveries: permits for targets that have a limit. They are bought for several deliveries at a time, so
+//! Rate limits of deliveries: permits for targets that have a limit. They are fetched for several deliveries at a time, so
 //! that a slot can be given without waiting for anybody, and expire after a moment, so that no node hoards them.
 
 use std::collections::HashMap;
@@ -10,11 +10,11 @@ use hub_core::limit::{DemandResult, Key, LimitOutcome, LimitRequest, PermitDeman
 use hub_core::port::{CacheError, SharedCache};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
-/// How long bought permits are valid.
+/// How long fetched permits are valid.
 const PERMIT_TTL: Duration = Duration::from_secs(1);
-/// The pause before permits are requested again if nobody could decide.
+/// The backoff before permits are requested again if nobody could decide.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The permits of this node.
@@ -23,10 +23,10 @@ pub(super) struct RateLimiter {
     caches: Mutex<HashMap<ServiceName, PermitCache>>,
 }
 
-/// What one target's deliveries may spend.
+/// The permits that this node holds for one target.
 #[derive(Debug)]
 struct PermitCache {
-    /// The rate at which they were bought.
+    /// The rate at which they were fetched.
     rate: u32,
     permits: u32,
     /// Until when they are valid.
@@ -42,23 +42,19 @@ struct PermitCache {
 pub(super) enum PermitDecision {
     /// This many deliveries may begin: not more than requested.
     Granted(u32),
-    /// Permits must be bought first.
+    /// Permits must be fetched first.
     Fetch(LimitRequest),
-    /// They are being bought: a notification follows.
+    /// They are being fetched: a notification follows.
     Pending,
     /// There are none before this time.
     NotBefore(Timestamp),
 }
 
 impl RateLimiter {
-    fn caches(&self) -> MutexGuard<'_, HashMap<ServiceName, PermitCache>> {
-        self.caches.lock()
-    }
-
-    /// Spends a permit that is available. Always true if no rate is set.
+    /// Takes a permit that is available. Always true if no rate is set.
     pub(super) fn try_acquire_one(&self, service: &Service, now: Timestamp) -> bool {
         let Some(rate) = service.delivery.rate_per_second else { return true };
-        let mut caches = self.caches();
+        let mut caches = self.caches.lock();
         let cached =
             caches.get_mut(&service.name).filter(|cached| cached.rate == rate && now < cached.expires_at);
         match cached {
@@ -70,21 +66,21 @@ impl RateLimiter {
         }
     }
 
-    /// Spends permits for up to `count` deliveries, or says how to get some.
+    /// Takes permits for up to `count` deliveries, or says how to get some.
     pub(super) fn acquire(&self, service: &Service, count: u32, now: Timestamp) -> PermitDecision {
-        let Some((each_second, rate)) = service.delivery.rate_per_second.zip(service.delivery.rate()) else {
+        let Some((per_second, rate)) = service.delivery.rate_per_second.zip(service.delivery.rate()) else {
             return PermitDecision::Granted(count);
         };
-        let mut caches = self.caches();
+        let mut caches = self.caches.lock();
         let fresh = || PermitCache {
-            rate: each_second,
+            rate: per_second,
             permits: 0,
             expires_at: now,
             is_fetching: false,
             not_before: now,
         };
         let cached = caches.entry(service.name.clone()).or_insert_with(fresh);
-        if cached.rate != each_second {
+        if cached.rate != per_second {
             *cached = PermitCache { is_fetching: cached.is_fetching, ..fresh() };
         }
         if cached.permits > 0 && now < cached.expires_at {
@@ -104,23 +100,25 @@ impl RateLimiter {
         PermitDecision::Fetch(LimitRequest { caller: None, targets: vec![demand], atomic: true })
     }
 
-    /// Records the answer to a request.
+    /// Records the result of a request.
     pub(super) fn on_fetched(
         &self,
         target: &ServiceName,
         permits: u32,
-        ruling: Result<DemandResult, CacheError>,
+        result: Result<DemandResult, CacheError>,
         now: Timestamp,
     ) {
-        let mut caches = self.caches();
+        let mut caches = self.caches.lock();
         let Some(cached) = caches.get_mut(target) else { return };
         cached.is_fetching = false;
-        match ruling {
+        match result {
             Ok(DemandResult { outcome: LimitOutcome::Granted, .. }) => {
-                (cached.permits, cached.expires_at, cached.not_before) = (permits, now.plus(PERMIT_TTL), now);
+                cached.permits = permits;
+                cached.expires_at = now.plus(PERMIT_TTL);
+                cached.not_before = now;
             }
             Ok(DemandResult { retry_after, .. }) => {
-                cached.not_before = now.plus(retry_after.max(Duration::from_millis(1)))
+                cached.not_before = now.plus(retry_after.max(Duration::from_millis(1)));
             }
             Err(error) => {
                 tracing::debug!(%error, service = %target, "permits could not be requested");
@@ -131,7 +129,7 @@ impl RateLimiter {
 
     /// Returns permits that were not used: others may use them while they are valid.
     pub(super) fn release(&self, target: &ServiceName, count: u32) {
-        if let Some(cached) = self.caches().get_mut(target) {
+        if let Some(cached) = self.caches.lock().get_mut(target) {
             cached.permits = cached.permits.saturating_add(count).min(cached.rate);
         }
     }
@@ -141,21 +139,21 @@ impl RateLimiter {
         let limited = |target: &ServiceName| {
             state.services.get(target).is_some_and(|service| service.delivery.rate_per_second.is_some())
         };
-        self.caches().retain(|target, _| limited(target));
+        self.caches.lock().retain(|target, _| limited(target));
     }
 }
 
-/// Requests permits for one target. Returns how many, and the answer.
+/// Requests permits for one target. Returns how many, and the result.
 pub(super) async fn fetch(
     cache: &dyn SharedCache,
-    ask: &LimitRequest,
+    request: &LimitRequest,
 ) -> (u32, Result<DemandResult, CacheError>) {
-    let count = ask.targets.first().map_or(0, |demand| demand.permits);
-    let ruling = cache.take_permits(ask).await.and_then(|verdict| {
-        let ruling = verdict.targets.into_iter().next();
-        ruling.ok_or_else(|| CacheError("no answer".to_owned()))
+    let count = request.targets.first().map_or(0, |demand| demand.permits);
+    let result = cache.take_permits(request).await.and_then(|decision| {
+        let result = decision.targets.into_iter().next();
+        result.ok_or_else(|| CacheError("no answer".to_owned()))
     });
-    (count, ruling)
+    (count, result)
 }
 
 #[cfg(test)]
@@ -163,9 +161,9 @@ mod tests {
     use super::*;
     use crate::worker::delivery::tests::service;
 
-    fn limited(each_second: u32) -> Service {
+    fn limited(per_second: u32) -> Service {
         let mut service = service("limited", &["http://10.0.0.1"]);
-        service.delivery.rate_per_second = Some(each_second);
+        service.delivery.rate_per_second = Some(per_second);
         service
     }
 
@@ -173,7 +171,7 @@ mod tests {
         Timestamp::from_millis(1_000_000 + millis)
     }
 
-    fn ruling(outcome: LimitOutcome, wait: u64) -> Result<DemandResult, CacheError> {
+    fn result(outcome: LimitOutcome, wait: u64) -> Result<DemandResult, CacheError> {
         Ok(DemandResult {
             outcome,
             remaining: 0,
@@ -183,8 +181,8 @@ mod tests {
     }
 
     fn asked(pay: PermitDecision) -> u32 {
-        let PermitDecision::Fetch(ask) = pay else { panic!("{pay:?}") };
-        ask.targets[0].permits
+        let PermitDecision::Fetch(request) = pay else { panic!("{pay:?}") };
+        request.targets[0].permits
     }
 
     #[test]
@@ -193,26 +191,26 @@ mod tests {
         let free = service("free", &["http://10.0.0.1"]);
         assert!(limiter.try_acquire_one(&free, at(0)));
         assert_eq!(limiter.acquire(&free, 7, at(0)), PermitDecision::Granted(7));
-        assert!(limiter.caches().is_empty());
+        assert!(limiter.caches.lock().is_empty());
     }
 
     #[test]
-    fn permits_are_bought_once_spent_and_good_for_a_moment() {
+    fn permits_are_fetched_once_spent_and_good_for_a_moment() {
         let limiter = RateLimiter::default();
         let target = limited(50);
-        assert!(!limiter.try_acquire_one(&target, at(0)), "nothing was bought yet");
+        assert!(!limiter.try_acquire_one(&target, at(0)), "nothing was fetched yet");
         assert_eq!(asked(limiter.acquire(&target, 40, at(0))), 5, "a tenth of a second's worth");
         assert_eq!(limiter.acquire(&target, 40, at(0)), PermitDecision::Pending);
-        limiter.on_fetched(&target.name, 5, ruling(LimitOutcome::Granted, 0), at(1));
+        limiter.on_fetched(&target.name, 5, result(LimitOutcome::Granted, 0), at(1));
         assert_eq!(limiter.acquire(&target, 3, at(2)), PermitDecision::Granted(3));
         assert!(limiter.try_acquire_one(&target, at(2)));
         limiter.release(&target.name, 1);
         assert_eq!(limiter.acquire(&target, 40, at(3)), PermitDecision::Granted(2));
         assert_eq!(asked(limiter.acquire(&target, 2, at(4))), 2, "no more than are needed");
-        limiter.on_fetched(&target.name, 2, ruling(LimitOutcome::Rejected, 30), at(5));
+        limiter.on_fetched(&target.name, 2, result(LimitOutcome::Rejected, 30), at(5));
         assert_eq!(limiter.acquire(&target, 2, at(6)), PermitDecision::NotBefore(at(35)));
         assert_eq!(asked(limiter.acquire(&target, 2, at(35))), 2);
-        limiter.on_fetched(&target.name, 2, ruling(LimitOutcome::Granted, 0), at(36));
+        limiter.on_fetched(&target.name, 2, result(LimitOutcome::Granted, 0), at(36));
         assert!(!limiter.try_acquire_one(&target, at(1_036)), "they were valid for a second");
         limiter.on_fetched(&target.name, 2, Err(CacheError("gone".to_owned())), at(1_040));
         assert_eq!(limiter.acquire(&target, 2, at(1_041)), PermitDecision::NotBefore(at(1_240)));
@@ -223,10 +221,10 @@ mod tests {
         let limiter = RateLimiter::default();
         let target = limited(50);
         limiter.acquire(&target, 5, at(0));
-        limiter.on_fetched(&target.name, 5, ruling(LimitOutcome::Granted, 0), at(0));
-        assert!(!limiter.try_acquire_one(&limited(1), at(1)), "bought at another rate");
+        limiter.on_fetched(&target.name, 5, result(LimitOutcome::Granted, 0), at(0));
+        assert!(!limiter.try_acquire_one(&limited(1), at(1)), "fetched at another rate");
         assert_eq!(asked(limiter.acquire(&limited(1), 9, at(1))), 1);
         limiter.retain_limited(&State::default());
-        assert!(limiter.caches().is_empty());
+        assert!(limiter.caches.lock().is_empty());
     }
 }

@@ -55,7 +55,7 @@ impl Drop for RetryGuard<'_> {
 }
 
 impl Settler {
-    pub(super) async fn run(self, mut ends: UnboundedReceiver<Settlement>) {
+    pub(super) async fn run(self, mut settlements: UnboundedReceiver<Settlement>) {
         let batch = self.max_batch_size.max(1);
         let mut writing = FuturesUnordered::new();
         let mut gathered = Vec::new();
@@ -68,10 +68,10 @@ impl Settler {
                 writing.push(self.settle(std::mem::take(&mut gathered)));
                 next.set(tokio::time::sleep(self.interval));
             }
-            let room = batch - gathered.len();
+            let capacity = batch - gathered.len();
             tokio::select! {
                 Some(()) = writing.next(), if !writing.is_empty() => {}
-                count = ends.recv_many(&mut gathered, room), if room > 0 => if count == 0 {
+                count = settlements.recv_many(&mut gathered, capacity), if capacity > 0 => if count == 0 {
                     break;
                 },
                 () = next.as_mut(), if !gathered.is_empty() && !next.is_elapsed() => {}
@@ -89,7 +89,7 @@ impl Settler {
     }
 
     /// Writes one batch. Retries until the store takes it, even after the leases have expired: a store that was away has not
-    /// ended the claims meanwhile. A batch that the store refuses is split, so that one result does not hold up the others.
+    /// ended the claims meanwhile. A batch that the store rejects is split, so that one result does not hold up the others.
     /// `repeated`: an earlier try may have written some of them.
     async fn write(&self, mut batch: Vec<Settlement>, mut repeated: bool) {
         let started = self.shared.clock.instant();
@@ -105,8 +105,8 @@ impl Settler {
                 Err(error) => error,
             };
             let is_too_large = matches!(error, StoreError::TooLarge { .. });
-            let is_refused = matches!(error, StoreError::Unavailable { retryable: false, .. });
-            if batch.len() > 1 && (is_too_large || (is_refused && !last)) {
+            let is_rejected = matches!(error, StoreError::Unavailable { retryable: false, .. });
+            if batch.len() > 1 && (is_too_large || (is_rejected && !last)) {
                 let rest = batch.split_off(batch.len() / 2);
                 Box::pin(self.write(rest, repeated)).await;
                 continue;
@@ -114,9 +114,9 @@ impl Settler {
             let is_final = is_too_large || matches!(error, StoreError::Corrupt(_));
             let is_lasting = self.shared.clock.instant().saturating_duration_since(started) >= REPORT_AFTER;
             let is_one_of_few =
-                (is_final || is_refused || is_lasting) && self.record_rejection(&batch, &error);
-            // If the store refuses the results of many messages, claims must wait, or all of them would arrive again and again.
-            if last || is_final || (is_refused && is_one_of_few) {
+                (is_final || is_rejected || is_lasting) && self.record_rejection(&batch, &error);
+            // If the store rejects the results of many messages, claims must wait, or all of them would arrive again and again.
+            if last || is_final || (is_rejected && is_one_of_few) {
                 return self.on_lost(&batch, &error);
             }
             if is_lasting && !std::mem::replace(&mut reported, true) {
@@ -126,17 +126,18 @@ impl Settler {
             failing.get_or_insert_with(|| RetryGuard::start(&self.shared));
             self.sleep_with_jitter(backoff.next_delay()).await;
             // The store grants claims, but does not take these results. It has ended their claims meanwhile.
-            let lapsed = self.shared.pending_results.expired_through();
-            let (void, rest) = batch.into_iter().partition(|result| result.claim.lease_end <= lapsed);
+            let expired_through = self.shared.pending_results.expired_through();
+            let (expired, rest) =
+                batch.into_iter().partition(|result| result.claim.lease_end <= expired_through);
             batch = rest;
-            self.on_lost(&void, &error);
+            self.on_lost(&expired, &error);
             if batch.is_empty() {
                 return;
             }
         }
     }
 
-    /// Shows the error under the first message of the batch. Returns whether the store refuses the results of only a few
+    /// Shows the error under the first message of the batch. Returns whether the store rejects the results of only a few
     /// messages.
     fn record_rejection(&self, batch: &[Settlement], error: &StoreError) -> bool {
         let now = self.shared.clock.now();

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use hub_core::breaker::{CallPermit, Gate};
 use hub_core::delivery::{Admission, Settlement, may_call};
 use hub_core::id::{InstanceId, ServiceName};
-use hub_core::port::{Clock, DeliverySlots};
+use hub_core::port::{Check, Clock, DeliverySlots};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::pending_results::PendingResults;
@@ -51,20 +51,26 @@ impl Handle {
 
     /// Changes the number of slots.
     pub fn resize(&self, slots: u32) {
-        self.0.table().resize(slots);
+        self.0.table.lock().resize(slots);
         self.0.wake.notify_one();
     }
 
     /// The slots in use: attempts and claims in progress, and reservations of the store.
     #[must_use]
     pub fn slots_used(&self) -> u32 {
-        self.0.table().used()
+        self.0.table.lock().used()
     }
 
     /// Whether results of attempts wait for the store, so that nothing may end expired leases yet.
     #[must_use]
     pub fn has_pending_results(&self) -> bool {
         self.0.pending_results.claim_delay(self.0.clock.now()).is_some()
+    }
+
+    /// The check that names messages whose results the store does not take; `None` if there are none.
+    #[must_use]
+    pub fn results_check(&self) -> Option<Check> {
+        self.0.pending_results.check(self.0.clock.now())
     }
 
     /// Whether this node delivers: it leads the queue and is not draining.
@@ -80,7 +86,7 @@ impl DeliverySlots for Handle {
     }
 
     fn release(&self, target: &ServiceName) {
-        self.0.table().cancel_reservation(target);
+        self.0.table.lock().cancel_reservation(target);
         self.0.limiter.release(target, 1);
         self.0.slot_freed();
     }
@@ -88,7 +94,8 @@ impl DeliverySlots for Handle {
 
 /// The state behind every [`Handle`].
 pub(super) struct Shared {
-    table: Mutex<SlotTable>,
+    /// The slots. Do not hold the lock across an await.
+    pub(super) table: Mutex<SlotTable>,
     /// The targets' rate limits.
     pub(super) limiter: RateLimiter,
     /// The results that the store has not taken yet.
@@ -110,11 +117,6 @@ impl std::fmt::Debug for Shared {
 }
 
 impl Shared {
-    /// The slots. Do not hold the lock across an await.
-    pub(super) fn table(&self) -> MutexGuard<'_, SlotTable> {
-        self.table.lock()
-    }
-
     /// The current registration of a service.
     pub(super) fn service(&self, name: &ServiceName) -> Option<Arc<Service>> {
         self.registry.borrow().services.get(name).cloned()
@@ -132,11 +134,11 @@ impl Shared {
         self.delivering.load(Ordering::Acquire)
     }
 
-    /// Whether a service may be called, according to the cluster's state and the pauses that this node keeps.
+    /// Whether a service may be called, according to the cluster's state and this node's cooldowns.
     pub(super) fn may_call(&self, service: &Service) -> Admission {
-        let slowed_until = self.breakers.cooldown(service).map(|cooldown| cooldown.until);
+        let cooldown_end = self.breakers.cooldown(service).map(|cooldown| cooldown.until);
         let now = self.clock.now();
-        may_call(self.registry.borrow().standstill.as_ref(), Some(service), slowed_until, now)
+        may_call(self.registry.borrow().standstill.as_ref(), Some(service), cooldown_end, now)
     }
 
     /// How long a claim for this service must last.
@@ -159,14 +161,14 @@ impl Shared {
             return None;
         }
         let lease = Self::lease(&service);
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let limit = table.limit(&service, allowed.max, instant);
         if !table.reserve(target, limit, instant, lease) {
             return None;
         }
         drop(table);
         if !self.limiter.try_acquire_one(&service, self.clock.now()) {
-            self.table().cancel_reservation(target);
+            self.table.lock().cancel_reservation(target);
             return None;
         }
         Some(lease)
@@ -174,7 +176,7 @@ impl Shared {
 
     /// Wakes the dispatcher if it waits for a free slot or, while it drains, for the last slot.
     pub(super) fn slot_freed(&self) {
-        let table = self.table();
+        let table = self.table.lock();
         if table.any_waiting() || (table.used() == 0 && !self.is_delivering()) {
             drop(table);
             self.wake.notify_one();
@@ -239,7 +241,7 @@ impl SlotGuard {
 impl Drop for SlotGuard {
     fn drop(&mut self) {
         if self.count > 0 {
-            self.shared.table().finish(&self.target, self.count);
+            self.shared.table.lock().finish(&self.target, self.count);
             self.shared.slot_freed();
         }
     }
@@ -257,20 +259,20 @@ pub(super) struct InstanceGuard<'a> {
 impl<'a> InstanceGuard<'a> {
     pub(super) fn start(slot: &'a SlotGuard, instance: InstanceId) -> Self {
         let started = slot.shared.clock.instant();
-        slot.shared.table().start_at(&slot.target, &instance, started);
+        slot.shared.table.lock().start_at(&slot.target, &instance, started);
         Self { slot, instance, started, response: None }
     }
 
     /// Whether the instance has stopped answering while another one still answers.
     pub(super) fn is_unresponsive(&self, service: &Service) -> bool {
         let now = self.slot.shared.clock.instant();
-        let table = self.slot.shared.table();
+        let table = self.slot.shared.table.lock();
         table.target(&self.slot.target).is_some_and(|target| {
             target.instances.is_unresponsive(&self.instance, service.deliverable().count(), now)
         })
     }
 
-    /// Records that the instance has answered, whatever the answer.
+    /// Records that the instance has responded, whatever the status.
     pub(super) const fn set_response(&mut self, response: ResponseSummary) {
         self.response = Some(response);
     }
@@ -279,6 +281,12 @@ impl<'a> InstanceGuard<'a> {
 impl Drop for InstanceGuard<'_> {
     fn drop(&mut self) {
         let SlotGuard { shared, target, .. } = self.slot;
-        shared.table().end_at(target, &self.instance, self.started, shared.clock.instant(), self.response);
+        shared.table.lock().end_at(
+            target,
+            &self.instance,
+            self.started,
+            shared.clock.instant(),
+            self.response,
+        );
     }
 }

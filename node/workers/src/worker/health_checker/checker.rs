@@ -34,7 +34,7 @@ const REASSIGN_INTERVAL: Duration = Duration::from_secs(2);
 const DEBOUNCE: Duration = Duration::from_millis(250);
 /// Time limit for a report to the cluster.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a failed report.
+/// The backoff after a failed report.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum changes in one command.
 const MAX_BATCH_SIZE: usize = 1_000;
@@ -157,7 +157,7 @@ pub struct HealthChecker {
     concurrency: Reloadable<usize>,
     handle: Handle,
     schedule: Schedule,
-    /// The services, and the standstill if there is one, that the schedule follows.
+    /// The services, and the restore hold if there is one, that the schedule follows.
     assigned: State,
     running: JoinSet<FinishedCheck>,
     opinion_requests: JoinSet<FinishedOpinion>,
@@ -168,7 +168,7 @@ pub struct HealthChecker {
 }
 
 impl HealthChecker {
-    /// Maximum checks under way, and maximum questions to other nodes.
+    /// Maximum checks under way, and maximum requests to other nodes.
     fn max_concurrency(&self) -> usize {
         (*self.concurrency.get()).max(1)
     }
@@ -207,14 +207,14 @@ impl HealthChecker {
             let outbound = self.ports.outbound.clone();
             let clock = Arc::clone(&self.ports.clock);
             self.running.spawn(async move {
-                let permit = clock.instant();
+                let started = clock.instant();
                 // Without a result, the instance would never be checked again.
                 let outcome = AssertUnwindSafe(probe(&outbound, &url, &check)).catch_unwind().await;
                 let outcome = outcome.unwrap_or_else(|_| ProbeOutcome {
                     health: None,
                     detail: "not checked: the hub failed".into(),
                 });
-                (key, round, outcome, clock.instant().saturating_duration_since(permit))
+                (key, round, outcome, clock.instant().saturating_duration_since(started))
             });
         }
     }
@@ -257,8 +257,8 @@ impl HealthChecker {
 
     /// Asks other nodes about instances that seem critical from here.
     fn request_opinions(&mut self) {
-        let max_concurrency = self.max_concurrency().saturating_sub(self.opinion_requests.len());
-        let suspects = self.schedule.take_suspects(max_concurrency);
+        let free = self.max_concurrency().saturating_sub(self.opinion_requests.len());
+        let suspects = self.schedule.take_suspects(free);
         if suspects.is_empty() {
             return;
         }
@@ -361,8 +361,8 @@ impl Worker for HealthChecker {
                     }
                 }
                 Some(done) = self.opinion_requests.join_next() => {
-                    if let Ok(asked) = done {
-                        self.on_opinion(asked);
+                    if let Ok(opinion) = done {
+                        self.on_opinion(opinion);
                     }
                 }
                 reported = pending_or(&mut self.reporting) => {

@@ -45,8 +45,8 @@ impl Opinion {
     }
 }
 
-/// Asks `others` in order, until one has an opinion. Without others, this node's own result is enough only while it is `led`: a
-/// node that has lost all others and their leader is cut off, and its failed checks only show that.
+/// Asks `others` in order, until one has an opinion. Without others, this node's own result is enough only while it `has_leader`:
+/// a node that has lost all others and their leader is cut off, and its failed checks only show that.
 pub(super) async fn second_opinion(
     neighbours: &dyn HealthPeers,
     others: &[NodeId],
@@ -102,7 +102,7 @@ impl HealthResponder for LocalHealthResponder {
         if !found.health_check.is_active() {
             return None;
         }
-        let _place = self.permits.acquire().await.ok()?;
+        let _permit = self.permits.acquire().await.ok()?;
         probe(&self.outbound, &known.url, &found.effective_check()).await.health
     }
 }

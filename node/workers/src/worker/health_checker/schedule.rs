@@ -121,7 +121,7 @@ impl Schedule {
             }
         }
         self.tasks = mine;
-        // There may be more room for them now.
+        // There may be more capacity for them now.
         self.due.extend(self.queues.values_mut().flat_map(|queue| queue.waiting.drain(..)).map(Reverse));
         self.queues.retain(|_, queue| queue.running > 0);
     }
@@ -147,9 +147,9 @@ impl Schedule {
         None
     }
 
-    /// The next check, if it is due. [`Self::record_result`] puts it back. `left`: how many more checks may begin. The checks of one
-    /// service never take more places than they leave free. Otherwise, instances that do not answer would delay the checks of all
-    /// others.
+    /// The next check, if it is due. [`Self::record_result`] puts it back. `left`: how many more checks may begin. The checks of
+    /// one service never take more slots than they leave free. Otherwise, instances that do not answer would delay the checks of
+    /// all others.
     pub(super) fn pop(&mut self, now: Instant, left: usize) -> Option<DueCheck> {
         while self.next_due()? <= now {
             let Reverse((at, key, round)) = self.due.pop()?;
@@ -221,7 +221,7 @@ impl Schedule {
         suspects.map(suspect).collect()
     }
 
-    /// Records the answer of another node. If it does not agree, nothing changes, and the next failed check asks again.
+    /// Records the opinion of another node. If it does not agree, nothing changes, and the next failed check asks again.
     pub(super) fn record_opinion(&mut self, key: &Key, round: u64, agrees: bool) {
         let Some(task) = self.tasks.get_mut(key).filter(|task| task.round == round) else { return };
         if task.wanted != Some(Health::Critical) || task.second_opinion != SecondOpinion::Requested {

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use hub_core::port::{Backlog, BacklogLimits, Scheduled};
 
-/// The room for a job in the backlog of one target.
+/// The budget of a job in the backlog of one target.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BacklogBudget {
     limits: BacklogLimits,
     scheduled: Scheduled,
-    /// The backlog, with the messages that have taken room.
+    /// The backlog, with the messages that are reserved.
     depth: u64,
     bytes: u64,
 }
@@ -29,7 +29,7 @@ impl BacklogBudget {
             || is_over_half(self.bytes, self.scheduled.bytes, self.limits.bytes)
     }
 
-    /// Takes room for one message, if there is any. The last message may be larger than the rest of the room.
+    /// Reserves space for one message, if there is any. The last message may be larger than the rest of the budget.
     pub(super) fn try_reserve(&mut self, bytes: u64) -> bool {
         if self.is_exhausted() {
             return false;
@@ -39,7 +39,7 @@ impl BacklogBudget {
         true
     }
 
-    /// Whether the store would refuse a new message. `waited`: how long the target's first due message has been waiting.
+    /// Whether the store would reject a new message. `waited`: how long the target's first due message has been waiting.
     pub(super) fn store_would_reject(&self, bytes: u64, waited: Option<Duration>) -> bool {
         self.limits.exceeded_bound(self.depth, self.bytes, bytes, waited).is_some()
     }

@@ -20,9 +20,9 @@ const PAGE_LEASE: Duration = Duration::from_secs(3);
 const TAKEOVER_DELAY: Duration = Duration::from_secs(4);
 /// Time limit for reads of the store, and for a report to the cluster.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a failure.
+/// The backoff after a failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// How often to check whether a backlog has room again.
+/// How often to check whether a backlog has capacity again.
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum messages in a page. The log contains their ids.
 pub(super) const MAX_PAGE_SIZE: u32 = 1_000;
@@ -35,10 +35,10 @@ pub(super) struct JobRunner<'a> {
     per_second: u32,
 }
 
-/// This worker's knowledge of the noted page.
+/// This runner's knowledge of the noted page.
 #[derive(Clone, Copy)]
 struct PageLease {
-    /// When the worker noted it; `None` if an earlier leader did.
+    /// When the runner noted it; `None` if an earlier leader did.
     at: Option<Instant>,
     is_indeterminate: bool,
 }

@@ -1,8 +1,8 @@
 //! Bulk jobs: the node that leads `control` carries them out.
 //!
 //! This file starts and ends that work. `job` works on one job during one term, `next_page` chooses the messages of a page,
-//! `page` works on them, and `room` says how many more messages fit into a target's backlog. The control state says how far each
-//! job has come: see [`hub_core::job`].
+//! `page` works on them, and `budget` says how many more messages fit into a target's backlog. The control state says how far
+//! each job has come: see [`hub_core::job`].
 
 mod budget;
 mod job;

@@ -1,7 +1,7 @@
 //! Chooses the next page of a job: as many messages as it can handle in about a second, and as fit into the backlogs.
 //!
-//! A job reads the messages of all targets from one place. A target without room is deferred: it gets a place of its own, and the
-//! others go on without it.
+//! A job reads the messages of all targets with one cursor. A target without capacity is deferred: it gets a cursor of its own,
+//! and the others go on without it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use super::job::{CALL_TIMEOUT, MAX_PAGE_SIZE};
 
 /// Minimum messages to read at once.
 const MIN_READ_SIZE: u32 = 100;
-/// How many parts without a match are read before the job reports its position.
+/// How many batches without a match are read before the job reports its position.
 const MAX_EMPTY_READS: usize = 20;
 /// How long a count of scheduled messages is reused, because counting reads all of them.
 const SCHEDULED_TTL: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ pub(super) struct NextPage {
     pub(super) items: Vec<JobItem>,
     pub(super) cursor: Option<JobCursor>,
     pub(super) deferred: DeferredTargets,
-    /// A target without room, if nothing else is left to do.
+    /// A target without capacity, if nothing else is left to do.
     pub(super) waits_for: Option<ServiceName>,
 }
 
@@ -45,13 +45,13 @@ struct PageBuilder<'a> {
     capacity: usize,
     items: Vec<JobItem>,
     deferred: DeferredTargets,
-    /// The room that the page has left in the backlogs.
+    /// The budgets that the page has left in the backlogs.
     budgets: HashMap<ServiceName, BacklogBudget>,
     /// How long the targets' messages have been waiting, if the store may refuse the job's messages for that.
     waits: Vec<(ServiceName, Duration)>,
-    /// The targets that had no room.
+    /// The targets that had no capacity.
     blocked: BTreeSet<ServiceName>,
-    /// Whether a place can go on without waiting for room.
+    /// Whether a cursor can go on without waiting for capacity.
     has_more: bool,
 }
 
@@ -78,10 +78,10 @@ impl<'a> PageReader<'a> {
             blocked: BTreeSet::new(),
             has_more: false,
         };
-        // A place that has reached its end is not read again: messages that the job sent again may still match the order.
+        // A cursor that has reached its end is not read again: messages that the job sent again may still match the spec.
         let own = job.deferred.iter().filter_map(|(target, cursor)| Some((Some(target), (*cursor)?)));
         let mut cursors: Vec<_> = own.chain(job.place.map(|cursor| (None, cursor))).collect();
-        // Each place in turn fills the page first.
+        // Each cursor in turn fills the page first.
         let first = job.turn.checked_rem(cursors.len() as u64).and_then(|first| usize::try_from(first).ok());
         cursors.rotate_left(first.unwrap_or(0));
         let mut common = job.place;
@@ -104,22 +104,22 @@ impl<'a> PageReader<'a> {
         Ok(NextPage { items: builder.items, cursor: common, deferred: builder.deferred, waits_for })
     }
 
-    /// Adds messages from `place` on: those of one deferred `target`, or else those of all targets that are not deferred. Returns
-    /// where to continue; `None` at the end.
+    /// Adds messages from `cursor` on: those of one deferred `target`, or else those of all targets that are not deferred.
+    /// Returns where to continue; `None` at the end.
     async fn read_from(
         &mut self,
         mut cursor: JobCursor,
         target: Option<&ServiceName>,
         builder: &mut PageBuilder<'_>,
     ) -> Result<Option<JobCursor>, StoreError> {
-        let mut order = builder.job.order.clone();
-        order.choice.target = target.cloned().or(order.choice.target);
-        let may_defer = order.choice.target.is_none() && self.ports.state.borrow().formats >= Formats::V0_3;
-        let limit = order.per_second.clamp(MIN_READ_SIZE, MAX_PAGE_SIZE);
+        let mut spec = builder.job.order.clone();
+        spec.choice.target = target.cloned().or(spec.choice.target);
+        let may_defer = spec.choice.target.is_none() && self.ports.state.borrow().formats >= Formats::V0_3;
+        let limit = spec.per_second.clamp(MIN_READ_SIZE, MAX_PAGE_SIZE);
         let items_before = builder.items.len();
         for _ in 0..MAX_EMPTY_READS {
             let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
-            let found = scan(&*self.ports.store, &order, cursor, limit, deadline).await?;
+            let found = scan(&*self.ports.store, &spec, cursor, limit, deadline).await?;
             for record in &found.records {
                 let message = &record.message;
                 if target.is_some() || !builder.deferred.contains_key(&message.target) {
@@ -127,7 +127,7 @@ impl<'a> PageReader<'a> {
                         return Ok(Some(cursor));
                     }
                     if self.reserve(message, builder).await? {
-                        builder.items.push(JobItem::new(&order, record));
+                        builder.items.push(JobItem::new(&spec, record));
                     } else {
                         builder.blocked.insert(message.target.clone());
                         if !may_defer {
@@ -148,7 +148,7 @@ impl<'a> PageReader<'a> {
         Ok(Some(cursor))
     }
 
-    /// Takes room for a message; `false` if its target has none.
+    /// Reserves space for a message; `false` if its target has none.
     async fn reserve(
         &mut self,
         message: &Message,
@@ -163,8 +163,8 @@ impl<'a> PageReader<'a> {
         // The store applies its limits to new messages, and one that it refuses would hold up the whole page.
         let waited =
             builder.waits.iter().find(|(target, _)| *target == message.target).map(|(_, waited)| *waited);
-        let is_refused = action == Action::Resend && budget.store_would_reject(bytes, waited);
-        let is_taken = !is_refused && budget.try_reserve(bytes);
+        let is_rejected = action == Action::Resend && budget.store_would_reject(bytes, waited);
+        let is_taken = !is_rejected && budget.try_reserve(bytes);
         builder.budgets.insert(message.target.clone(), budget);
         Ok(is_taken)
     }

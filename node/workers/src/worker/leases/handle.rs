@@ -9,7 +9,7 @@ use hub_core::control::{Command, Reply};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::port::{CheckReport, CheckResult, Clock, HealthPeers, HeartbeatError, Heartbeats, Replicator};
 use hub_core::registry::{CheckKind, Health, Service};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prometheus::{IntCounterVec, Opts};
 use tokio::sync::Notify;
 
@@ -18,14 +18,14 @@ use crate::worker::Registry;
 
 /// How long one attempt to reach the leader may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause before it looks for the leader again.
+/// The backoff before it looks for the leader again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts heartbeats and shows them. Cheap to clone.
 #[derive(Clone)]
 pub struct Handle(Arc<Shared>);
 
-/// The state that the handle and the keeper share.
+/// The state that the handle and the manager share.
 pub(super) struct Shared {
     node: NodeId,
     registry: Registry,
@@ -34,8 +34,8 @@ pub(super) struct Shared {
     clock: Arc<dyn Clock>,
     heartbeats: IntCounterVec,
     /// Only on the leader.
-    table: Mutex<Option<LeaseTable>>,
-    /// Notified when something was heard that the cluster should know.
+    pub(super) table: Mutex<Option<LeaseTable>>,
+    /// Notified when a heartbeat changed something that the cluster should know.
     pub(super) changed: Notify,
 }
 
@@ -66,16 +66,12 @@ impl Handle {
         &self.0
     }
 
-    pub(super) fn table(&self) -> MutexGuard<'_, Option<LeaseTable>> {
-        self.0.table.lock()
-    }
-
     /// Accepts a heartbeat on the leader, which only remembers it.
     ///
     /// # Errors
     /// The instance is not known, its service is checked in another way, or this node does not lead.
     pub fn accept(&self, service: &ServiceName, instance: &InstanceId) -> Result<(), HeartbeatError> {
-        let mut table = self.table();
+        let mut table = self.0.table.lock();
         let table = table.as_mut().ok_or(HeartbeatError::NoLeader)?;
         let found = self.0.registry.borrow().services.get(service).cloned();
         let found = found.ok_or(HeartbeatError::Unknown)?;
@@ -95,7 +91,7 @@ impl Handle {
     #[must_use]
     pub fn reports(&self, service: &Service) -> BTreeMap<InstanceId, CheckReport> {
         let leader = self.0.control.leadership().leader;
-        let table = self.table();
+        let table = self.0.table.lock();
         let report = |id: &InstanceId| {
             let at =
                 table.as_ref().and_then(|table| table.last_heartbeat(&(service.name.clone(), id.clone())));
@@ -117,9 +113,9 @@ impl Handle {
         deadline: Instant,
     ) -> Result<(), HeartbeatError> {
         loop {
-            let seen = self.0.control.leadership();
+            let leadership = self.0.control.leadership();
             let attempt = deadline.min(self.0.clock.instant() + ATTEMPT_TIMEOUT);
-            let outcome = match seen.leader {
+            let outcome = match leadership.leader {
                 Some(leader) if leader == self.0.node => self.accept(service, instance),
                 Some(leader) => self.0.neighbours.heartbeat(leader, service, instance, attempt).await,
                 None => Err(HeartbeatError::NoLeader),
@@ -128,7 +124,7 @@ impl Handle {
             if outcome != Err(HeartbeatError::NoLeader) || again >= deadline {
                 return outcome;
             }
-            let changed = self.0.control.leadership_changed(seen);
+            let changed = self.0.control.leadership_changed(leadership);
             let _moved_or_not = tokio::time::timeout_at(again.into(), changed).await;
         }
     }

@@ -16,20 +16,20 @@ use super::table::LeaseTable;
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::{Registry, services_changed};
 
-/// The minimum pause between two reports to the cluster; what gathers meanwhile is reported together.
+/// The minimum interval between two reports to the cluster; what gathers meanwhile is reported together.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Changes of the registry that follow each other faster than this are handled together.
 const DEBOUNCE: Duration = Duration::from_millis(20);
-/// The pause before the next check if there is nothing to wait for.
+/// The poll interval if there is nothing to wait for.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause while an instance may have to be removed.
+/// The poll interval while an instance may have to be removed.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for a report to the cluster.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum changes in one command.
 const MAX_BATCH_SIZE: usize = 1_000;
 
-/// The ports of the keeper and the handle.
+/// The ports of the manager and the handle.
 pub struct Ports {
     /// This node.
     pub node: NodeId,
@@ -56,7 +56,7 @@ pub struct LeaseManager {
 }
 
 impl Ports {
-    /// Creates the keeper, and the handle that accepts heartbeats.
+    /// Creates the manager, and the handle that accepts heartbeats.
     ///
     /// # Errors
     /// Its metrics are registered already.
@@ -79,12 +79,12 @@ impl LeaseManager {
             let seen = self.ports.control.leadership();
             if self.leads(seen) {
                 let began = self.ports.clock.instant();
-                *self.handle.table() = Some(LeaseTable::new(began));
+                *self.handle.shared().table.lock() = Some(LeaseTable::new(began));
                 tokio::select! {
                     () = self.lead(seen.term) => {}
                     () = self.wait_until_deposed(seen) => {}
                 }
-                *self.handle.table() = None;
+                *self.handle.shared().table.lock() = None;
                 self.leases.set(0);
             } else {
                 self.ports.control.leadership_changed(seen).await;
@@ -112,7 +112,7 @@ impl LeaseManager {
             let now = self.ports.clock.instant();
             let on_hold = state.standstill.is_some();
             let next = {
-                let mut table = self.handle.table();
+                let mut table = self.handle.shared().table.lock();
                 let Some(table) = table.as_mut() else { return };
                 // Instances may not know this cluster yet: their time begins when it is resumed.
                 if on_hold || was_on_hold {
@@ -145,7 +145,7 @@ impl LeaseManager {
     /// whether there were any changes.
     pub(super) async fn report(&self, term: u64, now: Instant) -> bool {
         let (changes, expired) = {
-            let table = self.handle.table();
+            let table = self.handle.shared().table.lock();
             let Some(table) = table.as_ref() else { return false };
             let state = self.ports.registry.borrow();
             let expired = table.expired(&state, now, self.ports.clock.now(), MAX_BATCH_SIZE);
@@ -178,9 +178,9 @@ impl LeaseManager {
     async fn propose(&self, term: u64, command: Command) -> u32 {
         let proposal = Submitted { request: self.ports.ids.request_id(), command };
         let deadline = self.ports.clock.instant() + PROPOSE_TIMEOUT;
-        let answers = self.ports.control.propose_in_term(term, vec![proposal], deadline).await;
+        let results = self.ports.control.propose_in_term(term, vec![proposal], deadline).await;
         let none = || ProposeError::Unknown("no answer".to_owned());
-        match answers.and_then(|mut answers| answers.pop().ok_or_else(none)) {
+        match results.and_then(|mut results| results.pop().ok_or_else(none)) {
             Ok(Committed { reply: Reply::Changed(count), .. }) => count,
             Ok(Committed { reply, .. }) => {
                 tracing::warn!(?reply, "changes from heartbeats were not accepted; trying again");
@@ -199,6 +199,6 @@ impl Worker for LeaseManager {
     /// Runs until `tokens.soft` is cancelled.
     async fn run(self, tokens: ShutdownTokens) {
         tokens.soft.run_until_cancelled(self.run_loop()).await;
-        *self.handle.table() = None;
+        *self.handle.shared().table.lock() = None;
     }
 }

@@ -1,7 +1,7 @@
 //! Heartbeats: instances that report themselves as healthy. The leader of `control` remembers them, in memory; only changes
 //! of health go through the log, and so do the removals of instances that are critical for too long.
 //!
-//! `book` records heartbeats and derives the changes, `outages` knows when services came back, `keeper` is the loop on the
+//! `table` records heartbeats and derives the changes, `outages` knows when services came back, `manager` is the loop on the
 //! leader, and the [`Handle`] accepts heartbeats on any node.
 
 mod handle;

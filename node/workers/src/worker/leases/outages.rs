@@ -13,7 +13,7 @@ use hub_core::time::Timestamp;
 #[derive(Clone, Copy, Debug)]
 struct OutageState {
     /// [`Service::deregister_grace`]: the more instances look dead, the longer it is.
-    spared_for: Duration,
+    grace: Duration,
     outage_ended: Option<Timestamp>,
 }
 
@@ -25,13 +25,13 @@ impl OutageState {
             .values()
             .filter(|instance| instance.is_available() && instance.health_since > instance.registered_at);
         let outage_ended = recovered.map(|instance| instance.health_since).max();
-        Self { spared_for: service.deregister_grace(), outage_ended }
+        Self { grace: service.deregister_grace(), outage_ended }
     }
 
     fn next(self, service: &Service, clock: Timestamp) -> Self {
-        let spared_for = service.deregister_grace();
-        let outage_ended = if spared_for < self.spared_for { Some(clock) } else { self.outage_ended };
-        Self { spared_for, outage_ended }
+        let grace = service.deregister_grace();
+        let outage_ended = if grace < self.grace { Some(clock) } else { self.outage_ended };
+        Self { grace, outage_ended }
     }
 }
 

@@ -121,7 +121,7 @@ impl LeaseTable {
         self.leases.get(key)?.heartbeat
     }
 
-    /// The changes of health that should be replicated; at most `most`.
+    /// The changes of health that should be replicated; at most `max`.
     pub(super) fn changes(&self, now: Instant, max: usize) -> Vec<HealthChange> {
         let changed = self.leases.iter().filter(|(_, lease)| lease.expected_health(now) != lease.health);
         let change = |((service, instance), lease): (&Key, &Lease)| HealthChange {
@@ -133,7 +133,7 @@ impl LeaseTable {
         changed.take(max).map(change).collect()
     }
 
-    /// Instances that have been critical for so long that they must be removed; at most `most`. A new leader first gives
+    /// Instances that have been critical for so long that they must be removed; at most `max`. A new leader first gives
     /// each instance time to send a heartbeat. If most instances look dead at once, all stay for a day: they may come back, and
     /// would not be registered again. After such an outage their time starts anew, and lasts for at least a round of checks.
     pub(super) fn expired(
@@ -145,9 +145,9 @@ impl LeaseTable {
     ) -> Vec<ExpiredInstance> {
         let critical = |service: &Service, instance: &Instance| {
             let key = (service.name.clone(), instance.id.clone());
-            let well =
+            let is_renewed =
                 self.leases.get(&key).is_some_and(|lease| lease.expected_health(now) != Health::Critical);
-            instance.health == Health::Critical && !instance.maintenance && !well
+            instance.health == Health::Critical && !instance.maintenance && !is_renewed
         };
         let mut expired = Vec::new();
         for service in state.services.values() {
@@ -157,14 +157,14 @@ impl LeaseTable {
                 continue;
             }
             let after = Duration::from_secs(after.into());
-            let spared_for = service.deregister_grace();
+            let grace = service.deregister_grace();
             let outage_ended = self.outages.ended(service, state.clock);
             if outage_ended.is_some_and(|ended| clock < ended.plus(after.max(check.lease()))) {
                 continue;
             }
             let overdue = service.instances.values().filter(|instance| {
                 instance.health_since.plus(after) <= clock
-                    && clock.since(instance.health_since) >= spared_for
+                    && clock.since(instance.health_since) >= grace
                     && critical(service, instance)
             });
             expired.extend(overdue.map(|instance| ExpiredInstance {
@@ -179,8 +179,8 @@ impl LeaseTable {
 
     /// When the next lease of a non-critical instance ends.
     pub(super) fn next_expiry(&self) -> Option<Instant> {
-        let standing = self.leases.values().filter(|lease| lease.health != Health::Critical);
-        standing.map(Lease::expires_at).min()
+        let active = self.leases.values().filter(|lease| lease.health != Health::Critical);
+        active.map(Lease::expires_at).min()
     }
 
     /// Whether a critical instance will be removed unless it recovers.

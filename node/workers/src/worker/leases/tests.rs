@@ -1,4 +1,4 @@
-//! What follows from heartbeats and from their absence, and the keeper over a control group in memory.
+//! What follows from heartbeats and from their absence, and the manager over a control group in memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -167,7 +167,7 @@ fn report(state: &mut State, health: Health, second: u64) {
     state.clock = at;
 }
 
-/// How many instances the book removes, so many seconds after [`start`].
+/// How many instances the table removes, so many seconds after [`start`].
 fn removals(table: &LeaseTable, state: &State, second: u64) -> usize {
     table.expired(state, some_moment() + secs(3_600), start().plus(secs(second)), 10).len()
 }
@@ -291,7 +291,7 @@ impl Harness {
         harness
     }
 
-    /// The same, with a keeper that does not run.
+    /// The same, with a manager that does not run.
     fn prepare(check: HealthCheck) -> (Self, LeaseManager) {
         let clock = Arc::new(HubClock::default());
         let control = FakeControl::new(ME, &clock);
@@ -353,7 +353,7 @@ async fn a_leader_that_slept_through_an_election_changes_nothing() {
     let begin = harness.clock.instant();
     let mut table = LeaseTable::new(begin);
     table.sync(&harness.control.state.borrow(), begin);
-    *harness.handle.table() = Some(table);
+    *harness.handle.shared().table.lock() = Some(table);
     // It wakes up when all leases have long ended, and does not know yet that another node leads.
     harness.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
     manager.report(1, begin + secs(60)).await;
@@ -389,7 +389,7 @@ async fn heartbeats_follow_the_leader() {
     harness.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
     harness.heartbeat("i0").await.unwrap();
     assert_eq!(harness.neighbour.heard.load(Ordering::SeqCst), 1);
-    // There is no leader for a while, and the keeper waits for one.
+    // There is no leader for a while, and the manager waits for one.
     harness.control.leadership.send_replace(Leadership { term: 3, leader: None, ready: false });
     let heard = harness.heartbeat("i0");
     tokio::pin!(heard);

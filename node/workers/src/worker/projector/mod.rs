@@ -1,9 +1,9 @@
-//! The copier: on the node that leads `control`, it keeps copies of the breakers, or of the transactions, for programs that
-//! query the database or Redis.
+//! The projector: on the node that leads `control`, it keeps projections of the breakers, or of the transactions, for programs
+//! that query the database or Redis.
 //!
-//! A new leader writes all copies once, and removes those whose original is gone. This corrects whatever was left half done,
-//! or was changed by hand to an older state, or was lost since. Each copy carries the log index of its state, so that no
-//! former leader overwrites it. Nothing waits for the copies.
+//! A new leader writes all rows once, and removes those whose original is gone. This corrects whatever was left half done,
+//! or was changed by hand to an older state, or was lost since. Each row carries the log index of its state, so that no
+//! former leader overwrites it. Nothing waits for the projections.
 
 mod projection;
 
@@ -22,47 +22,47 @@ pub use projection::{Breakers, Projection, Transactions};
 
 /// How long one write may take.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a failed write.
+/// The backoff after a failed write.
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
-/// How often to check that the copies still exist.
+/// How often to check that the rows still exist.
 pub const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum copies in one write.
+/// Maximum rows in one write.
 const MAX_BATCH_SIZE: usize = 500;
 
-/// The ports of the copier.
+/// The ports of the projector.
 pub struct Ports<S> {
     /// The control state.
     pub state: watch::Receiver<State>,
     /// The leader of `control`.
     pub leadership: watch::Receiver<LeaderView>,
-    /// Where the copies are stored: [`Breakers`], or [`Transactions`].
+    /// Where the rows are stored: [`Breakers`], or [`Transactions`].
     pub projection: S,
     /// The name of the store, as shown to operators.
     pub store_name: &'static str,
-    /// How often to check that the copies still exist: [`VERIFY_INTERVAL`].
+    /// How often to check that the rows still exist: [`VERIFY_INTERVAL`].
     pub verify_interval: Duration,
     /// Time.
     pub clock: Arc<dyn Clock>,
 }
 
-/// Copies until cancelled.
+/// Writes a projection until cancelled.
 pub struct Projector<S> {
     ports: Ports<S>,
-    /// The state already copied; `None` if this node did not lead, or if the copies were lost.
+    /// The state already projected; `None` if this node did not lead, or if the rows were lost.
     checkpoint: Option<Checkpoint>,
-    /// Whether copying is failing; the failure has been logged.
+    /// Whether writing is failing; the failure has been logged.
     is_failing: bool,
 }
 
 struct Checkpoint {
     state: State,
-    /// The revision of the last successful copy.
+    /// The revision of the last successful write.
     revision: u64,
 }
 
 #[async_trait]
 impl<S: Projection> Worker for Projector<S> {
-    /// Runs until `tokens.soft` is cancelled. The next leader copies the rest.
+    /// Runs until `tokens.soft` is cancelled. The next leader writes the rest.
     async fn run(mut self, tokens: ShutdownTokens) {
         tokio::select! {
             () = tokens.soft.cancelled() => {}
@@ -72,28 +72,29 @@ impl<S: Projection> Worker for Projector<S> {
 }
 
 impl<S: Projection> Projector<S> {
-    /// Creates a copier that has copied nothing yet.
+    /// Creates a projector that has written nothing yet.
     #[must_use]
     pub const fn new(ports: Ports<S>) -> Self {
         Self { ports, checkpoint: None, is_failing: false }
     }
 
     async fn run_loop(&mut self) {
-        // Changes may arrive without a pause; the check must not wait for one.
+        // Changes may arrive without a gap; the check must not wait for one.
         let mut next_verify = self.ports.clock.instant() + self.ports.verify_interval;
         loop {
             if !self.ports.leadership.borrow_and_update().leadership.ready {
-                (self.checkpoint, self.is_failing) = (None, false);
+                self.checkpoint = None;
+                self.is_failing = false;
                 if self.ports.leadership.changed().await.is_err() {
                     return;
                 }
                 continue;
             }
             let state = self.ports.state.borrow_and_update().clone();
-            let copied = self.project(state).await;
-            self.log_health(copied.as_ref().err());
-            if copied.is_err() {
-                // It is unknown which copies arrived.
+            let result = self.project(state).await;
+            self.log_health(result.as_ref().err());
+            if result.is_err() {
+                // It is unknown which rows arrived.
                 self.checkpoint = None;
                 tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
@@ -135,7 +136,7 @@ impl<S: Projection> Projector<S> {
         Ok(())
     }
 
-    /// Writes lost copies again. Without an answer, it is unknown whether copies were lost; the next check will show.
+    /// Writes lost rows again. Without a response, it is unknown whether rows were lost; the next check will show.
     async fn verify(&mut self) {
         let Some(checkpoint) = &self.checkpoint else { return };
         let count = S::count(&checkpoint.state);
@@ -147,7 +148,7 @@ impl<S: Projection> Projector<S> {
         }
     }
 
-    /// Logs once when copying begins to fail, and once when it works again.
+    /// Logs once when writing begins to fail, and once when it works again.
     fn log_health(&mut self, failure: Option<&ProjectionError>) {
         let place = self.ports.store_name;
         match failure {

@@ -1,4 +1,4 @@
-//! What the copier can copy: breakers and transactions.
+//! The projections of the control state: breakers and transactions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,26 +9,26 @@ use hub_core::id::ServiceName;
 use hub_core::port::{BreakerProjection, BreakerSnapshot, ProjectionError, TransactionProjection};
 use hub_core::transaction::{Transaction, TransactionId};
 
-/// A store for copies of one kind of thing in the control state.
+/// A projection of one kind of thing in the control state.
 #[async_trait]
 pub trait Projection: Send + Sync + 'static {
-    /// A copy.
+    /// The projected form of one record.
     type Row: Clone + Send + Sync;
-    /// Its name.
+    /// The key of a row.
     type Key: Send;
 
-    /// The name of these copies, as shown to operators.
+    /// The name of this projection, as shown to operators.
     const NAME: &'static str;
-    /// The minimum time between two writes: a record that changes constantly is copied in its latest state.
+    /// The minimum time between two writes: a record that changes constantly is written in its latest state.
     const MIN_WRITE_INTERVAL: Duration;
 
-    /// Copies of everything that changed; of everything if there is no earlier state.
+    /// The rows of everything that changed; of everything if there is no earlier state.
     fn changed(before: Option<&State>, now: &State) -> Vec<Self::Row>;
 
-    /// The keys to keep when all other copies must be removed.
+    /// The keys to keep when all other rows must be removed.
     fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<Self::Key>>;
 
-    /// How many copies there should be, as [`Self::intact`] counts them.
+    /// How many rows there should be, as [`Self::intact`] counts them.
     fn count(state: &State) -> usize;
 
     /// See the port.
@@ -51,7 +51,7 @@ pub trait Projection: Send + Sync + 'static {
     async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, ProjectionError>;
 }
 
-/// Copies of breakers.
+/// The projection of breakers.
 pub struct Breakers(pub Arc<dyn BreakerProjection>);
 
 #[async_trait]
@@ -100,27 +100,27 @@ impl Projection for Breakers {
     async fn write(
         &self,
         rows: Vec<BreakerSnapshot>,
-        at: u64,
+        revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError> {
-        self.0.write(rows, at, deadline).await
+        self.0.write(rows, revision, deadline).await
     }
 
     async fn finish(
         &self,
         kept: Option<Vec<ServiceName>>,
-        at: u64,
+        revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError> {
-        self.0.finish(kept, at, deadline).await
+        self.0.finish(kept, revision, deadline).await
     }
 
-    async fn intact(&self, count: usize, at: u64, deadline: Instant) -> Result<bool, ProjectionError> {
-        self.0.is_intact(count, at, deadline).await
+    async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, ProjectionError> {
+        self.0.is_intact(count, revision, deadline).await
     }
 }
 
-/// Copies of transactions.
+/// The projection of transactions.
 pub struct Transactions(pub Arc<dyn TransactionProjection>);
 
 #[async_trait]
@@ -142,7 +142,7 @@ impl Projection for Transactions {
         }
     }
 
-    /// An ended transaction is forgotten later, but its copy stays. A copy must be removed only if the end was not copied.
+    /// An ended transaction is forgotten later, but its row stays. A row must be removed only if the end was not projected.
     fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<TransactionId>> {
         let has_lost = |before: &State| {
             let ended = |id| before.transactions.get(id).is_none_or(|old| old.status().is_final());
@@ -159,22 +159,22 @@ impl Projection for Transactions {
     async fn write(
         &self,
         rows: Vec<Arc<Transaction>>,
-        at: u64,
+        revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError> {
-        self.0.write(rows, at, deadline).await
+        self.0.write(rows, revision, deadline).await
     }
 
     async fn finish(
         &self,
         kept: Option<Vec<TransactionId>>,
-        at: u64,
+        revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError> {
-        self.0.finish(kept, at, deadline).await
+        self.0.finish(kept, revision, deadline).await
     }
 
-    async fn intact(&self, count: usize, at: u64, deadline: Instant) -> Result<bool, ProjectionError> {
-        self.0.is_intact(count, at, deadline).await
+    async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, ProjectionError> {
+        self.0.is_intact(count, revision, deadline).await
     }
 }

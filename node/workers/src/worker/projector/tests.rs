@@ -59,7 +59,7 @@ impl BreakerProjection for RecordingStore {
     }
 }
 
-/// A copier, its environment, and its requests.
+/// A projector, its environment, and its requests.
 struct Harness {
     state: watch::Sender<State>,
     leadership: watch::Sender<LeaderView>,
@@ -172,7 +172,7 @@ async fn what_was_lost_is_found_while_changes_never_pause() {
     let looked = async {
         let mut revision = 6;
         loop {
-            // Far more often than the copier checks.
+            // Far more often than the projector checks.
             harness.state.send_modify(|state| state.revision = revision);
             revision += 1;
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -1,4 +1,4 @@
-//! The hastener: on the node that leads `control`, it makes planned retries due when their target is back.
+//! The rescheduler: on the node that leads `control`, it makes planned retries due when their target is back.
 //!
 //! The replicated state says which services came back, so nothing depends on the process that noticed it: if the leader dies
 //! before the retries are due, the next one does it. Doing it twice changes nothing.
@@ -24,15 +24,15 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BATCH_SIZE: u32 = 1_000;
 /// Maximum calls in progress.
 const MAX_CONCURRENT_CALLS: usize = 8;
-/// The pause between two looks at the state, which changes hundreds of times a second under load, and between two calls for the
+/// The delay between two checks of the state, which changes hundreds of times a second under load, and between two calls for the
 /// same service, so that others get their turn.
 const DEBOUNCE: Duration = Duration::from_millis(20);
-/// The pause after the store failed.
+/// The backoff after the store failed.
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 /// A new leader also handles services that came back up to this long ago, because its predecessor may not have done so.
 const LOOKBACK_WINDOW: Duration = Duration::from_secs(60);
 
-/// The ports of the hastener.
+/// The ports of the rescheduler.
 pub struct Ports {
     /// The control state.
     pub state: watch::Receiver<State>,
@@ -52,7 +52,7 @@ pub struct RetryRescheduler {
 }
 
 impl RetryRescheduler {
-    /// Creates a hastener that has done nothing yet.
+    /// Creates a rescheduler that has done nothing yet.
     #[must_use]
     pub const fn new(ports: Ports) -> Self {
         Self { ports, plan: None }
@@ -72,7 +72,7 @@ impl RetryRescheduler {
         }
     }
 
-    /// Makes one call for each service whose turn it is. Returns when to look again if nothing changes before.
+    /// Makes one call for each service whose round is due. Returns when to check again if nothing changes before.
     async fn run_due_rounds(&mut self) -> Option<Duration> {
         if !self.ports.leadership.borrow_and_update().leadership.ready {
             self.plan = None;
@@ -87,30 +87,30 @@ impl RetryRescheduler {
         let plan = self.plan.get_or_insert_with(|| Plan::since(now.minus(LOOKBACK_WINDOW)));
         let (rounds, next) = plan.due_rounds(&state, now);
         let ports = &self.ports;
-        let mut rest = Duration::ZERO;
+        let mut delay = Duration::ZERO;
         let calls =
             stream::iter(rounds).map(|round| async move { (expedite_retries(ports, &round).await, round) });
         let mut calls = calls.buffer_unordered(MAX_CONCURRENT_CALLS);
         while let Some((result, round)) = calls.next().await {
             match result {
-                // The next look continues with it, and with services that came back meanwhile.
+                // The next check continues with it, and with services that came back meanwhile.
                 Ok(count) if count >= MAX_BATCH_SIZE => {
                     plan.record_progress(&round, count);
-                    rest = rest.max(DEBOUNCE);
+                    delay = delay.max(DEBOUNCE);
                 }
-                Ok(count) => plan.done(round, count, now),
+                Ok(count) => plan.finish(round, count, now),
                 Err(error) => {
                     tracing::debug!(service = %round.service, %error, "retries could not be made due; trying again");
-                    rest = RETRY_BACKOFF;
+                    delay = RETRY_BACKOFF;
                 }
             }
         }
-        if rest.is_zero() {
+        if delay.is_zero() {
             tokio::time::sleep(DEBOUNCE).await;
             return next.map(|at| at.since(now));
         }
         // The state may change all the time, and must not cut this short.
-        tokio::time::sleep(rest).await;
+        tokio::time::sleep(delay).await;
         Some(Duration::ZERO)
     }
 }

@@ -12,7 +12,7 @@ use hub_core::time::Timestamp;
 
 /// The time between two rounds of a service.
 const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
-/// A service that had no turn for this long starts with the initial backoff again.
+/// A service that had no round for this long starts with the initial backoff again.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(900);
 
 /// A service whose retries become due now.
@@ -23,41 +23,41 @@ pub(super) struct Round {
     triggers: Triggers,
 }
 
-/// The newest reasons for a turn: the revision of a revival, and the epoch of an operator's order to the breaker.
+/// The newest reasons for a round: the revision of a recovery, and the epoch of an operator's override of the breaker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Triggers {
     recovery: u64,
     override_epoch: u64,
 }
 
-/// The result for a service.
+/// The progress of a service.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
     triggers: Triggers,
-    /// How many messages the current turn has made due so far.
+    /// How many messages the current round has made due so far.
     expedited: u64,
-    /// The last turn that made messages due, and the backoff after it.
+    /// The last round that made messages due, and the backoff after it.
     last: Option<(Timestamp, Backoff)>,
 }
 
-/// The result for all services.
+/// The progress of all services.
 #[derive(Debug)]
 pub(super) struct Plan {
     since: Timestamp,
-    done: HashMap<ServiceName, Progress>,
-    /// The revivals and breakers at the last look.
+    progress: HashMap<ServiceName, Progress>,
+    /// The recoveries and breakers at the last check.
     seen: State,
-    /// The services that may have a turn.
+    /// The services that may have a round.
     open: BTreeSet<ServiceName>,
 }
 
 impl Plan {
     /// Creates a plan that ignores what happened before `since`.
     pub(super) fn since(since: Timestamp) -> Self {
-        Self { since, done: HashMap::new(), seen: State::default(), open: BTreeSet::new() }
+        Self { since, progress: HashMap::new(), seen: State::default(), open: BTreeSet::new() }
     }
 
-    /// The services whose turn it is, and when the next one's will be.
+    /// The services whose round is due, and when the next one's will be.
     pub(super) fn due_rounds(&mut self, state: &State, now: Timestamp) -> (Vec<Round>, Option<Timestamp>) {
         // Thousands of services may register again every few seconds.
         self.open.extend(state.recovery_changes_since(&self.seen).cloned());
@@ -67,18 +67,18 @@ impl Plan {
         let mut next = None::<Timestamp>;
         for service in std::mem::take(&mut self.open) {
             if !state.services.contains_key(&service) {
-                self.done.remove(&service);
+                self.progress.remove(&service);
                 continue;
             }
-            let progress = self.done.get(&service).copied().unwrap_or_default();
+            let progress = self.progress.get(&service).copied().unwrap_or_default();
             let triggers = self.triggers(state, &service);
-            let is_ordered = triggers.override_epoch > progress.triggers.override_epoch;
-            if !is_ordered && triggers.recovery <= progress.triggers.recovery {
+            let is_overridden = triggers.override_epoch > progress.triggers.override_epoch;
+            if !is_overridden && triggers.recovery <= progress.triggers.recovery {
                 continue;
             }
             let free_at = progress.last.map_or(now, |(last, backoff)| last.plus(backoff.current()));
-            if is_ordered || free_at <= now {
-                let retries = if is_ordered { RetryScope::All } else { RetryScope::Planned };
+            if is_overridden || free_at <= now {
+                let retries = if is_overridden { RetryScope::All } else { RetryScope::Planned };
                 rounds.push(Round { service: service.clone(), retries, triggers });
             } else {
                 next = Some(next.map_or(free_at, |first| first.min(free_at)));
@@ -90,22 +90,24 @@ impl Plan {
 
     fn triggers(&self, state: &State, service: &ServiceName) -> Triggers {
         let recovery = state.revivals.get(service).filter(|recovery| recovery.at >= self.since);
-        let order = state.breakers.get(service).and_then(|record| record.manual_close());
+        let manual_close = state.breakers.get(service).and_then(|record| record.manual_close());
         Triggers {
             recovery: recovery.map_or(0, |recovery| recovery.revision),
-            override_epoch: order.filter(|order| order.at >= self.since).map_or(0, |order| order.epoch),
+            override_epoch: manual_close
+                .filter(|manual_close| manual_close.at >= self.since)
+                .map_or(0, |manual_close| manual_close.epoch),
         }
     }
 
-    /// Records that a turn has made this many messages due, and is not over.
+    /// Records that a round has made this many messages due, and is not over.
     pub(super) fn record_progress(&mut self, round: &Round, count: u32) {
-        self.done.entry(round.service.clone()).or_default().expedited += u64::from(count);
+        self.progress.entry(round.service.clone()).or_default().expedited += u64::from(count);
     }
 
-    /// Records that a turn is over, and has made this many more messages due.
-    pub(super) fn done(&mut self, round: Round, count: u32, now: Timestamp) {
+    /// Records that a round is over, and has made this many more messages due.
+    pub(super) fn finish(&mut self, round: Round, count: u32, now: Timestamp) {
         let Round { service, triggers, .. } = round;
-        let progress = self.done.entry(service.clone()).or_default();
+        let progress = self.progress.entry(service.clone()).or_default();
         progress.triggers = triggers;
         let messages = std::mem::take(&mut progress.expedited) + u64::from(count);
         if messages > 0 {
@@ -159,7 +161,7 @@ mod tests {
             let now = after(self.start, seconds);
             let (rounds, next) = self.plan.due_rounds(&self.control.state.borrow(), now);
             let number = rounds.len();
-            rounds.into_iter().for_each(|round| self.plan.done(round, count, now));
+            rounds.into_iter().for_each(|round| self.plan.finish(round, count, now));
             (number, next.map(|at| at.since(self.start).as_secs()))
         }
     }

@@ -15,9 +15,9 @@ use prometheus::{IntCounterVec, Opts};
 use super::{BATCH_DELAY, Ports, SWEEP_TIMEOUT};
 use crate::lifecycle::ShutdownTokens;
 
-/// The pause between two rounds.
+/// The interval between two rounds.
 const ROUND_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause is at least this many times as long as the round worked.
+/// The interval is at least this many times as long as the round worked.
 const IDLE_FACTOR: u32 = 100;
 /// How many dead letters of a service are added up at a time: at most, and at least.
 const MAX_PAGE_SIZE: u32 = 5_000;
@@ -119,10 +119,10 @@ impl DeadLetterRetention {
             return ROUND_INTERVAL;
         }
         let started = ports.clock.instant();
-        let adds_up = matches!(self.step, Step::SumSizes(..));
+        let is_summing = matches!(self.step, Step::SumSizes(..));
         let is_over = self.take_step(ports, batch_size).await;
-        // Do not rest after dropping letters: during the rest, more could die than were dropped.
-        if adds_up {
+        // The time spent dropping does not lengthen the interval: meanwhile, more could die than were dropped.
+        if is_summing {
             self.worked += ports.clock.instant().saturating_duration_since(started);
         }
         match is_over {

@@ -18,17 +18,17 @@ use tokio::sync::watch;
 
 use self::dead_letters::DeadLetterRetention;
 use super::Registry;
-use super::dead_letter_log as given_up;
+use super::dead_letter_log;
 use crate::control_port::LeaderView;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Time limit for one sweep.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause when a sweep left more to do, so that others get their turn.
+/// The delay when a sweep left more to do, so that others get their turn.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
-/// The shortest pause before the next known end.
+/// The shortest interval before the next known end.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause after a failed sweep.
+/// The backoff after a failed sweep.
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
 /// How often to look for old records of what operators did, and for old transactions.
@@ -47,8 +47,8 @@ pub struct Options {
     pub dead_letters: Reloadable<DeadLetterLimits>,
     /// Maximum messages of each kind that one sweep ends; default 1,000.
     pub limit: u32,
-    /// The longest pause; default 5 s. A message written since the last sweep may end earlier than that sweep knew, and is
-    /// then ended late by up to this pause. (In any case, no attempt starts after the end.)
+    /// The longest interval; default 5 s. A message written since the last sweep may end earlier than that sweep knew, and is
+    /// then ended late by up to this interval. (In any case, no attempt starts after the end.)
     pub max_interval: Duration,
 }
 
@@ -132,7 +132,11 @@ impl Worker for Sweeper {
         let Self { messages, dead_letters } = self;
         let (dead, logged) = unbounded_channel();
         let dead_letters = dead_letters.run(&messages.ports, messages.options.limit, &tokens);
-        tokio::join!(messages.run(&tokens, dead), dead_letters, given_up::log(logged, tokens.soft.clone()));
+        tokio::join!(
+            messages.run(&tokens, dead),
+            dead_letters,
+            dead_letter_log::log(logged, tokens.soft.clone())
+        );
     }
 }
 
@@ -144,7 +148,7 @@ struct MessageSweeper {
 
 impl MessageSweeper {
     /// Each sweep is complete in itself: dropping one half way loses nothing.
-    async fn run(&self, tokens: &ShutdownTokens, dead: UnboundedSender<given_up::DeadLetterEvent>) {
+    async fn run(&self, tokens: &ShutdownTokens, dead: UnboundedSender<dead_letter_log::DeadLetterEvent>) {
         let mut leadership = self.ports.leadership.clone();
         let mut delay = BATCH_DELAY;
         let mut purge_at = self.ports.clock.instant();
@@ -172,7 +176,7 @@ impl MessageSweeper {
                     () = tokens.soft.cancelled() => return,
                     wait = self.purge() => {
                         purge_at = self.ports.clock.instant() + wait;
-                        // Otherwise more transactions could end during the pause than were deleted.
+                        // Otherwise more transactions could end during the interval than were deleted.
                         delay = delay.min(wait);
                     }
                 }
@@ -213,13 +217,14 @@ impl MessageSweeper {
     fn on_swept(
         &self,
         result: Result<SweepReport, StoreError>,
-        dead: &UnboundedSender<given_up::DeadLetterEvent>,
+        dead: &UnboundedSender<dead_letter_log::DeadLetterEvent>,
     ) -> Duration {
         match result {
             Ok(mut report) => {
                 for (service, reason, count) in report.dead.drain(..) {
                     // The receiver outlives every sweep.
-                    let _ = dead.send(given_up::DeadLetterEvent { service, reason, count, error: None });
+                    let _ =
+                        dead.send(dead_letter_log::DeadLetterEvent { service, reason, count, error: None });
                 }
                 for (end, count) in
                     [("expired", report.expired), ("buried", report.dead_lettered), ("pruned", report.pruned)]

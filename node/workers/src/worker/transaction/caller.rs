@@ -1,4 +1,4 @@
-//! Calls participants until they answer: one call per branch at a time, with pauses, and within the participant's limit on
+//! Calls participants until they answer: one call per branch at a time, with backoff, and within the participant's limit on
 //! concurrent calls. An open breaker does not stop the calls: a participant that has voted needs the decision.
 
 use std::collections::HashMap;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::backoff::Backoff;
-use hub_core::breaker::{CallSample as Seen, CallSubject, Gate, Mode};
+use hub_core::breaker::{CallSample, CallSubject, Gate, Mode, Phase};
 use hub_core::control::State;
 use hub_core::delivery::{Evidence, TargetResponse};
 use hub_core::id::ServiceName;
@@ -23,7 +23,6 @@ use hub_outbound::{self as outbound, BodyEnd, Outbound, retry_after, trace_reque
 use parking_lot::Mutex;
 use tracing::Instrument;
 
-use super::availability::UNREGISTERED;
 use super::limiter::{BreakerBypass, CallLimiter, CallLimiters, CallSlot};
 use super::metrics::Metrics;
 use crate::worker::Registry;
@@ -31,19 +30,21 @@ use crate::worker::breaker::{self, CallGuard};
 
 /// The timeout of a call that does not set one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first pause before a call is repeated; it doubles each time.
+/// The first backoff before a call is repeated; it doubles each time.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
-/// The longest pause while votes are collected.
+/// The longest backoff while votes are collected.
 const MAX_VOTE_BACKOFF: Duration = Duration::from_secs(1);
-/// The longest pause while a decision is delivered: a participant that returns gets the decision within this time.
+/// The longest backoff while a decision is delivered: a participant that returns gets the decision within this time.
 const MAX_DECISION_BACKOFF: Duration = Duration::from_secs(5);
-/// The pause between two calls to a branch whose answers make no sense.
+/// The delay between two calls to a branch whose responses make no sense.
 pub(super) const STUCK_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// After this many unclear answers, operators see the cause. The first ones may come from a proxy or a broken connection, so the
-/// call is just repeated.
+/// After this many unclear responses, operators see the cause. The first ones may come from a proxy or a broken connection, so
+/// the call is just repeated.
 const MAX_UNCLEAR_RESPONSES: usize = 6;
-/// The pause before an open breaker is checked again.
+/// The delay before an open breaker is checked again.
 const BREAKER_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Why a participant is unavailable until it registers again.
+const UNREGISTERED: &str = "the service is not registered any more";
 
 /// A branch to call.
 #[derive(Clone)]
@@ -67,12 +68,12 @@ struct Unregistered;
 /// What a call is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CallPurpose {
-    /// The vote of a participant, or how it has ended. `failed`: an earlier call for the same answer failed, and the breaker has
-    /// counted that. One transaction must not open a breaker by itself, which would abort others.
+    /// The vote of a participant, or how it has ended. `failed`: an earlier call for the same purpose failed, and the breaker
+    /// has counted that. One transaction must not open a breaker by itself, which would abort others.
     Vote { failed: bool },
     /// The delivery of a decision.
     Decision,
-    /// The question to the sender of a held message.
+    /// The check-back with the sender of a held message.
     CheckBack,
 }
 
@@ -106,7 +107,7 @@ impl CallOutcome {
     }
 }
 
-/// Unclear answers of one branch.
+/// Unclear responses of one branch.
 #[derive(Default)]
 struct UnclearResponses {
     count: usize,
@@ -114,15 +115,15 @@ struct UnclearResponses {
 }
 
 impl UnclearResponses {
-    /// Counts an answer; returns the cause once too many answers were unclear.
-    fn record(&mut self, answer: &CallResult) -> Option<Arc<str>> {
-        let cause = answer.unclear_reason()?;
+    /// Counts a response; returns the cause once too many responses were unclear.
+    fn record(&mut self, response: &CallResult) -> Option<Arc<str>> {
+        let cause = response.unclear_reason()?;
         self.count += 1;
         self.last = Some(Arc::clone(&cause));
         (self.count >= MAX_UNCLEAR_RESPONSES).then_some(cause)
     }
 
-    /// Adds the cause of earlier unclear answers to how a branch has ended, because an operator needs both.
+    /// Adds the cause of earlier unclear responses to how a branch has ended, because an operator needs both.
     fn explain(&self, end: BranchEnd) -> BranchEnd {
         match (end, &self.last) {
             (BranchEnd::Stuck { reason }, Some(cause)) => {
@@ -209,7 +210,7 @@ impl ParticipantCaller {
                 Phase2Result::Working => None,
                 Phase2Result::Unknown => Some(decision),
             };
-            // A participant keeps its locks until it has the decision, so it gets no longer pause even if it asks for one.
+            // A participant keeps its locks until it has the decision, so it gets no longer backoff even if it asks for one.
             self.back_off(&mut backoff, None).await;
         }
     }
@@ -221,21 +222,21 @@ impl ParticipantCaller {
         let mut has_failed = false;
         let mut unclear = 0;
         loop {
-            let answer = match self.call(task, None, CallPurpose::Vote { failed: has_failed }).await {
+            let response = match self.call(task, None, CallPurpose::Vote { failed: has_failed }).await {
                 Ok(called) => {
                     has_failed |= called.failed;
                     called.response
                 }
                 Err(Unregistered) => CallResult::NoResponse(UNREGISTERED),
             };
-            match answer.to_status_of_lost_decision() {
+            match response.to_status_of_lost_decision() {
                 RecoveryStatus::Decided(outcome) => return Some(outcome),
                 RecoveryStatus::Undecided => return None,
                 RecoveryStatus::Unknown => unclear += 1,
             }
             if unclear == MAX_UNCLEAR_RESPONSES {
                 tracing::warn!(
-                    transaction = %task.transaction.id, service = %task.participant.service, ?answer,
+                    transaction = %task.transaction.id, service = %task.participant.service, answer = ?response,
                     "a participant does not say whether it committed before the recovery, so its transaction stays open: \
                      `message-hub transactions rollback` ends it without the answer"
                 );
@@ -245,7 +246,7 @@ impl ParticipantCaller {
     }
 
     /// Waits before the decision is sent to a branch again. The wait ends early if a removed service registers again.
-    pub(super) async fn wait_before_resend(&self, service: &ServiceName, pause: Duration) {
+    pub(super) async fn wait_before_resend(&self, service: &ServiceName, delay: Duration) {
         let mut registry = self.registry.clone();
         let registered_at = |state: &State| state.services.get(service).map(|found| found.created_at);
         let before = registered_at(&registry.borrow_and_update());
@@ -257,7 +258,7 @@ impl ParticipantCaller {
             }
         };
         // Either way, the wait is over.
-        let _ = tokio::time::timeout(pause, returned).await;
+        let _ = tokio::time::timeout(delay, returned).await;
     }
 
     /// Asks the sender of a held message whether to release or cancel it.
@@ -316,9 +317,9 @@ impl ParticipantCaller {
         };
         let called = self.call_service(&participant.service, limit, purpose, subject, request);
         let called = called.instrument(span.clone()).await?;
-        let answer = &called.response;
-        span.in_scope(|| tracing::debug!(?answer, "called"));
-        self.metrics.called(&participant.service, call, answer);
+        let response = &called.response;
+        span.in_scope(|| tracing::debug!(answer = ?response, "called"));
+        self.metrics.called(&participant.service, call, response);
         Ok(called)
     }
 
@@ -326,7 +327,7 @@ impl ParticipantCaller {
         self.registry.borrow().services.get(name).cloned().ok_or(Unregistered)
     }
 
-    /// Makes one request, once there is a place for it and the breaker lets it through. Calls to participants may bypass an open
+    /// Makes one request, once there is a slot for it and the breaker lets it through. Calls to participants may bypass an open
     /// breaker.
     async fn call_service(
         &self,
@@ -343,10 +344,10 @@ impl ParticipantCaller {
         let limiters = self.limiters_for(name);
         let (bypass, slot) = self.acquire(&limiters, name, purpose).await?;
         let service = self.service(name)?;
-        let permit = if bypass.is_none() { self.breakers.try_acquire(&service, false) } else { None };
-        if permit.is_none() && bypass.is_none() {
+        let guard = if bypass.is_none() { self.breakers.try_acquire(&service, false) } else { None };
+        if guard.is_none() && bypass.is_none() {
             drop(slot);
-            // The breaker has just opened. A caller that may bypass it tries again after the usual pause.
+            // The breaker has just opened. A caller that may bypass it tries again after the usual backoff.
             if !(purpose.may_bypass_breaker() && self.is_tripped(&service)) {
                 self.wait_for_breaker(&service).await;
             }
@@ -355,7 +356,7 @@ impl ParticipantCaller {
         let below = |bound| self.ids.random_below(bound);
         let Some(instance) = self.breakers.choose_instance(
             &service,
-            permit.as_ref(),
+            guard.as_ref(),
             None,
             0,
             |_| InstanceLoad::default(),
@@ -364,8 +365,8 @@ impl ParticipantCaller {
             return Ok(CallOutcome::not_sent("no_instance"));
         };
         let now = self.clock.now();
-        let end_by = permit.as_ref().and_then(CallGuard::deadline);
-        let timeout = end_by.map_or(limit, |end| end.since(now).min(limit));
+        let probe_deadline = guard.as_ref().and_then(CallGuard::deadline);
+        let timeout = probe_deadline.map_or(limit, |end| end.since(now).min(limit));
         let Some(request) = request(&service, instance, timeout) else {
             return Ok(CallOutcome::not_sent("no_address"));
         };
@@ -374,36 +375,37 @@ impl ParticipantCaller {
             bypass.finish(observed.evidence == Evidence::Success);
         }
         let failed =
-            permit.is_some() && !matches!(observed.evidence, Evidence::Success | Evidence::NotCounted);
-        if let Some(permit) = permit {
+            guard.is_some() && !matches!(observed.evidence, Evidence::Success | Evidence::NotCounted);
+        if let Some(guard) = guard {
             if observed.evidence == Evidence::Ambiguous {
-                observed.evidence = permit.record_ambiguous(&service, &subject).evidence();
+                observed.evidence = guard.record_ambiguous(&service, &subject).evidence();
             }
             // A transaction does not need to know when the service's messages may be tried again.
             let _ = match purpose {
-                CallPurpose::Vote { failed: true } => permit.finish_repeat(&observed),
-                _ => permit.finish(&observed),
+                CallPurpose::Vote { failed: true } => guard.finish_repeat(&observed),
+                _ => guard.finish(&observed),
             };
         }
         Ok(CallOutcome { response, retry_after, failed })
     }
 
-    /// Sends the request. Returns the answer, what it says about the service, and how long the service asked its callers to wait.
+    /// Sends the request. Returns the response, what it says about the service, and how long the service asked its callers to
+    /// wait.
     async fn send(
         &self,
         service: &Service,
         (request, span): Request,
-    ) -> (CallResult, Seen, Option<Duration>) {
+    ) -> (CallResult, CallSample, Option<Duration>) {
         if let Some(span) = &span {
             trace_request(&**span, &request);
         }
         let began = self.clock.instant();
-        let answer = self.outbound.call_with_body(request).await;
+        let result = self.outbound.call_with_body(request).await;
         let took = self.clock.instant().saturating_duration_since(began);
         let requested =
-            answer.as_ref().ok().and_then(|full_response| full_response.response.retry_after.as_deref());
+            result.as_ref().ok().and_then(|full_response| full_response.response.retry_after.as_deref());
         let retry_after = requested.and_then(|value| retry_after(value, self.clock.moment().date));
-        let full_response = match &answer {
+        let target_response = match &result {
             Ok(outbound::FullResponse { body_end: BodyEnd::Failed(error), .. }) | Err(error) => {
                 TargetResponse::Failed(*error)
             }
@@ -412,24 +414,25 @@ impl ParticipantCaller {
         if let Some(span) = span {
             trace_response(
                 &*span,
-                match full_response {
+                match target_response {
                     TargetResponse::Http { status, .. } => Ok(status),
                     TargetResponse::Failed(error) => Err(error),
                 },
             );
         }
-        let observed = Seen::new(Evidence::from_response(&full_response), took, retry_after, &service.retry);
-        (parse_response(&answer), observed, retry_after)
+        let observed =
+            CallSample::new(Evidence::from_response(&target_response), took, retry_after, &service.retry);
+        (parse_response(&result), observed, retry_after)
     }
 
-    /// Waits for a place. If the breaker is open and the call may bypass it, first waits for a turn to do so.
+    /// Waits for a slot. If the breaker is open and the call may bypass it, first waits for a turn to do so.
     async fn acquire<'a>(
         &self,
         limiters: &'a CallLimiters,
         name: &ServiceName,
         purpose: CallPurpose,
     ) -> Result<(Option<BreakerBypass<'a>>, CallSlot<'a>), Unregistered> {
-        let calls = purpose.limiter(limiters);
+        let limiter = purpose.limiter(limiters);
         let slow_start = || {
             if purpose == CallPurpose::Decision {
                 return None;
@@ -439,8 +442,8 @@ impl ParticipantCaller {
         };
         loop {
             let must_bypass = purpose.may_bypass_breaker() && self.is_tripped(&*self.service(name)?);
-            let bypass = if must_bypass { Some(calls.bypass_breaker().await) } else { None };
-            let slot = calls.acquire(slow_start).await;
+            let bypass = if must_bypass { Some(limiter.bypass_breaker().await) } else { None };
+            let slot = limiter.acquire(slow_start).await;
             let Some(bypass) = bypass else { return Ok((None, slot)) };
             // Both waits may have been long, so check again.
             if !self.is_tripped(&*self.service(name)?) {
@@ -450,6 +453,40 @@ impl ParticipantCaller {
                 return Ok((Some(bypass), slot));
             }
         }
+    }
+
+    /// Why this participant may get no new work, as shown to operators; `None` if it may.
+    fn withdrawal_reason(&self, name: &ServiceName) -> Option<&'static str> {
+        match self.registry.borrow().services.get(name) {
+            None => Some(UNREGISTERED),
+            Some(service) => service.paused.then_some("the service is paused"),
+        }
+    }
+
+    /// Why it makes no sense to begin asking this participant now, as shown to operators; `None` if it does. The hub then aborts
+    /// the transaction before it asks anybody, or the other participants would keep their locks while it waits. Once anybody has
+    /// been asked, a failing health check or an open breaker no longer counts as a no: the participant may have voted already.
+    pub(super) fn unavailable_reason(&self, name: &ServiceName) -> Option<&'static str> {
+        let withdrawn = self.withdrawal_reason(name);
+        if withdrawn.is_some() {
+            return withdrawn;
+        }
+        let service = self.registry.borrow().services.get(name).cloned()?;
+        if !service.instances.values().any(Instance::is_available) {
+            Some("the service has no healthy instance")
+        } else {
+            self.is_breaker_blocking(&service).then_some("the service's circuit breaker is open")
+        }
+    }
+
+    /// Whether the breaker lets no call through. Once it may be probed, the caller waits for the probe instead.
+    fn is_breaker_blocking(&self, service: &Service) -> bool {
+        if !matches!(self.breakers.limit(service).gate, Gate::BlockedUntil(_)) {
+            return false;
+        }
+        let state = self.registry.borrow();
+        let phase = state.breakers.get(&service.name).map(|record| &record.phase);
+        !matches!(phase, Some(Phase::Open { retry_at, .. }) if *retry_at <= self.clock.now())
     }
 
     /// Whether the breaker opened by itself. A breaker that an operator keeps open lets no call through.
@@ -477,8 +514,8 @@ impl ParticipantCaller {
     }
 
     fn limiters_for(&self, service: &ServiceName) -> Arc<CallLimiters> {
-        let mut calls = self.limiters.lock();
-        Arc::clone(calls.entry(service.clone()).or_default())
+        let mut limiters = self.limiters.lock();
+        Arc::clone(limiters.entry(service.clone()).or_default())
     }
 }
 

@@ -1,5 +1,5 @@
 //! Asks senders whether to release or discard their held messages, and writes their decisions. Each sender has its own queue and
-//! gets one question at a time, so a slow sender delays only its own messages.
+//! gets one check-back at a time, so a slow sender delays only its own messages.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use hub_core::time::Timestamp;
 use hub_core::transaction::{BranchState, CallResult};
 
 use super::caller::ParticipantCaller;
-use super::driver::Ports;
+use super::coordinator::Ports;
 
 /// The backoff before a sender that has not decided is asked again.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(300));
@@ -33,13 +33,13 @@ pub(super) struct CheckBack {
     pub(super) path: Arc<str>,
 }
 
-/// The questions to senders, while this node leads.
+/// The check-backs to senders, while this node leads.
 pub(super) struct CheckBacks<'a> {
     ports: &'a Ports,
     caller: &'a ParticipantCaller,
-    /// The senders with a question in flight, and the messages that they are asked about next.
+    /// The senders with a check-back in flight, and the messages that they are asked about next.
     queues: HashMap<ServiceName, VecDeque<CheckBack>>,
-    /// Messages whose question is in flight, or whose decision is not written yet.
+    /// Messages whose check-back is in flight, or whose decision is not written yet.
     in_progress: HashSet<MessageId>,
     /// Messages whose decision was written since the last scan began, which may still list them.
     written: HashSet<MessageId>,
@@ -62,9 +62,9 @@ struct Undecided {
     backoff: Backoff,
 }
 
-/// The end of a question or of a write.
+/// The end of a check-back or of a write.
 enum Event {
-    /// `revision` is that of the control state when the question began.
+    /// `revision` is that of the control state when the check-back began.
     Responded {
         held: HeldMessage,
         revision: u64,
@@ -101,7 +101,7 @@ impl<'a> CheckBacks<'a> {
             let is_due = self.last_attempt(held).is_none_or(|last| last.due <= now);
             is_due && !self.in_progress.contains(&held.id) && !written.contains(&held.id)
         });
-        // First questions go first, so that a sender's undecided messages cannot starve its others.
+        // First check-backs go first, so that a sender's undecided messages cannot starve its others.
         overdue.sort_by_cached_key(|check_back| self.undecided.get(&check_back.held.id).map(|last| last.due));
         self.queues.values_mut().for_each(VecDeque::clear);
         for check_back in overdue {
@@ -142,26 +142,26 @@ impl<'a> CheckBacks<'a> {
         }));
     }
 
-    fn on_response(&mut self, held: &HeldMessage, revision: u64, answer: CallResult) {
-        // A sender that is silent gets no more questions before the next scan.
+    fn on_response(&mut self, held: &HeldMessage, revision: u64, response: CallResult) {
+        // A sender that is silent gets no more check-backs before the next scan.
         let queue =
-            self.queues.get_mut(&held.sender).filter(|_| !matches!(answer, CallResult::NoResponse(_)));
+            self.queues.get_mut(&held.sender).filter(|_| !matches!(response, CallResult::NoResponse(_)));
         match queue.and_then(VecDeque::pop_front) {
             Some(next) => self.start(next),
             None => drop(self.queues.remove(&held.sender)),
         }
-        let hold_end = match answer {
+        let resolution = match response {
             CallResult::Response { status: 200..=299, state: Some(BranchState::Committed), .. } => {
                 HoldResolution::Release
             }
             CallResult::Response { status: 200..=299, state: Some(BranchState::Aborted), .. } => DISCARDED,
-            _ => return self.retry_later(held, revision, answer),
+            _ => return self.retry_later(held, revision, response),
         };
         self.undecided.remove(&held.id);
-        self.unwritten.push((held.id, hold_end));
+        self.unwritten.push((held.id, resolution));
     }
 
-    /// Without a clear answer, the message stays held. Logs an answer only if it differs from the last one.
+    /// Without a clear response, the message stays held. Logs a response only if it differs from the last one.
     fn retry_later(&mut self, held: &HeldMessage, revision: u64, response: CallResult) {
         if self.undecided.get(&held.id).is_none_or(|last| last.response != response) {
             tracing::warn!(message = %held.id, sender = %held.sender, answer = ?response, "a held message is waiting for its sender's decision");
@@ -196,13 +196,13 @@ impl<'a> CheckBacks<'a> {
             Ok(()) => self.written.extend(messages),
             Err(error) => {
                 tracing::debug!(%error, "decisions about held messages could not be written; asking again later");
-                // More answers are of no use before a scan shows that the store works.
+                // More responses are of no use before a scan shows that the store works.
                 self.queues.values_mut().for_each(VecDeque::clear);
             }
         }
     }
 
-    /// The last question about a message, unless the sender may give another answer by now: it was silent and has come back
+    /// The last check-back about a message, unless the sender may give another response by now: it was silent and has come back
     /// since, or its registration has changed. Registering again without a change counts only if it was silent, because some
     /// services do that all the time.
     fn last_attempt(&self, held: &HeldMessage) -> Option<&Undecided> {

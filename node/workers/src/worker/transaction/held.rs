@@ -14,9 +14,9 @@ use hub_core::transaction::{Phase, Status, Transaction, TransactionId};
 
 use super::caller::ParticipantCaller;
 use super::check_back::{CheckBack, CheckBacks};
-use super::driver::Ports;
+use super::coordinator::Ports;
 
-/// The pause between two checks.
+/// The interval between two scans.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// A message that is younger than this may still be about to join its transaction.
 const MIN_AGE: Duration = Duration::from_secs(30);
@@ -24,10 +24,10 @@ const MIN_AGE: Duration = Duration::from_secs(30);
 const PAGE_SIZE: u32 = 500;
 /// Time limit for one step.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before an unknown transaction is looked for again.
+/// The delay before an unknown transaction is looked for again.
 const LOST_RECHECK_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Looks after held messages while this node leads.
+/// Resolves held messages while this node leads.
 pub(super) struct HeldMessageResolver<'a> {
     scanner: Scanner<'a>,
     check_backs: CheckBacks<'a>,
@@ -50,7 +50,7 @@ impl<'a> HeldMessageResolver<'a> {
         }
     }
 
-    /// Waits for `pause`, scans the held messages, and queues the questions to their senders. The questions of earlier scans
+    /// Waits for `delay`, scans the held messages, and queues the check-backs to their senders. The check-backs of earlier scans
     /// continue meanwhile, and no scan waits for them.
     pub(super) async fn scan_after(&mut self, delay: impl Future<Output = ()>) -> Result<(), StoreError> {
         let mut scan = pin!(async {
@@ -65,9 +65,9 @@ impl<'a> HeldMessageResolver<'a> {
         Ok(())
     }
 
-    /// Scans once, and waits for all answers.
+    /// Scans once, and waits for all responses.
     #[cfg(test)]
-    pub(super) async fn look(&mut self) -> Result<(), StoreError> {
+    pub(super) async fn resolve_once(&mut self) -> Result<(), StoreError> {
         self.scan_after(async {}).await?;
         self.check_backs.drain().await;
         Ok(())
@@ -110,13 +110,13 @@ impl Scanner<'_> {
             if let Err(error) = self.ports.control.read_barrier(deadline).await {
                 return Err(StoreError::Unavailable { reason: error.to_string(), retryable: true });
             }
-            let mut hold_ends = Vec::new();
+            let mut resolutions = Vec::new();
             for message in held {
                 match message.hold {
                     HoldKind::Transaction(id) if message.created_at.plus(MIN_AGE) <= now => {
                         seen.insert(message.id);
-                        let hold_end = self.resolve_by_transaction(&message, id, now).await?;
-                        hold_ends.extend(hold_end.map(|hold_end| (message.id, hold_end)));
+                        let resolution = self.resolve_by_transaction(&message, id, now).await?;
+                        resolutions.extend(resolution.map(|resolution| (message.id, resolution)));
                     }
                     HoldKind::Sender { ref path, check_at } if check_at <= now => {
                         longest = longest.max(now.since(check_at));
@@ -125,8 +125,8 @@ impl Scanner<'_> {
                     HoldKind::Transaction(_) | HoldKind::Sender { .. } => {}
                 }
             }
-            if !hold_ends.is_empty() {
-                self.ports.store.end_hold(hold_ends, self.ports.clock.instant() + STORE_TIMEOUT).await?;
+            if !resolutions.is_empty() {
+                self.ports.store.end_hold(resolutions, self.ports.clock.instant() + STORE_TIMEOUT).await?;
             }
         }
     }
@@ -139,13 +139,13 @@ impl Scanner<'_> {
         now: Timestamp,
     ) -> Result<Option<HoldResolution>, StoreError> {
         let known = self.ports.registry.borrow().transactions.get(id).cloned();
-        let hold_end = match known {
-            Some(transaction) => hold_end_of(&transaction, held.id),
+        let resolution = match known {
+            Some(transaction) => hold_resolution(&transaction, held.id),
             None if self.lost.get(&held.id).is_some_and(|again| *again > now) => None,
             None => {
                 let deadline = self.ports.clock.instant() + STORE_TIMEOUT;
                 match self.ports.store.archived(id, deadline).await? {
-                    Some(transaction) => hold_end_of(&transaction, held.id),
+                    Some(transaction) => hold_resolution(&transaction, held.id),
                     None => {
                         self.keep_held(held, id, now);
                         None
@@ -153,10 +153,10 @@ impl Scanner<'_> {
                 }
             }
         };
-        if hold_end == Some(NOT_ATTACHED) {
+        if resolution == Some(NOT_ATTACHED) {
             self.caller.metrics.orphans.inc();
         }
-        Ok(hold_end)
+        Ok(resolution)
     }
 
     /// Keeps a message held if its transaction was not found, and warns once. The transaction may have committed: another cluster
@@ -184,14 +184,14 @@ impl Drop for Scanner<'_> {
 const NOT_ATTACHED: HoldResolution = HoldResolution::Drop { reason: "not_attached" };
 
 /// The transaction's decision about a message that is still held.
-fn hold_end_of(transaction: &Transaction, message: MessageId) -> Option<HoldResolution> {
+fn hold_resolution(transaction: &Transaction, message: MessageId) -> Option<HoldResolution> {
     if !transaction.messages.contains(&message) {
         // While the transaction is active, the message may still join.
         return (transaction.status() != Status::Active).then_some(NOT_ATTACHED);
     }
     match &transaction.phase {
         Phase::Decided { decision, settled: true, .. } => Some(decision.outcome.into()),
-        // The driver is about to decide it.
+        // The coordinator is about to decide it.
         _ => None,
     }
 }

@@ -28,18 +28,18 @@ pub(super) struct CallLimiters {
 /// The calls of one kind to one participant.
 #[derive(Default)]
 pub(super) struct CallLimiter {
-    /// The next caller holds this lock until there is a place. The others queue behind it.
+    /// The next caller holds this lock until there is a slot. The others queue behind it.
     queue_lock: Mutex<()>,
     in_flight: AtomicU16,
-    /// Wakes the next caller, because a place is free.
+    /// Wakes the next caller, because a slot is free.
     released: Notify,
-    /// The number of attempts that have failed in a row. The caller that tries holds the lock until the answer arrives.
+    /// The number of attempts that have failed in a row. The caller that tries holds the lock until the response arrives.
     probe_lock: Mutex<u32>,
     /// Whether the last attempt succeeded.
     last_succeeded: AtomicBool,
 }
 
-/// The place of a call that is under way. Dropped, it is free for another one.
+/// The slot of a call that is under way. Dropped, it is free for another one.
 pub(super) struct CallSlot<'a>(&'a CallLimiter);
 
 impl Drop for CallSlot<'_> {
@@ -57,7 +57,7 @@ pub(super) struct BreakerBypass<'a> {
 }
 
 impl CallLimiter {
-    /// Waits for a place. Callers get one in the order in which they came. `slow_start`: how many calls at a time the participant
+    /// Waits for a slot. Callers get one in the order in which they came. `slow_start`: how many calls at a time the participant
     /// may get now, if its breaker has just closed.
     pub(super) async fn acquire(&self, slow_start: impl Fn() -> Option<u16>) -> CallSlot<'_> {
         let _next = self.queue_lock.lock().await;

@@ -16,7 +16,7 @@ use super::caller::{BranchTask, ParticipantCaller};
 
 /// Time limit for a report to the cluster.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a failed report.
+/// The backoff after a failed report.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The search for the decision on one transaction.
@@ -50,9 +50,9 @@ impl DecisionSearch {
     /// Finds a participant that has committed or rolled back; `None` once all have answered that they have not.
     async fn find(&self) -> Option<(BranchId, Outcome)> {
         // Participants that only read are never told a decision.
-        let told = self.transaction.branches.iter().filter(|branch| !branch.participant.read_only);
-        let mut answers: FuturesUnordered<_> = told.map(|branch| self.query(branch)).collect();
-        while let Some(response) = answers.next().await {
+        let writers = self.transaction.branches.iter().filter(|branch| !branch.participant.read_only);
+        let mut queries: FuturesUnordered<_> = writers.map(|branch| self.query(branch)).collect();
+        while let Some(response) = queries.next().await {
             if response.is_some() {
                 return response;
             }

@@ -1,4 +1,4 @@
-//! Metrics of the driver. Only the node that leads counts, so the sum over the nodes is the cluster's.
+//! Metrics of the coordinator. Only the node that leads counts, so the sum over the nodes is the cluster's.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::worker::labels::Labels;
 /// Maximum number of services with their own label.
 const MAX_LABELS: usize = 1_000;
 
-/// The metrics of the driver.
+/// The metrics of the coordinator.
 #[derive(Debug)]
 pub(super) struct Metrics {
     transactions: IntCounterVec,

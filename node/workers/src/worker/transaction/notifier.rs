@@ -8,7 +8,7 @@ use std::time::Instant;
 use async_trait::async_trait;
 use hub_core::port::{TransactionNotifier, WaitUntil};
 use hub_core::transaction::{Transaction, TransactionId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::lifecycle::{ShutdownTokens, Worker};
@@ -37,12 +37,8 @@ impl LocalNotifier {
         Self { state, waiters: Arc::default() }
     }
 
-    fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        self.waiters.lock()
-    }
-
     fn subscribe(&self, id: TransactionId) -> Waiter<'_> {
-        let notify = Arc::clone(self.waiters().entry(id).or_default());
+        let notify = Arc::clone(self.waiters.lock().entry(id).or_default());
         Waiter { notifier: self, id, notify }
     }
 
@@ -62,7 +58,7 @@ impl Worker for LocalNotifier {
         let mut seen = state.borrow_and_update().transactions.clone();
         while state.changed().await.is_ok() {
             let now = state.borrow_and_update().transactions.clone();
-            let waiters = self.waiters();
+            let waiters = self.waiters.lock();
             for (id, _) in now.changes_since(&seen) {
                 if let Some(notify) = waiters.get(&id) {
                     notify.notify_waiters();
@@ -76,7 +72,7 @@ impl Worker for LocalNotifier {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let mut waiters = self.notifier.waiters();
+        let mut waiters = self.notifier.waiters.lock();
         // One handle in the map, and this one.
         if Arc::strong_count(&self.notify) <= 2 {
             waiters.remove(&self.id);

@@ -13,22 +13,25 @@ use hub_core::id::{BranchId, MessageId, RequestId};
 use hub_core::port::{HoldResolution, ProposeError, StoreError, Submitted};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
-    Branch, BranchEnd, Call, Outcome, Participant, Phase, RETENTION, Status, Transaction, TransactionId,
-    Transactions, Vote,
+    Branch, BranchEnd, Call, MAX_BRANCHES, Outcome, Participant, Phase, RETENTION, Status, Transaction,
+    TransactionId, Transactions, Vote,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 use super::caller::{BranchTask, ParticipantCaller, STUCK_RETRY_INTERVAL};
-use super::driver::Ports;
+use super::coordinator::Ports;
 use super::lost::DecisionSearch;
-use super::report::{MAX_BATCH_SIZE, count_fitting};
 use crate::failpoint;
 
 /// Time limit for a report to the cluster or the store.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a failed report.
+/// The backoff after a failed report.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+/// Maximum steps, and maximum transactions, in one write.
+const MAX_BATCH_SIZE: usize = 500;
+/// Maximum branches in one report: with the longest ids and reasons, they still fit into an entry of the log.
+const MAX_BATCH_BRANCHES: usize = 10_000;
 /// Approximate maximum of messages released or cancelled in one write.
 const MAX_SETTLE_BATCH: usize = 2_000;
 /// A new leader extends the time for votes by this much, so that an election by itself aborts nothing.
@@ -209,8 +212,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Aborts a transaction before anybody is asked to vote, if a participant is out of reach. Returns whether it did. No
-    /// participant has prepared anything, so none needs the decision. Once any of them has been asked, only the answers and
+    /// Aborts a transaction before anybody is asked to vote, if a participant is unavailable. Returns whether it did. No
+    /// participant has prepared anything, so none needs the decision. Once any of them has been asked, only the responses and
     /// the deadline decide.
     fn abort_if_unreachable(&mut self, transaction: &Transaction) -> bool {
         let participants = || transaction.branches.iter().map(|branch| &branch.participant);
@@ -275,10 +278,10 @@ impl<'a> Session<'a> {
     /// Sends the decision to the participants that need it, and stops sending it to those that no longer do.
     fn send_decision(&mut self, transaction: &Arc<Transaction>) {
         for branch in &transaction.branches {
-            let position = (transaction.id, branch.participant.id.clone());
+            let key = (transaction.id, branch.participant.id.clone());
             if !branch.is_open() {
-                self.sending_decisions.remove(&position);
-            } else if !self.sending_decisions.contains_key(&position) {
+                self.sending_decisions.remove(&key);
+            } else if !self.sending_decisions.contains_key(&key) {
                 self.send_decision_to(transaction, branch, Duration::ZERO);
             }
         }
@@ -293,8 +296,8 @@ impl<'a> Session<'a> {
         let task = self.task(transaction, branch, self.ports.clock.now());
         let caller = Arc::clone(self.caller);
         let stop = CancellationToken::new();
-        let position = (transaction.id, branch.participant.id.clone());
-        self.sending_decisions.insert(position, stop.clone().drop_guard());
+        let key = (transaction.id, branch.participant.id.clone());
+        self.sending_decisions.insert(key, stop.clone().drop_guard());
         let work = async move {
             let sent = async {
                 caller.wait_before_resend(&task.participant.service, after).await;
@@ -384,16 +387,16 @@ impl<'a> Session<'a> {
         }
         self.settling = true;
         let mut transactions = Vec::new();
-        let mut hold_ends = Vec::new();
-        while hold_ends.len() < MAX_SETTLE_BATCH {
+        let mut resolutions = Vec::new();
+        while resolutions.len() < MAX_SETTLE_BATCH {
             let Some(transaction) = self.unsettled.pop() else { break };
-            hold_ends.extend(hold_ends_of(&transaction));
+            resolutions.extend(hold_resolutions(&transaction));
             transactions.push(transaction);
         }
         let store = Arc::clone(&self.ports.store);
         let deadline = self.ports.clock.instant() + WRITE_TIMEOUT;
         let work = async move {
-            let sent = store.end_hold(hold_ends, deadline).await.map(drop);
+            let sent = store.end_hold(resolutions, deadline).await.map(drop);
             if let Err(error) = &sent {
                 tracing::debug!(%error, "messages of transactions could not be released or cancelled yet");
                 tokio::time::sleep(RETRY_BACKOFF).await;
@@ -469,7 +472,7 @@ impl<'a> Session<'a> {
 
     fn on_end(&mut self, id: TransactionId, branch: BranchId, end: Option<BranchEnd>) {
         failpoint::hit("told");
-        // The branch stays in `telling` until the cluster has recorded its end. Otherwise, it would be called again.
+        // The branch stays in `sending_decisions` until the cluster has recorded its end. Otherwise, it would be called again.
         let Some(end) = end else { return };
         let transaction = self.seen.get(id).cloned();
         // If an operator has settled it meanwhile, there is nothing to warn of.
@@ -496,8 +499,70 @@ impl<'a> Session<'a> {
 }
 
 /// What to do with the messages of a decided transaction.
-fn hold_ends_of(transaction: &Transaction) -> Vec<(MessageId, HoldResolution)> {
+fn hold_resolutions(transaction: &Transaction) -> Vec<(MessageId, HoldResolution)> {
     let Some(decision) = transaction.decision() else { return Vec::new() };
-    let hold_end = HoldResolution::from(decision.outcome);
-    transaction.messages.iter().map(|id| (*id, hold_end.clone())).collect()
+    let resolution = HoldResolution::from(decision.outcome);
+    transaction.messages.iter().map(|id| (*id, resolution.clone())).collect()
+}
+
+/// How many of these steps go into one report. The two steps of an early abort stay together: if the acknowledgement came in a
+/// later entry than the decision, the cluster would take it for a sign that the participants work.
+fn count_fitting(steps: &[DriverStep]) -> usize {
+    let branches = |step: &DriverStep| match step {
+        DriverStep::Voted { votes, .. } => votes.len(),
+        DriverStep::Acknowledged { ends, .. } => ends.len(),
+        DriverStep::Expired(_) | DriverStep::Settled(_) | DriverStep::Forget(_) => 0,
+    };
+    let sums = steps.iter().scan(0, |sum, step| {
+        *sum += branches(step);
+        Some(*sum)
+    });
+    let count = sums.take(MAX_BATCH_SIZE).take_while(|sum| *sum <= MAX_BATCH_BRANCHES).count();
+    let splits = match steps.get(count.saturating_sub(1)..=count) {
+        Some([DriverStep::Voted { id, .. }, DriverStep::Acknowledged { id: ended, .. }]) => id == ended,
+        _ => false,
+    };
+    count - usize::from(splits)
+}
+
+/// An early abort fits into a report.
+const _: () = assert!(2 <= MAX_BATCH_SIZE && 2 * MAX_BRANCHES <= MAX_BATCH_BRANCHES);
+
+#[cfg(test)]
+mod tests {
+    use hub_core::codec::encode_batch;
+    use hub_core::transaction::MAX_TEXT_BYTES;
+
+    use super::*;
+
+    #[test]
+    fn the_longest_report_fits_into_an_entry() {
+        let id = TransactionId(Uuid::nil());
+        let branch = "b".repeat(100).parse::<BranchId>().unwrap();
+        let vote = Vote::No { reason: "n".repeat(MAX_TEXT_BYTES).into() };
+        let long = DriverStep::Voted { id, votes: vec![(branch, vote); MAX_BRANCHES] };
+        let steps = vec![long; MAX_BATCH_SIZE];
+        let count = count_fitting(&steps);
+        assert_eq!(count, MAX_BATCH_BRANCHES / MAX_BRANCHES);
+        let command = TransactionCommand::Drive { term: 1, steps: steps[..count].to_vec() };
+        let proposal = Submitted { request: RequestId(Uuid::nil()), command: Command::Transaction(command) };
+        assert!(encode_batch(Timestamp::EPOCH, &[proposal]).len() < 5 << 20);
+        let short = vec![DriverStep::Expired(id); MAX_BATCH_SIZE + 1];
+        assert_eq!(count_fitting(&short), MAX_BATCH_SIZE);
+    }
+
+    #[test]
+    fn a_refusal_is_never_split_between_two_reports() {
+        let id = TransactionId(Uuid::nil());
+        let refusal =
+            [DriverStep::Voted { id, votes: Vec::new() }, DriverStep::Acknowledged { id, ends: Vec::new() }];
+        for (before, fitting) in [
+            (MAX_BATCH_SIZE - 2, MAX_BATCH_SIZE),
+            (MAX_BATCH_SIZE - 1, MAX_BATCH_SIZE - 1),
+            (MAX_BATCH_SIZE, MAX_BATCH_SIZE),
+        ] {
+            let steps = [vec![DriverStep::Expired(id); before], refusal.to_vec()].concat();
+            assert_eq!(count_fitting(&steps), fitting, "after {before}");
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The messages whose results the store has lately refused, and the check that names them.
+//! The messages whose results the store has lately rejected, and the check that names them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use hub_core::id::MessageId;
 use hub_core::port::{Check, CheckStatus};
 use hub_core::time::Timestamp;
 
-/// If the store refuses the results of more messages than this, the cause is not in single messages.
+/// If the store rejects the results of more messages than this, the cause is not in single messages.
 const MAX_MESSAGES: usize = 100;
-/// How long a refusal is shown after its lease has expired. By then, the next attempt has repeated it, or the cause is gone.
+/// How long a rejection is shown after its lease has expired. By then, the next attempt has repeated it, or the cause is gone.
 const RETENTION: Duration = Duration::from_secs(120);
 
 #[derive(Debug)]
@@ -19,12 +19,12 @@ struct Rejection {
     until: Timestamp,
 }
 
-/// The latest refusal of each message.
+/// The latest rejection of each message.
 #[derive(Debug, Default)]
 pub(super) struct Rejections(BTreeMap<MessageId, Rejection>);
 
 impl Rejections {
-    /// Records a refusal. Returns `false`, and records nothing, if too many other messages have one.
+    /// Records a rejection. Returns `false`, and records nothing, if too many other messages have one.
     pub(super) fn record(&mut self, claim: &Claim, reason: String, now: Timestamp) -> bool {
         self.expire(now);
         if self.0.len() >= MAX_MESSAGES && !self.0.contains_key(&claim.message) {
@@ -35,12 +35,12 @@ impl Rejections {
         true
     }
 
-    /// Forgets the refusal of a message whose result the store has taken.
+    /// Forgets the rejection of a message whose result the store has taken.
     pub(super) fn clear(&mut self, message: MessageId) {
         self.0.remove(&message);
     }
 
-    /// The check that names the oldest message; `None` if there is no refusal.
+    /// The check that names the oldest message; `None` if there is no rejection.
     pub(super) fn check(&mut self, now: Timestamp) -> Option<Check> {
         self.expire(now);
         let (id, Rejection { reason, .. }) = self.0.first_key_value()?;
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_shown_until_the_next_attempt_could_have_repeated_it() {
+    fn a_rejection_is_shown_until_the_next_attempt_could_have_repeated_it() {
         let mut rejections = Rejections::default();
         rejections.record(&claim(1), "a constraint".to_owned(), NOW);
         let lease_end = claim(1).lease_end;

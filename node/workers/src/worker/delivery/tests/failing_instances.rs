@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::target::refusing;
 use super::*;
 
-/// What a server does after its answer.
+/// What a server does after its response.
 #[derive(Clone, Copy, Debug)]
 enum AfterResponse {
     Stay,
@@ -19,7 +19,7 @@ enum AfterResponse {
     Reset,
 }
 
-/// Every way that fails, of those in the table of odd answers, and the plain ones.
+/// Every way that fails, of those in the table of malformed responses, and the plain ones.
 const FAILURE_MODES: [(&str, &str, AfterResponse); 17] = [
     ("elsewhere", "HTTP/1.1 302 Found\r\nlocation: /login\r\ncontent-length: 0\r\n\r\n", AfterResponse::Stay),
     ("another protocol", "HTTP/1.1 101 Switching Protocols\r\nupgrade: x\r\n\r\n", AfterResponse::Stay),

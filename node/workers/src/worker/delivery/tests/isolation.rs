@@ -11,7 +11,7 @@ use super::*;
 const BAD: &str = r#""bad""#;
 
 impl Harness {
-    /// A bench whose breakers have the default settings.
+    /// A harness whose breakers have the default settings.
     async fn with_default_breakers() -> Self {
         let harness = Self::start(Options::default()).await;
         harness.registry.send_modify(|state| state.breaker_defaults = Config::default());

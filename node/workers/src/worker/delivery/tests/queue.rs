@@ -49,7 +49,7 @@ pub(super) struct FakeQueue {
     pub(super) refuse_settles: AtomicU32,
     /// A settle fails for good if it has the result of one of these messages.
     pub(super) refused_results: Mutex<Vec<MessageId>>,
-    /// This many of the next settles take effect, but their answer is lost.
+    /// This many of the next settles take effect, but their response is lost.
     pub(super) lose_settle_answers: AtomicU32,
     /// Settling panics.
     pub(super) panics: AtomicBool,

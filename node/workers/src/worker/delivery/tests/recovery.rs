@@ -16,7 +16,7 @@ use crate::worker::rescheduler::{self, RetryRescheduler};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// The hastener of the leading node, over the bench's queue. It ends when this is dropped.
+/// The rescheduler of the leading node, over the harness's queue. It ends when this is dropped.
 struct RunningRescheduler {
     _leadership: watch::Sender<LeaderView>,
     _running: JoinSet<()>,

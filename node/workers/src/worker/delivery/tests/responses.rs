@@ -1,4 +1,4 @@
-//! What a target receives, and how each of its answers ends an attempt.
+//! What a target receives, and how each of its responses ends an attempt.
 
 use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
 use hub_core::registry::Secret;

@@ -222,7 +222,7 @@ impl IdSource for NoJitter {
     }
 }
 
-/// A checker of one instance whose answer a test sets.
+/// A checker of one instance whose response a test sets.
 struct Harness {
     answer: Arc<AtomicU16>,
     control: Arc<Control>,

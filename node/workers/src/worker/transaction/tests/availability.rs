@@ -8,7 +8,7 @@ use hub_core::transaction::Vote;
 use super::*;
 use crate::worker::transaction::metrics::reason;
 
-/// Starts both banks, and a driver that already leads: it has carried out a transaction of `one`.
+/// Starts both participants, and a coordinator that already leads: it has carried out a transaction of `one`.
 async fn start(one: &FakeParticipant, two: &FakeParticipant) -> Harness {
     let harness = Harness::start(&[("one", one), ("two", two)]);
     harness.wait(harness.begin(&["one"], Some(RequestedPhase::Commit), 60), WaitUntil::Ended).await;
@@ -19,7 +19,7 @@ async fn start(one: &FakeParticipant, two: &FakeParticipant) -> Harness {
 /// The calls that `one` received at the start.
 const FIRST: [&str; 2] = ["prepare", "commit"];
 
-/// Begins a transaction with both banks, of which `two` is out of reach; returns why it was rolled back.
+/// Begins a transaction with both participants, of which `two` is out of reach; returns why it was rolled back.
 async fn refused(harness: &Harness, one: &FakeParticipant) -> String {
     let began = harness.clock.instant();
     let permit = harness.begin(&["one", "two"], Some(RequestedPhase::Commit), 60);

@@ -51,7 +51,7 @@ fn hold_for_slow(harness: &Harness, count: usize) -> Vec<MessageId> {
     ids
 }
 
-/// Lets the keeper work until `event`, and then scan.
+/// Lets the resolver work until `event`, and then scan.
 async fn work_until<T>(resolver: &mut HeldMessageResolver<'_>, event: impl Future<Output = T>) -> T {
     let mut output = None;
     resolver.scan_after(async { output = Some(event.await) }).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_slow_sender_with_thousands_of_messages_holds_up_no_other() {
     assert_eq!(fast.count("check"), 2, "once for each message");
     assert!(slow.questions.is_empty(), "one question at a time, however many scans there are");
 
-    // The first question was open all the time: its answer still counts.
+    // The first question was open all the time: its response still counts.
     reply.send(COMMITTED).unwrap();
     work_until(&mut resolver, harness.store.wait_released(waiting[0])).await;
 }

@@ -1,4 +1,4 @@
-//! The driver over the real state machine, with participants on loopback and a message store in memory.
+//! The coordinator over the real state machine, with participants on loopback and a message store in memory.
 
 mod availability;
 mod check_backs;
@@ -47,7 +47,7 @@ struct Harness {
     control: Arc<FakeControl>,
     majority: Arc<Majority>,
     store: Arc<Store>,
-    news: LocalNotifier,
+    notifier: LocalNotifier,
     clock: Arc<HubClock>,
     ids: Ids,
     breakers: breaker::Handle,
@@ -83,13 +83,13 @@ impl Harness {
         let coordinator = ports.build().unwrap();
         let ports = Arc::clone(&coordinator.ports);
         let caller = Arc::clone(&coordinator.caller);
-        let news = LocalNotifier::new(registry);
+        let notifier = LocalNotifier::new(registry);
         let mut tasks = JoinSet::new();
         let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
         tasks.spawn(coordinator.run(tokens.clone()));
-        tasks.spawn(news.clone().run(tokens));
+        tasks.spawn(notifier.clone().run(tokens));
         let ids = Ids::new();
-        Self { control, majority, store, news, clock, ids, breakers, ports, caller, _tasks: tasks }
+        Self { control, majority, store, notifier, clock, ids, breakers, ports, caller, _tasks: tasks }
     }
 
     fn apply(&self, command: TransactionCommand) -> Arc<Transaction> {
@@ -122,7 +122,7 @@ impl Harness {
 
     async fn wait(&self, transaction: Arc<Transaction>, until: WaitUntil) -> Arc<Transaction> {
         let deadline = self.clock.instant() + LONG_TIMEOUT;
-        let seen = self.news.wait(transaction, until, deadline).await;
+        let seen = self.notifier.wait(transaction, until, deadline).await;
         assert!(until.is_reached(&seen), "{seen:?}");
         seen
     }
@@ -139,9 +139,9 @@ impl Harness {
         reason(&state.transactions.get(id).unwrap().branches[0].end).unwrap()
     }
 
-    /// Checks held messages, as the driver does every few seconds.
+    /// Checks held messages, as the coordinator does every few seconds.
     async fn resolve_held(&self) {
-        HeldMessageResolver::new(&self.ports, &self.caller).look().await.unwrap();
+        HeldMessageResolver::new(&self.ports, &self.caller).resolve_once().await.unwrap();
     }
 
     fn hold(&self, id: TransactionId) -> MessageId {
@@ -161,7 +161,7 @@ impl Harness {
     }
 }
 
-/// An answer longer than what deliveries keep, with the state at its end.
+/// A response longer than what deliveries keep, with the state at its end.
 fn long_response(state: &str) -> String {
     format!(r#"{{"row":"{}","state":"{state}"}}"#, "x".repeat(2_000))
 }
@@ -409,7 +409,7 @@ async fn while_they_are_paused_nobody_is_called() {
     harness.control.apply(Command::Transaction(TransactionCommand::Pause { by: "ops".into() }));
     let permit = harness.begin(&["one"], Some(RequestedPhase::Commit), 60);
     let soon = harness.clock.instant() + Duration::from_millis(200);
-    let seen = harness.news.wait(Arc::clone(&permit), WaitUntil::Decided, soon).await;
+    let seen = harness.notifier.wait(Arc::clone(&permit), WaitUntil::Decided, soon).await;
     assert_eq!((seen.status(), bank.calls().len()), (Status::Preparing, 0));
     harness.control.apply(Command::Transaction(TransactionCommand::Resume));
     assert_eq!(harness.wait(permit, WaitUntil::Ended).await.status(), Status::Committed);

@@ -13,7 +13,7 @@ use crate::worker::fake_control::registration;
 
 pub(super) const COMMITTED: &str = r#"{"state":"committed"}"#;
 
-/// Starts with a driver that rests, so that only the test asks senders.
+/// Starts with a coordinator that is idle, so that only the test asks senders.
 pub(super) fn with_idle_coordinator(participants: &[(&str, &FakeParticipant)]) -> Harness {
     let harness = Harness::start(participants);
     harness.control.apply(Command::Transaction(TransactionCommand::Pause { by: "ops".into() }));
@@ -41,14 +41,14 @@ async fn a_sender_that_was_away_is_asked_as_soon_as_it_registers_again() {
     let (url, _server) = restarting_sender().await;
     let harness = with_idle_coordinator(&[]);
     let message = harness.hold_for_sender();
-    let mut keeper = HeldMessageResolver::new(&harness.ports, &harness.caller);
+    let mut resolver = HeldMessageResolver::new(&harness.ports, &harness.caller);
     for why in ["it is not registered", "it hangs up"] {
-        keeper.look().await.unwrap();
+        resolver.resolve_once().await.unwrap();
         assert_eq!(harness.store.hold_end(message), None, "{why}");
         // The second time, this changes nothing in the registry.
         harness.control.register("story", &url, HealthCheck::default());
     }
-    keeper.look().await.unwrap();
+    resolver.resolve_once().await.unwrap();
     assert_eq!(harness.store.hold_end(message), Some(HoldResolution::Release));
 }
 
@@ -59,13 +59,13 @@ async fn nothing_is_remembered_about_messages_that_are_no_longer_held() {
     let lost = harness.ids.message_id(harness.clock.now());
     let old = harness.clock.now().minus(Duration::from_secs(31));
     harness.store.hold(lost, HoldKind::Transaction(TransactionId::issue(7, 1, 1)), old);
-    let mut keeper = HeldMessageResolver::new(&harness.ports, &harness.caller);
-    keeper.look().await.unwrap();
-    assert_eq!(keeper.remembered(), 2);
+    let mut resolver = HeldMessageResolver::new(&harness.ports, &harness.caller);
+    resolver.resolve_once().await.unwrap();
+    assert_eq!(resolver.remembered(), 2);
     let ends = [asked, lost].map(|message| (message, HoldResolution::Release)).to_vec();
     harness.store.end_hold(ends, harness.clock.instant() + LONG_TIMEOUT).await.unwrap();
-    keeper.look().await.unwrap();
-    assert_eq!(keeper.remembered(), 0);
+    resolver.resolve_once().await.unwrap();
+    assert_eq!(resolver.remembered(), 0);
 }
 
 #[tokio::test]
@@ -73,10 +73,10 @@ async fn the_leader_shows_how_long_a_decision_has_been_overdue() {
     let harness = with_idle_coordinator(&[]);
     harness.hold_for_sender();
     let shown = || harness.caller.metrics.undecided.get();
-    let mut keeper = HeldMessageResolver::new(&harness.ports, &harness.caller);
-    keeper.look().await.unwrap();
+    let mut resolver = HeldMessageResolver::new(&harness.ports, &harness.caller);
+    resolver.resolve_once().await.unwrap();
     assert!(shown() >= 1.0);
-    drop(keeper);
+    drop(resolver);
     assert!(shown() < 1.0);
 }
 
@@ -86,18 +86,18 @@ async fn a_sender_that_cannot_decide_is_asked_at_once_only_after_a_change() {
     sender.respond_with("check", r#"{"state":"working"}"#.to_owned());
     let harness = with_idle_coordinator(&[("story", &sender)]);
     let message = harness.hold_for_sender();
-    let mut keeper = HeldMessageResolver::new(&harness.ports, &harness.caller);
-    keeper.look().await.unwrap();
+    let mut resolver = HeldMessageResolver::new(&harness.ports, &harness.caller);
+    resolver.resolve_once().await.unwrap();
     sender.respond_with("check", COMMITTED.to_owned());
     harness.control.register("story", &sender.url, HealthCheck::default());
-    keeper.look().await.unwrap();
+    resolver.resolve_once().await.unwrap();
     assert_eq!(
         harness.store.hold_end(message),
         None,
         "it only registered again, as some do every few seconds"
     );
     harness.control.register_instance("story", ("i1", &sender.url), HealthCheck::default());
-    keeper.look().await.unwrap();
+    resolver.resolve_once().await.unwrap();
     assert_eq!(harness.store.hold_end(message), Some(HoldResolution::Release));
 }
 
@@ -115,15 +115,15 @@ async fn the_question_to_a_sender_can_be_the_probe_of_its_breaker() {
     };
     let now = harness.clock.now();
     set(1, Phase::Open { opened_at: now, retry_at: now, asked_until: None });
-    // The cluster grants the probe once the keeper has asked for it.
+    // The cluster grants the probe once the resolver has asked for it.
     let grant = async {
         let begin_before = now.plus(LONG_TIMEOUT);
         let lease_until = now.plus(2 * LONG_TIMEOUT);
         let probe = Probe { node: NodeId(7), granted_at: now, begin_before, lease_until };
         set(2, Phase::HalfOpen { opened_at: now, probe });
     };
-    let mut keeper = HeldMessageResolver::new(&harness.ports, &harness.caller);
-    let (looked, ()) = futures::future::join(keeper.look(), grant).await;
+    let mut resolver = HeldMessageResolver::new(&harness.ports, &harness.caller);
+    let (looked, ()) = futures::future::join(resolver.resolve_once(), grant).await;
     looked.unwrap();
     assert_eq!(harness.store.hold_end(message), Some(HoldResolution::Release));
 }

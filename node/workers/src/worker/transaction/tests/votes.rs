@@ -11,7 +11,7 @@ use hub_core::port::BreakerView;
 
 use super::*;
 
-/// Begins a transaction of `one`, which may take a minute for each answer.
+/// Begins a transaction of `one`, which may take a minute for each response.
 fn begin(harness: &Harness, asked: RequestedPhase) -> Arc<Transaction> {
     let participant = Participant {
         id: "one".parse().unwrap(),

@@ -19,10 +19,10 @@ use crate::worker::breaker;
 
 /// Time limit for one attempt to have the leadership confirmed.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a failed attempt.
+/// The backoff after a failed attempt.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// The ports of the driver.
+/// The ports of the coordinator.
 pub struct Ports {
     /// This node.
     pub node: NodeId,
@@ -53,7 +53,7 @@ pub struct Coordinator {
 }
 
 impl Ports {
-    /// Creates the driver.
+    /// Creates the coordinator.
     ///
     /// # Errors
     /// Its metrics are registered already.
