@@ -3,7 +3,6 @@
 mod constraints;
 mod enums;
 mod problems;
-mod transactions;
 mod webhooks;
 
 use std::fs;
@@ -64,7 +63,7 @@ fn generate() -> utoipa::openapi::OpenApi {
 }
 
 #[test]
-fn every_operation_has_its_terms() {
+fn every_operation_has_its_spec() {
     assert_eq!(problems::complete(&mut generate()), Vec::<String>::new());
 }
 

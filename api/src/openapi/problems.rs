@@ -10,7 +10,6 @@ use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{Content, OpenApi, Ref, RefOr, ResponseBuilder};
 
 use super::constraints;
-use super::transactions::{self, JOIN, TRANSACTION};
 use crate::problem::{PROBLEM_JSON, explain};
 
 /// Problems that any call can return.
@@ -27,7 +26,7 @@ const TOKEN: &[Code] = &[
 /// Calls that any valid token may make. The node's settings can also allow them without a token.
 const ANY_TOKEN: &[Code] = &[code::NO_TOKEN, code::BAD_TOKEN, code::EXPIRED_TOKEN, code::NO_PROVIDER_KEYS];
 /// Calls that take a body.
-pub(super) const BODY: &[Code] = &[
+const BODY: &[Code] = &[
     code::NOT_JSON,
     code::INVALID_FIELDS,
     code::NOT_BUILT,
@@ -36,14 +35,13 @@ pub(super) const BODY: &[Code] = &[
     code::HEADER_TIMEOUT,
 ];
 /// Changes without a body: if one is sent, it is refused.
-pub(super) const NO_BODY: &[Code] =
-    &[code::INVALID_FIELDS, code::NOT_BUILT, code::TOO_LARGE, code::HEADER_TIMEOUT];
+const NO_BODY: &[Code] = &[code::INVALID_FIELDS, code::NOT_BUILT, code::TOO_LARGE, code::HEADER_TIMEOUT];
 /// Reads of the store.
 const STORE: &[Code] = &[code::STORE_UNAVAILABLE];
 /// Writes of the store.
-pub(super) const STORE_WRITE: &[Code] = &[code::STORE_UNAVAILABLE, code::DISK_LOW, code::UNKNOWN_OUTCOME];
+const STORE_WRITE: &[Code] = &[code::STORE_UNAVAILABLE, code::DISK_LOW, code::UNKNOWN_OUTCOME];
 /// New messages.
-pub(super) const SEND: &[Code] = &[
+const SEND: &[Code] = &[
     code::UNKNOWN_TARGET,
     code::KEY_REUSED,
     code::BACKLOG_FULL,
@@ -54,14 +52,24 @@ pub(super) const SEND: &[Code] = &[
     code::DRAINING,
 ];
 /// Fresh reads of the control state.
-pub(super) const CONTROL: &[Code] = &[code::NO_LEADER, code::NODE_BEHIND, code::DRAINING];
+const CONTROL: &[Code] = &[code::NO_LEADER, code::NODE_BEHIND, code::DRAINING];
 /// Writes of the control state.
-pub(super) const CONTROL_WRITE: &[Code] =
+const CONTROL_WRITE: &[Code] =
     &[code::NO_LEADER, code::DRAINING, code::UNKNOWN_OUTCOME, code::KEY_REUSED, code::TOO_LARGE];
 /// Changes of one message.
 const MESSAGE: &[Code] = &[code::NO_MESSAGE, code::MESSAGE_CONFLICT];
 /// Changes of a breaker.
 const BREAKER: &[Code] = &[code::NO_SERVICE, code::BREAKER_EPOCH];
+/// Problems when looking up a transaction.
+const TRANSACTION: &[Code] = &[
+    code::NO_TRANSACTION,
+    code::TRANSACTION_GONE,
+    code::FOREIGN_TRANSACTION,
+    code::STORE_UNAVAILABLE,
+    code::NODE_BEHIND,
+];
+/// Problems when messages join a transaction.
+const JOIN: &[Code] = &[code::TRANSACTION_NOT_ACTIVE];
 /// Operations on the nodes.
 const CLUSTER: &[Code] =
     &[code::NO_NODE, code::UNSAFE, code::NO_LEADER, code::DRAINING, code::UNKNOWN_OUTCOME];
@@ -77,18 +85,19 @@ const OWNERS: &[Scope] = &[Scope::ServicesRegister, Scope::ClusterAdmin];
 const VIEWERS: &[Scope] = &[Scope::ServicesRead, Scope::ClusterAdmin];
 const BREAKER_VIEWERS: &[Scope] = &[Scope::ServicesRead, Scope::BreakersAdmin, Scope::ClusterAdmin];
 const BREAKER_OPERATORS: &[Scope] = &[Scope::BreakersAdmin];
+const COORDINATORS: &[Scope] = &[Scope::Transactions, Scope::ClusterAdmin];
 const AUDITORS: &[Scope] = &[Scope::ClusterAdmin, Scope::BreakersAdmin, Scope::MessagesAdmin];
-pub(super) const OPERATORS: &[Scope] = &[Scope::ClusterAdmin];
+const OPERATORS: &[Scope] = &[Scope::ClusterAdmin];
 
 /// The scopes and problems of an operation.
-pub(super) struct OperationSpec {
+struct OperationSpec {
     /// The scopes, of which one is enough; `None` for operations without a token.
-    pub(super) scopes: Option<&'static [Scope]>,
+    scopes: Option<&'static [Scope]>,
     /// The problems, besides those that any operation can return.
-    pub(super) codes: &'static [&'static [Code]],
+    codes: &'static [&'static [Code]],
 }
 
-/// The terms of an operation; `None` if they are missing here, which makes a test fail.
+/// The spec of an operation; `None` if it is missing here, which makes a test fail.
 fn operation_spec(operation: &str) -> Option<OperationSpec> {
     let (scopes, codes): (Option<&'static [Scope]>, &'static [&'static [Code]]) = match operation {
         "livez" | "health" => (None, &[]),
@@ -142,28 +151,6 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "transferLeader" => (Some(OPERATORS), &[BODY, CLUSTER, &[code::NO_GROUP]]),
         "resumeCluster" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE]),
         "finishUpgrade" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::OLD_NODES]]),
-        _ => return other_spec(operation).or_else(|| transactions::operation_spec(operation)),
-    };
-    Some(OperationSpec { scopes, codes })
-}
-
-/// The terms of operations on bulk jobs.
-fn job_spec(operation: &str) -> Option<OperationSpec> {
-    let codes: &'static [&'static [Code]] = match operation {
-        "startDeadLetterJob" | "startMessageJob" => {
-            &[BODY, STORE, CONTROL, CONTROL_WRITE, &[code::TOO_MANY_JOBS]]
-        }
-        "listDeadLetterJobs" | "listMessageJobs" => &[CONTROL],
-        "getDeadLetterJob" | "getMessageJob" => &[CONTROL, &[code::NO_JOB]],
-        "stopDeadLetterJob" | "stopMessageJob" => &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_JOB]],
-        _ => return None,
-    };
-    Some(OperationSpec { scopes: Some(MESSAGE_OPERATORS), codes })
-}
-
-/// The terms of the overview, backups, sessions and secrets.
-fn other_spec(operation: &str) -> Option<OperationSpec> {
-    let (scopes, codes): (Option<&'static [Scope]>, &'static [&'static [Code]]) = match operation {
         "getOverview" => {
             (Some(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin]), &[CONTROL, STORE])
         }
@@ -174,12 +161,58 @@ fn other_spec(operation: &str) -> Option<OperationSpec> {
         "rotateServiceSecret" => {
             (Some(OWNERS), &[NO_BODY, CONTROL_WRITE, GUARDED, &[code::TOO_MANY_SECRETS]])
         }
-        _ => return job_spec(operation),
+        "startDeadLetterJob" | "startMessageJob" => {
+            (Some(MESSAGE_OPERATORS), &[BODY, STORE, CONTROL, CONTROL_WRITE, &[code::TOO_MANY_JOBS]])
+        }
+        "listDeadLetterJobs" | "listMessageJobs" => (Some(MESSAGE_OPERATORS), &[CONTROL]),
+        "getDeadLetterJob" | "getMessageJob" => (Some(MESSAGE_OPERATORS), &[CONTROL, &[code::NO_JOB]]),
+        "stopDeadLetterJob" | "stopMessageJob" => {
+            (Some(MESSAGE_OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_JOB]])
+        }
+        "beginTransaction" => (
+            Some(COORDINATORS),
+            &[
+                BODY,
+                STORE_WRITE,
+                SEND,
+                CONTROL_WRITE,
+                JOIN,
+                &[
+                    code::UNKNOWN_PARTICIPANT,
+                    code::BRANCH_TAKEN,
+                    code::TOO_MANY_TRANSACTIONS,
+                    code::ROLLED_BACK,
+                ],
+            ],
+        ),
+        "listTransactions" => (Some(COORDINATORS), &[CONTROL]),
+        "enlistParticipants" => (
+            Some(COORDINATORS),
+            &[BODY, CONTROL_WRITE, TRANSACTION, JOIN, &[code::UNKNOWN_PARTICIPANT, code::BRANCH_TAKEN]],
+        ),
+        "attachMessages" => {
+            (Some(COORDINATORS), &[BODY, STORE_WRITE, SEND, CONTROL_WRITE, TRANSACTION, JOIN])
+        }
+        "renewTransaction" => (Some(COORDINATORS), &[BODY, CONTROL_WRITE, TRANSACTION, JOIN]),
+        "resolveBranch" => {
+            (Some(OPERATORS), &[BODY, CONTROL_WRITE, TRANSACTION, &[code::NO_BRANCH, code::BRANCH_NOT_OPEN]])
+        }
+        "pauseTransactions" => (Some(OPERATORS), &[NO_BODY, CONTROL_WRITE]),
+        "resumeTransactions" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::UNSAFE]]),
+        "getTransaction" | "getTransactionOutcome" => (Some(COORDINATORS), &[CONTROL, TRANSACTION]),
+        "prepareTransaction" | "commitTransaction" => (
+            Some(COORDINATORS),
+            &[NO_BODY, CONTROL_WRITE, TRANSACTION, &[code::TRANSACTION_VERSION, code::ROLLED_BACK]],
+        ),
+        "rollBackTransaction" => {
+            (Some(COORDINATORS), &[NO_BODY, CONTROL_WRITE, TRANSACTION, &[code::COMMITTED]])
+        }
+        _ => return None,
     };
     Some(OperationSpec { scopes, codes })
 }
 
-/// Completes every operation, and returns the ids of those without terms.
+/// Completes every operation, and returns the ids of those without a spec.
 pub(super) fn complete(document: &mut OpenApi) -> Vec<String> {
     let mut without = Vec::new();
     for item in document.paths.paths.values_mut() {
