@@ -4,8 +4,6 @@ mod backup;
 mod input;
 mod operate;
 mod read;
-mod resume;
-mod upgrade;
 mod view;
 
 use std::sync::Arc;
@@ -30,6 +28,6 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(operate::transfer))
         .routes(routes!(operate::remove))
         .routes(routes!(backup::save))
-        .routes(routes!(resume::resume))
-        .routes(routes!(upgrade::finish))
+        .routes(routes!(operate::resume))
+        .routes(routes!(operate::finish))
 }

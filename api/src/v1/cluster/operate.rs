@@ -1,4 +1,5 @@
-//! Operating the cluster.
+//! Operator actions on the cluster: draining and removing nodes, handing over leadership, resuming after a restore, and
+//! finishing an upgrade.
 
 use std::sync::Arc;
 
@@ -7,11 +8,13 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use hub_core::access::Scope;
+use hub_core::control::{Command, Formats};
+use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{ClusterError, Group};
 
 use super::input::{DrainInput, TransferInput};
-use super::view::{DrainView, TransferView};
+use super::view::{DrainView, ResumeView, TransferView, UpgradeView};
 use crate::extract::{Params, has_no_body, read_body, reject_preconditions, reject_untyped_body};
 use crate::hub::Hub;
 use crate::json;
@@ -149,6 +152,76 @@ pub(super) async fn remove(
     change.audited(&hub, "cluster.remove_node", node, work).await?;
     change.log_change();
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Resume a restored cluster
+///
+/// The cluster then delivers messages and checks the health of services again. Has no effect if the cluster was not restored,
+/// or was resumed before. Transactions that were open in the backup stay paused: start
+/// their participants, then resume transactions.
+#[utoipa::path(
+    post,
+    path = "/api/v1/cluster/resume",
+    operation_id = "resumeCluster",
+    tag = "cluster",
+    params(ReasonHeader),
+    responses((status = 200, description = "The cluster calls services again.", body = ResumeView)),
+)]
+pub(super) async fn resume(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    params: Params,
+    body: Body,
+) -> Result<Json<ResumeView>, Problem> {
+    change.caller.require(Scope::ClusterAdmin)?;
+    change.require_path_only(&hub, params, body).await?;
+    let deadline = hub.deadline();
+    let state = hub.read_control(true, deadline).await?;
+    // A cluster that needs no resuming may have nodes of an earlier version, which cannot read the command.
+    let resumed = state.standstill.is_some();
+    if resumed {
+        let work = change.propose(&hub, Command::Resume, deadline);
+        change.audited(&hub, "cluster.resume", "cluster", work).await?;
+    }
+    Ok(Json(ResumeView { resumed, transactions_paused: state.transactions.pause.is_some() }))
+}
+
+/// Finish an upgrade
+///
+/// The nodes then also write formats that only their new version can read, so no node can go back to the previous version.
+/// Until then, every node can. Has no effect if the upgrade is already finished.
+#[utoipa::path(
+    post,
+    path = "/api/v1/cluster/upgrade/finish",
+    operation_id = "finishUpgrade",
+    tag = "cluster",
+    params(ReasonHeader),
+    responses((status = 200, description = "The upgrade is finished.", body = UpgradeView)),
+)]
+pub(super) async fn finish(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    params: Params,
+    body: Body,
+) -> Result<Json<UpgradeView>, Problem> {
+    change.caller.require(Scope::ClusterAdmin)?;
+    change.require_path_only(&hub, params, body).await?;
+    let deadline = hub.deadline();
+    let state = hub.read_control(true, deadline).await?;
+    let newest = Formats::NEWEST;
+    let old: Vec<String> =
+        state.too_old_for(newest).map(|member| format!("{} ({})", member.id, member.version)).collect();
+    if !old.is_empty() {
+        let since = newest.min_version();
+        let detail = format!("upgrade these nodes to {since} or newer, or remove them: {}", old.join(", "));
+        return Err(Problem::new(code::OLD_NODES, detail));
+    }
+    if state.formats < newest {
+        // An older node could not read the command, so it is not even proposed while there is one.
+        let work = change.propose(&hub, Command::FinishUpgrade(newest), deadline);
+        change.audited(&hub, "cluster.finish_upgrade", "cluster", work).await?;
+    }
+    Ok(Json(UpgradeView::finished(newest.max(state.formats))))
 }
 
 fn unfinished<T>() -> Result<T, ClusterError> {
