@@ -16,7 +16,6 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::header::{CONNECTION, EXPECT};
 use axum::http::{HeaderValue, Request, Response, Version};
-use futures::future::BoxFuture;
 use hub_core::port::Clock;
 use hub_core::reloadable::Reloadable;
 use hub_tls::{Mode, Tls};
@@ -153,60 +152,53 @@ impl Server {
 
     /// Accepts until `stop`, then lets requests end for [`ServerOptions::drain_limit`], or until `abort`. When it
     /// returns no connection is left.
-    pub fn run(
-        self,
-        listener: TcpListener,
-        stop: CancellationToken,
-        abort: CancellationToken,
-    ) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let connections = TaskTracker::new();
-            let cut = abort.child_token();
-            let server = Arc::new(self);
-            let mut beat = tokio::time::interval(SUPPRESSED_LOG_INTERVAL);
-            loop {
-                let accepted = tokio::select! {
-                    biased;
-                    () = stop.cancelled() => break,
-                    _ = beat.tick() => {
-                        server.hub.request_log.log_suppressed(server.clock.instant());
-                        continue;
-                    }
-                    accepted = server.accept(&listener) => accepted,
-                };
-                let Some(stream) = accepted else {
-                    server.metrics.rejected("accept");
+    pub async fn run(self, listener: TcpListener, stop: CancellationToken, abort: CancellationToken) {
+        let connections = TaskTracker::new();
+        let force_close = abort.child_token();
+        let server = Arc::new(self);
+        let mut log_interval = tokio::time::interval(SUPPRESSED_LOG_INTERVAL);
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                _ = log_interval.tick() => {
+                    server.hub.request_log.log_suppressed(server.clock.instant());
                     continue;
-                };
-                let one = Arc::clone(&server);
-                let stop = stop.clone();
-                let cut = cut.clone();
-                let open = ConnectionGuard::new(&server);
-                let connection = connections.track_future(async move {
-                    let _open = open;
-                    tokio::select! {
-                        () = cut.cancelled() => {}
-                        () = one.serve(stream, &stop) => {}
-                    }
-                });
-                server.tasks.spawn(connection);
-            }
-            drop(listener);
-            server.shutdown.announce();
-            connections.close();
-            tokio::select! {
-                () = connections.wait() => return,
-                () = abort.cancelled() => {}
-                () = tokio::time::sleep(*server.options.drain_limit.get()) => {
-                    tracing::warn!(left = connections.len(), "closing connections whose requests took too long to end");
                 }
+                accepted = server.accept(&listener) => accepted,
+            };
+            let Some(stream) = accepted else {
+                server.metrics.rejected("accept");
+                continue;
+            };
+            let stop = stop.clone();
+            let force_close = force_close.clone();
+            let guard = ConnectionGuard::new(&server);
+            let handler = Arc::clone(&server);
+            let connection = connections.track_future(async move {
+                let _guard = guard;
+                tokio::select! {
+                    () = force_close.cancelled() => {}
+                    () = handler.serve(stream, &stop) => {}
+                }
+            });
+            server.tasks.spawn(connection);
+        }
+        drop(listener);
+        server.shutdown.announce();
+        connections.close();
+        tokio::select! {
+            () = connections.wait() => return,
+            () = abort.cancelled() => {}
+            () = tokio::time::sleep(*server.options.drain_limit.get()) => {
+                tracing::warn!(left = connections.len(), "closing connections whose requests took too long to end");
             }
-            cut.cancel();
-            connections.wait().await;
-        })
+        }
+        force_close.cancel();
+        connections.wait().await;
     }
 
-    /// The next connection, once there is a place for it. `None` when accepting failed. Then it pauses first, since the cause
+    /// The next connection, once a slot is free. `None` when accepting failed. Then it pauses first, since the cause
     /// (too few file descriptors) does not disappear at once.
     async fn accept(&self, listener: &TcpListener) -> Option<TcpStream> {
         while self.open.load(Ordering::Relaxed) >= *self.options.max_connections.get() {
