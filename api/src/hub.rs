@@ -350,7 +350,7 @@ pub(crate) struct StateWatcher {
     last_seen: Arc<Mutex<LastSeen>>,
 }
 
-/// The state at the last look. Several changes between two looks may be reported as one later change, but never as none.
+/// The state at the last read. Several changes between two reads may be reported as one later change, but never as none.
 struct LastSeen {
     state: State,
     services_at: u64,

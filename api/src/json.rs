@@ -279,8 +279,8 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
 
     /// Reports every field that was not taken.
     pub fn finish(self) {
-        let room = FieldError::MAX_LISTED.saturating_sub(self.errors.len());
-        for (name, _) in self.fields.iter().take(room) {
+        let capacity = FieldError::MAX_LISTED.saturating_sub(self.errors.len());
+        for (name, _) in self.fields.iter().take(capacity) {
             self.errors.push(FieldError::invalid(self.path.pointer_to(name), "is not a known field"));
         }
     }

@@ -24,7 +24,7 @@ pub(crate) enum ShedClass {
 }
 
 impl ShedClass {
-    /// The worth of one message.
+    /// The class of one message.
     pub(crate) const fn of(priority: Priority) -> Self {
         match priority.get() {
             0..=3 => Self::Low,
@@ -85,7 +85,7 @@ impl LoadShedder {
         (BodyReservation { load: Arc::clone(self), bytes }, is_enough)
     }
 
-    /// Whether a request of this worth, which is counted already, is accepted at this moment.
+    /// Whether a request of this class, which is counted already, is accepted at this moment.
     pub(crate) fn admits(&self, class: ShedClass) -> bool {
         let requests = self.requests.load(Ordering::Relaxed).saturating_sub(1);
         let bytes = self.bytes.load(Ordering::Relaxed);

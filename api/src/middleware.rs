@@ -1,6 +1,6 @@
-//! The layers around all routes, from outside to inside: calls from other origins (CORS), compression, the edge (the limit on
-//! requests in flight, tracing, panics, problems, metrics and the log), unchanged answers, and true dates. A page for people
-//! counts as one request, together with its calls of the API.
+//! The layers around all routes, from outside to inside: CORS, compression, `handle_request` (the limit on requests in flight,
+//! tracing, panics, problems, metrics and the log), `If-None-Match`, and wall-clock dates. A page of the console counts as one
+//! request, together with its calls of the API.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;

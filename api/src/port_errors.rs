@@ -18,6 +18,14 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long to wait when something is being repaired rather than busy.
 const RETRY_AFTER_SLOW: Duration = Duration::from_secs(5);
 
+/// The problem for a failed read of the store. Its outcome is never unknown: it can simply be repeated.
+pub(crate) fn read_problem(error: StoreError) -> Problem {
+    match error {
+        StoreError::Unknown(reason) => Problem::new(code::STORE_UNAVAILABLE, reason).retry_after(RETRY_AFTER),
+        other => other.into(),
+    }
+}
+
 impl From<StoreError> for Problem {
     fn from(error: StoreError) -> Self {
         match error {
@@ -176,9 +184,9 @@ impl From<transaction::Refused> for Problem {
                 Self::new(code::TOO_MANY_TRANSACTIONS, detail).retry_after(RETRY_AFTER)
             }
             R::MetadataFull => {
-                let most = MAX_OWN_METADATA_TOTAL >> 20;
+                let max_mib = MAX_OWN_METADATA_TOTAL >> 20;
                 let detail = format!(
-                    "open transactions hold {most} MiB of metadata for single participants: the limit"
+                    "open transactions hold {max_mib} MiB of metadata for single participants: the limit"
                 );
                 Self::new(code::TOO_MANY_TRANSACTIONS, detail).retry_after(RETRY_AFTER)
             }

@@ -1,4 +1,4 @@
-//! The router: every call, the document that describes them, and the pages for people, within the layers of `edge`.
+//! The router: every call, the document that describes them, and the pages for people, within the layers of `middleware`.
 
 use std::sync::{Arc, LazyLock};
 
@@ -30,7 +30,7 @@ const CONSOLE_PREFIX: &str = "/ui";
 /// breaks and indentation, and URL encoding triples many characters.
 const FORM_SIZE_FACTOR: usize = 10;
 
-/// The room for the other fields of a form, in bytes.
+/// The allowance for the other fields of a form, in bytes.
 const FORM_OVERHEAD_BYTES: usize = 256 << 10;
 
 /// The router for the whole API.

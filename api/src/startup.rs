@@ -82,7 +82,7 @@ mod tests {
         let (_said, reason) = watch::channel(Arc::from("waiting for 2 of 2 peers"));
         let stop = CancellationToken::new();
         let served = serve_startup(listener, Arc::default(), reason, stop.clone());
-        let asked = async {
+        let client = async {
             for (path, accept, status, text) in [
                 ("/livez", "*/*", "200", "ok"),
                 ("/readyz", "*/*", "503", "waiting for 2 of 2 peers"),
@@ -101,7 +101,7 @@ mod tests {
             }
             stop.cancel();
         };
-        tokio::join!(served, asked).0.unwrap();
+        tokio::join!(served, client).0.unwrap();
     }
 
     #[tokio::test]
@@ -111,7 +111,7 @@ mod tests {
         let (_said, reason) = watch::channel(Arc::from("waiting"));
         let stop = CancellationToken::new();
         let served = serve_startup(listener, Arc::default(), reason, stop.clone());
-        let asked = async {
+        let client = async {
             let body = vec![b'x'; 16 << 20];
             let head = format!("POST /x HTTP/1.1\r\nhost: hub\r\ncontent-length: {}\r\n\r\n", body.len());
             let mut stream = TcpStream::connect(address).await.unwrap();
@@ -122,6 +122,6 @@ mod tests {
             assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
             stop.cancel();
         };
-        tokio::join!(served, asked).0.unwrap();
+        tokio::join!(served, client).0.unwrap();
     }
 }

@@ -183,12 +183,12 @@ pub(super) fn add_if_none_match(operation: &mut Operation) {
     }
     let unchanged = Response::new("Nothing has changed since the `ETag` in `If-None-Match`.");
     operation.responses.responses.insert("304".to_owned(), RefOr::T(unchanged));
-    let seen = ParameterBuilder::new()
+    let if_none_match = ParameterBuilder::new()
         .name("If-None-Match")
         .parameter_in(ParameterIn::Header)
         .description(Some("The `ETag` of an earlier answer: 304 if it is still the same."))
         .schema(Some(Object::with_type(Type::String)));
-    operation.parameters.get_or_insert_default().push(RefOr::T(seen.build()));
+    operation.parameters.get_or_insert_default().push(RefOr::T(if_none_match.build()));
 }
 
 fn is_null(schema: &RefOr<Schema>) -> bool {

@@ -17,9 +17,9 @@ use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::control::{HUB_CONSISTENCY, consistency_name};
-use super::message::read_problem;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
 
 const DEFAULT_LIMIT: u32 = 50;

@@ -22,11 +22,12 @@ use utoipa_axum::routes;
 use super::control::ChangeRequest;
 use super::message::{MessagePage, MessageView};
 use super::message::{
-    READERS, authorize_change, conflict, find, list_query, message_response, page_response, read_problem,
+    READERS, authorize_change, conflict, find, list_query, message_response, page_response,
 };
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
 use crate::parameters::{ConsistencyParam, ReasonHeader};
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {

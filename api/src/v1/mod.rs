@@ -1,5 +1,6 @@
 //! Version 1 of the API, under `/api/v1`.
 
+mod admission;
 pub mod audit;
 pub mod circuit_breaker;
 pub mod cluster;
@@ -12,6 +13,7 @@ mod page;
 pub mod service;
 pub(crate) mod session;
 pub mod transaction;
+mod transaction_lookup;
 pub(crate) mod watch;
 
 use std::sync::Arc;

@@ -198,7 +198,7 @@ async fn a_resting_instance_is_shown_until_its_service_is_resumed() {
     resume().await.expect(200);
     let event = get(&harness, "stock/events").await.expect(200).json()["items"][0].clone();
     assert_eq!((&event["why"], &event["reason"]), (&json!("reset"), &json!("resumed")));
-    // An operator's order for the breaker itself stays in force.
+    // An operator's override of the breaker itself stays in force.
     post(&harness, "stock/force-open", json!({"reason": "test"})).await.expect(200);
     resume().await.expect(200);
     assert_eq!(get(&harness, "stock").await.expect(200).json()["mode"], "forced_open");

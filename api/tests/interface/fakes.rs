@@ -666,7 +666,7 @@ impl Heartbeats for FakeHeartbeats {
     }
 }
 
-/// All fakes of one rig.
+/// All fakes of one harness.
 pub struct Fakes {
     pub store: Arc<FakeStore>,
     pub cache: Arc<FakeCache>,

@@ -15,7 +15,7 @@ use crate::{breakers, transactions};
 
 const OVERVIEW: &str = "/api/v1/overview";
 
-/// Sends a message to `target`. `fate` then changes its record in the store.
+/// Sends a message to `target`. `update` then changes its record in the store.
 async fn send(harness: &Harness, target: &str, update: fn(&mut Record)) {
     *harness.fakes.store.fate.lock() = Some(update);
     let body = json!({"sender_service": "shop", "target_service": target, "message_type": "t", "content": 1});

@@ -90,7 +90,7 @@ async fn for_a_time() {
     assert_eq!(found["action"], "message-hub breakers auto stock");
 }
 
-/// What a message waits for after each fate.
+/// What a message waits for after each update.
 async fn check(cases: impl IntoIterator<Item = (RecordUpdate, Value)>) {
     for (update, expected) in cases {
         let rig = harness().await;

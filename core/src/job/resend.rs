@@ -8,7 +8,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::Job;
 use crate::error::FieldError;
 use crate::id::MessageId;
-use crate::message::{Draft, Fingerprint, IdempotencyKey, Limits, NewMessage, Record};
+use crate::message::{Draft, Fingerprint, IdempotencyKey, Limits, MessageInput, NewMessage, Record};
 use crate::time::Timestamp;
 
 /// The metadata entry that names the old message.
@@ -33,7 +33,8 @@ pub fn resend_message(
         None => BTreeMap::new(),
     };
     metadata.insert(ORIGIN_KEY.to_owned(), to_raw_value(&message.id).map_err(unread)?);
-    let draft = Draft {
+    // No `..` here: decide for each new field whether a resent message keeps it.
+    let input = MessageInput {
         sender_service: Some(message.sender.to_string()),
         target_service: Some(message.target.to_string()),
         message_type: Some(message.message_type.to_string()),
@@ -41,7 +42,14 @@ pub fn resend_message(
         metadata: Some(serde_json::to_string(&metadata).map_err(unread)?.into()),
         priority: Some(message.priority.get().into()),
         max_retries: message.max_retries.map(Into::into),
-        ..Draft::default()
+        delay_seconds: None,
+        deliver_at: None,
+        ttl_seconds: None,
+        expires_at: None,
+        idempotency_key: None,
+        transaction_id: None,
+        check: None,
+        check_after_seconds: None,
     };
     // It was within the limits when it was sent.
     let limits = Limits {
@@ -57,7 +65,7 @@ pub fn resend_message(
         key,
         fingerprint: Fingerprint(*message.id.0.as_bytes()),
     });
-    Ok(NewMessage { idempotency, ..draft.check(&limits, entry, None)? })
+    Ok(NewMessage { idempotency, ..Draft::from(input).check(&limits, entry, None)? })
 }
 
 #[cfg(test)]

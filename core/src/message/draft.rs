@@ -1,10 +1,13 @@
-//! A message as a client wrote it: read field by field, then checked against every limit, so that its errors are named together.
+//! Parses a [`MessageInput`] and checks it against every limit. Both steps collect their errors, so that a client learns all its
+//! mistakes at once.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
+use hub_types::message_input::{CheckInput, MessageInput};
 
 use super::{HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
 use crate::error::FieldError;
@@ -13,11 +16,8 @@ use crate::json::{self, JsonError, RootKind};
 use crate::registry::{is_path, is_short_text};
 use crate::time::Timestamp;
 
-/// Fields of later versions: refused, so that they are not silently ignored.
+/// Fields of later versions: rejected, so that they are not silently ignored.
 const UNSUPPORTED_FIELDS: [&str; 3] = ["ordering_key", "schedule", "topic"];
-
-/// The error of a field that no version knows. It applies even if the value is `null`.
-const UNKNOWN_FIELD: &str = "is not a known field";
 
 /// How many fields are read. A message has fewer than 20, so one with more than this has a full list of errors before the rest.
 const MAX_FIELDS: usize = 3 * FieldError::MAX_LISTED;
@@ -31,78 +31,46 @@ const DEFAULT_CHECK_AFTER_S: i64 = 60;
 /// The longest such time: a day.
 const MAX_CHECK_AFTER_S: i64 = 86_400;
 
-/// Where to ask a sender what to do with a message that it holds back.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct CheckBack {
-    /// Appended to the sender's URL.
-    pub path: String,
-}
-
-/// The fields of a message as given in a request; `None` if missing. `null` counts as missing too, except as `content`.
-/// [`Self::check`] turns the draft into a message.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// A message that is not checked yet. [`Self::check`] turns it into a [`NewMessage`].
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Draft {
-    /// The sending service; the caller if `None`.
-    pub sender_service: Option<String>,
-    /// The target service.
-    pub target_service: Option<String>,
-    /// Its type.
-    pub message_type: Option<String>,
-    /// JSON text.
-    pub content: Option<Arc<str>>,
-    /// JSON text.
-    pub metadata: Option<Arc<str>>,
-    /// 0 to 9.
-    pub priority: Option<i64>,
-    /// RFC 3339.
-    pub deliver_at: Option<String>,
-    /// Seconds from now; instead of `deliver_at`.
-    pub delay_seconds: Option<i64>,
-    /// RFC 3339.
-    pub expires_at: Option<String>,
-    /// Seconds from now; instead of `expires_at`.
-    pub ttl_seconds: Option<i64>,
-    /// 0 to 100.
-    pub max_retries: Option<i64>,
-    /// Within a batch: this message's own key.
-    pub idempotency_key: Option<String>,
-    /// The transaction that it belongs to.
-    pub transaction_id: Option<String>,
-    /// For a message that waits for its sender's decision: where to ask the sender.
-    pub check: Option<CheckBack>,
-    /// How long the sender may take to decide before it is asked.
-    pub check_after_seconds: Option<i64>,
-    /// The nesting depth of the text that this was read from; `None` if it was not read from a text.
+    /// The fields. One that is missing, `null` or of the wrong type is `None`; only `content` may be `null`.
+    pub input: MessageInput,
+    /// The nesting depth of the text that this was parsed from, if there was one.
     pub depth: Option<usize>,
-    /// Errors found while reading.
+    /// Errors found while parsing.
     pub errors: Vec<FieldError>,
 }
 
+impl From<MessageInput> for Draft {
+    fn from(input: MessageInput) -> Self {
+        Self { input, depth: None, errors: Vec::new() }
+    }
+}
+
 impl Draft {
-    /// Reads a JSON object. Wrong types, unknown, repeated and unsupported fields are kept in [`Self::errors`]; an error
+    /// Parses a JSON object. Wrong types, unknown, repeated and unsupported fields are kept in [`Self::errors`]; an error
     /// means that the text is not JSON at all.
     pub fn parse(text: &str) -> Result<Self, JsonError> {
         let shape = json::scan_first(text, usize::MAX, MAX_FIELDS)?;
-        let mut draft = Self { depth: Some(shape.depth), ..Self::default() };
+        let mut draft = Self { input: MessageInput::default(), depth: Some(shape.depth), errors: Vec::new() };
         if shape.root != RootKind::Object {
             draft.errors.push(FieldError::invalid("", "must be an object"));
             return Ok(draft);
         }
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         for (name, value) in shape.members {
             if draft.errors.len() >= FieldError::MAX_LISTED {
                 break;
             }
-            let name = slice(text, name);
-            let Ok(field) = serde_json::from_str::<String>(name) else {
+            let Some(name) = member_name(slice(text, name)) else {
                 draft.errors.push(FieldError::invalid("", "has a field whose name is not Unicode"));
                 continue;
             };
-            if seen.insert(field.clone()) {
-                draft.set_field(&field, slice(text, value));
-            } else {
-                draft.errors.push(FieldError::invalid(json::pointer(&field), "appears twice"));
+            if !seen.insert(name.clone()) {
+                draft.errors.push(FieldError::invalid(json::pointer(&name), "appears twice"));
+            } else if let Err(error) = parse_field(&mut draft.input, &name, slice(text, value)) {
+                draft.errors.push(error);
             }
         }
         Ok(draft)
@@ -137,21 +105,39 @@ impl Draft {
         (id, now, max_age): (MessageId, Timestamp, Duration),
         sender: Option<&ServiceName>,
     ) -> Result<(NewMessage, Option<FieldError>), Vec<FieldError>> {
+        // No `..` here: a new field must be checked.
+        let MessageInput {
+            sender_service,
+            target_service,
+            message_type,
+            content,
+            metadata,
+            priority,
+            delay_seconds,
+            deliver_at,
+            ttl_seconds,
+            expires_at,
+            max_retries,
+            idempotency_key,
+            transaction_id,
+            check,
+            check_after_seconds,
+        } = self.input;
         let mut validator = Validator { limits, now, errors: self.errors, expired: None };
-        let sender = match self.sender_service {
+        let sender = match sender_service {
             None => sender.cloned(),
             given => validator.name("/sender_service", given),
         };
-        let target = validator.name("/target_service", self.target_service);
-        let message_type = validator.message_type(self.message_type);
-        let content = validator.content(self.content, self.depth);
-        let (metadata, correlation_id) = validator.metadata(self.metadata);
-        let priority = validator.bounded_u8("/priority", self.priority, Priority::MAX);
-        let max_retries = validator.bounded_u8("/max_retries", self.max_retries, 100);
-        let deliver_at = validator.deliver_at(self.deliver_at, self.delay_seconds);
-        let expires_at = validator.expires_at(self.expires_at, self.ttl_seconds, deliver_at);
-        validator.key(self.idempotency_key.as_deref());
-        let hold = validator.hold(self.transaction_id, self.check, self.check_after_seconds);
+        let target = validator.name("/target_service", target_service);
+        let message_type = validator.message_type(message_type);
+        let content = validator.content(content, self.depth);
+        let correlation_id = metadata.as_deref().and_then(|text| validator.metadata(text));
+        let priority = validator.bounded_u8("/priority", priority, Priority::MAX);
+        let max_retries = validator.bounded_u8("/max_retries", max_retries, 100);
+        let deliver_at = validator.deliver_at(deliver_at, delay_seconds);
+        let expires_at = validator.expires_at(expires_at, ttl_seconds, deliver_at);
+        validator.key(idempotency_key.as_deref());
+        let hold = validator.hold(transaction_id, check, check_after_seconds);
         for (pointer, missing) in [
             ("/sender_service", sender.is_none()),
             ("/target_service", target.is_none()),
@@ -196,64 +182,71 @@ impl Draft {
             }
         }
     }
+}
 
-    fn set_field(&mut self, field: &str, value: &str) {
-        if field == "content" {
-            self.content = Some(value.into());
-            return;
+/// Parses one member of the JSON object into its field.
+fn parse_field(input: &mut MessageInput, name: &str, value: &str) -> Result<(), FieldError> {
+    // No `..` here: a new field must be parsed.
+    let MessageInput {
+        sender_service,
+        target_service,
+        message_type,
+        content,
+        metadata,
+        priority,
+        delay_seconds,
+        deliver_at,
+        ttl_seconds,
+        expires_at,
+        max_retries,
+        idempotency_key,
+        transaction_id,
+        check,
+        check_after_seconds,
+    } = input;
+    let is_null = value == "null";
+    let invalid = |detail: &str| FieldError::invalid(json::pointer(name), detail);
+    let string = || serde_json::from_str::<Option<String>>(value).map_err(|_| invalid("must be a string"));
+    let integer = || match json::parse_integer(value).map(i64::try_from) {
+        Some(Ok(number)) => Ok(Some(number)),
+        _ if is_null => Ok(None),
+        _ => Err(invalid("must be a whole number")),
+    };
+    match name {
+        "sender_service" => *sender_service = string()?,
+        "target_service" => *target_service = string()?,
+        "message_type" => *message_type = string()?,
+        "content" => *content = Some(value.into()),
+        "metadata" => *metadata = (!is_null).then(|| value.into()),
+        "priority" => *priority = integer()?,
+        "delay_seconds" => *delay_seconds = integer()?,
+        "deliver_at" => *deliver_at = string()?,
+        "ttl_seconds" => *ttl_seconds = integer()?,
+        "expires_at" => *expires_at = string()?,
+        "max_retries" => *max_retries = integer()?,
+        "idempotency_key" => *idempotency_key = string()?,
+        "transaction_id" => *transaction_id = string()?,
+        "check" => {
+            *check = serde_json::from_str(value).map_err(|_| invalid("must be an object with a `path`"))?;
         }
-        let is_null = value == "null";
-        let result = match field {
-            "sender_service" => parse_string(value, &mut self.sender_service),
-            "target_service" => parse_string(value, &mut self.target_service),
-            "message_type" => parse_string(value, &mut self.message_type),
-            "metadata" => {
-                self.metadata = (!is_null).then(|| value.into());
-                Ok(())
-            }
-            "priority" => parse_integer(value, &mut self.priority),
-            "deliver_at" => parse_string(value, &mut self.deliver_at),
-            "delay_seconds" => parse_integer(value, &mut self.delay_seconds),
-            "expires_at" => parse_string(value, &mut self.expires_at),
-            "ttl_seconds" => parse_integer(value, &mut self.ttl_seconds),
-            "max_retries" => parse_integer(value, &mut self.max_retries),
-            "idempotency_key" => parse_string(value, &mut self.idempotency_key),
-            "transaction_id" => parse_string(value, &mut self.transaction_id),
-            "check" => {
-                self.check = serde_json::from_str(value).ok();
-                if self.check.is_some() { Ok(()) } else { Err("must be an object with a `path`") }
-            }
-            "check_after_seconds" => parse_integer(value, &mut self.check_after_seconds),
-            later if UNSUPPORTED_FIELDS.contains(&later) => {
-                self.errors.extend((!is_null).then(|| FieldError::unsupported(json::pointer(later))));
-                Ok(())
-            }
-            _ => Err(UNKNOWN_FIELD),
-        };
-        if let Err(problem) = result
-            && (!is_null || problem == UNKNOWN_FIELD)
-        {
-            self.errors.push(FieldError::invalid(json::pointer(field), problem));
-        }
+        "check_after_seconds" => *check_after_seconds = integer()?,
+        _ if !UNSUPPORTED_FIELDS.contains(&name) => return Err(invalid("is not a known field")),
+        _ if !is_null => return Err(FieldError::unsupported(json::pointer(name))),
+        _ => {}
     }
+    Ok(())
 }
 
 fn slice(text: &str, range: Range<usize>) -> &str {
     text.get(range).unwrap_or_default()
 }
 
-fn parse_string(value: &str, into: &mut Option<String>) -> Result<(), &'static str> {
-    *into = Some(serde_json::from_str(value).map_err(|_| "must be a string")?);
-    Ok(())
-}
-
-fn parse_integer(value: &str, into: &mut Option<i64>) -> Result<(), &'static str> {
-    *into = Some(
-        json::parse_integer(value)
-            .and_then(|number| number.try_into().ok())
-            .ok_or("must be a whole number")?,
-    );
-    Ok(())
+/// The name in a well-formed JSON string; `None` if its escapes are not Unicode.
+fn member_name(quoted: &str) -> Option<Cow<'_, str>> {
+    if quoted.contains('\\') {
+        return serde_json::from_str(quoted).ok().map(Cow::Owned);
+    }
+    quoted.strip_prefix('"')?.strip_suffix('"').map(Cow::Borrowed)
 }
 
 struct Validator<'a> {
@@ -310,46 +303,45 @@ impl Validator<'_> {
         None
     }
 
-    fn metadata(&mut self, text: Option<Arc<str>>) -> (Option<Arc<str>>, Option<Arc<str>>) {
-        let Some(text) = text else { return (None, None) };
-        let most_bytes = self.limits.max_metadata_bytes;
-        let most_entries = self.limits.max_metadata_entries;
-        if text.len() > most_bytes {
+    /// Checks the metadata, and returns its `correlation_id`.
+    fn metadata(&mut self, text: &str) -> Option<Arc<str>> {
+        let max_bytes = self.limits.max_metadata_bytes;
+        let max_entries = self.limits.max_metadata_entries;
+        if text.len() > max_bytes {
             self.errors
-                .push(FieldError::too_large("/metadata", format!("must be at most {most_bytes} bytes")));
-            return (None, None);
+                .push(FieldError::too_large("/metadata", format!("must be at most {max_bytes} bytes")));
+            return None;
         }
-        let shape = match json::scan(&text, self.limits.max_depth) {
+        let shape = match json::scan(text, self.limits.max_depth) {
             Ok(shape) if shape.root == RootKind::Object => shape,
             Ok(_) => {
                 self.reject("/metadata", "must be an object");
-                return (None, None);
+                return None;
             }
             Err(error) => {
                 self.reject("/metadata", error.to_string());
-                return (None, None);
+                return None;
             }
         };
-        if shape.members.len() > most_entries {
-            self.reject("/metadata", format!("must have at most {most_entries} entries"));
+        if shape.members.len() > max_entries {
+            self.reject("/metadata", format!("must have at most {max_entries} entries"));
         }
         let mut correlation_id = None;
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         for (name, value) in shape.members {
-            let name = text.get(name).and_then(|name| serde_json::from_str::<String>(name).ok());
-            let Some(name) = name else {
+            let Some(name) = member_name(slice(text, name)) else {
                 self.reject("/metadata", "has an entry whose name is not Unicode");
                 continue;
             };
             if name == "correlation_id" || name == "reply_to" {
-                let value = self.label(&name, text.get(value).unwrap_or_default());
+                let value = self.label(&name, slice(text, value));
                 correlation_id = if name == "correlation_id" { value } else { correlation_id };
             }
             if !seen.insert(name.clone()) {
                 self.reject(&format!("/metadata{}", json::pointer(&name)), "appears twice");
             }
         }
-        (Some(text), correlation_id)
+        correlation_id
     }
 
     /// `correlation_id` and `reply_to`: strings of 1 to 255 characters.
@@ -365,11 +357,11 @@ impl Validator<'_> {
     }
 
     fn bounded_u8(&mut self, pointer: &str, value: Option<i64>, max: u8) -> Option<u8> {
-        let small = u8::try_from(value?).ok().filter(|small| *small <= max);
-        if small.is_none() {
+        let number = u8::try_from(value?).ok().filter(|number| *number <= max);
+        if number.is_none() {
             self.reject(pointer, format!("must be 0 to {max}"));
         }
-        small
+        number
     }
 
     /// Reads a time that is given either as such or in seconds from now.
@@ -437,7 +429,7 @@ impl Validator<'_> {
     fn hold(
         &mut self,
         transaction: Option<String>,
-        check: Option<CheckBack>,
+        check: Option<CheckInput>,
         after: Option<i64>,
     ) -> Option<HoldKind> {
         let Some(text) = transaction else { return self.check_back(check, after) };
@@ -453,13 +445,13 @@ impl Validator<'_> {
         id.map(HoldKind::Transaction)
     }
 
-    fn check_back(&mut self, check: Option<CheckBack>, after: Option<i64>) -> Option<HoldKind> {
+    fn check_back(&mut self, check: Option<CheckInput>, after: Option<i64>) -> Option<HoldKind> {
         let seconds = after.unwrap_or(DEFAULT_CHECK_AFTER_S);
         let wait = u64::try_from(seconds).ok().filter(|_| (1..=MAX_CHECK_AFTER_S).contains(&seconds));
         if wait.is_none() {
             self.reject("/check_after_seconds", format!("must be 1 to {MAX_CHECK_AFTER_S}"));
         }
-        let Some(CheckBack { path }) = check else {
+        let Some(CheckInput { path }) = check else {
             if after.is_some() && !self.has_error("/check") {
                 self.reject("/check_after_seconds", "requires check");
             }

@@ -57,8 +57,8 @@ pub(super) async fn configure(
     if !errors.is_empty() {
         return Err(Problem::fields(errors));
     }
-    let order = breaker_override(&hub, &change, &service, reason)?;
-    propose(&hub, &change, service, order, BreakerChange::Configure(config)).await
+    let request = breaker_override(&hub, &change, &service, reason)?;
+    propose(&hub, &change, service, request, BreakerChange::Configure(config)).await
 }
 
 /// The settings in the body, with those left out taken from `base`; `None` if the body has none.

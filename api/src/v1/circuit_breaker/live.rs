@@ -142,16 +142,16 @@ pub(crate) struct Ejected {
 }
 
 /// Asks all nodes which instances of the service are resting.
-pub(crate) async fn resting(hub: &Hub, service: &ServiceName) -> Ejected {
+pub(crate) async fn ejected_instances(hub: &Hub, service: &ServiceName) -> Ejected {
     let state = hub.view.current();
-    let mut resting = Ejected::default();
+    let mut ejected = Ejected::default();
     for (_, window) in query_nodes(hub, &state, service).await {
         let PeerWindow::Reported(live) = window else { continue };
         for (instance, cooldown) in live.cooldowns {
-            let longest = resting.instances.entry(instance).or_insert(cooldown);
+            let longest = ejected.instances.entry(instance).or_insert(cooldown);
             *longest = cooldown.max(*longest);
         }
-        resting.whole = resting.whole.into_iter().chain(live.cooldown).min();
+        ejected.whole = ejected.whole.into_iter().chain(live.cooldown).min();
     }
-    resting
+    ejected
 }

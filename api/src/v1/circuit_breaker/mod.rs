@@ -17,7 +17,7 @@ use utoipa_axum::routes;
 pub(super) use config::{read_settings, with_api_field_name};
 pub use event::{BreakerEvent, BreakerEvents, EventSource, EventWhy};
 pub use input::{BreakerConfigInput, ModeInput, ResetInput};
-pub(super) use live::resting;
+pub(super) use live::ejected_instances;
 pub use live::{RestView, WindowStatus, WindowView};
 pub(super) use operate::end_cooldowns;
 pub use view::{

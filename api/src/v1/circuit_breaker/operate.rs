@@ -16,7 +16,7 @@ use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
 
 use super::input::{ModeInput, ResetInput};
-use super::live::resting;
+use super::live::ejected_instances;
 use super::read::{detail, record};
 use super::view::BreakerDetail;
 use crate::extract::{Params, has_no_body, if_match, read_priority_body, reject_untyped_body, service_name};
@@ -55,11 +55,11 @@ pub(super) async fn propose(
     hub: &Hub,
     change: &ChangeRequest,
     service: ServiceName,
-    order: BreakerOverride,
+    request: BreakerOverride,
     what: BreakerChange,
 ) -> Result<Response, Problem> {
     change.set_resource(&service);
-    let command = BreakerCommand::Order { service: service.clone(), order, change: what };
+    let command = BreakerCommand::Order { service: service.clone(), order: request, change: what };
     let changed = change.propose(hub, Command::Breaker(command), hub.deadline()).await?;
     let record: Arc<Record> = match changed.reply {
         Reply::Breaker(record) => record,
@@ -88,16 +88,17 @@ pub(crate) async fn end_cooldowns(
 ) -> Result<(), Problem> {
     let record = record(&hub.view.current(), service);
     let is_free = record.mode == Mode::Auto && record.state() == breaker::State::Closed;
-    if !is_free || resting(hub, service).await.instances.is_empty() {
+    if !is_free || ejected_instances(hub, service).await.instances.is_empty() {
         return Ok(());
     }
     // An operator may have set a mode since this node looked, and the reset must not end it.
-    let order = BreakerOverride {
+    let request = BreakerOverride {
         actor: change.actor(),
         reason: Some("resumed".into()),
         if_epoch: Some(record.epoch),
     };
-    let command = BreakerCommand::Order { service: service.clone(), order, change: BreakerChange::Reset };
+    let command =
+        BreakerCommand::Order { service: service.clone(), order: request, change: BreakerChange::Reset };
     submit(hub, hub.ids.request_id(), Command::Breaker(command), hub.deadline()).await??;
     Ok(())
 }
@@ -131,8 +132,8 @@ pub(super) async fn reset(
     let service = authorized_service(&change, &service)?;
     params.finish()?;
     let reason = parse_optional_body(&hub, &change, body, read_reason).await?.flatten();
-    let order = breaker_override(&hub, &change, &service, reason)?;
-    propose(&hub, &change, service, order, BreakerChange::Reset).await
+    let request = breaker_override(&hub, &change, &service, reason)?;
+    propose(&hub, &change, service, request, BreakerChange::Reset).await
 }
 
 /// Hold a circuit breaker open
@@ -258,19 +259,19 @@ async fn set_mode(
 ) -> Result<Response, Problem> {
     let service = authorized_service(change, service)?;
     params.finish()?;
-    let asked = |reader: &mut Reader<'_, '_, '_>| (read_reason(reader), read_until(reader));
-    let (reason, until) = parse_optional_body(hub, change, body, asked).await?.unwrap_or_default();
+    let parse = |reader: &mut Reader<'_, '_, '_>| (read_reason(reader), read_until(reader));
+    let (reason, until) = parse_optional_body(hub, change, body, parse).await?.unwrap_or_default();
     if reason.is_none() && mode != Mode::Auto {
         let detail = "is required: explain why you override the breaker";
         let pointer = "/reason".to_owned();
         let error = FieldError { pointer, code: code::BREAKER_REASON, detail: detail.into() };
         return Err(Problem::fields(vec![error]));
     }
-    let order = breaker_override(hub, change, &service, reason)?;
-    if let Some(error) = order.check_mode(mode, until, hub.clock.now()) {
+    let request = breaker_override(hub, change, &service, reason)?;
+    if let Some(error) = request.check_mode(mode, until, hub.clock.now()) {
         return Err(Problem::fields(vec![error]));
     }
-    propose(hub, change, service, order, BreakerChange::Mode { mode, until }).await
+    propose(hub, change, service, request, BreakerChange::Mode { mode, until }).await
 }
 
 /// The content of the body; `None` if there is no body.

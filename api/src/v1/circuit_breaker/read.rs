@@ -62,7 +62,7 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     caller.require_any(&READERS)?;
     let consistency = params.consistency();
-    let wanted = state_filter(&mut params);
+    let wanted_state = state_filter(&mut params);
     let page = ServicePager::from_params(&mut params);
     params.finish()?;
     let control_read = read(&hub, consistency).await?;
@@ -71,7 +71,7 @@ pub(super) async fn list(
     // Every registered service has a breaker, even if it has never changed.
     let (items, next_cursor) = page.page(state, |service| {
         let record = record(state, &service.name);
-        let fits = wanted.is_none_or(|wanted| StateView::from(record.state()) == wanted);
+        let fits = wanted_state.is_none_or(|wanted_state| StateView::from(record.state()) == wanted_state);
         fits.then(|| BreakerView::new(&service.name, &record, state, now))
     });
     Ok(control_read.respond(&hub, Json(BreakerPage { items, next_cursor })))

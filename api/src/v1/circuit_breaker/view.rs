@@ -159,7 +159,7 @@ impl BreakerView {
     /// The breaker of `service` at `now`.
     #[must_use]
     pub fn new(service: &ServiceName, record: &Record, state: &control::State, now: Timestamp) -> Self {
-        // The record keeps the last order, even after the breaker has moved on by itself.
+        // The record keeps the last override, even after the breaker has moved on by itself.
         let is_ordered = record.is_overridden();
         Self {
             service: service.to_string(),

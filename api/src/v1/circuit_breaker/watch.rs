@@ -19,7 +19,7 @@ use super::view::{BreakerView, StateView};
 use crate::extract::{Caller, HalfClose, Params};
 use crate::hub::{Hub, WatchTopic};
 use crate::problem::Problem;
-use crate::v1::watch::{WatchQuery, WatchSource, watch as answer};
+use crate::v1::watch::{WatchQuery, WatchSource, watch as respond};
 
 /// The breakers that have ever changed and match the filter, at one log index.
 #[derive(Debug, Serialize, ToSchema)]
@@ -40,9 +40,10 @@ impl BreakerWatchSource {
         &self,
         state: &'a control::State,
     ) -> impl Iterator<Item = (&'a ServiceName, &'a Arc<Record>)> {
-        let wanted = self.state_filter;
-        let fits =
-            move |record: &Record| wanted.is_none_or(|wanted| StateView::from(record.state()) == wanted);
+        let wanted_state = self.state_filter;
+        let fits = move |record: &Record| {
+            wanted_state.is_none_or(|wanted_state| StateView::from(record.state()) == wanted_state)
+        };
         state.breakers.iter().filter(move |(_, record)| fits(record))
     }
 }
@@ -101,14 +102,14 @@ pub(super) async fn watch(
 ) -> Result<Response, Problem> {
     caller.require_any(&READERS)?;
     let query = WatchQuery::from_params(&mut params);
-    let wanted = state_filter(&mut params);
+    let wanted_state = state_filter(&mut params);
     params.finish()?;
-    answer(
+    respond(
         &hub,
         &headers,
         half_close,
         query,
-        BreakerWatchSource { state_filter: wanted, clock: Arc::clone(&hub.clock) },
+        BreakerWatchSource { state_filter: wanted_state, clock: Arc::clone(&hub.clock) },
     )
     .await
 }

@@ -20,7 +20,7 @@ use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
 
-/// How long to wait before a retry: backups take their time, and so does making room for one.
+/// How long to wait before a retry: backups take their time, and so does freeing space for one.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 impl From<BackupError> for Problem {

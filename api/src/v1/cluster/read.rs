@@ -58,8 +58,8 @@ pub(super) async fn quorum(
     let node = params.parsed::<u64>("without", "a node's id");
     params.finish()?;
     let node = node.ok_or_else(|| Problem::new(code::BAD_REQUEST, "in the query: `without` is required"))?;
-    let verdict = hub.cluster.quorum_without(NodeId(node)).await;
-    let verdict = verdict
-        .ok_or_else(|| Problem::new(code::NO_NODE, format!("no node {node} belongs to the cluster")))?;
-    Ok(Json(QuorumView { safe: verdict.safe, reason: verdict.reason }))
+    let check = hub.cluster.quorum_without(NodeId(node)).await;
+    let check =
+        check.ok_or_else(|| Problem::new(code::NO_NODE, format!("no node {node} belongs to the cluster")))?;
+    Ok(Json(QuorumView { safe: check.safe, reason: check.reason }))
 }

@@ -13,8 +13,9 @@ use utoipa::ToSchema;
 
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
-use crate::v1::message::{NAME, read_problem, visible_to};
+use crate::v1::message::{NAME, visible_to};
 
 /// Limit on the dead letters counted, which bounds the time an answer takes.
 const MAX_COUNTED: u32 = 10_000;

@@ -1,4 +1,4 @@
-//! Reads an order. Collects every mistake.
+//! Parses a job's spec. Collects every mistake.
 
 use std::sync::Arc;
 
@@ -17,14 +17,14 @@ use crate::problem::Problem;
 /// Default rate, in messages a second.
 const DEFAULT_RATE: u32 = 100;
 
-/// Who gives the order, and when.
+/// Who requests the job, and when.
 pub(super) struct Requester {
     pub(super) by: Arc<str>,
     pub(super) reason: Option<Arc<str>>,
     pub(super) requested_at: Timestamp,
 }
 
-/// Reads an order. The flag says whether it is a dry run.
+/// Parses the spec. The flag says whether it is a dry run.
 pub(super) fn job_spec(body: &[u8], kind: JobKind, requester: Requester) -> Result<(JobSpec, bool), Problem> {
     let mut errors = Vec::new();
     let mut reader = json::read_object(body, &mut errors)?;

@@ -1,4 +1,4 @@
-//! Counts the messages that an order would take, and shows the newest.
+//! Counts the messages that a job would take, and shows the newest.
 
 use std::time::Duration;
 
@@ -9,8 +9,9 @@ use hub_core::message::Record;
 use super::JobPreview;
 use crate::extract::Caller;
 use crate::hub::Hub;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
-use crate::v1::message::{preview_response, read_problem};
+use crate::v1::message::preview_response;
 
 /// Counting stops at this number.
 const MAX_COUNTED: u64 = 10_000;

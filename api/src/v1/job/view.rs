@@ -89,10 +89,10 @@ pub struct JobFilter {
 }
 
 impl From<&JobSpec> for JobFilter {
-    fn from(order: &JobSpec) -> Self {
-        let Selector { after, before, .. } = order.choice;
-        let choice = order.choice.clone();
-        let is_dead = order.action.is_for_dead_letters();
+    fn from(spec: &JobSpec) -> Self {
+        let Selector { after, before, .. } = spec.choice;
+        let choice = spec.choice.clone();
+        let is_dead = spec.action.is_for_dead_letters();
         Self {
             service: choice.target.map(|name| name.to_string()),
             sender: choice.sender.map(|name| name.to_string()),

@@ -1,6 +1,7 @@
 //! `POST /messages/batch`.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::Extension;
 use axum::body::Body;
@@ -10,26 +11,37 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::{FieldError, code};
-use hub_core::message::NewMessage;
+use hub_core::message::{MessageInput, NewMessage};
 use hub_core::port::{AcceptMode, StoreError};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::BatchInput;
-use super::accept::{Outcome, accept};
 use super::batch_body::{split_json, split_lines};
-use super::join::attach_accepted;
-use super::rate::{RateLimitDecision, check_rate_limits};
-use super::send::{AcceptedView, Admission, Item, REPLAYED};
+use super::send::AcceptedView;
 use crate::extract::{Caller, MediaType, Params, Trace, idempotency_key, read_body};
 use crate::hub::Hub;
 use crate::json;
 use crate::load::ShedClass;
 use crate::problem::{self, Problem};
+use crate::v1::admission::{
+    Admission, CommitScope, Outcome, RateLimitDecision, accept, attach_accepted, check_rate_limits,
+    mark_replayed,
+};
 
 /// The error for an atomic batch with messages of different transactions.
 const MIXED_TRANSACTIONS: &str = "must belong to the same transaction, all or none of them, to be atomic";
+
+/// Several messages to send.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[schema(example = json!({
+    "messages": [{"target_service": "demo", "message_type": "greeting", "content": {"text": "hello"}}]
+}))]
+pub struct BatchInput {
+    /// The messages; by default at most 1,000 and 16 MiB.
+    #[schema(max_items = 1000)]
+    pub messages: Vec<MessageInput>,
+}
 
 /// Send several messages
 ///
@@ -76,6 +88,7 @@ pub(super) async fn send_batch(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
+    // Read the request, and split it into messages.
     caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
     let atomic = params.flag("atomic");
     let allow_unregistered = params.flag("allow_unregistered");
@@ -83,33 +96,43 @@ pub(super) async fn send_batch(
     let key = idempotency_key(&headers)?;
     hub.shed(ShedClass::Batch)?;
     let options = hub.options.get();
-    let most = if atomic { options.max_atomic_bytes } else { options.max_batch_bytes };
-    let body = read_body(&hub, &headers, body, most, true).await?;
+    let max_body_bytes = if atomic { options.max_atomic_bytes } else { options.max_batch_bytes };
+    let body = read_body(&hub, &headers, body, max_body_bytes, true).await?;
     let text = json::text(&body.bytes)?;
     let items = match body.media {
         MediaType::Json => split_json(text, options.max_batch_messages)?,
         MediaType::Ndjson => split_lines(text, options.max_batch_messages)?,
     };
-    let mut admission = Admission::new(&hub, &caller, &trace, allow_unregistered);
-    let mut admitted = Vec::with_capacity(items.len());
-    for (at, text) in items.into_iter().enumerate() {
-        let key = key.as_ref().map(|key| format!("{key}#{at}"));
-        admitted.push(admission.admit(Item { text, key }).await);
+
+    // Check each message. An atomic batch must be valid as a whole.
+    let deadline = hub.deadline();
+    let admission = Admission {
+        hub: &hub,
+        caller: &caller,
+        trace: &trace,
+        scope: CommitScope::Immediate,
+        allow_unregistered,
+        now: hub.clock.now(),
+        deadline,
+    };
+    let mut admitted = admission.admit_all(&items, key.as_deref()).await;
+    if atomic {
+        if admitted.iter().any(Result::is_err) {
+            return Err(invalid_atomic_batch(&hub, admitted));
+        }
+        let mut transactions = admitted.iter().flatten().map(NewMessage::transaction);
+        let first = transactions.next();
+        if transactions.any(|transaction| Some(transaction) != first) {
+            return Err(Problem::fields(vec![FieldError::invalid("/messages", MIXED_TRANSACTIONS)]));
+        }
     }
-    admission.admit_repeats(&mut admitted).await;
-    if atomic && admitted.iter().any(Result::is_err) {
-        return Err(invalid_atomic_batch(&hub, admitted));
-    }
-    let mut ties = admitted.iter().flatten().map(NewMessage::transaction);
-    let first = ties.next();
-    if atomic && ties.any(|tie| Some(tie) != first) {
-        return Err(Problem::fields(vec![FieldError::invalid("/messages", MIXED_TRANSACTIONS)]));
-    }
+
+    // Apply the rate limits, and store the messages that are left.
     let rate_limits = check_batch_rate_limits(&hub, &caller, &mut admitted, atomic).await?;
     let outcomes = if atomic {
-        accept_all(&hub, admitted, &admission).await
+        accept_all(&hub, admitted, deadline).await
     } else {
-        accept_each(&hub, admitted, &admission).await
+        accept_each(&hub, admitted, deadline).await
     };
     rate_limits.add_headers(outcomes.map(|outcomes| batch_response(&hub, &outcomes)))
 }
@@ -137,21 +160,21 @@ async fn check_batch_rate_limits(
 async fn accept_each(
     hub: &Hub,
     admitted: Vec<Result<NewMessage, Problem>>,
-    admission: &Admission<'_>,
+    deadline: Instant,
 ) -> Result<Vec<Outcome>, Problem> {
     let ids: Vec<Option<String>> =
         admitted.iter().map(|item| item.as_ref().ok().map(|message| message.id.to_string())).collect();
-    let mut places = Vec::with_capacity(admitted.len());
+    let mut slots = Vec::with_capacity(admitted.len());
     let mut messages = Vec::with_capacity(admitted.len());
     for item in admitted {
-        places.push(item.map(|message| messages.push(message)));
+        slots.push(item.map(|message| messages.push(message)));
     }
     if messages.is_empty() {
-        return Ok(places.into_iter().map(|place| place.and_then(|()| Err(Problem::internal()))).collect());
+        return Ok(slots.into_iter().map(|slot| slot.and_then(|()| Err(Problem::internal()))).collect());
     }
-    let mut results = write(hub, messages, AcceptMode::Each, admission, ids).await?.into_iter();
+    let mut results = store_messages(hub, messages, AcceptMode::Each, deadline, ids).await?.into_iter();
     let mut next = || results.next().unwrap_or_else(|| Err(Problem::internal()));
-    Ok(places.into_iter().map(|place| place.and_then(|()| next())).collect())
+    Ok(slots.into_iter().map(|slot| slot.and_then(|()| next())).collect())
 }
 
 /// The problem for an atomic batch with an invalid message.
@@ -165,14 +188,14 @@ fn invalid_atomic_batch(hub: &Hub, admitted: Vec<Result<NewMessage, Problem>>) -
 async fn accept_all(
     hub: &Hub,
     admitted: Vec<Result<NewMessage, Problem>>,
-    admission: &Admission<'_>,
+    deadline: Instant,
 ) -> Result<Vec<Outcome>, Problem> {
     let messages: Vec<NewMessage> = admitted.into_iter().flatten().collect();
     if messages.is_empty() {
         return Ok(Vec::new());
     }
     let ids = messages.iter().map(|message| Some(message.id.to_string())).collect();
-    let outcomes = write(hub, messages, AcceptMode::Atomic, admission, ids).await?;
+    let outcomes = store_messages(hub, messages, AcceptMode::Atomic, deadline, ids).await?;
     let problems = || outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     // Whether they were stored is unknown, so the batch cannot be called refused.
     if let Some(unknown) = problems().find(|problem| !problem.had_no_effect()) {
@@ -181,16 +204,16 @@ async fn accept_all(
     if problems().next().is_some() { Err(rejected_batch(hub, &outcomes)) } else { Ok(outcomes) }
 }
 
-async fn write(
+/// Stores the messages, and adds them to their transactions. If the outcome is unknown, the problem lists `ids`.
+async fn store_messages(
     hub: &Hub,
     messages: Vec<NewMessage>,
     mode: AcceptMode,
-    admission: &Admission<'_>,
+    deadline: Instant,
     ids: Vec<Option<String>>,
 ) -> Result<Vec<Outcome>, Problem> {
-    let deadline = admission.deadline();
     let count = messages.len();
-    let ties: Vec<_> = messages.iter().map(NewMessage::transaction).collect();
+    let transactions: Vec<_> = messages.iter().map(NewMessage::transaction).collect();
     let written = accept(hub, messages, mode, deadline).await;
     let written = written.and_then(|results| {
         let fits = results.len() == count;
@@ -198,7 +221,7 @@ async fn write(
     });
     match written {
         Ok(mut outcomes) => {
-            attach_accepted(hub, &ties, &mut outcomes, deadline).await;
+            attach_accepted(hub, &transactions, &mut outcomes, deadline).await;
             Ok(outcomes)
         }
         Err(error @ StoreError::Unknown(_)) => Err(Problem::from(error).message_ids(ids)),
@@ -247,10 +270,9 @@ pub struct BatchView<'a> {
 }
 
 fn batch_response(hub: &Hub, outcomes: &[Outcome]) -> Response {
-    let taken = |outcome: &&Outcome| outcome.is_ok();
     let replayed =
         outcomes.iter().filter(|outcome| matches!(outcome, Ok(accepted) if accepted.replayed)).count();
-    let accepted = outcomes.iter().filter(taken).count();
+    let accepted = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
     hub.metrics.accepted.inc_by((accepted - replayed) as u64);
     hub.metrics.replayed.inc_by(replayed as u64);
     hub.metrics.refused.inc_by((outcomes.len() - accepted) as u64);
@@ -259,10 +281,9 @@ fn batch_response(hub: &Hub, outcomes: &[Outcome]) -> Response {
         return Problem::internal().into_response();
     };
     let mut response = Response::new(Body::from(bytes));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if replayed > 0 && replayed == outcomes.len() {
-        headers.insert(REPLAYED, HeaderValue::from_static("true"));
+        mark_replayed(&mut response);
     }
     response
 }

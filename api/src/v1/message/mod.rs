@@ -1,12 +1,8 @@
 //! Messages: sending them one by one or in batches, showing and cancelling them.
 
-mod accept;
 mod batch;
 mod batch_body;
 mod filter;
-mod input;
-mod join;
-mod rate;
 mod read;
 mod send;
 mod two_phase;
@@ -18,8 +14,7 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub use batch::{BatchItem, BatchView};
-pub use input::{BatchInput, CheckInput, MessageInput};
+pub use batch::{BatchInput, BatchItem, BatchView};
 pub use send::AcceptedView;
 pub use view::{AttemptView, CancelledView, HeldView, MessagePage, MessageView};
 pub use waiting::WaitingFor;
@@ -27,9 +22,7 @@ pub use waiting::WaitingFor;
 pub(super) use waiting::{forced_open, service_blocker};
 
 pub(super) use filter::{NAME, READERS, list_query, visible_to};
-pub(super) use join::{TransactionSender, join};
-pub(super) use read::{authorize_change, conflict, find, read_problem};
-pub(super) use send::REPLAYED;
+pub(super) use read::{authorize_change, conflict, find};
 pub(super) use view::{message_response, page_response, preview_response};
 
 use crate::hub::Hub;

@@ -12,7 +12,7 @@ use hub_core::control;
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, Record, Status};
-use hub_core::port::{CancelOutcome, Consistency, StoreError, is_cacheable};
+use hub_core::port::{CancelOutcome, Consistency, is_cacheable};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
@@ -23,8 +23,9 @@ use super::waiting::{HeldBy, joined_transaction, service_blocker, waiting_for};
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
-use crate::v1::circuit_breaker::resting;
+use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::ChangeRequest;
 
 /// How long a message in a final state stays in the shared cache.
@@ -93,16 +94,6 @@ pub(super) async fn audited_unless_sender<T>(
     let done = change.audited(hub, action, id, work).await?;
     change.log_change();
     Ok(done)
-}
-
-/// A failed read never has an unknown outcome: it can simply be repeated.
-pub(crate) fn read_problem(error: StoreError) -> Problem {
-    match error {
-        StoreError::Unknown(reason) => {
-            Problem::new(code::STORE_UNAVAILABLE, reason).retry_after(Duration::from_secs(1))
-        }
-        other => other.into(),
-    }
 }
 
 pub(super) fn no_message() -> Problem {
@@ -208,7 +199,7 @@ async fn held_back_by(hub: &Hub, record: &mut Record) -> Option<&'static str> {
     if !waits || due.plus(OVERDUE_AFTER) > hub.clock.now() {
         return None;
     }
-    let rest = resting(hub, &record.message.target).await.whole?;
+    let rest = ejected_instances(hub, &record.message.target).await.whole?;
     delay_until(record, rest.until);
     Some(rest.cause.as_str())
 }

@@ -13,10 +13,11 @@ use hub_core::message::{HoldKind, Status};
 use hub_core::port::{Consistency, HoldResolution, StoreError};
 use hub_core::transaction::TransactionId;
 
-use super::read::{audited_unless_sender, conflict, find, no_message, read_hold, read_problem};
+use super::read::{audited_unless_sender, conflict, find, no_message, read_hold};
 use super::view::HeldView;
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
 

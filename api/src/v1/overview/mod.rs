@@ -141,7 +141,7 @@ async fn read_backlogs(hub: &Hub) -> Result<BacklogsAndWaits, StoreError> {
 /// still counts a node as live for seconds after its last answer.
 async fn is_fragile(hub: &Hub, cluster: &ClusterStatus) -> bool {
     is_fully_redundant(cluster)
-        && hub.cluster.quorum_without(cluster.node_id).await.is_some_and(|verdict| !verdict.safe)
+        && hub.cluster.quorum_without(cluster.node_id).await.is_some_and(|quorum| !quorum.safe)
 }
 
 /// Names the messages that have paused their services with an answer 410.

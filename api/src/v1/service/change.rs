@@ -25,10 +25,10 @@ use super::view::{RegisteredView, ServiceView};
 use crate::extract::{IfMatch, Params, if_match, if_none_match_any, read_body, reject_body, service_name};
 use crate::hub::Hub;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::control::{ChangeRequest, ChangeResult, set_etag, set_revision_headers, submit};
-use crate::v1::message::read_problem;
 
 /// Largest registration, in bytes: enough for a thousand instances with long URLs.
 const MAX_BODY: usize = 1 << 20;

@@ -20,10 +20,10 @@ use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
 use crate::middleware::SkipNotModified;
 use crate::parameters::ConsistencyParam;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
-use crate::v1::circuit_breaker::resting;
+use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::{ControlRead, HUB_CONSISTENCY, consistency_name, read, set_etag};
-use crate::v1::message::read_problem;
 use crate::v1::page::ServicePager;
 
 /// Scopes that may read the whole registry.
@@ -200,7 +200,7 @@ pub(super) async fn health(
 ) -> Result<Response, Problem> {
     let (control_read, service) = find_service(&hub, &caller, &name, params).await?;
     let (resting, checks) =
-        tokio::join!(resting(&hub, &service.name), LastChecks::fetch(&hub, &service.name));
+        tokio::join!(ejected_instances(&hub, &service.name), LastChecks::fetch(&hub, &service.name));
     let view = ServiceHealth::new((&service, &control_read.state), &checks, &resting.instances);
     Ok(control_read.respond(&hub, Json(view)))
 }

@@ -154,10 +154,10 @@ fn instance(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) -> 
 fn instance_id(url: &str) -> Result<InstanceId, String> {
     let parsed: TargetUrl = url.parse().map_err(|error: hub_core::registry::UrlError| error.to_string())?;
     let normal = parsed.to_string();
-    let place = normal.split_once("://").map_or(normal.as_str(), |(_, place)| place);
-    let place = place.split_once('/').map_or(place, |(host, _)| host);
+    let authority = normal.split_once("://").map_or(normal.as_str(), |(_, authority)| authority);
+    let authority = authority.split_once('/').map_or(authority, |(host, _)| host);
     let mut id: String =
-        place.chars().map(|char| if matches!(char, ':' | '[' | ']') { '-' } else { char }).collect();
+        authority.chars().map(|char| if matches!(char, ':' | '[' | ']') { '-' } else { char }).collect();
     if !parsed.path.is_empty() || id.len() > 80 {
         id = id.chars().take(80).collect();
         // Writing to a string cannot fail.

@@ -10,7 +10,7 @@ use hub_core::control;
 use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Draft, NewMessage, Record, Status};
+use hub_core::message::{Draft, MessageInput, NewMessage, Record, Status};
 use hub_core::port::{AcceptMode, CancelOutcome, Consistency};
 use hub_core::registry::{PauseCause, Service};
 use hub_core::time::Timestamp;
@@ -19,10 +19,11 @@ use super::change::authorized_service;
 use super::view::TestView;
 use crate::extract::{Params, Trace};
 use crate::hub::Hub;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
-use crate::v1::circuit_breaker::resting;
+use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::{ChangeRequest, no_service};
-use crate::v1::message::{AttemptView, read_problem, service_blocker};
+use crate::v1::message::{AttemptView, service_blocker};
 
 /// The type of test messages. Senders may use it, too: the hub recognises its tests by their ids.
 const TEST_TYPE: &str = "hub.test";
@@ -71,7 +72,7 @@ pub(super) async fn test(
         }));
     }
     let is_held_back = service.paused || hub.breakers.retry_at(&name).is_some();
-    if is_held_back || resting(&hub, &name).await.whole.is_some() {
+    if is_held_back || ejected_instances(&hub, &name).await.whole.is_some() {
         return Ok(Json(deliver_now(&hub, &service, &message).await));
     }
     let accepted = hub.accept(vec![message], AcceptMode::Each, deadline).await?;
@@ -103,15 +104,15 @@ fn test_message(
     trace: &Trace,
 ) -> Result<NewMessage, Problem> {
     let now = hub.clock.now();
-    let draft = Draft {
+    let draft = Draft::from(MessageInput {
         target_service: Some(service.name.to_string()),
         message_type: Some(TEST_TYPE.to_owned()),
         content: Some(r#"{"test":true}"#.into()),
         ttl_seconds: i64::try_from(attempt_timeout(service).as_secs()).ok(),
         max_retries: Some(0),
         priority: Some(9),
-        ..Draft::default()
-    };
+        ..MessageInput::default()
+    });
     let options = hub.options.get();
     let entry = (hub.ids.message_id(now).for_test(), now, options.max_age);
     let message = draft.check(&options.limits, entry, Some(&sender)).map_err(Problem::fields)?;

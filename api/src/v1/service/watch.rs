@@ -20,7 +20,7 @@ use crate::extract::{Caller, HalfClose, Params};
 use crate::hub::{Hub, WatchTopic};
 use crate::problem::Problem;
 use crate::sse::accepts_event_stream;
-use crate::v1::watch::{WatchQuery, WatchSource, watch as answer};
+use crate::v1::watch::{WatchQuery, WatchSource, watch as respond};
 
 /// The services that match the filter, at one log index.
 #[derive(Debug, Serialize, ToSchema)]
@@ -149,6 +149,12 @@ pub(super) async fn watch(
         params.invalid("`changes` needs the header `Accept: text/event-stream`");
     }
     params.finish()?;
-    answer(&hub, &headers, half_close, query, ServiceWatchSource { filter, caller, changes, last_sent: None })
-        .await
+    respond(
+        &hub,
+        &headers,
+        half_close,
+        query,
+        ServiceWatchSource { filter, caller, changes, last_sent: None },
+    )
+    .await
 }

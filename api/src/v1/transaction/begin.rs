@@ -18,17 +18,17 @@ use hub_core::transaction::{
 };
 
 use super::decide::{await_commit, propose};
-use super::find::{FoundTransaction, SCOPES};
 use super::input::TransactionInput;
-use super::parse::{self, TransactionRequest, check_participants};
-use super::view::BegunView;
-use super::view::DecidedView;
+use super::parse::{self, TransactionRequest, admit_messages, check_participants};
+use super::view::{BegunView, DecidedView};
 use crate::extract::{Params, Trace, idempotency_key, read_optional_body, reject_preconditions};
 use crate::hub::Hub;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::PREFIX;
+use crate::v1::admission::{Admission, CommitScope, accept_and_attach, check_rate_limits, mark_replayed};
 use crate::v1::control::{ChangeRequest, set_etag, submit};
-use crate::v1::message::{REPLAYED, TransactionSender, join, read_problem};
+use crate::v1::transaction_lookup::{FoundTransaction, SCOPES};
 
 /// Begin a transaction
 ///
@@ -69,6 +69,7 @@ pub(super) async fn begin(
     mut params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
+    // Read the request.
     change.caller.require_any(&SCOPES)?;
     let one_shot = is_one_shot(&mut params);
     let allow_unregistered = params.flag("allow_unregistered");
@@ -76,22 +77,27 @@ pub(super) async fn begin(
     reject_preconditions(&change.headers)?;
     let key = idempotency_key(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, hub.options.get().max_atomic_bytes).await?;
+
+    // Check the participants and the messages, and collect all errors.
     let deadline = hub.deadline();
     let mut errors = Vec::new();
     let request = parse::transaction(&body.bytes, &mut errors)?;
     check_participants(&hub, &request.participants, deadline, &mut errors).await?;
-    let sender = TransactionSender {
+    let admission = Admission {
         hub: &hub,
         caller: &change.caller,
         trace: &trace,
+        scope: CommitScope::Transaction(None),
         allow_unregistered,
-        transaction: None,
+        now: hub.clock.now(),
+        deadline,
     };
     // The messages' keys apply within the transaction, which the request's key already identifies.
-    let messages = sender.read(&request.messages, key.as_deref().map(|_| ""), &mut errors).await?;
+    let messages =
+        admit_messages(&admission, &request.messages, key.as_deref().map(|_| ""), &mut errors).await?;
     let next_step = one_shot.then_some(RequestedPhase::Commit);
-    let print = StableHash::default().number(one_shot.into()).bytes(&body.bytes).finish();
-    let key: Option<(Arc<str>, u64)> = key.map(|key| (key.into(), print));
+    let fingerprint = StableHash::default().number(one_shot.into()).bytes(&body.bytes).finish();
+    let key: Option<(Arc<str>, u64)> = key.map(|key| (key.into(), fingerprint));
     if !errors.is_empty() {
         let rejection = Problem::fields(errors);
         // A message may have expired, or a service may have left the registry, since the first request.
@@ -105,7 +111,10 @@ pub(super) async fn begin(
         };
         return respond(&hub, found, next_step, true).await;
     }
-    let rate_limits = sender.check_rate_limits(&messages).await?;
+
+    // Apply the rate limits, begin the transaction, and add its messages.
+    let targets = messages.iter().map(|message| &message.target);
+    let rate_limits = check_rate_limits(&hub, &change.caller, targets, true).await?;
     let begin = Begin {
         asked: next_step.filter(|_| messages.is_empty()),
         key,
@@ -207,7 +216,7 @@ async fn run(
     }
     // If the transaction already has its messages, an earlier request with the same key began it.
     if !messages.is_empty() && found.transaction.messages.is_empty() {
-        found = match join(hub, id, messages, next_step, deadline).await {
+        found = match accept_and_attach(hub, id, messages, next_step, deadline).await {
             Ok((joined, _)) => joined,
             // A repeated request continues where this one stopped.
             Err(problem) if has_key && problem.is_transient() => {
@@ -240,11 +249,6 @@ async fn respond(
         mark_replayed(&mut response);
     }
     Ok(with_location(response, id))
-}
-
-/// Says that an earlier request has done all of this.
-pub(super) fn mark_replayed(response: &mut Response) {
-    response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
 }
 
 /// Rolls the transaction back, since its messages were not accepted, and returns the problem that they had. If it was committed

@@ -13,13 +13,13 @@ use hub_core::error::code;
 use hub_core::port::{Consistency, WaitUntil};
 use hub_core::transaction::{Outcome, Refused, RequestedPhase, Status, Transaction, TransactionId};
 
-use super::find::{FoundTransaction, SCOPES, find, not_renewable, owns, require_owner};
 use super::view::{DecidedView, PreparedView, SplitView, describe_reason};
 use crate::branch_vote::BranchVote;
 use crate::extract::{Params, if_match, reject_body, transaction_id};
 use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, submit};
+use crate::v1::transaction_lookup::{FoundTransaction, SCOPES, find, not_renewable, owns, require_owner};
 
 /// Proposes a command for a transaction that the caller may control. A transaction that is only in the archive is returned as
 /// it ended.
@@ -65,15 +65,15 @@ pub(super) async fn propose(
 /// The transaction once it reaches this state, or as it is after the time limit. Nothing moves while transactions are paused.
 pub(super) async fn wait(
     hub: &Hub,
-    known: &Arc<Transaction>,
+    current: &Arc<Transaction>,
     until: WaitUntil,
     deadline: Instant,
 ) -> Arc<Transaction> {
-    if until.is_reached(known) || hub.view.current().transactions_paused() {
-        return Arc::clone(known);
+    if until.is_reached(current) || hub.view.current().transactions_paused() {
+        return Arc::clone(current);
     }
-    let news = hub.transaction_notifier.wait(Arc::clone(known), until, deadline);
-    hub.with_deadline(deadline, news).await.unwrap_or_else(|| Arc::clone(known))
+    let progress = hub.transaction_notifier.wait(Arc::clone(current), until, deadline);
+    hub.with_deadline(deadline, progress).await.unwrap_or_else(|| Arc::clone(current))
 }
 
 /// The problem when participants have not voted in time, so the outcome is unknown.

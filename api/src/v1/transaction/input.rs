@@ -1,11 +1,10 @@
 //! Request bodies about transactions, as the OpenAPI document describes them. `parse` reads the fields one by one, so that
 //! every mistake is reported.
 
+use hub_core::message::MessageInput;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
-
-use crate::v1::message::MessageInput;
 
 /// A transaction to begin. Participants and messages may also join later.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]

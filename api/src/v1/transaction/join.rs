@@ -12,13 +12,9 @@ use hub_core::error::FieldError;
 use hub_core::port::Consistency;
 use hub_core::transaction::{MAX_BRANCHES, MAX_OWN_METADATA_BYTES, Participant, Transaction, TransactionId};
 
-use super::begin::mark_replayed;
 use super::decide::{propose, propose_as_owner};
-use super::find::{
-    FoundTransaction, SCOPES, find, not_active, not_renewable, require_owner, require_visible,
-};
 use super::input::{AttachInput, EnlistInput, RenewInput};
-use super::parse::{self, check_participants};
+use super::parse::{self, admit_messages, check_participants};
 use super::view::{AttachedView, BegunView};
 use crate::extract::{
     Caller, Params, Trace, has_no_body, idempotency_key, read_body, reject_preconditions,
@@ -27,8 +23,12 @@ use crate::extract::{
 use crate::hub::Hub;
 use crate::json::{self, Reader};
 use crate::problem::Problem;
+use crate::v1::admission::{Admission, CommitScope, accept_and_attach, check_rate_limits, mark_replayed};
 use crate::v1::control::{ChangeRequest, set_etag};
-use crate::v1::message::{AcceptedView, TransactionSender, join};
+use crate::v1::message::AcceptedView;
+use crate::v1::transaction_lookup::{
+    FoundTransaction, SCOPES, find, not_active, not_renewable, require_owner, require_visible,
+};
 
 /// Most bytes of a body that says little.
 const MAX_BODY: usize = 256 << 10;
@@ -175,6 +175,7 @@ pub(super) async fn attach(
     mut params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
+    // Read the request.
     let allow_unregistered = params.flag("allow_unregistered");
     let id = path_transaction(&change, &id, params)?;
     let key = idempotency_key(&change.headers)?;
@@ -186,22 +187,29 @@ pub(super) async fn attach(
         reader.invalid("messages", "must hold at least one");
     }
     reader.finish();
+
+    // Check the transaction and the messages.
     let deadline = hub.deadline();
     let found = find(&hub, id, Consistency::Stale, deadline).await?;
     require_owner(&change.caller, &found.transaction)?;
-    let sender = TransactionSender {
+    let admission = Admission {
         hub: &hub,
         caller: &change.caller,
         trace: &trace,
+        scope: CommitScope::Transaction(Some(id)),
         allow_unregistered,
-        transaction: Some(id),
+        now: hub.clock.now(),
+        deadline,
     };
-    let messages = sender.read(&texts, key.as_deref(), &mut errors).await?;
+    let messages = admit_messages(&admission, &texts, key.as_deref(), &mut errors).await?;
     if !errors.is_empty() {
         return Err(Problem::fields(errors));
     }
-    let rate_limits = sender.check_rate_limits(&messages).await?;
-    let joined = join(&hub, id, messages, None, deadline).await;
+
+    // Apply the rate limits, store the messages, and add them to the transaction.
+    let targets = messages.iter().map(|message| &message.target);
+    let rate_limits = check_rate_limits(&hub, &change.caller, targets, true).await?;
+    let joined = accept_and_attach(&hub, id, messages, None, deadline).await;
     rate_limits.add_headers(joined.map(|(found, accepted)| {
         let is_repeat = accepted.iter().all(|message| message.replayed);
         let messages = accepted.into_iter().map(AcceptedView::from).collect();

@@ -12,13 +12,13 @@ use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Status, Transaction, TransactionId};
 
-use super::find::{SCOPES, visible};
-use super::item::{PauseView, TransactionItem, TransactionPage};
+use super::view::{PauseView, TransactionItem, TransactionPage};
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
 use crate::v1::control::read;
+use crate::v1::transaction_lookup::{SCOPES, visible};
 
 const DEFAULT_LIMIT: u32 = 50;
 const MAX_LIMIT: u32 = 500;

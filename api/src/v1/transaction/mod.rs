@@ -2,9 +2,7 @@
 
 mod begin;
 mod decide;
-mod find;
 mod input;
-mod item;
 mod join;
 mod list;
 mod operate;
@@ -19,15 +17,12 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub use input::{AttachInput, EnlistInput, ParticipantInput, RenewInput, ResolveInput, TransactionInput};
-pub use item::{PauseView, PausedView, TransactionItem, TransactionPage};
 pub use view::{
-    AttachedView, BegunView, BranchView, DecidedView, OutcomeView, Phase2, PreparedView, SplitView, StepView,
-    TransactionView,
+    AttachedView, BegunView, BranchView, DecidedView, OutcomeView, PauseView, PausedView, Phase2,
+    PreparedView, SplitView, StepView, TransactionItem, TransactionPage, TransactionView,
 };
 
 pub use crate::branch_vote::BranchVote;
-
-pub(super) use find::{FoundTransaction, find, may_send_in};
 
 use crate::hub::Hub;
 

@@ -15,17 +15,16 @@ use hub_core::port::Consistency;
 use hub_core::transaction::{BranchEnd, MAX_TEXT_BYTES, Refused, Transaction};
 
 use super::decide::propose;
-use super::find::find;
 use super::input::ResolveInput;
-use super::item::PausedView;
 use super::join::read;
-use super::view::BranchView;
+use super::view::{BranchView, PausedView};
 use crate::extract::{Params, reject_preconditions, transaction_id};
 use crate::hub::Hub;
 use crate::json::Reader;
 use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, set_revision_headers};
+use crate::v1::transaction_lookup::find;
 
 /// Resolve a branch by hand
 ///

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use hub_core::access::Scope;
 use hub_core::control::{Formats, State};
 use hub_core::error::{FieldError, code};
 use hub_core::id::{BranchId, NameError, ServiceName};
 use hub_core::json::{RootKind, scan};
+use hub_core::message::NewMessage;
 use hub_core::registry::is_path;
 use hub_core::transaction::{
     MAX_BRANCHES, MAX_CALL_TIMEOUT_MS, MAX_MESSAGES, MAX_METADATA_BYTES, MAX_OWN_METADATA_BYTES,
@@ -17,6 +19,7 @@ use serde_json::value::RawValue;
 use crate::hub::Hub;
 use crate::json::{self, Path, Reader};
 use crate::problem::Problem;
+use crate::v1::admission::Admission;
 
 /// Deepest nesting of metadata.
 const MAX_DEPTH: usize = 32;
@@ -46,6 +49,31 @@ pub(super) fn participants(reader: &mut Reader<'_, '_, '_>) -> Option<Vec<(usize
 /// Reads `messages`.
 pub(super) fn messages<'a>(reader: &mut Reader<'a, '_, '_>) -> Option<Vec<&'a str>> {
     reader.array("messages", MAX_MESSAGES, |value, _, _| Some(value.get()))
+}
+
+/// Admits the `messages` of a body, and adds the errors in their fields to `errors`.
+pub(super) async fn admit_messages(
+    admission: &Admission<'_>,
+    texts: &[&str],
+    key: Option<&str>,
+    errors: &mut Vec<FieldError>,
+) -> Result<Vec<NewMessage>, Problem> {
+    if texts.is_empty() {
+        return Ok(Vec::new());
+    }
+    admission.caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
+    let mut messages = Vec::with_capacity(texts.len());
+    for (index, result) in admission.admit_all(texts, key).await.into_iter().enumerate() {
+        match result {
+            Ok(message) => messages.push(message),
+            Err(problem) => {
+                for error in problem.into_fields(&format!("/messages/{index}"))? {
+                    error.add_to(errors);
+                }
+            }
+        }
+    }
+    Ok(messages)
 }
 
 /// Reads `timeout_seconds`.

@@ -10,7 +10,6 @@ use hub_core::port::{Consistency, WaitUntil};
 use hub_core::transaction::Status;
 
 use super::decide::wait;
-use super::find::{SCOPES, find, require_visible};
 use super::view::{OutcomeView, TransactionView};
 use super::waiting::waiting_for;
 use crate::extract::{Caller, HalfClose, Params, transaction_id};
@@ -19,6 +18,7 @@ use crate::middleware::SkipNotModified;
 use crate::parameters::ConsistencyParam;
 use crate::problem::Problem;
 use crate::v1::control::set_etag;
+use crate::v1::transaction_lookup::{SCOPES, find, require_visible};
 
 /// Longest wait for an outcome, in seconds.
 const MAX_WAIT: u32 = 60;
@@ -106,10 +106,10 @@ pub(super) async fn outcome(
     if found.transaction.decision().is_none() && patience > 0 {
         let _place = hub.acquire_watch_slot()?;
         let until = hub.clock.instant() + Duration::from_secs(patience.into());
-        let leaving = hub.shutdown().announced();
+        let shutdown = hub.shutdown().announced();
         tokio::select! {
             newest = wait(&hub, &found.transaction, WaitUntil::Decided, until) => found.transaction = newest,
-            () = leaving.cancelled() => {}
+            () = shutdown.cancelled() => {}
             () = half_close.wait() => {}
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hub_core::error::{FieldError, code};
-use hub_core::message::{Draft, Limits, NewMessage};
+use hub_core::message::{CheckInput, Draft, Limits, MessageInput, NewMessage};
 use hub_core::time::Timestamp;
 use hub_core::{id::MessageId, message::Priority};
 
@@ -48,6 +48,43 @@ fn a_whole_message() {
     assert_eq!(message.max_retries, Some(0));
     assert_eq!(message.due_at(), now().plus(Duration::from_secs(60)));
     assert_eq!(message.too_old_at, now().plus(Duration::from_secs(70)));
+}
+
+#[test]
+fn every_field_is_parsed_as_it_is_serialized() {
+    let input = MessageInput {
+        sender_service: Some("a".into()),
+        target_service: Some("b".into()),
+        message_type: Some("t".into()),
+        content: Some(r#"{"z": 1.0, "a":[1e400]}"#.into()),
+        metadata: Some(r#"{"n": 1.0}"#.into()),
+        priority: Some(1),
+        delay_seconds: Some(2),
+        deliver_at: Some("soon".into()),
+        ttl_seconds: Some(3),
+        expires_at: Some("later".into()),
+        max_retries: Some(4),
+        idempotency_key: Some("k".into()),
+        transaction_id: Some("x".into()),
+        check: Some(CheckInput { path: "/check".into() }),
+        check_after_seconds: Some(5),
+    };
+    let draft = Draft::parse(&serde_json::to_string(&input).unwrap()).unwrap();
+    assert_eq!(draft.errors, []);
+    assert_eq!(draft.input, input);
+}
+
+#[test]
+fn null_counts_as_missing_only_for_known_fields() {
+    check(&with(r#","priority":null,"deliver_at":null,"check":null,"metadata":null,"topic":null"#)).unwrap();
+    assert_eq!(field_errors(&with(r#","other":null"#)), [("/other".to_owned(), 1003)]);
+}
+
+#[test]
+fn names_may_have_escapes() {
+    assert_eq!(check(&with(r#","pri\u006frity":7"#)).unwrap().priority, Priority::new(7).unwrap());
+    assert_eq!(field_errors(&with(r#","c\u006fntent":2"#)), [("/content".to_owned(), 1003)]);
+    assert_eq!(field_errors(&with(r#","\ud800":2"#)), [(String::new(), 1003)]);
 }
 
 #[test]
@@ -160,7 +197,8 @@ fn content_is_bounded_in_size_and_depth() {
     assert_eq!(field_errors(&message(&nested(129))), [("/content".to_owned(), 1003)]);
     let deep_metadata = format!(r#"1,"metadata":{{"a":{}}}"#, nested(128));
     assert_eq!(field_errors(&message(&deep_metadata)), [("/metadata".to_owned(), 1003)]);
-    let unread = Draft { content: Some("[".into()), depth: None, ..Draft::parse(&message("1")).unwrap() };
+    let input = Draft::parse(&message("1")).unwrap().input;
+    let unread = Draft::from(MessageInput { content: Some("[".into()), ..input });
     assert_eq!(unread.check(&Limits::default(), entry(), None).unwrap_err()[0].pointer, "/content");
     check(&message(&string(1 << 20))).unwrap();
     assert_eq!(field_errors(&message(&string((1 << 20) + 1))), [("/content".to_owned(), 1004)]);

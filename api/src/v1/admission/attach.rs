@@ -4,89 +4,23 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use futures::future::join_all;
-use hub_core::access::Scope;
 use hub_core::control::{Command, Refusal, TransactionCommand};
-use hub_core::error::{FieldError, code};
+use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, IdempotencyKey, NewMessage};
 use hub_core::port::{AcceptMode, Accepted, Consistency, HoldResolution, StoreError};
 use hub_core::transaction::{Refused, RequestedPhase, TransactionId};
 
 use super::accept::{Outcome, accept};
-use super::rate::{RateLimitDecision, check_rate_limits};
-use super::send::{Admission, CommitScope, Item};
-use crate::extract::{Caller, Trace};
 use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::submit;
-use crate::v1::transaction::{FoundTransaction, find as find_transaction};
+use crate::v1::transaction_lookup::{self, FoundTransaction};
 
 /// The reason shown for a message that could not join and is never delivered.
 const NOT_ATTACHED: &str = "not_attached";
 
-/// The sender of messages in a transaction, and its options.
-pub(crate) struct TransactionSender<'a> {
-    /// The node's components.
-    pub(crate) hub: &'a Hub,
-    /// The sender.
-    pub(crate) caller: &'a Caller,
-    /// The request's trace context.
-    pub(crate) trace: &'a Trace,
-    /// Whether targets may be unregistered.
-    pub(crate) allow_unregistered: bool,
-    /// The transaction; `None` if it has no id yet.
-    pub(crate) transaction: Option<TransactionId>,
-}
-
-impl TransactionSender<'_> {
-    /// Reads and validates the `messages` of a body, and adds errors in their fields to `errors`. The message at index `i`
-    /// has the key `{key}#{i}`, unless it brings its own.
-    pub(crate) async fn read(
-        &self,
-        texts: &[&str],
-        key: Option<&str>,
-        errors: &mut Vec<FieldError>,
-    ) -> Result<Vec<NewMessage>, Problem> {
-        if texts.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
-        let hub = self.hub;
-        let caller = self.caller;
-        let trace = self.trace;
-        let mut admission = Admission::new(hub, caller, trace, self.allow_unregistered)
-            .scope(CommitScope::Transaction(self.transaction));
-        let mut admitted = Vec::with_capacity(texts.len());
-        for (at, text) in texts.iter().enumerate() {
-            let key = key.map(|key| format!("{key}#{at}"));
-            admitted.push(admission.admit(Item { text, key }).await);
-        }
-        admission.admit_repeats(&mut admitted).await;
-        let mut messages = Vec::with_capacity(texts.len());
-        for (at, result) in admitted.into_iter().enumerate() {
-            match result {
-                Ok(message) => messages.push(message),
-                Err(problem) => {
-                    for error in problem.into_fields(&format!("/messages/{at}"))? {
-                        error.add_to(errors);
-                    }
-                }
-            }
-        }
-        Ok(messages)
-    }
-
-    /// Takes a permit for each message, or none at all.
-    pub(crate) async fn check_rate_limits(
-        &self,
-        messages: &[NewMessage],
-    ) -> Result<RateLimitDecision, Problem> {
-        let targets = messages.iter().map(|message| &message.target);
-        check_rate_limits(self.hub, self.caller, targets, true).await
-    }
-}
-
-/// Ties a message to a transaction. It is not delivered before the commit.
+/// Binds a message to a transaction. It is not delivered before the commit.
 pub(super) fn bind_to_transaction(message: &mut NewMessage, id: TransactionId) {
     message.hold = Some(HoldKind::Transaction(id));
     message.idempotency = message.idempotency.take().map(|key| scope_key_to_transaction(key, id));
@@ -97,8 +31,8 @@ pub(super) fn scope_key_to_transaction(key: IdempotencyKey, id: TransactionId) -
     IdempotencyKey { key: format!("{id}#{}", key.key), ..key }
 }
 
-/// Stores all messages or none, and adds them to the transaction. `asked` is the next step of the transaction.
-pub(crate) async fn join(
+/// Stores all messages or none, and adds them to the transaction. The transaction then takes `next_step`.
+pub(crate) async fn accept_and_attach(
     hub: &Hub,
     id: TransactionId,
     mut messages: Vec<NewMessage>,
@@ -112,7 +46,7 @@ pub(crate) async fn join(
     let mut refusals = Vec::new();
     for result in results {
         match result {
-            Ok(taken) => accepted.push(taken),
+            Ok(message) => accepted.push(message),
             Err(refusal) => refusals.push(refusal),
         }
     }
@@ -131,7 +65,7 @@ pub(crate) async fn join(
 
 /// Adds stored and held messages to their transaction. If it accepts no more messages, they are dropped. Messages that have
 /// joined before are accepted again, no matter how long ago the transaction ended.
-pub(super) async fn attach(
+pub(crate) async fn attach(
     hub: &Hub,
     id: TransactionId,
     accepted: &[Accepted],
@@ -145,7 +79,7 @@ pub(super) async fn attach(
         Ok(changed) => return FoundTransaction::from_change(changed),
         // The transaction has ended, and only the archive still has it.
         Err(Refusal::Transaction(Refused::Missing)) => {
-            let ended = find_transaction(hub, id, Consistency::Linearizable, deadline).await?;
+            let ended = transaction_lookup::find(hub, id, Consistency::Linearizable, deadline).await?;
             if messages.iter().all(|message| ended.transaction.messages.contains(message)) {
                 return Ok(ended);
             }
@@ -163,24 +97,24 @@ pub(super) async fn attach(
 }
 
 async fn drop_unattached(hub: &Hub, messages: Vec<MessageId>) {
-    let hold_ends =
+    let resolutions =
         messages.into_iter().map(|id| (id, HoldResolution::Drop { reason: NOT_ATTACHED })).collect();
     let deadline = hub.deadline();
-    if let Err(error) = hub.store_call(deadline, hub.transactions.end_hold(hold_ends, deadline)).await {
+    if let Err(error) = hub.store_call(deadline, hub.transactions.end_hold(resolutions, deadline)).await {
         tracing::debug!(%error, "messages that could not join are dropped later");
     }
 }
 
-/// Adds the accepted messages of a batch to their transactions. `ties` has the transaction of each message, if any.
-pub(super) async fn attach_accepted(
+/// Adds the accepted messages of a batch to their transactions. `transactions` has the transaction of each message, if any.
+pub(crate) async fn attach_accepted(
     hub: &Hub,
     transactions: &[Option<TransactionId>],
     outcomes: &mut [Outcome],
     deadline: Instant,
 ) {
     let mut joining: BTreeMap<TransactionId, Vec<Accepted>> = BTreeMap::new();
-    for (tie, outcome) in transactions.iter().zip(&*outcomes) {
-        if let (Some(id), Ok(accepted)) = (tie, outcome) {
+    for (transaction, outcome) in transactions.iter().zip(&*outcomes) {
+        if let (Some(id), Ok(accepted)) = (transaction, outcome) {
             joining.entry(*id).or_default().push(accepted.clone());
         }
     }
@@ -188,8 +122,10 @@ pub(super) async fn attach_accepted(
         joining.iter().map(async |(id, accepted)| (*id, attach(hub, *id, accepted, None, deadline).await));
     for (id, result) in join_all(attached).await {
         let Err(problem) = result else { continue };
-        for (tie, outcome) in transactions.iter().zip(&mut *outcomes) {
-            if let (true, Ok(accepted)) = (*tie == Some(id), &*outcome) {
+        for (transaction, outcome) in transactions.iter().zip(&mut *outcomes) {
+            if *transaction == Some(id)
+                && let Ok(accepted) = &*outcome
+            {
                 *outcome = Err(problem.clone().message_id(accepted.id));
             }
         }

@@ -12,9 +12,9 @@ use hub_core::transaction::{Refused, Status, Transaction, TransactionId};
 
 use crate::extract::Caller;
 use crate::hub::Hub;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeResult, set_revision_headers, unexpected_reply};
-use crate::v1::message::read_problem;
 
 /// Scopes for transactions: every call needs one of them.
 pub(super) const SCOPES: [Scope; 2] = [Scope::Transactions, Scope::ClusterAdmin];
@@ -33,7 +33,7 @@ pub(crate) struct FoundTransaction {
 
 impl FoundTransaction {
     /// The transaction that a change was answered with.
-    pub(crate) fn from_change(changed: ChangeResult) -> Result<Self, Problem> {
+    pub(super) fn from_change(changed: ChangeResult) -> Result<Self, Problem> {
         match changed.reply {
             Reply::Transaction(transaction) => Ok(Self {
                 transaction,
@@ -55,7 +55,7 @@ impl FoundTransaction {
 
 /// Looks in this node's state, then in a fresh one, then in the archive. Distinguishes an id that this cluster never issued
 /// from one whose record was deleted; without a quorum it does not guess.
-pub(crate) async fn find(
+pub(super) async fn find(
     hub: &Hub,
     id: TransactionId,
     consistency: Consistency,
@@ -136,7 +136,7 @@ pub(super) fn require_visible(
 
 /// Fails unless the caller may send messages in it. Whether it accepts more is decided when they join: a repeated request is
 /// told that its messages have joined, whatever has happened since.
-pub(crate) async fn may_send_in(
+pub(super) async fn may_send_in(
     hub: &Hub,
     caller: &Caller,
     id: TransactionId,

@@ -33,9 +33,9 @@ pub(crate) struct RateLimitDecision {
     limited_targets: BTreeMap<ServiceName, Duration>,
 }
 
-/// Takes a permit for every message; `targets` has the target of each. With `whole`, all are accepted or none. An error
-/// refuses all messages: the caller is over its limit or, with `whole`, one of the targets is.
-pub(super) async fn check_rate_limits<'a>(
+/// Takes a permit for every message; `targets` has the target of each. With `atomic`, all are accepted or none. An error
+/// refuses all messages: the caller is over its limit or, with `atomic`, one of the targets is.
+pub(crate) async fn check_rate_limits<'a>(
     hub: &Hub,
     caller: &Caller,
     targets: impl Iterator<Item = &'a ServiceName>,
@@ -51,7 +51,7 @@ pub(super) async fn check_rate_limits<'a>(
     }
     let total: u32 = counted.values().sum();
     let key = || Key::Caller(caller.0.subject.as_str().into());
-    let ask = LimitRequest {
+    let request = LimitRequest {
         caller: rates.caller.filter(|_| total > 0).map(|rate| demand(key(), rate, total)),
         targets: rates.target.map_or_else(Vec::new, |rate| {
             let each = counted.iter().map(|(name, permits)| (Key::Target((*name).clone()), *permits));
@@ -59,12 +59,12 @@ pub(super) async fn check_rate_limits<'a>(
         }),
         atomic,
     };
-    if ask.is_empty() {
+    if request.is_empty() {
         return Ok(RateLimitDecision::default());
     }
     // If a rate cannot be counted, messages are not refused for it.
-    match hub.cache.take_permits(&ask).await {
-        Ok(verdict) => decide(hub, &ask, &verdict),
+    match hub.cache.take_permits(&request).await {
+        Ok(decision) => decide(hub, &request, &decision),
         Err(error) => {
             tracing::warn!(%error, "rates are not limited");
             Ok(RateLimitDecision::default())
@@ -76,38 +76,38 @@ fn demand(key: Key, rate: Rate, permits: u32) -> PermitDemand {
     PermitDemand { key, rate, permits: permits.min(MAX_PERMITS) }
 }
 
-fn decide(hub: &Hub, ask: &LimitRequest, verdict: &LimitDecision) -> Result<RateLimitDecision, Problem> {
-    let headers = headers(ask, verdict);
-    if let (Some(demand), Some(ruling)) = (&ask.caller, &verdict.caller)
-        && ruling.outcome == LimitOutcome::Rejected
+fn decide(hub: &Hub, request: &LimitRequest, decision: &LimitDecision) -> Result<RateLimitDecision, Problem> {
+    let headers = headers(request, decision);
+    if let (Some(demand), Some(result)) = (&request.caller, &decision.caller)
+        && result.outcome == LimitOutcome::Rejected
     {
         hub.metrics.rate_limited(CALLER, demand.permits);
-        let detail = format!("this caller sends too fast: {}", describe_limit(demand.rate, ruling));
-        return Err(rate_limited(CALLER, detail, ruling.retry_after).headers(headers));
+        let detail = format!("this caller sends too fast: {}", describe_limit(demand.rate, result));
+        return Err(rate_limited(CALLER, detail, result.retry_after).headers(headers));
     }
     let mut limited_targets = BTreeMap::new();
-    for (demand, ruling) in ask.targets.iter().zip(&verdict.targets) {
+    for (demand, result) in request.targets.iter().zip(&decision.targets) {
         if let Key::Target(name) = &demand.key
-            && ruling.outcome == LimitOutcome::Rejected
+            && result.outcome == LimitOutcome::Rejected
         {
             hub.metrics.rate_limited(TARGET, demand.permits);
-            limited_targets.insert(name.clone(), ruling.retry_after);
+            limited_targets.insert(name.clone(), result.retry_after);
         }
     }
     // If all or none are accepted, the request has to wait for the slowest target.
-    let last = limited_targets.iter().max_by_key(|(_, wait)| **wait).filter(|_| ask.atomic);
+    let last = limited_targets.iter().max_by_key(|(_, wait)| **wait).filter(|_| request.atomic);
     match last {
         Some((name, wait)) => Err(target_limited(name, *wait).headers(headers)),
         None => Ok(RateLimitDecision { headers, limited_targets }),
     }
 }
 
-fn describe_limit(rate: Rate, ruling: &DemandResult) -> String {
+fn describe_limit(rate: Rate, result: &DemandResult) -> String {
     let quota = rate.burst();
     let window = ceil_seconds(rate.window());
     format!(
         "the whole cluster allows {quota} messages in {window} s, and this node has {} left",
-        ruling.remaining
+        result.remaining
     )
 }
 
@@ -123,7 +123,7 @@ fn rate_limited(policy: &'static str, detail: String, wait: Duration) -> Problem
 
 impl RateLimitDecision {
     /// The problem of a message whose target is over its limit.
-    pub(super) fn problem_for(&self, target: &ServiceName) -> Option<Problem> {
+    pub(crate) fn problem_for(&self, target: &ServiceName) -> Option<Problem> {
         self.limited_targets.get(target).map(|wait| target_limited(target, *wait))
     }
 
@@ -142,22 +142,22 @@ impl RateLimitDecision {
 /// Writes the limits in the form of the newest draft of the IETF's HTTPAPI group, in which each message counts as a request. A
 /// bucket of permits becomes a quota for the time that it takes to fill. Of several targets, only the one with the least left is
 /// shown.
-fn headers(ask: &LimitRequest, verdict: &LimitDecision) -> HeaderMap {
-    let caller = ask.caller.iter().zip(&verdict.caller).map(|pair| (CALLER, pair));
-    let scarcest = ask.targets.iter().zip(&verdict.targets).min_by_key(|(_, ruling)| ruling.remaining);
+fn headers(request: &LimitRequest, decision: &LimitDecision) -> HeaderMap {
+    let caller = request.caller.iter().zip(&decision.caller).map(|pair| (CALLER, pair));
+    let scarcest = request.targets.iter().zip(&decision.targets).min_by_key(|(_, result)| result.remaining);
     let mut policy = String::new();
     let mut limit = String::new();
-    for (name, (demand, ruling)) in caller.chain(scarcest.map(|pair| (TARGET, pair))) {
+    for (name, (demand, result)) in caller.chain(scarcest.map(|pair| (TARGET, pair))) {
         let comma = if policy.is_empty() { "" } else { ", " };
         let quota = demand.rate.burst();
         let window = ceil_seconds(demand.rate.window());
         let _ = write!(policy, "{comma}\"{name}\";q={quota};w={window}");
-        let more = if ruling.outcome == LimitOutcome::Rejected {
-            ruling.retry_after
+        let more = if result.outcome == LimitOutcome::Rejected {
+            result.retry_after
         } else {
-            next_permit_in(demand.rate, ruling.reset_after)
+            next_permit_in(demand.rate, result.reset_after)
         };
-        let _ = write!(limit, "{comma}\"{name}\";r={};t={}", ruling.remaining, ceil_seconds(more));
+        let _ = write!(limit, "{comma}\"{name}\";r={};t={}", result.remaining, ceil_seconds(more));
     }
     [(RATELIMIT_POLICY, policy), (RATELIMIT, limit)]
         .into_iter()

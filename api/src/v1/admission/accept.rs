@@ -3,6 +3,8 @@
 
 use std::time::Instant;
 
+use axum::http::{HeaderName, HeaderValue};
+use axum::response::Response;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use hub_core::error::code;
 use hub_core::id::MessageId;
@@ -12,14 +14,17 @@ use hub_core::port::{AcceptMode, Accepted, Consistency, StoreError};
 use crate::hub::Hub;
 use crate::problem::Problem;
 
+/// `Idempotent-Replayed`: an earlier request with the same key has done all of this.
+const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+
 /// How many messages of a repeated batch are read at a time.
 const CONCURRENT_READS: usize = 8;
 
 /// The outcome for one message.
-pub(super) type Outcome = Result<Accepted, Problem>;
+pub(crate) type Outcome = Result<Accepted, Problem>;
 
 /// Stores the messages, and returns the outcome of each, in order.
-pub(super) async fn accept(
+pub(crate) async fn accept(
     hub: &Hub,
     messages: Vec<NewMessage>,
     mode: AcceptMode,
@@ -29,7 +34,7 @@ pub(super) async fn accept(
     let results = hub.accept(messages, mode, deadline).await?;
     let repeated = results.iter().flatten().filter(|accepted| accepted.replayed);
     let statuses = statuses(hub, repeated.map(|accepted| accepted.id).collect(), deadline).await;
-    // Other messages of the request may be stored, so this is no refusal.
+    // Other messages of the request may be stored, so this is no rejection.
     let unread = |error| StoreError::Unknown(format!("a repeated message could not be read: {error}"));
     let mut statuses = statuses.map_err(unread)?.into_iter();
     let outcomes = results.into_iter().map(|result| {
@@ -39,12 +44,17 @@ pub(super) async fn accept(
         }
         match statuses.next().flatten() {
             Some(status) => Ok(Accepted { status, ..accepted }),
-            // With the answer `held`, the sender would commit its work for a message that may have been dropped.
+            // With the status `held`, the sender would commit its work for a message that may have been dropped.
             None if sender_decides => Err(deleted(accepted.id)),
             None => Ok(accepted),
         }
     });
     Ok(outcomes.collect())
+}
+
+/// Marks the response to a request that repeats an earlier one.
+pub(crate) fn mark_replayed(response: &mut Response) {
+    response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
 }
 
 /// The present state of each message; `None` if it has ended and was deleted.

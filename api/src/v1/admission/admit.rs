@@ -1,0 +1,300 @@
+//! Decides whether a message may enter the hub: checks its fields, its sender, its target and its transaction.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hub_core::control;
+use hub_core::error::{FieldError, code};
+use hub_core::id::ServiceName;
+use hub_core::message::{Draft, IdempotencyKey, NewMessage};
+use hub_core::port::ReadError;
+use hub_core::registry::Service;
+use hub_core::time::Timestamp;
+use hub_core::transaction::TransactionId;
+
+use super::attach::{bind_to_transaction, scope_key_to_transaction};
+use crate::extract::{Caller, Trace, fingerprint};
+use crate::hub::Hub;
+use crate::port_errors::read_problem;
+use crate::problem::Problem;
+use crate::v1::transaction_lookup::may_send_in;
+
+/// How long a fresh read of the registry may take, when this node does not know a target.
+const REGISTRY_READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Who decides whether the messages of a request are delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CommitScope {
+    /// Nobody, or the transaction that a message names.
+    Immediate,
+    /// Their sender: they wait for its decision.
+    Hold,
+    /// The transaction that the request is about; `None` if it has no id yet.
+    Transaction(Option<TransactionId>),
+}
+
+impl CommitScope {
+    /// Rejects fields of a message that contradict this.
+    fn check(self, draft: &mut Draft) {
+        let Draft { input, errors, .. } = draft;
+        // A `check` that could not be parsed is reported already, so it does not count as missing.
+        let has_check = input.check.is_some() || errors.iter().any(|error| error.pointer == "/check");
+        let mut reject = |pointer, detail| errors.push(FieldError::invalid(pointer, detail));
+        match self {
+            Self::Immediate if input.check.take().is_some() => {
+                reject("/check", "is allowed only with `?hold=true`");
+            }
+            Self::Hold if input.transaction_id.take().is_some() => {
+                reject("/transaction_id", "cannot be combined with `?hold=true`: use one or the other");
+            }
+            Self::Hold if !has_check => {
+                reject("/check", "is required with `?hold=true`: where to ask the sender for its decision");
+            }
+            Self::Transaction(_) if input.check.take().is_some() => {
+                reject("/check", "is not allowed in a transaction, which decides about its messages");
+            }
+            Self::Transaction(_) if input.transaction_id.take().is_some() => {
+                reject("/transaction_id", "is not allowed here: the request already names the transaction");
+            }
+            _ => {}
+        }
+    }
+}
+
+/// What all messages of one request share.
+pub(crate) struct Admission<'a> {
+    pub(crate) hub: &'a Hub,
+    pub(crate) caller: &'a Caller,
+    pub(crate) trace: &'a Trace,
+    pub(crate) scope: CommitScope,
+    /// Whether a target may be unregistered.
+    pub(crate) allow_unregistered: bool,
+    /// The time at which the messages are created.
+    pub(crate) now: Timestamp,
+    pub(crate) deadline: Instant,
+}
+
+/// What [`Admission::admit`] found.
+pub(crate) enum AdmissionResult {
+    /// The message may be stored. The store recognises it if it is a repeat.
+    New(NewMessage),
+    /// The message must not be stored.
+    Rejected(Problem),
+    /// The message may go on only if it repeats one that the store has.
+    PossibleRepeat(PossibleRepeat),
+}
+
+/// A message with an idempotency key that has expired, or that the registry does not allow. An earlier request may have sent it
+/// while it was valid. Its sender must then get the first response again.
+pub(crate) struct PossibleRepeat {
+    message: NewMessage,
+    /// The key under which the store would have the first message.
+    key: IdempotencyKey,
+    /// Why it cannot be accepted as a new message.
+    rejection: Problem,
+}
+
+/// The targets and transactions that a request has looked up, so that a batch does not ask the cluster for each message.
+pub(crate) struct LookupCache {
+    state: control::State,
+    /// The result of refreshing `state` after a target was missing. A request does that at most once.
+    refreshed: Option<Result<(), ReadError>>,
+    /// Whether the caller may send in each transaction.
+    transactions: BTreeMap<TransactionId, Result<(), Problem>>,
+}
+
+impl LookupCache {
+    pub(crate) fn new(hub: &Hub) -> Self {
+        Self { state: hub.view.current(), refreshed: None, transactions: BTreeMap::new() }
+    }
+}
+
+impl Admission<'_> {
+    /// Parses and checks one message. `key` is its idempotency key, unless it brings its own.
+    pub(crate) async fn admit(
+        &self,
+        text: &str,
+        key: Option<String>,
+        cache: &mut LookupCache,
+    ) -> AdmissionResult {
+        self.try_admit(text, key, cache).await.unwrap_or_else(AdmissionResult::Rejected)
+    }
+
+    /// [`Self::admit`], with every rejection as an `Err`.
+    async fn try_admit(
+        &self,
+        text: &str,
+        key: Option<String>,
+        cache: &mut LookupCache,
+    ) -> Result<AdmissionResult, Problem> {
+        // Check the fields, and that the caller may send as this sender.
+        let mut draft = Draft::parse(text).map_err(|error| not_json(text, error))?;
+        self.scope.check(&mut draft);
+        let key = draft.input.idempotency_key.clone().or(key);
+        let options = self.hub.options.get();
+        let entry = (self.hub.ids.message_id(self.now), self.now, options.max_age);
+        let (mut message, expired) = draft
+            .check_repeatable(&options.limits, entry, self.caller.0.service.as_ref())
+            .map_err(Problem::fields)?;
+        self.caller.require_sender(&message.sender)?;
+
+        // Check what may have changed since an earlier request: the time and the registry. Only a message with a key can be a
+        // repeat.
+        let rejection = match expired {
+            Some(expired) => Some(Problem::fields(vec![expired])),
+            None => match self.find_target(&message.target, cache).await? {
+                Some(target) => {
+                    if let Some(seconds) = target.delivery.max_age_s {
+                        message.too_old_at = message.due_at().plus(Duration::from_secs(seconds.into()));
+                    }
+                    let is_accepted = target.accepts(&message.message_type);
+                    (!is_accepted).then(|| type_rejected(&target, &message.message_type))
+                }
+                None if self.allow_unregistered => None,
+                None => Some(unknown_target(&message.target)),
+            },
+        };
+        if key.is_none()
+            && let Some(rejection) = rejection
+        {
+            return Err(rejection);
+        }
+
+        // Add what the request knows about the message.
+        message.traceparent = self.trace.parent.clone();
+        message.idempotency = key.map(|key| IdempotencyKey {
+            caller: self.caller.0.subject.clone(),
+            key,
+            fingerprint: fingerprint(text.as_bytes()),
+        });
+        if let Some(id) = message.transaction() {
+            self.check_transaction(id, cache).await?;
+            bind_to_transaction(&mut message, id);
+        }
+
+        let Some(rejection) = rejection else { return Ok(AdmissionResult::New(message)) };
+        match self.stored_key(&message) {
+            Some(key) => Ok(AdmissionResult::PossibleRepeat(PossibleRepeat { message, key, rejection })),
+            None => Err(rejection),
+        }
+    }
+
+    /// Asks the store whether the message is a repeat. Returns the message if so, and its rejection if not.
+    pub(crate) async fn require_repeat(&self, candidate: PossibleRepeat) -> Result<NewMessage, Problem> {
+        let repeats = self.find_repeats(std::slice::from_ref(&candidate.key)).await?;
+        if repeats.first() == Some(&true) { Ok(candidate.message) } else { Err(candidate.rejection) }
+    }
+
+    /// Admits several messages, and asks the store about all possible repeats in one call. The message at index `i` has the key
+    /// `{key}#{i}`, unless it brings its own.
+    pub(crate) async fn admit_all(
+        &self,
+        texts: &[&str],
+        key: Option<&str>,
+    ) -> Vec<Result<NewMessage, Problem>> {
+        let mut cache = LookupCache::new(self.hub);
+        let mut results = Vec::with_capacity(texts.len());
+        let mut candidate_keys = Vec::new();
+        for (index, text) in texts.iter().enumerate() {
+            let key = key.map(|key| format!("{key}#{index}"));
+            let result = self.admit(text, key, &mut cache).await;
+            if let AdmissionResult::PossibleRepeat(candidate) = &result {
+                candidate_keys.push(candidate.key.clone());
+            }
+            results.push(result);
+        }
+
+        let mut repeats = self.find_repeats(&candidate_keys).await.map(Vec::into_iter);
+        let resolved = results.into_iter().map(|result| match result {
+            AdmissionResult::New(message) => Ok(message),
+            AdmissionResult::Rejected(problem) => Err(problem),
+            AdmissionResult::PossibleRepeat(candidate) => {
+                let is_repeat = repeats.as_mut().map_err(|problem| problem.clone())?.next();
+                if is_repeat == Some(true) { Ok(candidate.message) } else { Err(candidate.rejection) }
+            }
+        });
+        resolved.collect()
+    }
+
+    /// Whether the store has a message for each key. After an error the messages may have been accepted, so their senders get
+    /// that error and not a rejection.
+    async fn find_repeats(&self, keys: &[IdempotencyKey]) -> Result<Vec<bool>, Problem> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let repeats = self.hub.store.find_repeats(keys, self.deadline);
+        self.hub.store_call(self.deadline, repeats).await.map_err(read_problem)
+    }
+
+    /// The key under which the store would have this message; `None` without a key, or while its transaction has no id.
+    fn stored_key(&self, message: &NewMessage) -> Option<IdempotencyKey> {
+        let key = message.idempotency.clone()?;
+        match self.scope {
+            CommitScope::Transaction(id) => id.map(|id| scope_key_to_transaction(key, id)),
+            CommitScope::Immediate | CommitScope::Hold => Some(key),
+        }
+    }
+
+    /// Fails unless the caller may send in this transaction.
+    async fn check_transaction(&self, id: TransactionId, cache: &mut LookupCache) -> Result<(), Problem> {
+        if let Some(result) = cache.transactions.get(&id) {
+            return result.clone();
+        }
+        let result = may_send_in(self.hub, self.caller, id, self.deadline).await;
+        cache.transactions.insert(id, result.clone());
+        result
+    }
+
+    /// The target's registration. If this node has none and the message needs one, it asks the cluster.
+    async fn find_target(
+        &self,
+        name: &ServiceName,
+        cache: &mut LookupCache,
+    ) -> Result<Option<Arc<Service>>, Problem> {
+        if let Some(service) = cache.state.services.get(name) {
+            return Ok(Some(Arc::clone(service)));
+        }
+        if self.allow_unregistered {
+            return Ok(None);
+        }
+        if cache.refreshed.is_none() {
+            // Leave time for the write: messages to known targets are accepted even without a leader.
+            let deadline = self.deadline.min(self.hub.clock.instant() + REGISTRY_READ_TIMEOUT);
+            let read = self.hub.read_control(true, deadline).await;
+            cache.refreshed = Some(read.map(|state| cache.state = state));
+        }
+        match &cache.refreshed {
+            Some(Err(error)) => Err(error.clone().into()),
+            _ => Ok(cache.state.services.get(name).cloned()),
+        }
+    }
+}
+
+fn unknown_target(name: &ServiceName) -> Problem {
+    Problem::new(code::UNKNOWN_TARGET, format!("no service {name} is registered"))
+}
+
+fn type_rejected(service: &Service, message_type: &str) -> Problem {
+    Problem::fields(vec![FieldError {
+        pointer: "/message_type".to_owned(),
+        code: code::TYPE_REFUSED,
+        detail: format!("{} does not take messages of type {message_type:?}", service.name),
+    }])
+}
+
+/// Malformed text, with line and column.
+fn not_json(text: &str, error: hub_core::json::JsonError) -> Problem {
+    match error {
+        hub_core::json::JsonError::Malformed { at } => {
+            let (line, column) = hub_core::json::line_and_column(text, at);
+            Problem::new(
+                code::NOT_JSON,
+                format!("the body is not well-formed JSON at line {line} column {column}"),
+            )
+        }
+        hub_core::json::JsonError::TooDeep { .. } => {
+            Problem::fields(vec![FieldError::invalid("", error.to_string())])
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! The steps that every new message passes, whether it comes alone, in a batch or with a transaction:
+//!
+//! 1. `admit` checks its fields, its sender and its target.
+//! 2. `rate_limit` takes a permit for it.
+//! 3. `accept` stores it.
+//! 4. `attach` adds it to its transaction, if it has one.
+
+mod accept;
+mod admit;
+mod attach;
+mod rate_limit;
+
+pub(super) use accept::{Outcome, accept, mark_replayed};
+pub(super) use admit::{Admission, AdmissionResult, CommitScope, LookupCache};
+pub(super) use attach::{accept_and_attach, attach, attach_accepted};
+pub(super) use rate_limit::{RateLimitDecision, check_rate_limits};
