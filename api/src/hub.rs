@@ -414,7 +414,7 @@ fn same_base_settings(before: &State, now: &State) -> bool {
 pub struct ShutdownNotice(CancellationToken);
 
 impl ShutdownNotice {
-    /// From now on, every HTTP/1 answer has `Connection: close`, so that clients open their next connection elsewhere.
+    /// From now on, every HTTP/1 response has `Connection: close`, so that clients open their next connection elsewhere.
     /// Pending watches are answered at once.
     pub fn announce(&self) {
         self.0.cancel();

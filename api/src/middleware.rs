@@ -54,7 +54,7 @@ pub(crate) fn with_middleware<S: Clone + Send + Sync + 'static>(
 /// How long a browser may remember the permissions.
 const CORS_MAX_AGE: Duration = Duration::from_secs(3_600);
 
-/// Allows pages of these origins to send any header, and to read every answer. They need a token of their own: cookies are never
+/// Allows pages of these origins to send any header, and to read every response. They need a token of their own: cookies are never
 /// allowed. `None` without origins.
 fn cors(origins: &[String]) -> Option<CorsLayer> {
     let origins: Vec<HeaderValue> = origins.iter().filter_map(|origin| origin.parse().ok()).collect();
@@ -68,7 +68,7 @@ fn cors(origins: &[String]) -> Option<CorsLayer> {
     })
 }
 
-/// Ignores that a client refuses uncompressed answers. Otherwise, the compression layer could replace any answer with "not
+/// Ignores that a client refuses uncompressed responses. Otherwise, the compression layer could replace any response with "not
 /// acceptable", even one that says that a message was accepted.
 fn allow_identity_encoding(mut request: Request) -> Request {
     if let Some(accepted) = request.headers().get(ACCEPT_ENCODING).and_then(strip_identity_exclusions) {
@@ -91,7 +91,7 @@ fn strip_identity_exclusions(value: &HeaderValue) -> Option<HeaderValue> {
     HeaderValue::from_str(&left.join(",")).ok()
 }
 
-/// Smaller answers fit into one packet, so compressing them gains nothing.
+/// Smaller responses fit into one packet, so compressing them gains nothing.
 const MIN_COMPRESSED_BYTES: u64 = 1_400;
 
 /// Compresses all but event streams, which must not wait for a full buffer, and backups, which are compressed already.
@@ -126,7 +126,7 @@ struct PageContext {
     /// The trace id of the request for the page. Problems on the page show it, so that people find the request in the log.
     id: Option<Arc<str>>,
     caller: CallerSlot,
-    /// The answers to its calls that were problems.
+    /// The responses to its calls that were problems.
     problems: Mutex<Vec<(StatusCode, Problem)>>,
 }
 
@@ -304,7 +304,7 @@ fn finish_response(hub: &Hub, context: &RequestContext, mut response: Response) 
     response
 }
 
-/// The problem for an error answer that the framework made without one.
+/// The problem for an error response that the framework made without one.
 fn framework_problem(response: &Response) -> Option<Problem> {
     let status = response.status();
     // Pages for people tell what is wrong in their own way.
@@ -328,7 +328,7 @@ fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("unknown")
 }
 
-/// Marks an answer whose `ETag` stays the same while other parts of it change: it is always shown whole.
+/// Marks a response whose `ETag` stays the same while other parts of it change: it is always shown whole.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SkipNotModified;
 

@@ -33,7 +33,7 @@ pub struct Options {
     pub transaction_timeout: Duration,
     /// Most open transactions at a time; requests above the limit get 429. Default 10,000.
     pub max_transactions: u64,
-    /// How long an answer waits for all participants to follow a decision; default 2 s.
+    /// How long a response waits for all participants to follow a decision; default 2 s.
     pub transaction_wait: Duration,
     /// Time for a request's body to arrive; default 10 s.
     pub body_timeout: Duration,

@@ -5,7 +5,7 @@ use utoipa::openapi::Required;
 use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::{Object, Type};
 
-/// `consistency`: how fresh the answer must be.
+/// `consistency`: how fresh the response must be.
 pub(crate) struct ConsistencyParam;
 
 /// `Hub-Reason`: why an operator makes a change.

@@ -1,4 +1,4 @@
-//! Problems (RFC 9457): the format of every answer that is not a success.
+//! Problems (RFC 9457): the format of every response that is not a success.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl From<&FieldError> for FieldProblem {
     }
 }
 
-/// An answer that is not a success. Handlers return it as a value; the outermost layer writes it, with the request's trace id
+/// A response that is not a success. Handlers return it as a value; the outermost layer writes it, with the request's trace id
 /// and path.
 #[derive(Clone, Debug)]
 pub struct Problem {
@@ -166,7 +166,7 @@ impl Problem {
         Self { code, detail, extensions: None }
     }
 
-    /// A fault of the hub itself. The answer gives no details: the cause is in the log.
+    /// A fault of the hub itself. The response gives no details: the cause is in the log.
     #[must_use]
     pub fn internal() -> Self {
         Self::new(code::INTERNAL, "the request failed inside message-hub; its log has the cause")
@@ -328,7 +328,7 @@ impl Problem {
         self
     }
 
-    /// Adds headers to the answer.
+    /// Adds headers to the response.
     #[must_use]
     pub fn headers(mut self, headers: HeaderMap) -> Self {
         if !headers.is_empty() {
@@ -386,7 +386,7 @@ impl Problem {
         }
     }
 
-    /// The whole answer.
+    /// The whole response.
     #[must_use]
     pub fn render(&self, trace_id: &str, instance: &str) -> Response {
         let bytes = serde_json::to_vec(&self.body(Some(trace_id), Some(instance))).unwrap_or_default();

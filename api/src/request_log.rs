@@ -38,7 +38,7 @@ pub(crate) struct CompletedRequest<'a> {
     pub(crate) status: StatusCode,
     pub(crate) problem: Option<&'a Problem>,
     pub(crate) elapsed: Duration,
-    /// Whether it is logged only at `debug`: a probe, which comes every second and has its result in the answer, or a call for a
+    /// Whether it is logged only at `debug`: a probe, which comes every second and has its result in the response, or a call for a
     /// page, whose own line says how it went.
     pub(crate) is_minor: bool,
 }

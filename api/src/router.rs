@@ -82,7 +82,7 @@ async fn read_form(State(hub): State<Arc<Hub>>, request: Request, next: Next) ->
     } else {
         read_priority_body(&hub, &headers, body).await?
     };
-    // The memory stays reserved until there is an answer.
+    // The memory stays reserved until there is a response.
     let request = Request::from_parts(parts, Body::from(form.bytes.clone()));
     Ok(next.run(request).await)
 }

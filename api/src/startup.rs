@@ -20,7 +20,7 @@ use crate::sse::{is_stream_request, retry_later_stream};
 
 /// How long clients should wait before a retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long the last answers may take once the node is up.
+/// How long the last responses may take once the node is up.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a connection may take to set up.

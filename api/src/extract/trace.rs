@@ -30,7 +30,7 @@ pub(crate) struct Trace {
     pub(crate) parent: Option<Arc<str>>,
     /// The request's span, if it is traced.
     pub(crate) span: Option<Arc<dyn Span>>,
-    /// The `X-Request-Id` of the answer: the sender's, or the trace id.
+    /// The `X-Request-Id` of the response: the sender's, or the trace id.
     pub(crate) request_id: HeaderValue,
 }
 
@@ -57,7 +57,7 @@ impl Trace {
         Self { id, parent, span, request_id: echo.unwrap_or_else(|| HeaderValue::from_static("")) }
     }
 
-    /// Records the answer in the span. A refusal does not count as a failure of the hub.
+    /// Records the response in the span. A refusal does not count as a failure of the hub.
     pub(crate) fn record_response(&self, status: StatusCode, problem: Option<&Problem>) {
         let Some(span) = &self.span else { return };
         span.set("http.response.status_code", i64::from(status.as_u16()).into());

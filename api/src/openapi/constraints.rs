@@ -1,7 +1,7 @@
 //! What generators of clients need and the handlers' types do not say: the values that a text can have, that bodies take no
 //! unknown fields, and that free objects take any.
 //!
-//! In requests the values are closed. In answers any other text is allowed, too, because later versions may add values.
+//! In requests the values are closed. In responses any other text is allowed, too, because later versions may add values.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The bodies of requests and answers. The first fails if its client stops sending halfway; the second tells its connection when
+//! The bodies of requests and responses. The first fails if its client stops sending halfway; the second tells its connection when
 //! it has ended. What a handler leaves unread of a request is read here.
 
 use std::pin::Pin;
@@ -49,7 +49,7 @@ pub(crate) async fn drain(mut body: impl HttpBody<Data = Bytes> + Unpin) {
             left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
         }
     };
-    // The answer follows even if the client is still sending.
+    // The response follows even if the client is still sending.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, all).await;
 }
 
@@ -119,7 +119,7 @@ impl Drop for IncomingBody {
     }
 }
 
-/// The body of an answer of unknown length. Its connection counts as busy until the body ends.
+/// The body of a response of unknown length. Its connection counts as busy until the body ends.
 pub(super) struct StreamingBody {
     pub(super) body: Body,
     pub(super) busy: Option<RequestGuard>,

@@ -231,7 +231,7 @@ impl TimeoutStream {
         }
     }
 
-    /// Replaces `output` if it is the library's own answer to a header that never became a request; `false` if it is not. The
+    /// Replaces `output` if it is the library's own response to a header that never became a request; `false` if it is not. The
     /// replacement is sent before all other output.
     fn replace_error_response(&mut self, output: &[u8]) -> bool {
         let begun = self.activity.requests_started.load(Ordering::Relaxed);
@@ -246,7 +246,7 @@ impl TimeoutStream {
         true
     }
 
-    /// Passes on the result of a write. Fails once a client that watches has taken nothing for too long: its answer would stay
+    /// Passes on the result of a write. Fails once a client that watches has taken nothing for too long: its response would stay
     /// in memory. It can come back and resume.
     fn with_write_timeout<T>(
         &mut self,

@@ -49,7 +49,7 @@ pub struct ServerOptions {
     pub header_timeout: Reloadable<Duration>,
     /// How long a connection without requests is kept. Default 75 s.
     pub idle_timeout: Duration,
-    /// How long a client that watches may take nothing of its answer. Default 30 s.
+    /// How long a client that watches may take nothing of its response. Default 30 s.
     pub write_timeout: Duration,
     /// How long requests in progress may take to end once the server stops. Default 20 s.
     pub drain_limit: Reloadable<Duration>,
@@ -290,7 +290,7 @@ impl Server {
         builder
             .http1()
             .timer(TokioTimer::new())
-            // Header and idle times are checked below HTTP, where an answer can still be written.
+            // Header and idle times are checked below HTTP, where a response can still be written.
             .header_read_timeout(None)
             .max_buf_size(self.options.max_header_bytes.max(8_192));
         builder

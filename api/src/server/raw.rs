@@ -4,7 +4,7 @@ use hub_core::error::{Code, code};
 
 use crate::problem::{PROBLEM_JSON, Problem};
 
-/// A complete HTTP/1.1 answer with a problem, after which the connection ends.
+/// A complete HTTP/1.1 response with a problem, after which the connection ends.
 pub(super) fn problem_response(problem: &Problem) -> Vec<u8> {
     let body = serde_json::to_vec(&problem.body(None, None)).unwrap_or_default();
     let status = problem.status();
@@ -17,7 +17,7 @@ pub(super) fn problem_response(problem: &Problem) -> Vec<u8> {
     [head.into_bytes(), body].concat()
 }
 
-/// Replaces the plain answers that the HTTP library gives to headers it cannot read; `None` for all other output. Our own answers
+/// Replaces the plain responses that the HTTP library gives to headers it cannot read; `None` for all other output. Our own responses
 /// can be recognized by the name of the node. With `first_line`, the header was still in its first line, so what was too large is
 /// the target.
 pub(super) fn replacement_for(output: &[u8], first_line: bool) -> Option<Vec<u8>> {

@@ -27,14 +27,14 @@ use crate::problem::Problem;
 
 /// `Hub-Revision`: the log index that was read or written.
 pub(crate) const HUB_REVISION: HeaderName = HeaderName::from_static("hub-revision");
-/// `Hub-Consistency`: `linearizable`, or `stale` for an answer that may lag, as lists of messages always may.
+/// `Hub-Consistency`: `linearizable`, or `stale` for a response that may lag, as lists of messages always may.
 pub(crate) const HUB_CONSISTENCY: HeaderName = HeaderName::from_static("hub-consistency");
 /// `Hub-Known-Leader`: the leader of `control`, as this node knows.
 pub(crate) const HUB_KNOWN_LEADER: HeaderName = HeaderName::from_static("hub-known-leader");
 
 /// Maximum length of an operator's name, and of a reason, in an audit record, in bytes.
 const MAX_AUDIT_TEXT_BYTES: usize = 200;
-/// How long an answer waits for the audit log.
+/// How long a response waits for the audit log.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The control state for a read, and how fresh it is.
@@ -57,7 +57,7 @@ impl ControlRead {
         self.state.services.get(name).cloned().ok_or_else(|| no_service(name))
     }
 
-    /// An answer with headers for the state that it was read from.
+    /// A response with headers for the state that it was read from.
     pub(crate) fn respond(&self, hub: &Hub, response: impl IntoResponse) -> Response {
         let mut response = response.into_response();
         set_revision_headers(hub, response.headers_mut(), self.state.revision, self.consistency);
@@ -65,7 +65,7 @@ impl ControlRead {
     }
 }
 
-/// Sets the headers for the state that an answer was read from.
+/// Sets the headers for the state that a response was read from.
 pub(crate) fn set_revision_headers(
     hub: &Hub,
     headers: &mut HeaderMap,

@@ -141,7 +141,7 @@ async fn replay(
         let replayed = hub.store_call(deadline, hub.store.replay(id, deadline)).await?;
         let instead = match replayed {
             DeadLetterOutcome::Conflict(status) if status.is_final() => {
-                // People who have lost the answer to their first replay must not deliver the message twice.
+                // People who have lost the response to their first replay must not deliver the message twice.
                 format!(
                     "an earlier replay may have done this, see `message-hub messages get {id}`; to deliver it once more, \
                      use `message-hub messages resend {id}`"

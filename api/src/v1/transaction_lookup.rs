@@ -45,7 +45,7 @@ impl FoundTransaction {
         }
     }
 
-    /// An answer with headers for the state that it was read from.
+    /// A response with headers for the state that it was read from.
     pub(super) fn respond(&self, hub: &Hub, response: impl IntoResponse) -> Response {
         let mut response = response.into_response();
         set_revision_headers(hub, response.headers_mut(), self.revision, self.consistency);

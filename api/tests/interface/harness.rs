@@ -1,4 +1,4 @@
-//! The interface over the fakes. Every answer is checked against the OpenAPI document.
+//! The interface over the fakes. Every response is checked against the OpenAPI document.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -248,7 +248,7 @@ impl Harness {
         Self { router: router(Arc::clone(&hub)), hub, fakes, verifier, options }
     }
 
-    /// Calls, and checks the answer against the document.
+    /// Calls, and checks the response against the document.
     pub async fn call(&self, call: Call) -> TestResponse {
         let method = call.method.clone();
         let path = call.path.clone();
@@ -257,7 +257,7 @@ impl Harness {
         answer
     }
 
-    /// Makes a call without checking the answer against the document.
+    /// Makes a call without checking the response against the document.
     pub async fn raw(&self, call: Call) -> TestResponse {
         let mut request = Request::builder().method(call.method).uri(&call.path).body(call.body).unwrap();
         *request.headers_mut() = call.headers;

@@ -90,7 +90,7 @@ async fn a_message_for_a_paused_service_shows_no_attempt_in_the_past() {
     assert_eq!(list["items"][0].get("retry_at"), None);
 }
 
-/// Lets every message be delivered, with an answer.
+/// Lets every message be delivered, with a response.
 fn deliver_all(harness: &Harness) {
     *harness.fakes.store.fate.lock() = Some(|record| {
         record.status = Status::Delivered;

@@ -30,7 +30,7 @@ fn pages(api: Router) -> Router {
     Router::new().route("/ui", get(show)).route("/ui/act", post(take))
 }
 
-/// The answer to a request over a connection of its own.
+/// The response to a request over a connection of its own.
 async fn raw_request(harness: &Harness, head: &str, body: &[u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,4 +1,4 @@
-//! Requests that are repeated after a lost answer, when their messages have moved on, or would be refused if they were new.
+//! Requests that are repeated after a lost response, when their messages have moved on, or would be refused if they were new.
 
 use std::sync::atomic::Ordering;
 

@@ -48,7 +48,7 @@ pub fn health(harness: &Harness, name: &str, health: Health) {
     harness.fakes.control.apply(RequestId(Uuid::nil()), Command::SetHealth(vec![change]));
 }
 
-/// Starts a watch, checks that it waits, runs `act`, and returns the answer.
+/// Starts a watch, checks that it waits, runs `act`, and returns the response.
 async fn while_waiting(harness: &Harness, query: &str, act: impl Future<Output = ()>) -> TestResponse {
     let call = watch(harness, query);
     tokio::pin!(call);
@@ -66,7 +66,7 @@ async fn a_watch_without_an_index_shows_what_is_there() {
     assert_eq!((names(&first), first.json()["index"].as_u64()), (vec!["stock".to_owned()], Some(1)));
     assert_eq!(first.header("hub-revision"), Some("1"));
     assert_eq!(first.header("hub-consistency"), Some("linearizable"));
-    // There has been a change since this index, so the answer comes at once.
+    // There has been a change since this index, so the response comes at once.
     assert_eq!(names(&watch(&harness, "?index=0").await), ["stock"]);
 }
 
@@ -297,7 +297,7 @@ async fn a_browser_comes_back_after_an_election_and_after_a_rush() {
         let stream = Call::get(WATCH).admin().header("accept", "text/event-stream");
         assert_eq!(harness.call(stream).await.expect(200).text(), "retry: 5000\n\n");
         harness.call(Call::get(WATCH).admin()).await.expect(503);
-        // Some clients accept streams with every request. An answer 200 would tell them that the message was taken.
+        // Some clients accept streams with every request. A response 200 would tell them that the message was taken.
         let send =
             Call::post("/api/v1/messages").admin().header("accept", "application/json, text/event-stream");
         let message = json!({"target_service": "stock", "message_type": "a", "content": {}});

@@ -127,7 +127,7 @@ impl RateLimitDecision {
         self.limited_targets.get(target).map(|wait| target_limited(target, *wait))
     }
 
-    /// Adds the remaining limits to the answer.
+    /// Adds the remaining limits to the response.
     pub(crate) fn add_headers(self, result: Result<Response, Problem>) -> Result<Response, Problem> {
         match result {
             Ok(mut response) => {

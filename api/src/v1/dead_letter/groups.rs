@@ -17,7 +17,7 @@ use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::message::{NAME, visible_to};
 
-/// Limit on the dead letters counted, which bounds the time an answer takes.
+/// Limit on the dead letters counted, which bounds the time a response takes.
 const MAX_COUNTED: u32 = 10_000;
 /// The value of `error` for dead letters without an error message.
 const NO_ERROR: &str = "none";

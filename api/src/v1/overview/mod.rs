@@ -138,13 +138,13 @@ async fn read_backlogs(hub: &Hub) -> Result<BacklogsAndWaits, StoreError> {
 }
 
 /// Whether the cluster would lose its majority with this node. The others are asked now, as for `cluster quorum`: the status
-/// still counts a node as live for seconds after its last answer.
+/// still counts a node as live for seconds after its last response.
 async fn is_fragile(hub: &Hub, cluster: &ClusterStatus) -> bool {
     is_fully_redundant(cluster)
         && hub.cluster.quorum_without(cluster.node_id).await.is_some_and(|quorum| !quorum.safe)
 }
 
-/// Names the messages that have paused their services with an answer 410.
+/// Names the messages that have paused their services with a response 410.
 async fn find_gone_culprits(hub: &Hub, findings: &mut [Finding]) {
     let gone = status_error_message(410);
     for finding in findings.iter_mut().filter(|finding| finding.is_gone()).take(MAX_RETRYING_SERVICES) {

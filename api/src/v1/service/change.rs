@@ -122,7 +122,7 @@ fn is_audited(hub: &Hub, change: &ChangeRequest, name: &ServiceName) -> bool {
     returns || (change.reason.is_some() && !change.caller.0.is_service(name))
 }
 
-/// Whether this is the answer to an earlier call with the same key, and the service or one of its instances was removed since.
+/// Whether this is the response to an earlier call with the same key, and the service or one of its instances was removed since.
 fn is_stale_replay(changed: &Result<ChangeResult, Problem>, instances: &[InstanceId]) -> bool {
     match changed.as_ref().map(|changed| &changed.reply) {
         Ok(Reply::Service { service, .. }) => instances.iter().any(|id| !service.instances.contains_key(id)),

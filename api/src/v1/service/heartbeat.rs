@@ -18,7 +18,7 @@ use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
 
-/// How long the answer to a registration waits for the leader, which remembers heartbeats. A new leader takes every instance as
+/// How long the response to a registration waits for the leader, which remembers heartbeats. A new leader takes every instance as
 /// just heard from.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -147,7 +147,7 @@ async fn wait_until_settled(hub: &Hub, id: MessageId, timeout: Duration) -> Resu
 /// Why not even a test may go to the service, as a sentence.
 fn blocker(name: &ServiceName, state: &control::State, now: Timestamp) -> Option<String> {
     let found = service_blocker(name, state, now)?;
-    // Nobody asked for the pause after an answer 410, and a test shows whether the service is back.
+    // Nobody asked for the pause after a response 410, and a test shows whether the service is back.
     let service = state.services.get(name);
     let pause = service.and_then(|service| service.pause.as_ref());
     let may_try = pause.is_some_and(|pause| pause.cause == PauseCause::Gone)

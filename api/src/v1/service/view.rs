@@ -1,4 +1,4 @@
-//! Services as the API shows them. Only the two answers that create a secret include one.
+//! Services as the API shows them. Only the two responses that create a secret include one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

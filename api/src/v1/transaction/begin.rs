@@ -228,7 +228,7 @@ async fn run(
     respond(hub, found, next_step, is_repeat).await
 }
 
-/// The answer to the request that began the transaction, or to its repeat.
+/// The response to the request that began the transaction, or to its repeat.
 async fn respond(
     hub: &Hub,
     mut found: FoundTransaction,
