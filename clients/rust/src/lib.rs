@@ -17,6 +17,13 @@ pub use client::Client;
 pub use cluster::{ClusterView, GroupView, NodeView, StandstillView, UpgradeView};
 pub use download::Download;
 pub use error::Error;
+pub use hub_types::id::MessageId;
+pub use hub_types::message::{
+    AcceptedView, AttemptView, MessagePage, MessageStatus, MessageView, WaitingFor,
+};
+pub use hub_types::message_input::{CheckInput, MessageInput};
+pub use hub_types::resend::ResendKind;
+pub use hub_types::time::Timestamp;
 pub use options::Options;
 pub use problem::{FieldProblem, Problem, VoteProblem};
 pub use transaction::{NewParticipant, NewTransaction, TRANSACTIONS};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hub_types::message::AttemptView;
 use serde::{Deserialize, Serialize};
 
 use super::{Priority, Status};
@@ -112,6 +113,22 @@ pub struct Attempt {
     pub error_class: Option<Arc<str>>,
     /// First KiB of the response body.
     pub response: Option<Arc<str>>,
+}
+
+impl From<&Attempt> for AttemptView {
+    fn from(attempt: &Attempt) -> Self {
+        Self {
+            number: attempt.number,
+            node: attempt.node.0,
+            instance: attempt.instance.as_ref().map(ToString::to_string),
+            started_at: attempt.started_at,
+            duration_ms: attempt.duration_ms,
+            outcome: attempt.outcome.as_str().into(),
+            http_status: attempt.http_status,
+            error_class: attempt.error_class.clone(),
+            response: attempt.response.clone(),
+        }
+    }
 }
 
 impl Attempt {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use hub_types::message::MessageStatus;
 use serde::{Deserialize, Serialize};
 
 /// The state of a message.
@@ -128,6 +129,22 @@ impl fmt::Display for Status {
     }
 }
 
+impl From<Status> for MessageStatus {
+    fn from(status: Status) -> Self {
+        match status {
+            Status::Held => Self::Held,
+            Status::Pending => Self::Pending,
+            Status::Delivering => Self::Delivering,
+            Status::Retrying => Self::Retrying,
+            Status::Delivered => Self::Delivered,
+            Status::Cancelled => Self::Cancelled,
+            Status::Expired => Self::Expired,
+            Status::DeadLetter => Self::DeadLetter,
+            Status::Discarded => Self::Discarded,
+        }
+    }
+}
+
 /// The text is not the name of a status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("is not a status")]
@@ -138,5 +155,20 @@ impl FromStr for Status {
 
     fn from_str(text: &str) -> Result<Self, UnknownStatus> {
         Self::ALL.into_iter().find(|status| status.as_str() == text).ok_or(UnknownStatus)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_status_keeps_its_name_in_responses() {
+        for status in Status::ALL {
+            let shown = MessageStatus::from(status);
+            assert_eq!(shown.as_str(), status.as_str());
+            assert_eq!(serde_json::to_value(&shown).unwrap(), status.as_str());
+            assert_eq!(serde_json::from_value::<MessageStatus>(status.as_str().into()).unwrap(), shown);
+        }
     }
 }

@@ -1,39 +1,14 @@
 //! Dates in text while the cluster's time is ahead of the calendar (see [`Moment`]). Stored and compared times stay in the
 //! cluster's time. Only text that people and other programs read or write is converted, wherever a date appears in it.
 
-use std::cell::Cell;
+use hub_types::time::with_calendar_offset;
 
-use super::{Moment, Timestamp};
-
-thread_local! {
-    /// The lead in milliseconds, for text that is written or read on this thread now.
-    static AHEAD: Cell<i64> = const { Cell::new(0) };
-}
-
-/// Restores the previous value, even if the work panics.
-struct OffsetGuard(i64);
-
-impl Drop for OffsetGuard {
-    fn drop(&mut self) {
-        AHEAD.set(self.0);
-    }
-}
+use super::Moment;
 
 /// While `work` runs, times are written as true dates, and dates that are read are converted to the cluster's time.
 pub fn with_dates<T>(now: Moment, work: impl FnOnce() -> T) -> T {
     let ahead = now.time.as_millis().saturating_sub(now.date.as_millis());
-    let _before = OffsetGuard(AHEAD.replace(ahead));
-    work()
-}
-
-/// The date to write for a time.
-pub(super) fn to_date(time: Timestamp) -> Timestamp {
-    Timestamp::from_millis(time.as_millis().saturating_sub(AHEAD.get()))
-}
-
-/// The time that a date stands for.
-pub(super) fn from_date(date: Timestamp) -> Timestamp {
-    Timestamp::from_millis(date.as_millis().saturating_add(AHEAD.get()))
+    with_calendar_offset(ahead, work)
 }
 
 #[cfg(test)]
@@ -41,6 +16,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::time::Timestamp;
 
     #[test]
     fn texts_hold_true_dates_only_while_the_work_runs() {

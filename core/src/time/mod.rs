@@ -3,9 +3,8 @@
 mod calendar;
 mod leader_clock;
 mod offset;
-mod timestamp;
 
 pub use calendar::with_dates;
+pub use hub_types::time::Timestamp;
 pub use leader_clock::{ClockSample, LeaderClock, SkewedClock};
 pub use offset::{CalendarOffset, Moment};
-pub use timestamp::Timestamp;

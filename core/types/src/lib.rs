@@ -6,5 +6,8 @@ pub mod backoff;
 pub mod error;
 pub mod hash;
 pub mod id;
+pub mod message;
 pub mod message_input;
 pub mod parse;
+pub mod resend;
+pub mod time;

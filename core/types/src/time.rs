@@ -1,12 +1,11 @@
 //! Points in time as the hub keeps them: whole milliseconds since the Unix epoch.
 
+use std::cell::Cell;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-use super::calendar;
 
 /// Milliseconds since 1970-01-01T00:00:00Z. RFC 3339 in text formats, an integer in binary ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,11 +49,42 @@ impl Timestamp {
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
+
+    /// The date to write for this time.
+    fn to_date(self) -> Self {
+        Self::from_millis(self.0.saturating_sub(AHEAD.get()))
+    }
+
+    /// The time that a date stands for.
+    fn from_date(date: Self) -> Self {
+        Self::from_millis(date.0.saturating_add(AHEAD.get()))
+    }
+}
+
+thread_local! {
+    /// How far times are ahead of the dates in text that this thread writes or reads, in milliseconds.
+    static AHEAD: Cell<i64> = const { Cell::new(0) };
+}
+
+/// Restores the previous value, even if the work panics.
+struct OffsetGuard(i64);
+
+impl Drop for OffsetGuard {
+    fn drop(&mut self) {
+        AHEAD.set(self.0);
+    }
+}
+
+/// While `work` runs, a time is `ahead_ms` later than the date that stands for it in text. Only nodes need this: a cluster's time
+/// can be ahead of the calendar.
+pub fn with_calendar_offset<T>(ahead_ms: i64, work: impl FnOnce() -> T) -> T {
+    let _before = OffsetGuard(AHEAD.replace(ahead_ms));
+    work()
 }
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match jiff::Timestamp::from_millisecond(calendar::to_date(*self).0) {
+        match jiff::Timestamp::from_millisecond(self.to_date().0) {
             Ok(time) => write!(f, "{time:.3}"),
             Err(_) => write!(f, "{}ms", self.0),
         }
@@ -66,7 +96,7 @@ impl FromStr for Timestamp {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let date = text.parse::<jiff::Timestamp>()?;
-        Ok(calendar::from_date(Self::from_millis(date.as_millisecond())))
+        Ok(Self::from_date(Self::from_millis(date.as_millisecond())))
     }
 }
 

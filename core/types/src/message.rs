@@ -1,0 +1,318 @@
+//! Messages as the API shows them. Nodes write these types, and clients read them.
+//!
+//! Content and metadata stay the JSON text that the sender wrote. Readers ignore the fields, and keep the words, that only a
+//! newer node knows. A new field must be optional, since older nodes do not send it.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::id::MessageId;
+use crate::time::Timestamp;
+
+/// A message with its current state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct MessageView<'a> {
+    /// Its id.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: MessageId,
+    /// Sending service.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub sender_service: Cow<'a, str>,
+    /// Target service.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub target_service: Cow<'a, str>,
+    /// Type of the message.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub message_type: Cow<'a, str>,
+    /// Unchanged, as sent.
+    #[cfg_attr(feature = "openapi", schema(value_type = Value))]
+    pub content: Cow<'a, RawValue>,
+    /// Unchanged, as sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
+    pub metadata: Option<Cow<'a, RawValue>>,
+    /// True if the token may not see what the message says: `content` and the answers to its attempts are null, and `metadata`
+    /// has only the `correlation_id`. A target does not see a message that is held, was dropped, or expired before any attempt.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub contents_hidden: bool,
+    /// Messages with higher priority go first.
+    pub priority: u8,
+    /// Its current state.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "delivered"))]
+    pub status: MessageStatus,
+    /// Retries since acceptance or the last replay.
+    pub retry_count: u32,
+    /// When it was accepted.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
+    pub created_at: Timestamp,
+    /// When it reached a final state, or became a dead letter.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime, required = true))]
+    pub processed_at: Option<Timestamp>,
+    /// Why the last attempt failed, or why the hub gave up.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required = true))]
+    pub error_message: Option<Cow<'a, str>>,
+    /// The time for which it was scheduled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub deliver_at: Option<Timestamp>,
+    /// No delivery attempt starts after this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub expires_at: Option<Timestamp>,
+    /// When the next attempt is due, which the target's circuit breaker may delay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub retry_at: Option<Timestamp>,
+    /// Why it is not tried before `retry_at`, unless that is its own schedule: `pause` (the target is paused),
+    /// `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or `hub_fault` (this node cannot call
+    /// them).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, example = "circuit_breaker"))]
+    pub held_back_by: Option<Cow<'static, str>>,
+    /// What it waits for. Left out of lists, and once the message has reached a final state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<WaitingFor>,
+    /// Retries that the sender allowed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_retries: Option<u8>,
+    /// Why it is a dead letter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, example = "exhausted"))]
+    pub reason: Option<Cow<'a, str>>,
+    /// When it became a dead letter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub dead_at: Option<Timestamp>,
+    /// All attempts, oldest first. Left out of lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempts: Option<Vec<AttemptView>>,
+}
+
+impl MessageView<'_> {
+    /// Whether the message is still to be delivered.
+    #[must_use]
+    pub const fn is_open(&self) -> bool {
+        use MessageStatus as S;
+        match self.status {
+            S::Held | S::Pending | S::Delivering | S::Retrying => true,
+            S::Delivered | S::Cancelled | S::Expired | S::DeadLetter | S::Discarded => false,
+            S::Unknown(_) => self.processed_at.is_none(),
+        }
+    }
+
+    /// The newest attempt. Messages in lists have none.
+    #[must_use]
+    pub fn last_attempt(&self) -> Option<&AttemptView> {
+        self.attempts.as_ref()?.last()
+    }
+}
+
+/// The state of a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MessageStatus {
+    /// Waits for the decision of its transaction, or of its sender.
+    Held,
+    /// Waits for its first attempt, or to become due.
+    Pending,
+    /// A node is delivering it.
+    Delivering,
+    /// At least one attempt failed; another follows.
+    Retrying,
+    /// The target accepted it.
+    Delivered,
+    /// Cancelled before it was delivered.
+    Cancelled,
+    /// Its `expires_at` passed first.
+    Expired,
+    /// Given up; can be replayed or discarded.
+    DeadLetter,
+    /// A dead letter that an operator discarded.
+    Discarded,
+    /// A state that only a newer node knows.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl MessageStatus {
+    /// Its name in JSON.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::Held => "held",
+            Self::Pending => "pending",
+            Self::Delivering => "delivering",
+            Self::Retrying => "retrying",
+            Self::Delivered => "delivered",
+            Self::Cancelled => "cancelled",
+            Self::Expired => "expired",
+            Self::DeadLetter => "dead_letter",
+            Self::Discarded => "discarded",
+            Self::Unknown(name) => name,
+        }
+    }
+}
+
+impl fmt::Display for MessageStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// One attempt to deliver.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AttemptView {
+    /// Counted from 1.
+    pub number: u32,
+    /// The node that made it.
+    pub node: u64,
+    /// The instance it went to.
+    #[cfg_attr(feature = "openapi", schema(required = true))]
+    pub instance: Option<String>,
+    /// When it started.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
+    pub started_at: Timestamp,
+    /// How long it took, in milliseconds.
+    pub duration_ms: u32,
+    /// `delivered`, `failed`, `rejected`, `not_sent`, `no_answer` or `hub_fault`.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "delivered"))]
+    pub outcome: Cow<'static, str>,
+    /// The HTTP status, if the target answered.
+    #[cfg_attr(feature = "openapi", schema(required = true))]
+    pub http_status: Option<u16>,
+    /// The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required = true))]
+    pub error_class: Option<Arc<str>>,
+    /// First KiB of the answer's body.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required = true))]
+    pub response: Option<Arc<str>>,
+}
+
+/// What a message waits for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct WaitingFor {
+    /// `answer` (an attempt is running), `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
+    /// `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
+    /// For a participant also `transactions_resume`.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "circuit_breaker"))]
+    pub reason: Cow<'static, str>,
+    /// When the wait ends by itself; absent if something has to happen first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub until: Option<Timestamp>,
+    /// The reason as a sentence.
+    pub explanation: String,
+    /// A command that ends the wait, or shows more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(example = "message-hub breakers reset character"))]
+    pub action: Option<String>,
+}
+
+impl WaitingFor {
+    /// A wait without an end or an action.
+    #[must_use]
+    pub fn new(reason: &'static str, explanation: impl Into<String>) -> Self {
+        Self { reason: reason.into(), until: None, explanation: explanation.into(), action: None }
+    }
+
+    /// Sets when the wait ends by itself.
+    #[must_use]
+    pub fn until(self, until: Option<Timestamp>) -> Self {
+        Self { until, ..self }
+    }
+
+    /// Sets the action to `message-hub` with these arguments.
+    #[must_use]
+    pub fn action(self, arguments: String) -> Self {
+        Self { action: Some(format!("message-hub {arguments}")), ..self }
+    }
+}
+
+/// A page of messages, newest first, without their attempts.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct MessagePage<'a> {
+    /// The messages.
+    pub items: Vec<MessageView<'a>>,
+    /// Where the next page starts; null at the end.
+    #[cfg_attr(feature = "openapi", schema(required = true))]
+    pub next_cursor: Option<String>,
+}
+
+/// A message that was accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AcceptedView {
+    /// Its id.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: MessageId,
+    /// Its state: `pending` or `held` for a new message, and the present one for a repeat.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "pending"))]
+    pub status: MessageStatus,
+    /// When it was accepted.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
+    pub created_at: Timestamp,
+    /// True when an earlier request with the same key had sent it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub replayed: bool,
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// A dead letter with every field, as version 0.2 writes it.
+    pub(crate) const DEAD_LETTER: &str = concat!(
+        r#"{"id":"019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10","sender_service":"shop","target_service":"stock","#,
+        r#""message_type":"order \"placed\"","content":{"z": 1.0,"a":12345678901234567890123},"#,
+        r#""metadata":{"z": 1e400,"correlation_id":"c"},"priority":7,"status":"dead_letter","retry_count":1,"#,
+        r#""created_at":"2026-11-23T08:00:00.000Z","processed_at":"2026-11-23T08:00:01.000Z","error_message":"422","#,
+        r#""deliver_at":"2026-11-23T08:00:00.500Z","expires_at":"2026-11-24T08:00:00.000Z","#,
+        r#""retry_at":"2026-11-23T08:00:02.000Z","held_back_by":"pause","#,
+        r#""waiting_for":{"reason":"replay","until":"2026-11-23T08:00:02.000Z","explanation":"e","action":"a"},"#,
+        r#""max_retries":3,"reason":"rejected","dead_at":"2026-11-23T08:00:01.000Z","#,
+        r#""attempts":[{"number":1,"node":2,"instance":"i","started_at":"2026-11-23T08:00:00.500Z","duration_ms":5,"#,
+        r#""outcome":"rejected","http_status":422,"error_class":null,"response":"no"}]}"#,
+    );
+
+    /// Only the fields that version 0.1 always writes.
+    const MINIMAL: &str = concat!(
+        r#"{"id":"019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10","sender_service":"shop","target_service":"stock","#,
+        r#""message_type":"t","content":null,"priority":4,"status":"pending","retry_count":0,"#,
+        r#""created_at":"2026-11-23T08:00:00.000Z","processed_at":null,"error_message":null}"#,
+    );
+
+    #[test]
+    fn messages_of_released_versions_are_written_as_they_were_read() {
+        for text in [DEAD_LETTER, MINIMAL] {
+            let text = format!(r#"{{"items":[{text}],"next_cursor":null}}"#);
+            let page: MessagePage<'_> = serde_json::from_str(&text).unwrap();
+            assert_eq!(serde_json::to_string(&page).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn fields_and_words_of_a_newer_node_are_tolerated() {
+        let read = |text: &str| {
+            let text = text.replace(r#""dead_letter""#, r#""parked","new":{"a":[1]}"#);
+            let text = text.replace(r#""pending""#, r#""parked""#);
+            let text = text.replace(r#""outcome":"rejected""#, r#""outcome":"deferred","new":1"#);
+            serde_json::from_str::<MessageView<'static>>(&text).unwrap()
+        };
+        let ended = read(DEAD_LETTER);
+        assert_eq!(ended.status, MessageStatus::Unknown("parked".to_owned()));
+        assert_eq!(serde_json::to_string(&ended.status).unwrap(), r#""parked""#);
+        assert_eq!(ended.last_attempt().unwrap().outcome, "deferred");
+        assert!(!ended.is_open());
+        assert!(read(MINIMAL).is_open());
+    }
+}
