@@ -129,7 +129,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::Show { id } => {
             let answer = client.send(Call::get(format!("/api/v1/dead-letters/{id}"))).await?;
-            messages::show(output, &answer.body)
+            messages::show(output, &answer)
         }
         Command::Replay(selection) => {
             let replay = |id| Call::post(format!("/api/v1/dead-letters/{id}/replay"));
@@ -217,9 +217,9 @@ mod tests {
     #[test]
     fn whoever_names_none_learns_how_to_choose() {
         for command in ["replay", "discard"] {
-            let told = arguments::<Args>(&[command]).unwrap_err().to_string();
+            let error = arguments::<Args>(&[command]).unwrap_err().to_string();
             for way in ["<IDS>...", "--service <SERVICE>", "--all"] {
-                assert!(told.contains(&format!("dead-letters {command} [OPTIONS] {way}")), "{told}");
+                assert!(error.contains(&format!("dead-letters {command} [OPTIONS] {way}")), "{error}");
             }
         }
     }

@@ -3,7 +3,6 @@
 mod allocator;
 mod arg_parsers;
 mod args;
-mod attempts;
 mod backup;
 mod bench;
 mod bench_compare;

@@ -91,11 +91,10 @@ impl Output {
     pub(crate) fn nested_list(self, body: &Bytes, list: &str, columns: &[Column]) -> Result<(), Failure> {
         let item: Value = serde_json::from_slice(body).map_err(|source| Error::Answer { source })?;
         let parts = item.pointer(list).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-        if parts.is_empty() {
-            return Ok(());
-        }
-        let rows = parts.iter().map(|part| row(part, columns));
-        print(format!("\n{}", table(columns.iter().map(|(title, _)| *title), rows)).as_bytes())
+        nested_table(
+            columns.iter().map(|(title, _)| *title),
+            parts.iter().map(|part| row(part, columns)).collect(),
+        )
     }
 
     /// Rows built by the caller. `document` holds the same data for the JSON formats.
@@ -118,6 +117,17 @@ impl Output {
         }
         print(body)
     }
+}
+
+/// Prints a table below an item, after an empty line; nothing if it has no rows.
+pub(crate) fn nested_table<'a>(
+    titles: impl IntoIterator<Item = &'a str>,
+    rows: Vec<Vec<String>>,
+) -> Result<(), Failure> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    print(format!("\n{}", table(titles, rows)).as_bytes())
 }
 
 /// Text from elsewhere on one line, without control characters.
@@ -220,13 +230,13 @@ pub(crate) fn print_failure(failure: &Failure) {
     print_with_remedy(failure, None);
 }
 
-/// Prints why a command failed, with a cure that suits this case. What remains is the exit code.
-pub(crate) fn cured(failure: &Failure, cure: &str) -> Failure {
-    print_with_remedy(failure, Some(cure));
+/// Prints why a command failed, with a remedy that suits this case. What remains is the exit code.
+pub(crate) fn report_with_remedy(failure: &Failure, remedy: &str) -> Failure {
+    print_with_remedy(failure, Some(remedy));
     Failure::Reported(failure.exit())
 }
 
-fn print_with_remedy(failure: &Failure, known: Option<&str>) {
+fn print_with_remedy(failure: &Failure, given: Option<&str>) {
     match failure {
         Failure::Reported(_) => {}
         Failure::Client(error) | Failure::Idempotent(error) | Failure::DefaultNode(error) => {
@@ -234,8 +244,8 @@ fn print_with_remedy(failure: &Failure, known: Option<&str>) {
             note(&format!("error: {message}"));
             if let (Failure::Idempotent(_), Error::Unknown { key, .. }) = (failure, error) {
                 note(&format!("cure: repeat the command with --idempotency-key {key}: it takes effect once"));
-            } else if let Some(cure) = known.or_else(|| cure(failure, error, &message)) {
-                note(&format!("cure: {cure}"));
+            } else if let Some(remedy) = given.or_else(|| remedy(failure, error, &message)) {
+                note(&format!("cure: {remedy}"));
             }
             if let Some(code) = error.problem().map(|problem| &problem.code).filter(|code| !code.is_empty()) {
                 note(&format!("see: message-hub explain {code}"));
@@ -248,7 +258,7 @@ fn print_with_remedy(failure: &Failure, known: Option<&str>) {
 }
 
 /// What to change on the command line.
-fn cure(failure: &Failure, error: &Error, message: &str) -> Option<&'static str> {
+fn remedy(failure: &Failure, error: &Error, message: &str) -> Option<&'static str> {
     // The first three texts are the TLS library's: for a private authority, for another one of the same name, and for an answer
     // without TLS.
     if message.contains("UnknownIssuer") || message.contains("BadSignature") {
@@ -304,24 +314,24 @@ mod tests {
         assert_eq!(lines, ["ERROR", "no forged  [2J31mrow"]);
     }
 
-    /// The cure for a node that did not answer.
-    fn cured(failure: fn(Error) -> Failure, last: &str) -> &'static str {
+    /// The remedy for a node that did not answer.
+    fn remedy_for(failure: fn(Error) -> Failure, last: &str) -> &'static str {
         let error = || Error::Unreachable { last: last.to_owned(), tried: 1 };
-        cure(&failure(error()), &error(), last).unwrap()
+        remedy(&failure(error()), &error(), last).unwrap()
     }
 
     #[test]
     fn whoever_trusts_the_wrong_authority_is_told_how_to_name_another() {
         for flaw in ["UnknownIssuer", "BadSignature"] {
             let last = format!("https://hub-1:8200/: invalid peer certificate: {flaw}");
-            assert!(cured(Failure::Client, &last).contains("--ca-file"), "{flaw}");
+            assert!(remedy_for(Failure::Client, &last).contains("--ca-file"), "{flaw}");
         }
     }
 
     #[test]
     fn other_addresses_do_not_help_a_command_that_means_the_first() {
-        assert!(cured(Failure::Client, "refused").contains("name other nodes"));
-        assert!(cured(Failure::DefaultNode, "refused").contains("give the node's id"));
+        assert!(remedy_for(Failure::Client, "refused").contains("name other nodes"));
+        assert!(remedy_for(Failure::DefaultNode, "refused").contains("give the node's id"));
     }
 
     #[test]

@@ -32,7 +32,11 @@ struct Service {
 pub(crate) async fn send_failure(client: &Client, target: &str, error: Error) -> Failure {
     let is_unknown = error.problem().is_some_and(|problem| problem.code == code::UNKNOWN_TARGET.to_string());
     let failure = Failure::Idempotent(error);
-    if is_unknown { output::cured(&failure, &remedy(target, service_names(client).await)) } else { failure }
+    if is_unknown {
+        output::report_with_remedy(&failure, &remedy(target, service_names(client).await))
+    } else {
+        failure
+    }
 }
 
 /// Checks the service by which a list was filtered if the list is empty: the name may be misspelt.

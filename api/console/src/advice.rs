@@ -1,7 +1,7 @@
 //! Explains a failed attempt to a reader who does not know the hub, and says what to do about it.
 
+use hub_types::message::{MessageStatus, MessageView};
 use serde::Serialize;
-use serde_json::Value;
 
 /// What helps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -31,20 +31,19 @@ pub(crate) struct Advice {
 }
 
 /// Explains the last attempt to deliver a message; `None` if there was none, or it succeeded.
-pub(crate) fn advise(message: &Value) -> Option<Advice> {
-    let target = message["target_service"].as_str()?;
-    let last = message["attempts"].as_array()?.last()?;
-    if last["outcome"] == "delivered" {
+pub(crate) fn advise(message: &MessageView<'_>) -> Option<Advice> {
+    let target = &message.target_service;
+    let last = message.last_attempt()?;
+    if last.outcome == "delivered" {
         return None;
     }
-    let (cause, step, cure) = match last["http_status"].as_u64() {
+    let (cause, step, cure) = match last.http_status {
         Some(status) => diagnose_status(status),
-        None => diagnose_error_class(last["error_class"].as_str()?)?,
+        None => diagnose_error_class(last.error_class.as_deref()?)?,
     };
-    let status =
-        last["http_status"].as_u64().map(|status| format!(" (it answered {status})")).unwrap_or_default();
+    let status = last.http_status.map(|status| format!(" (it answered {status})")).unwrap_or_default();
     // The hub does not try dead letters again.
-    let end = match (cure, message["status"] == "dead_letter") {
+    let end = match (cure, message.status == MessageStatus::DeadLetter) {
         (Remedy::Content, _) => "",
         (_, true) => " Then send the message again.",
         (_, false) => " The hub tries again by itself.",
@@ -53,14 +52,14 @@ pub(crate) fn advise(message: &Value) -> Option<Advice> {
         cause: format!("{target} {cause}{status}"),
         step: format!("{step}{end}"),
         cure,
-        instance: last["instance"].as_str().map(str::to_owned),
+        instance: last.instance.clone(),
     })
 }
 
 /// What the service did, what helps, and the action that the page offers.
 type Diagnosis = (&'static str, &'static str, Remedy);
 
-const fn diagnose_status(status: u64) -> Diagnosis {
+const fn diagnose_status(status: u16) -> Diagnosis {
     match status {
         401 | 403 => (
             "did not accept the hub's signature",
@@ -131,12 +130,19 @@ fn diagnose_error_class(class: &str) -> Option<Diagnosis> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::tests::{attempt, message};
+
+    fn advice(status: &str, attempts: Vec<Value>) -> Option<Advice> {
+        let mut message = message(status, "retry");
+        message["attempts"] = attempts.into_iter().map(attempt).collect();
+        advise(&serde_json::from_str(&message.to_string()).unwrap())
+    }
 
     fn cure(attempt: Value) -> Option<Remedy> {
-        advise(&json!({"target_service": "orders", "attempts": [attempt]})).map(|advice| advice.cure)
+        advice("retrying", vec![attempt]).map(|advice| advice.cure)
     }
 
     #[test]
@@ -157,15 +163,13 @@ mod tests {
         assert_eq!(unanswered("connect"), Some(Remedy::Address));
         assert_eq!(unanswered("timeout"), Some(Remedy::Service));
         assert_eq!(cure(json!({"outcome": "delivered", "http_status": 200})), None);
-        assert_eq!(advise(&json!({"target_service": "orders", "attempts": []})), None);
+        assert_eq!(advice("pending", Vec::new()), None);
     }
 
     #[test]
     fn nobody_waits_for_a_hub_that_has_given_up() {
-        let step = |status: &str, answer: u16| {
-            let attempts = [json!({"outcome": "failed", "http_status": answer})];
-            let message = json!({"target_service": "orders", "status": status, "attempts": attempts});
-            advise(&message).unwrap().step
+        let step = |status: &str, http_status: u16| {
+            advice(status, vec![json!({"outcome": "failed", "http_status": http_status})]).unwrap().step
         };
         assert_eq!(
             step("dead_letter", 503),

@@ -6,6 +6,7 @@ use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use bytes::Bytes;
 use http_body_util::BodyExt;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
@@ -23,6 +24,11 @@ impl Problem {
     pub(crate) fn new(status: StatusCode, title: &str, detail: &str) -> Self {
         Self { status, body: json!({"title": title, "detail": detail, "status": status.as_u16()}) }
     }
+
+    /// The API's response does not have the expected shape.
+    pub(crate) fn unreadable(error: &serde_json::Error) -> Self {
+        Self::new(StatusCode::BAD_GATEWAY, "The answer cannot be read", &error.to_string())
+    }
 }
 
 /// A successful answer.
@@ -33,6 +39,13 @@ pub(crate) struct ApiResponse {
     pub(crate) body: Value,
     /// Its body as it was sent.
     pub(crate) text: Bytes,
+}
+
+impl ApiResponse {
+    /// Its body as `T`.
+    pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+        serde_json::from_slice(&self.text).map_err(|error| Problem::unreadable(&error))
+    }
 }
 
 /// One call.

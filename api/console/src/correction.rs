@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use hub_types::message::MessageView;
+use hub_types::resend::ResendKind;
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-/// The fields that the new message takes over from the old one.
-const KEPT: [&str; 5] = ["sender_service", "target_service", "message_type", "metadata", "priority"];
+use crate::pretty::compact;
+
 /// Maximum number of fields. Content with more members is easier to edit as a whole.
 const MAX_FIELDS: usize = 12;
 
@@ -33,18 +35,22 @@ pub(crate) struct Field {
     pub(crate) value: String,
 }
 
-/// The form for a message whose content was sent as `content`.
-pub(crate) fn correction(message: &Value, content: &RawValue) -> Correction {
-    let kept: BTreeMap<_, _> =
-        KEPT.into_iter().map(|name| (name, &message[name])).filter(|(_, value)| !value.is_null()).collect();
-    let kept = serde_json::to_string(&kept).unwrap_or_default();
-    let with = |content: &str| format!("{},\"content\":{content}}}", kept.trim_end_matches('}'));
-    let fields = fields(content).unwrap_or_default();
+/// The form for a message; `None` if the person may not see its content.
+pub(crate) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>, serde_json::Error> {
+    let mut request = message.to_input(ResendKind::Corrected)?;
+    let Some(content) = request.content.take() else { return Ok(None) };
+    // The page shows the other members sorted by name, and the content last.
+    let others = serde_json::to_string(&request)?;
+    let others: BTreeMap<&str, &RawValue> = serde_json::from_str(&others)?;
+    let others: String =
+        others.iter().map(|(name, value)| format!("\"{name}\":{},", compact(value.get()))).collect();
+    let with_content = |content: &str| format!("{{{others}\"content\":{content}}}");
+    let fields = fields(&content).unwrap_or_default();
     let by_hand = match fields.is_empty() {
         true => "‹content›".to_owned(),
         false => format!("{{{}}}", fields.iter().map(Field::placeholder).collect::<Vec<_>>().join(",")),
     };
-    Correction { body: with(content.get()), by_hand: with(&by_hand), fields }
+    Ok(Some(Correction { body: with_content(&content), by_hand: with_content(&by_hand), fields }))
 }
 
 impl Field {
@@ -72,8 +78,8 @@ impl Field {
 }
 
 /// A field for each member, in their order; `None` if the content is not that simple.
-fn fields(content: &RawValue) -> Option<Vec<Field>> {
-    let members: BTreeMap<String, &RawValue> = serde_json::from_str(content.get()).ok()?;
+fn fields(content: &str) -> Option<Vec<Field>> {
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(content).ok()?;
     let mut members: Vec<_> = members.into_iter().collect();
     members.sort_by_key(|(_, raw)| raw.get().as_ptr());
     (members.len() <= MAX_FIELDS).then_some(())?;
@@ -82,13 +88,30 @@ fn fields(content: &RawValue) -> Option<Vec<Field>> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use std::borrow::Cow;
 
     use super::*;
+    use crate::tests::message;
+
+    fn raw(json: &str) -> Cow<'_, RawValue> {
+        Cow::Borrowed(serde_json::from_str(json).unwrap())
+    }
+
+    fn dead_letter(content: &str) -> MessageView<'_> {
+        let message = serde_json::from_str(&message("dead_letter", "replay").to_string()).unwrap();
+        MessageView { content: raw(content), ..message }
+    }
 
     fn made(content: &str) -> Correction {
-        let message = json!({"target_service": "orders", "priority": 4, "status": "dead_letter"});
-        correction(&message, &RawValue::from_string(content.to_owned()).unwrap())
+        correction(&dead_letter(content)).unwrap().unwrap()
+    }
+
+    #[test]
+    fn the_metadata_keeps_its_digits() {
+        let metadata = Some(raw(r#"{"z": 12345678901234567890123, "a": 1.0}"#));
+        let body = correction(&MessageView { metadata, ..dead_letter("null") }).unwrap().unwrap().body;
+        assert!(body.contains(r#""metadata":{"z":12345678901234567890123,"a":1.0},"#), "{body}");
+        assert!(body.ends_with(r#""target_service":"orders","content":null}"#), "{body}");
     }
 
     #[test]
@@ -99,7 +122,7 @@ mod tests {
         assert_eq!(kinds, [("order", "text", "A-1"), ("quantity", "number", "-4"), ("gift", "json", "true")]);
         assert_eq!(
             made.by_hand,
-            r#"{"priority":4,"target_service":"orders","content":{"order":"‹order›","quantity":‹quantity›,"gift":‹gift›}}"#
+            r#"{"message_type":"a","priority":4,"sender_service":"shop","target_service":"orders","content":{"order":"‹order›","quantity":‹quantity›,"gift":‹gift›}}"#
         );
     }
 

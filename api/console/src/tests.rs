@@ -15,13 +15,15 @@ use tower::ServiceExt;
 
 use crate::{Settings, pages};
 
-/// An API whose caller may do everything. It also answers `path`.
-fn api(path: &str, answer: Value) -> Router {
+const ID: &str = "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10";
+
+/// An API whose caller may do everything. It also responds to `path` with `body`.
+fn api(path: &str, body: Value) -> Router {
     let session = json!({
         "subject": "ada", "needs_token": false, "scopes": ["messages:admin", "breakers:admin", "cluster:admin"],
     });
-    let read = |answer: Value| get(move || async move { Json(answer) });
-    Router::new().route("/api/v1/session", read(session)).route(path, read(answer))
+    let read = |body: Value| get(move || async move { Json(body) });
+    Router::new().route("/api/v1/session", read(session)).route(path, read(body))
 }
 
 fn respond(api: Router, request: Request<Body>) -> Response {
@@ -38,11 +40,21 @@ fn page(api: Router, path: &str) -> String {
     text(respond(api, Request::get(path).body(Body::empty()).unwrap()))
 }
 
-fn message(status: &str, reason: &str) -> Value {
+pub(crate) fn message(status: &str, reason: &str) -> Value {
     json!({
-        "id": "1", "status": status, "sender_service": "shop", "target_service": "orders", "message_type": "a",
+        "id": ID, "status": status, "sender_service": "shop", "target_service": "orders", "message_type": "a",
+        "content": {}, "priority": 4, "retry_count": 0, "created_at": "2026-11-23T08:00:00Z",
         "waiting_for": {"reason": reason, "explanation": "it waits"},
     })
+}
+
+/// A first attempt with this result.
+pub(crate) fn attempt(mut result: Value) -> Value {
+    result["number"] = json!(1);
+    result["node"] = json!(1);
+    result["started_at"] = json!("2026-11-23T08:00:00Z");
+    result["duration_ms"] = json!(5);
+    result
 }
 
 #[test]
@@ -96,10 +108,8 @@ fn who_signs_in_after_sending_a_form_sees_a_page() {
 fn each_form_has_a_key_of_its_own() {
     let mut refused = message("dead_letter", "replay");
     refused["content"] = json!({"order": "A-1"});
-    refused["attempts"] = json!([{
-        "number": 1, "node": 1, "started_at": "2026-11-23T08:00:00Z", "duration_ms": 5, "outcome": "rejected", "http_status": 422,
-    }]);
-    let text = page(api("/api/v1/messages/1", refused), "/ui/messages/1");
+    refused["attempts"] = json!([attempt(json!({"outcome": "rejected", "http_status": 422}))]);
+    let text = page(api(&format!("/api/v1/messages/{ID}"), refused), &format!("/ui/messages/{ID}"));
     let keys: Vec<&str> = text.split(r#"name="key" value=""#).skip(1).map(|rest| &rest[..32]).collect();
     assert!(text.contains(">Correct and send<") && keys.len() > 2, "{text}");
     assert_eq!(keys.iter().collect::<BTreeSet<_>>().len(), keys.len(), "{keys:?}");
@@ -205,8 +215,9 @@ fn after_a_recovery_the_participants_of_transactions_start_first() {
         let api =
             api("/api/v1/transactions", list).route("/api/v1/cluster", get(|| async { Json(json!({})) }));
         let text = page(api, "/ui/transactions");
-        let told = format!("Transactions are paused after a {by}. Start their participants, then resume.");
-        assert!(text.contains(&told), "{text}");
+        let expected =
+            format!("Transactions are paused after a {by}. Start their participants, then resume.");
+        assert!(text.contains(&expected), "{text}");
     }
 }
 
@@ -251,11 +262,11 @@ fn a_service_that_the_hub_has_paused_can_be_tested() {
         "instances": [{"id": "a", "url": "http://orders.test", "health": "passing"}],
     });
     let mut refused = message("retrying", "service_resume");
-    refused["attempts"] = json!([{"outcome": "rejected", "http_status": 410}]);
+    refused["attempts"] = json!([attempt(json!({"outcome": "rejected", "http_status": 410}))]);
     let list = json!({"items": [refused.clone()]});
     let api = api("/api/v1/services/orders", service)
         .route("/api/v1/messages", get(move || async move { Json(list) }))
-        .route("/api/v1/messages/1", get(move || async move { Json(refused) }));
+        .route(&format!("/api/v1/messages/{ID}"), get(move || async move { Json(refused) }));
     let text = page(api, "/ui/services/orders");
     assert!(text.contains("its instance a has answered 410"), "{text}");
     assert!(text.contains(">Send a test message<") && text.contains(">Change the address…<"), "{text}");
@@ -281,14 +292,14 @@ fn a_service_shows_why_its_circuit_breaker_changed() {
         events.push(event(minute - 1, "open", "half_open", "probe_granted"));
     }
     events.push(opened);
-    let told = api("/api/v1/circuit-breakers/orders/events", json!({"items": events}));
-    let text = page(told, "/ui/services/orders");
+    let api_with_events = api("/api/v1/circuit-breakers/orders/events", json!({"items": events}));
+    let text = page(api_with_events, "/ui/services/orders");
     let (_, list) = text.split_once("<h2>Circuit breaker</h2>").unwrap();
     let (list, _) = list.split_once("</ol>").unwrap();
-    let told = ["Set to stay open", "works again", "and it failed", "as 2 nodes reported"];
+    let expected = ["Set to stay open", "works again", "and it failed", "as 2 nodes reported"];
     let entries: Vec<&str> = list.split("<li").skip(1).collect();
-    assert_eq!(entries.len(), told.len(), "{list}");
-    assert!(entries.iter().zip(told).all(|(entry, told)| entry.contains(told)), "{list}");
+    assert_eq!(entries.len(), expected.len(), "{list}");
+    assert!(entries.iter().zip(expected).all(|(entry, expected)| entry.contains(expected)), "{list}");
     assert!(entries[0].contains("bob: a new release") && entries[3].contains("08:10:00 UTC"), "{list}");
     assert!(!page(api("/api/v1/other", Value::Null), "/ui/services/orders").contains("Circuit breaker</h2>"));
 }
@@ -297,9 +308,9 @@ fn a_service_shows_why_its_circuit_breaker_changed() {
 fn a_message_offers_what_the_hub_allows() {
     let of = |message: Value, mode: &str| {
         let breaker = json!({"mode": mode, "actor": "bob"});
-        let api = api("/api/v1/messages/1", message)
+        let api = api(&format!("/api/v1/messages/{ID}"), message)
             .route("/api/v1/circuit-breakers/orders", get(move || async move { Json(breaker) }));
-        let text = page(api, "/ui/messages/1");
+        let text = page(api, &format!("/ui/messages/{ID}"));
         ["Cancel…", "Discard…", "Try now", "Let it decide again"]
             .map(|label| text.contains(&format!(">{label}<")))
     };
@@ -314,12 +325,12 @@ fn an_administrator_decides_about_a_message_whose_transaction_may_be_lost() {
         let mut held = message("held", "transaction");
         held["waiting_for"]["action"] = json!(action);
         let api = api_with_scopes(Some("shop"), &[scope])
-            .route("/api/v1/messages/1", get(move || async move { Json(held) }));
-        let text = page(api, "/ui/messages/1");
+            .route(&format!("/api/v1/messages/{ID}"), get(move || async move { Json(held) }));
+        let text = page(api, &format!("/ui/messages/{ID}"));
         assert!(text.contains("It waits."), "{text}");
         ["Confirm", "Discard…"].map(|label| text.contains(&format!(">{label}<")))
     };
-    let lost = "message-hub messages confirm 1";
+    let lost = &format!("message-hub messages confirm {ID}");
     assert_eq!(offered(lost, "messages:admin"), [true, true]);
     assert_eq!(offered(lost, "messages:send"), [false, false]);
     assert_eq!(offered("message-hub transactions show 2", "messages:admin"), [false, false]);

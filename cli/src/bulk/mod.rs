@@ -10,9 +10,8 @@ pub(crate) use jobs::Jobs;
 use std::io::IsTerminal as _;
 
 use hub_core::delivery::DeadReason;
-use message_hub_client::{Call, Client};
+use message_hub_client::{Call, Client, MessageView};
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::output::{self, Column, one_line};
 use crate::{Exit, Failure, Output, unregistered};
@@ -67,14 +66,14 @@ impl JobKind {
 struct Preview {
     matched: u64,
     more: bool,
-    newest: Vec<Value>,
+    newest: Vec<MessageView<'static>>,
 }
 
 impl Preview {
     /// How many there are, and a verb in the right number: `1 message matches`, `5 messages match`.
-    fn describe(&self, about: JobKind, [one, many]: [&str; 2]) -> String {
+    fn describe(&self, kind: JobKind, [one, many]: [&str; 2]) -> String {
         let verb = if self.matched == 1 && !self.more { one } else { many };
-        format!("{} {verb}", about.count(self.matched, self.more))
+        format!("{} {verb}", kind.count(self.matched, self.more))
     }
 }
 
@@ -92,10 +91,10 @@ const NEWEST: &[Column] = &[
 pub(crate) async fn run(
     client: &Client,
     output: Output,
-    about: JobKind,
+    kind: JobKind,
     request: JobRequest<'_>,
 ) -> Result<(), Failure> {
-    let job_call = |dry_run| Call::post(about.path()).json(request.body(about, dry_run).to_string());
+    let job_call = |dry_run| Call::post(kind.path()).json(request.body(kind, dry_run).to_string());
     let answer = client.send(job_call(true)).await?;
     let preview: Preview = answer.json()?;
     let matches_none = preview.matched == 0 && !preview.more;
@@ -106,51 +105,49 @@ pub(crate) async fn run(
         if !output.is_table() {
             return output.raw(&answer.body);
         }
-        output::note(&preview.describe(about, ["matches", "match"]));
-        warn_if_rejected(client, about, &request).await;
+        output::note(&preview.describe(kind, ["matches", "match"]));
+        warn_if_rejected(client, kind, &request).await;
         return output.nested_list(&answer.body, "/newest", NEWEST);
     }
     if matches_none {
         output::note("nothing matches, so there is nothing to do");
         return Ok(());
     }
-    warn_if_rejected(client, about, &request).await;
-    if !request.options.yes && !confirm(about, &request, &preview)? {
+    warn_if_rejected(client, kind, &request).await;
+    if !request.options.yes && !confirm(kind, &request, &preview)? {
         output::note("nothing was changed");
         return Err(Failure::Reported(Exit::Refused));
     }
     let job = client.send(job_call(false)).await?;
-    follow::follow(client, output, about, job).await
+    follow::follow(client, output, kind, job).await
 }
 
 /// Says how many of the dead letters to replay were refused by their target, which would refuse the same content again.
-async fn warn_if_rejected(client: &Client, about: JobKind, request: &JobRequest<'_>) {
+async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'_>) {
     let rejected = DeadReason::Rejected.as_str();
     if request.action != "replay" || request.extra_filter.1.is_some_and(|reason| reason != rejected) {
         return;
     }
     let refused = JobRequest { extra_filter: ("reason", Some(rejected)), ..*request };
-    let call = Call::post(about.path()).json(refused.body(about, true).to_string());
+    let call = Call::post(kind.path()).json(refused.body(kind, true).to_string());
     let Ok(preview) = client.send(call).await.and_then(|answer| answer.json::<Preview>()) else { return };
-    let newest = preview.newest.first().and_then(|message| message.pointer("/id")?.as_str());
-    if let Some(id) = newest {
+    if let Some(MessageView { id, .. }) = preview.newest.first() {
         output::note(&format!(
             "warning: {} refused by the target. Unless the target has changed, it refuses the same content again. To see how to \
              correct it: message-hub messages get {id}",
-            preview.describe(about, ["was", "were"])
+            preview.describe(kind, ["was", "were"])
         ));
     }
 }
 
 /// Describes the job, and asks whether it may begin.
-fn confirm(about: JobKind, request: &JobRequest<'_>, preview: &Preview) -> Result<bool, Failure> {
-    let what = about.count(preview.matched, preview.more);
+fn confirm(kind: JobKind, request: &JobRequest<'_>, preview: &Preview) -> Result<bool, Failure> {
+    let what = kind.count(preview.matched, preview.more);
     let rate = request.rate();
     output::note(&format!("{} {what}, at most {rate} a second. The newest:", request.action));
-    for message in &preview.newest {
-        let text = |pointer| message.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
-        let [id, to, kind, error] = ["/id", "/target_service", "/message_type", "/error_message"].map(text);
-        output::note(&one_line(&format!("{id}  {to}  {kind}  {error}")));
+    for MessageView { id, target_service, message_type, error_message, .. } in &preview.newest {
+        let error = error_message.as_deref().unwrap_or_default();
+        output::note(&one_line(&format!("{id}  {target_service}  {message_type}  {error}")));
     }
     if !std::io::stdin().is_terminal() {
         let cause = "there is no terminal to ask on: add --yes to skip the question";
@@ -168,11 +165,11 @@ mod tests {
         assert_eq!(JobKind::DeadLetters.count(1, false), "1 dead letter");
         assert_eq!(JobKind::Messages.count(0, false), "0 messages");
         assert_eq!(JobKind::DeadLetters.count(10_000, true), "more than 10000 dead letters");
-        let told = |matched, more| {
+        let describe = |matched, more| {
             Preview { matched, more, newest: Vec::new() }.describe(JobKind::DeadLetters, ["matches", "match"])
         };
-        assert_eq!(told(1, false), "1 dead letter matches");
-        assert_eq!(told(2, false), "2 dead letters match");
-        assert_eq!(told(1, true), "more than 1 dead letters match");
+        assert_eq!(describe(1, false), "1 dead letter matches");
+        assert_eq!(describe(2, false), "2 dead letters match");
+        assert_eq!(describe(1, true), "more than 1 dead letters match");
     }
 }

@@ -6,14 +6,15 @@ use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::time::Timestamp;
-use message_hub_client::{Answer, Call, Client, push_query};
-use serde::Deserialize;
+use message_hub_client::{AcceptedView, Answer, Call, Client, MessageView, push_query};
+use serde_json::Value;
 
 use super::args::ClientArgs;
 use super::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest, Jobs};
 use super::output::Column;
-use super::{Failure, Output, attempts, completers, note, time_args, unregistered};
+use super::{Failure, Output, completers, note, time_args, unregistered};
 
+mod attempts;
 mod batches;
 mod correction;
 mod csv_reader;
@@ -95,8 +96,8 @@ impl Cancel {
         let filter = &self.choice;
         let options = &self.options;
         let reason = self.reason.as_deref();
-        let asked = JobRequest { action: "cancel", filter, extra_filter, options, reason };
-        bulk::run(client, output, JobKind::Messages, asked).await
+        let request = JobRequest { action: "cancel", filter, extra_filter, options, reason };
+        bulk::run(client, output, JobKind::Messages, request).await
     }
 }
 
@@ -190,7 +191,7 @@ const LIST: &[Column] = &[
 ];
 
 /// The lines of one message.
-pub(super) const ITEM: &[Column] = &[
+const ITEM: &[Column] = &[
     ("id", "/id"),
     ("status", "/status"),
     ("from", "/sender_service"),
@@ -220,7 +221,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Send(message) => send::run(&client, output, &message, args.client.token()?.as_ref()).await,
         Command::Get { id } => {
             let answer = client.send(Call::get(format!("/api/v1/messages/{id}"))).await?;
-            show(output, &answer.body)
+            show(output, &answer)
         }
         Command::List(filter) => {
             let answer = client.send(Call::get(list_path(&filter))).await?;
@@ -239,13 +240,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
 /// Shows a message that was just accepted, and how to see what becomes of it.
 fn show_accepted(output: Output, answer: &Answer) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct Accepted {
-        id: MessageId,
-    }
     output.item(&answer.body, &[("id", "/id"), ("status", "/status"), ("created", "/created_at")])?;
     if output.is_table() {
-        let Accepted { id } = answer.json()?;
+        let AcceptedView { id, .. } = answer.json()?;
         note(&format!("to see what becomes of it: message-hub messages get {id}"));
     }
     Ok(())
@@ -257,13 +254,20 @@ async fn resolve_held(client: &Client, output: Output, id: MessageId, how: &str)
     output.item(&answer.body, &[("id", "/id"), ("status", "/status")])
 }
 
-/// A message with its attempts.
-pub(super) fn show(output: Output, body: &bytes::Bytes) -> Result<(), Failure> {
+/// Shows a message with its attempts. The JSON formats print the node's own text, with all that a newer node adds.
+pub(super) fn show(output: Output, answer: &Answer) -> Result<(), Failure> {
     if !output.is_table() {
-        return output.item(body, ITEM);
+        return output.raw(&answer.body);
     }
-    output.item(&correction::with_correction_command(body)?, ITEM)?;
-    attempts::show(output, body)
+    let message: MessageView<'_> = answer.json()?;
+    let mut document: Value = answer.json()?;
+    if let Some(action) = document.pointer_mut("/waiting_for/action")
+        && let Some(command) = correction::command(&message)?
+    {
+        *action = command.into();
+    }
+    output.item(&document.to_string().into(), ITEM)?;
+    attempts::show(message.attempts.as_deref().unwrap_or_default())
 }
 
 fn list_path(list: &List) -> String {
@@ -297,15 +301,15 @@ mod tests {
         assert!(parse(&["send", "--target", "a", "--type", "t"]).is_err(), "no content");
         assert!(parse(&["send", "--file", "a.csv"]).is_ok(), "the file has it");
         for command in ["get", "watch", "confirm", "discard", "cancel", "resend"] {
-            let told = parse(&[command, "ID"]).unwrap_err().to_string();
-            assert!(told.contains("an id is a UUID, as `message-hub messages send` prints it"), "{told}");
+            let error = parse(&[command, "ID"]).unwrap_err().to_string();
+            assert!(error.contains("an id is a UUID, as `message-hub messages send` prints it"), "{error}");
         }
         let id = "00000000-0001-7000-8000-000000000001";
         for command in ["cancel", "resend"] {
             assert!(parse(&[command, id]).is_ok() && parse(&[command, "--target", "a", "-y"]).is_ok());
             assert!(parse(&[command, id, "--target", "a"]).is_err());
-            let told = parse(&[command]).unwrap_err().to_string();
-            assert!(told.contains(&format!("messages {command} [OPTIONS] --service <SERVICE>")), "{told}");
+            let error = parse(&[command]).unwrap_err().to_string();
+            assert!(error.contains(&format!("messages {command} [OPTIONS] --service <SERVICE>")), "{error}");
         }
     }
 

@@ -1,19 +1,11 @@
 //! `messages resend`: sends messages that have ended again, as new ones.
 
-use std::collections::BTreeMap;
-
 use hub_core::id::MessageId;
-use hub_core::message::Status;
-use message_hub_client::{Answer, Call, Client};
-use serde::{Deserialize, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
+use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, ResendKind};
 
 use super::show_accepted;
 use crate::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest};
 use crate::{Exit, Failure, Output, output, unregistered};
-
-/// The entry of the metadata that names the first message.
-const RESENT_FROM: &str = "resent_from";
 
 /// Send a message that has ended again, or all that match, as new ones with the same content.
 #[derive(Debug, clap::Args)]
@@ -42,24 +34,6 @@ pub(super) struct Resend {
     options: JobOptions,
 }
 
-/// The fields that the new message copies.
-#[derive(Deserialize, Serialize)]
-struct Message {
-    #[serde(skip_serializing)]
-    status: Status,
-    #[serde(default, skip_serializing)]
-    contents_hidden: bool,
-    sender_service: String,
-    target_service: String,
-    message_type: String,
-    content: Box<RawValue>,
-    #[serde(default)]
-    metadata: BTreeMap<String, Box<RawValue>>,
-    priority: u8,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    max_retries: Option<u8>,
-}
-
 impl Resend {
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), Failure> {
         let Some(id) = self.id else {
@@ -67,17 +41,17 @@ impl Resend {
             let filter = &self.choice;
             let options = &self.options;
             let reason = self.reason.as_deref();
-            let asked = JobRequest { action: "resend", filter, extra_filter, options, reason };
-            return bulk::run(client, output, JobKind::Messages, asked).await;
+            let request = JobRequest { action: "resend", filter, extra_filter, options, reason };
+            return bulk::run(client, output, JobKind::Messages, request).await;
         };
-        let answer = client.send(Call::get(format!("/api/v1/messages/{id}"))).await?;
-        let mut message = read(&answer)?;
-        if let Some(reason) = why_not_resendable(id, message.status, message.contents_hidden) {
+        let message: MessageView<'_> =
+            client.send(Call::get(format!("/api/v1/messages/{id}"))).await?.json()?;
+        if let Some(reason) = why_not_resendable(id, &message.status, message.contents_hidden) {
             output::note(&format!("error: {reason}"));
             return Err(Failure::Reported(Exit::Refused));
         }
-        message.metadata.insert(RESENT_FROM.to_owned(), to_raw_value(&id).map_err(Failure::failed)?);
-        let body = serde_json::to_string(&message).map_err(Failure::failed)?;
+        let request = message.to_input(ResendKind::Unchanged).map_err(|source| Error::Answer { source })?;
+        let body = serde_json::to_string(&request).map_err(Failure::failed)?;
         let call = Call::post("/api/v1/messages").json(body).key(self.idempotency_key);
         match client.send(call).await {
             Ok(answer) => show_accepted(output, &answer),
@@ -86,23 +60,23 @@ impl Resend {
     }
 }
 
-fn read(answer: &Answer) -> Result<Message, Failure> {
-    Ok(answer.json()?)
-}
-
 /// Why a message is not sent again, and what to do instead.
-fn why_not_resendable(id: MessageId, status: Status, contents_hidden: bool) -> Option<String> {
+fn why_not_resendable(id: MessageId, status: &MessageStatus, contents_hidden: bool) -> Option<String> {
+    use MessageStatus as S;
     match status {
-        Status::Delivered | Status::Cancelled | Status::Discarded | Status::Expired => contents_hidden.then(|| {
+        S::Delivered | S::Cancelled | S::Discarded | S::Expired => contents_hidden.then(|| {
             "the token may not read the message's content. Use its sender's token with messages:read, or one with \
              messages:admin"
                 .to_owned()
         }),
-        Status::DeadLetter => Some(format!(
+        S::DeadLetter => Some(format!(
             "the message is a dead letter. Send it again with its own id: message-hub dead-letters replay {id}"
         )),
-        Status::Held | Status::Pending | Status::Delivering | Status::Retrying => Some(format!(
+        S::Held | S::Pending | S::Delivering | S::Retrying => Some(format!(
             "the message is {status}: the hub still has it. To see what it waits for: message-hub messages get {id}"
+        )),
+        S::Unknown(_) => Some(format!(
+            "the message is {status}, which this version does not know. Use a message-hub as new as the cluster's"
         )),
     }
 }
@@ -114,11 +88,15 @@ mod tests {
     #[test]
     fn only_what_has_ended_is_sent_again() {
         let id: MessageId = "00000000-0001-7000-8000-000000000001".parse().unwrap();
-        assert_eq!(why_not_resendable(id, Status::Delivered, false), None);
-        assert!(why_not_resendable(id, Status::Cancelled, true).unwrap().contains("may not read"));
+        assert_eq!(why_not_resendable(id, &MessageStatus::Delivered, false), None);
+        assert!(why_not_resendable(id, &MessageStatus::Cancelled, true).unwrap().contains("may not read"));
         assert!(
-            why_not_resendable(id, Status::DeadLetter, false).unwrap().ends_with(&format!("replay {id}"))
+            why_not_resendable(id, &MessageStatus::DeadLetter, false)
+                .unwrap()
+                .ends_with(&format!("replay {id}"))
         );
-        assert!(why_not_resendable(id, Status::Pending, false).unwrap().contains("pending"));
+        assert!(why_not_resendable(id, &MessageStatus::Pending, false).unwrap().contains("pending"));
+        let unknown = MessageStatus::Unknown("parked".to_owned());
+        assert!(why_not_resendable(id, &unknown, false).unwrap().contains("parked"));
     }
 }

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use message_hub_client::{Call, Client, push_query};
+use message_hub_client::{Call, Client, MessageInput, push_query};
 use secrecy::SecretString;
-use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::prepare::MessagePreparer;
@@ -76,32 +75,6 @@ and columns such as content.name make an object of texts.\n\nIf it stops halfway
 hours: no message is sent twice. To send a file again on purpose, choose a new --idempotency-key. Exit code 6 if some \
 messages were refused.";
 
-#[derive(Serialize)]
-struct Body<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sender_service: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    target_service: Option<&'a ServiceName>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    message_type: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    content: Option<&'a RawValue>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    metadata: Option<&'a RawValue>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    priority: Option<u8>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    delay_seconds: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    deliver_at: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ttl_seconds: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires_at: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    max_retries: Option<u8>,
-}
-
 pub(super) async fn run(
     client: &Client,
     output: Output,
@@ -154,25 +127,23 @@ fn defaults(message: &Send, subject: Option<String>) -> Result<BTreeMap<String, 
 }
 
 fn body(message: &Send, subject: Option<String>) -> Result<String, Failure> {
-    let sender = message.sender.as_ref().map(ToString::to_string).or(subject);
-    let json =
-        |name: &str, text: &Option<String>| text.as_deref().map(|text| json_text(name, text)).transpose();
-    let content = json("--content", &message.content)?;
-    let metadata = json("--metadata", &message.metadata)?;
-    let body = Body {
-        sender_service: sender.as_deref(),
-        target_service: message.target.as_ref(),
-        message_type: message.message_type.as_deref(),
-        content: content.as_deref(),
-        metadata: metadata.as_deref(),
-        priority: message.priority,
-        delay_seconds: message.delay,
-        deliver_at: message.deliver_at,
-        ttl_seconds: message.ttl,
-        expires_at: message.expires_at,
-        max_retries: message.max_retries,
+    let content = message.content.as_deref().map(|text| json_text("--content", text)).transpose()?;
+    let metadata = message.metadata.as_deref().map(|text| json_text("--metadata", text)).transpose()?;
+    let input = MessageInput {
+        sender_service: message.sender.as_ref().map(ToString::to_string).or(subject),
+        target_service: message.target.as_ref().map(ToString::to_string),
+        message_type: message.message_type.clone(),
+        content: content.map(|json| json.get().into()),
+        metadata: metadata.map(|json| json.get().into()),
+        priority: message.priority.map(i64::from),
+        delay_seconds: message.delay.map(i64::try_from).transpose().map_err(Failure::failed)?,
+        deliver_at: message.deliver_at.map(|time| time.to_string()),
+        ttl_seconds: message.ttl.map(i64::try_from).transpose().map_err(Failure::failed)?,
+        expires_at: message.expires_at.map(|time| time.to_string()),
+        max_retries: message.max_retries.map(i64::from),
+        ..MessageInput::default()
     };
-    serde_json::to_string(&body).map_err(Failure::failed)
+    serde_json::to_string(&input).map_err(Failure::failed)
 }
 
 #[cfg(test)]

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use hub_core::backoff::Backoff;
 use hub_core::id::MessageId;
-use hub_core::message::Status;
 use hub_core::time::Timestamp;
-use message_hub_client::{Call, Client, Error, push_query};
+use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, push_query};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -41,69 +40,34 @@ pub(super) struct Watch {
     filter: Filter,
 }
 
+/// A page whose messages keep the node's text, which the JSON formats print.
 #[derive(Deserialize)]
-struct Page {
+struct RawPage {
     items: Vec<Box<RawValue>>,
     #[serde(default)]
     next_cursor: Option<String>,
 }
 
-/// The fields of a message that a line shows.
-#[derive(Deserialize)]
-struct Message {
-    id: MessageId,
-    status: Status,
-    #[serde(default)]
+/// What is compared to find out whether a message has changed.
+#[derive(Clone, PartialEq, Eq)]
+struct State {
+    status: MessageStatus,
     retry_count: u32,
-    target_service: String,
-    message_type: String,
-    #[serde(default)]
-    error_message: Option<String>,
-    created_at: Timestamp,
-    #[serde(default)]
-    processed_at: Option<Timestamp>,
-    /// Lists leave them out.
-    #[serde(default)]
-    attempts: Vec<Attempt>,
+    is_open: bool,
 }
 
-#[derive(Deserialize)]
-struct Attempt {
-    started_at: Timestamp,
-    duration_ms: u32,
-}
-
-impl Attempt {
-    fn ended_at(&self) -> Timestamp {
-        self.started_at.plus(Duration::from_millis(self.duration_ms.into()))
+impl From<&MessageView<'_>> for State {
+    fn from(message: &MessageView<'_>) -> Self {
+        Self { status: message.status.clone(), retry_count: message.retry_count, is_open: message.is_open() }
     }
 }
-
-impl Message {
-    /// When it reached its state, if the message says so. One that was shown before may be `pending` again after a replay, and
-    /// does not say since when.
-    fn changed_at(&self, is_new: bool) -> Option<Timestamp> {
-        match self.status {
-            Status::Held | Status::Pending => is_new.then_some(self.created_at),
-            Status::Delivering => None,
-            Status::Retrying => self.attempts.last().map(Attempt::ended_at),
-            Status::Delivered
-            | Status::DeadLetter
-            | Status::Cancelled
-            | Status::Expired
-            | Status::Discarded => self.processed_at,
-        }
-    }
-}
-
-type State = (Status, u32);
 
 /// The messages that were already shown.
 #[derive(Default)]
 struct ChangeTracker {
     /// Whether the first poll is over.
     started: bool,
-    /// Messages older than this one are not news, unless they were shown before.
+    /// Messages older than this one are not shown, unless they were shown before.
     oldest: Option<MessageId>,
     states: BTreeMap<MessageId, State>,
 }
@@ -114,17 +78,17 @@ impl ChangeTracker {
         if self.oldest.is_some_and(|oldest| id < oldest) && !self.states.contains_key(&id) {
             return false;
         }
-        let news = self.states.insert(id, state) != Some(state);
+        let changed = self.states.insert(id, state.clone()) != Some(state);
         while self.states.len() > MAX_TRACKED {
             self.states.pop_first();
             self.oldest = self.states.keys().next().copied();
         }
-        news
+        changed
     }
 
     /// Open messages that are not among `seen`.
     fn missing(&self, seen: &[MessageId]) -> Vec<MessageId> {
-        let open = self.states.iter().filter(|(id, (status, _))| status.is_open() && !seen.contains(id));
+        let open = self.states.iter().filter(|(id, state)| state.is_open && !seen.contains(id));
         open.map(|(id, _)| *id).take(MAX_LOOKUPS).collect()
     }
 }
@@ -141,8 +105,8 @@ impl Watch {
             };
             let items = match polled {
                 Err(error) if tracker.started && is_transient(&error) => {
-                    if let Some(news) = outage.on_failure(&error) {
-                        output::note(&news);
+                    if let Some(notice) = outage.on_failure(&error) {
+                        output::note(&notice);
                     }
                     Vec::new()
                 }
@@ -151,17 +115,16 @@ impl Watch {
                     polled?
                 }
             };
-            let mut news = false;
+            let mut changed = false;
             for item in items.iter().rev() {
-                let message: Message =
-                    serde_json::from_str(item.get()).map_err(|source| Error::Answer { source })?;
+                let message = parse(item)?;
                 let is_new = !tracker.states.contains_key(&message.id);
-                if tracker.update(message.id, (message.status, message.retry_count)) {
-                    news = true;
+                if tracker.update(message.id, State::from(&message)) {
+                    changed = true;
                     show(client, output, item, &message, is_new).await?;
                 }
-                if self.id.is_some() && !message.status.is_open() {
-                    let delivered = message.status == Status::Delivered;
+                if self.id.is_some() && !message.is_open() {
+                    let delivered = message.status == MessageStatus::Delivered;
                     return if delivered { Ok(()) } else { Err(Failure::Reported(Exit::Failed)) };
                 }
             }
@@ -172,7 +135,7 @@ impl Watch {
                 tracker.oldest = tracker.states.keys().next().copied();
                 tracker.started = true;
             }
-            if news {
+            if changed {
                 backoff.reset();
             } else {
                 backoff.advance();
@@ -189,10 +152,9 @@ impl Watch {
         let mut items = Vec::new();
         let mut seen = Vec::new();
         for _ in 0..MAX_PAGES {
-            let page: Page = client.send(Call::get(path)).await?.json()?;
+            let page: RawPage = client.send(Call::get(path)).await?.json()?;
             for item in &page.items {
-                let message: Message =
-                    serde_json::from_str(item.get()).map_err(|source| Error::Answer { source })?;
+                let message = parse(item)?;
                 seen.push(message.id);
             }
             items.extend(page.items);
@@ -219,16 +181,37 @@ async fn fetch_message(client: &Client, id: MessageId) -> Result<Box<RawValue>, 
     client.send(Call::get(format!("/api/v1/messages/{id}"))).await?.json()
 }
 
+fn parse(item: &RawValue) -> Result<MessageView<'static>, Error> {
+    serde_json::from_str(item.get()).map_err(|source| Error::Answer { source })
+}
+
+/// When a message reached its state, if it says so. One that was shown before may be `pending` again after a replay, and does not
+/// say since when.
+fn reported_change_time(message: &MessageView<'_>, is_new: bool) -> Option<Timestamp> {
+    use MessageStatus as S;
+    match message.status {
+        S::Held | S::Pending => is_new.then_some(message.created_at),
+        S::Delivering => None,
+        S::Retrying => {
+            let attempt = message.last_attempt()?;
+            Some(attempt.started_at.plus(Duration::from_millis(attempt.duration_ms.into())))
+        }
+        S::Delivered | S::DeadLetter | S::Cancelled | S::Expired | S::Discarded | S::Unknown(_) => {
+            message.processed_at
+        }
+    }
+}
+
 /// The time of the last change: now, unless the hub knows better.
-async fn changed_at(client: &Client, message: &Message, is_new: bool) -> Timestamp {
-    let mut at = message.changed_at(is_new);
+async fn changed_at(client: &Client, message: &MessageView<'_>, is_new: bool) -> Timestamp {
+    let mut at = reported_change_time(message, is_new);
     if at.is_none()
         && is_new
-        && message.status == Status::Retrying
+        && message.status == MessageStatus::Retrying
         && let Ok(whole) = fetch_message(client, message.id).await
-        && let Ok(whole) = serde_json::from_str::<Message>(whole.get())
+        && let Ok(whole) = parse(&whole)
     {
-        at = whole.changed_at(is_new);
+        at = reported_change_time(&whole, is_new);
     }
     at.unwrap_or_else(time_args::now)
 }
@@ -237,16 +220,16 @@ async fn show(
     client: &Client,
     output: Output,
     item: &RawValue,
-    message: &Message,
+    message: &MessageView<'_>,
     is_new: bool,
 ) -> Result<(), Failure> {
     if !output.is_table() {
         return output.raw(&item.get().to_owned().into());
     }
     let at = changed_at(client, message, is_new).await;
-    let Message { id, status, target_service, message_type, error_message, .. } = message;
-    let error = error_message.as_deref().filter(|_| *status != Status::Delivered).unwrap_or_default();
-    let line = format!("{at}  {:<11}  {id}  {target_service}  {message_type}  {error}", status.as_str());
+    let MessageView { id, status, target_service, message_type, error_message, .. } = message;
+    let error = error_message.as_deref().filter(|_| *status != MessageStatus::Delivered).unwrap_or_default();
+    let line = format!("{at}  {status:<11}  {id}  {target_service}  {message_type}  {error}");
     output::print(output::printable(&line).replace('\n', " ").trim_end().as_bytes())
 }
 
@@ -254,9 +237,15 @@ async fn show(
 mod tests {
     use axum::Router;
     use axum::routing::get;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
+    use crate::testing::message;
+
+    fn state(status: &str, retry_count: u32) -> State {
+        let message = message(&json!({"status": status, "retry_count": retry_count}));
+        State::from(&serde_json::from_str::<MessageView<'_>>(&message).unwrap())
+    }
 
     fn id(number: u8) -> MessageId {
         format!("00000000-0001-7000-8000-0000000000{number:02}").parse().unwrap()
@@ -265,18 +254,18 @@ mod tests {
     #[test]
     fn each_change_is_shown_once() {
         let mut tracker = ChangeTracker::default();
-        assert!(tracker.update(id(5), (Status::Pending, 0)));
-        assert!(!tracker.update(id(5), (Status::Pending, 0)));
-        assert!(tracker.update(id(5), (Status::Retrying, 1)));
+        assert!(tracker.update(id(5), state("pending", 0)));
+        assert!(!tracker.update(id(5), state("pending", 0)));
+        assert!(tracker.update(id(5), state("retrying", 1)));
         tracker.oldest = Some(id(5));
-        assert!(!tracker.update(id(4), (Status::Delivered, 0)), "it was there before");
-        assert!(tracker.update(id(6), (Status::Delivered, 0)));
+        assert!(!tracker.update(id(4), state("delivered", 0)), "it was there before");
+        assert!(tracker.update(id(6), state("delivered", 0)));
         assert_eq!(tracker.missing(&[]), [id(5)]);
         assert!(tracker.missing(&[id(5)]).is_empty());
     }
 
-    /// The result of `ask`, with a client of this hub.
-    async fn asked<T>(hub: Router, ask: impl AsyncFnOnce(Client) -> T) -> T {
+    /// The result of `work`, with a client of this hub.
+    async fn with_client<T>(hub: Router, work: impl AsyncFnOnce(Client) -> T) -> T {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
         let options = message_hub_client::Options {
@@ -288,39 +277,35 @@ mod tests {
         let client = options.build().unwrap();
         tokio::select! {
             served = axum::serve(listener, hub).into_future() => panic!("{served:?}"),
-            answer = ask(client) => answer,
+            result = work(client) => result,
         }
     }
 
     #[tokio::test]
     async fn an_older_message_has_the_time_of_its_last_change() {
-        let message = |status: &str, more: &Value| {
-            let mut message = json!({"id": id(5).to_string(), "status": status, "target_service": "stock",
-                "message_type": "t", "created_at": "2026-11-23T08:00:00Z"});
-            message.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-            message
-        };
-        let attempts = json!([{"started_at": "2026-11-23T08:05:00Z", "duration_ms": 500}]);
-        let whole = message("retrying", &json!({"attempts": attempts})).to_string();
+        let attempts = json!([{
+            "number": 1, "node": 1, "outcome": "failed", "started_at": "2026-11-23T08:05:00Z", "duration_ms": 500,
+        }]);
+        let whole = message(&json!({"status": "retrying", "attempts": attempts}));
         let hub =
             Router::new().route(&format!("/api/v1/messages/{}", id(5)), get(move || async move { whole }));
         let cases = [
-            (message("pending", &json!({})), "2026-11-23T08:00:00.000Z"),
+            (message(&json!({"status": "pending"})), "2026-11-23T08:00:00.000Z"),
             (
-                message("delivered", &json!({"processed_at": "2026-11-23T08:01:00Z"})),
+                message(&json!({"status": "delivered", "processed_at": "2026-11-23T08:01:00Z"})),
                 "2026-11-23T08:01:00.000Z",
             ),
-            (message("retrying", &json!({})), "2026-11-23T08:05:00.500Z"),
+            (message(&json!({"status": "retrying"})), "2026-11-23T08:05:00.500Z"),
         ];
-        asked(hub, async |client| {
+        with_client(hub, async |client| {
             for (message, expected) in cases {
-                let message: Message = serde_json::from_value(message).unwrap();
+                let message: MessageView<'_> = serde_json::from_str(&message).unwrap();
                 assert_eq!(changed_at(&client, &message, true).await.to_string(), expected);
             }
         })
         .await;
-        let again: Message = serde_json::from_value(message("pending", &json!({}))).unwrap();
-        assert_eq!(again.changed_at(false), None, "it was replayed just now");
+        let again: MessageView<'_> = serde_json::from_str(&message(&json!({"status": "pending"}))).unwrap();
+        assert_eq!(reported_change_time(&again, false), None, "it was replayed just now");
     }
 
     #[tokio::test]
@@ -330,8 +315,8 @@ mod tests {
             Filter { status: None, target: None, sender: None, message_type: None, correlation_id: None };
         let watch = Watch { id: None, filter };
         let mut tracker = ChangeTracker { started: true, ..ChangeTracker::default() };
-        assert!(tracker.update(id(5), (Status::Pending, 0)));
-        let polled = asked(hub, async |client| watch.poll(&client, &mut tracker).await.unwrap()).await;
+        assert!(tracker.update(id(5), state("pending", 0)));
+        let polled = with_client(hub, async |client| watch.poll(&client, &mut tracker).await.unwrap()).await;
         assert!(polled.is_empty() && tracker.states.is_empty());
     }
 }

@@ -92,9 +92,9 @@ fn settings_are_checked_as_people_leave_them() -> anyhow::Result<()> {
         ("DATABASE_URL", OsStr::from_bytes(b"postgres://hub:\xe9@db/hub"), 2, "byte 0xE9"),
         ("MESSAGE_HUB_MESSAGES__MAX_AGE", OsStr::new("5M"), 0, "write 5m for minutes, or 5mo for months"),
     ];
-    for (name, value, exit, said) in cases {
+    for (name, value, exit, expected) in cases {
         let (code, text) = run(&["config", "check"], &[(name, value)])?;
-        ensure!(code == Some(exit) && text.contains(said), "{name}={value:?}: {code:?}: {text}");
+        ensure!(code == Some(exit) && text.contains(expected), "{name}={value:?}: {code:?}: {text}");
     }
     Ok(())
 }
@@ -211,7 +211,7 @@ fn a_node_that_is_down_does_not_hide_the_cluster() -> anyhow::Result<()> {
 
 #[test]
 fn the_address_of_another_program_is_not_taken_for_a_hub() -> anyhow::Result<()> {
-    for (words, status, body, said) in [
+    for (words, status, body, expected) in [
         ("cluster status", "200 OK", "{}", "did not answer like a Message Hub: missing field `node_id`"),
         ("cluster members", "200 OK", "{}", "did not answer like a Message Hub"),
         ("overview", "200 OK", "{}", "did not answer like a Message Hub"),
@@ -221,7 +221,7 @@ fn the_address_of_another_program_is_not_taken_for_a_hub() -> anyhow::Result<()>
         let (url, _requests) = mock_hub(vec![(status, body)])?;
         let (exit, text) = run_cli(words, &url)?;
         let wanted = if status == "200 OK" { 1 } else { 3 };
-        ensure!(exit == Some(wanted) && text.contains(said), "{words}: {exit:?}: {text}");
+        ensure!(exit == Some(wanted) && text.contains(expected), "{words}: {exit:?}: {text}");
         ensure!(text.contains("check the URL"), "{words}: {text}");
     }
     Ok(())
@@ -241,8 +241,8 @@ fn whoever_misspells_the_service_of_a_list_is_told() -> anyhow::Result<()> {
             ("200 OK", r#"{"items":[{"name":"target"}]}"#),
         ])?;
         let (exit, text) = run_cli(words, &url)?;
-        let said = "no service traget is registered; did you mean target?";
-        ensure!(exit == Some(0) && text.contains(said), "{words}: {exit:?}: {text}");
+        let expected = "no service traget is registered; did you mean target?";
+        ensure!(exit == Some(0) && text.contains(expected), "{words}: {exit:?}: {text}");
     }
     Ok(())
 }
@@ -302,7 +302,8 @@ fn a_message_is_followed_to_its_end_though_nobody_reads_the_output() -> anyhow::
     let url = hub.local_addr()?.to_string();
     let _answers = std::thread::spawn(move || {
         for status in ["pending", "delivered"] {
-            let sent = r#""target_service":"stock","message_type":"t","created_at":"2026-01-01T00:00:00Z""#;
+            let sent = r#""sender_service":"shop","target_service":"stock","message_type":"t","content":1,
+                "priority":4,"retry_count":0,"created_at":"2026-01-01T00:00:00Z""#;
             respond_once(&hub, &format!(r#"{{"id":"{ID}","status":"{status}",{sent}}}"#))?;
         }
         anyhow::Ok(())
@@ -565,10 +566,10 @@ fn an_unknown_node_is_not_taken_for_one_that_must_not_stop() -> anyhow::Result<(
         (&["--without", "1"], 3, "without node 1"),
         (&["--without", "99"], 2, "no node 99"),
     ];
-    for (without, exit, told) in cases {
+    for (without, exit, expected) in cases {
         let Output { status, stdout, stderr } = quorum(without)?;
         let text = String::from_utf8([stdout, stderr].concat())?;
-        ensure!(status.code() == Some(exit) && text.contains(told), "{without:?}: {status}: {text}");
+        ensure!(status.code() == Some(exit) && text.contains(expected), "{without:?}: {status}: {text}");
     }
     kill_process(Pid::from_child(&child), Signal::TERM)?;
     child.wait()?;

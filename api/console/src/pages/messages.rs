@@ -1,10 +1,10 @@
 //! Find messages, and see what became of one.
 
 use futures::try_join;
+use hub_types::message::MessageView;
 use jiff::{SignedDuration, Timestamp};
 use minijinja::{Value, context};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
@@ -63,32 +63,21 @@ pub(crate) fn since(query: &Params) -> Option<String> {
     )
 }
 
-/// The parts of a message that are shown as they were sent.
-#[derive(Deserialize)]
-struct Sent<'a> {
-    #[serde(borrow)]
-    content: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    metadata: Option<&'a RawValue>,
-}
-
 /// One message.
 pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     let id = request.last_segment();
     let api_path = format!("/api/v1/messages/{}", path_segment(&id));
     let response = request.get_response(&api_path).await?;
-    let sent: Option<Sent<'_>> = serde_json::from_slice(&response.text).ok();
-    let text = |part: Option<&RawValue>| {
-        part.map(|json| pretty(json.get())).filter(|text| text != "{}" && text != "null")
-    };
-    let message = &response.body;
-    let target = message["target_service"].as_str().unwrap_or_default();
+    let message: MessageView<'_> = response.parse()?;
+    let correction = correction(&message).map_err(|error| Problem::unreadable(&error))?;
+    let text = |json: &RawValue| Some(pretty(json.get())).filter(|text| text != "{}" && text != "null");
+    let target = &message.target_service;
     let service = format!("/api/v1/services/{}", path_segment(target));
     let audit = format!("/api/v1/audit?target={}", path_segment(&id));
     let breaker = format!("/api/v1/circuit-breakers/{}", path_segment(target));
     let breaker = async {
         // Only for these does the page offer to change the breaker.
-        match message["waiting_for"]["reason"].as_str() {
+        match message.waiting_for.as_ref().map(|wait| &*wait.reason) {
             Some("circuit_breaker" | "retry_after" | "retry" | "hub_fault") => {
                 request.get_optional(&breaker).await
             }
@@ -101,11 +90,11 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
         template: "message.html",
         title: format!("Message {id}"),
         data: context! {
-            message => Value::from_serialize(message),
-            content => text(sent.as_ref().and_then(|sent| sent.content)),
-            metadata => text(sent.as_ref().and_then(|sent| sent.metadata)),
-            advice => advise(message),
-            correction => sent.as_ref().and_then(|sent| sent.content).map(|content| correction(message, content)),
+            message => Value::from_serialize(&response.body),
+            content => text(&message.content),
+            metadata => message.metadata.as_deref().and_then(text),
+            advice => advise(&message),
+            correction,
             audit => Value::from_serialize(&audit["items"]),
             service => Value::from_serialize(service),
             breaker => Value::from_serialize(breaker),

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use futures::try_join;
+use hub_types::message::MessageView;
 use minijinja::{Value, context};
 use serde_json::Value as Json;
 
@@ -63,8 +64,8 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
             groups => Value::from_serialize(groups),
             recent => Value::from_serialize(recent),
             settings => serde_json::to_string_pretty(&service).ok(),
-            advice => advise(&failed),
-            failed => failed["id"].as_str(),
+            advice => failed.as_ref().and_then(advise),
+            failed => failed.map(|message| message.id.to_string()),
             name,
             part,
         },
@@ -78,7 +79,7 @@ async fn service(request: &PageRequest, path: &str) -> Result<(Json, bool), Prob
     match request.get(path).await {
         Err(problem) if problem.status == StatusCode::FORBIDDEN => Ok((Json::Null, true)),
         Err(problem) if problem.status == StatusCode::NOT_FOUND => Ok((Json::Null, false)),
-        answer => Ok((answer?, false)),
+        response => Ok((response?, false)),
     }
 }
 
@@ -97,16 +98,19 @@ fn changes(events: &Json) -> Vec<&Json> {
     changes
 }
 
-/// The newest message that the service did not take, with its attempts; null if it took the last one that was tried.
-async fn last_failed_message(request: &PageRequest, recent: &Json) -> Result<Json, Problem> {
+/// The newest message that the service did not take, with its attempts; `None` if it took the last one that was tried.
+async fn last_failed_message(
+    request: &PageRequest,
+    recent: &Json,
+) -> Result<Option<MessageView<'static>>, Problem> {
     let tried = ["delivered", "retrying", "dead_letter"];
     let mut recent = recent["items"].as_array().into_iter().flatten();
-    match recent.find(|message| tried.iter().any(|status| message["status"] == *status)) {
-        Some(last) if last["status"] != "delivered" => {
-            request
-                .get_optional(&format!("/api/v1/messages/{}", last["id"].as_str().unwrap_or_default()))
-                .await
-        }
-        _ => Ok(Json::Null),
+    let last = recent.find(|message| tried.iter().any(|status| message["status"] == *status));
+    let Some(failed) = last.filter(|last| last["status"] != "delivered") else { return Ok(None) };
+    let path = format!("/api/v1/messages/{}", failed["id"].as_str().unwrap_or_default());
+    match request.get_response(&path).await {
+        Ok(response) => response.parse().map(Some),
+        Err(problem) if matches!(problem.status, StatusCode::FORBIDDEN | StatusCode::NOT_FOUND) => Ok(None),
+        Err(problem) => Err(problem),
     }
 }

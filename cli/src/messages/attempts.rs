@@ -1,0 +1,90 @@
+//! Prints the attempts of a message: what the target answered, or why it did not.
+
+use message_hub_client::AttemptView;
+
+use crate::Failure;
+use crate::output::{self, one_line};
+
+/// The longest response of a target in the table, in characters.
+const MAX_RESPONSE_CHARS: usize = 120;
+
+const TITLES: [&str; 8] = ["ATTEMPT", "NODE", "INSTANCE", "STARTED", "MS", "OUTCOME", "HTTP", "ERROR"];
+
+/// Prints a table of the attempts, if there are any.
+pub(super) fn show(attempts: &[AttemptView]) -> Result<(), Failure> {
+    output::nested_table(TITLES, attempts.iter().map(row).collect())
+}
+
+fn row(attempt: &AttemptView) -> Vec<String> {
+    vec![
+        attempt.number.to_string(),
+        attempt.node.to_string(),
+        attempt.instance.clone().unwrap_or_default(),
+        attempt.started_at.to_string(),
+        attempt.duration_ms.to_string(),
+        attempt.outcome.to_string(),
+        attempt.http_status.map(|status| status.to_string()).unwrap_or_default(),
+        error_text(attempt),
+    ]
+}
+
+/// Why an attempt failed; nothing if it did not.
+fn error_text(attempt: &AttemptView) -> String {
+    match (&*attempt.outcome, attempt.error_class.as_deref()) {
+        ("delivered", _) => String::new(),
+        (_, Some("lease_expired")) => "the node is gone; the message may have arrived".to_owned(),
+        (_, Some(class)) => class.to_owned(),
+        (_, None) => truncate(&one_line(attempt.response.as_deref().unwrap_or_default())),
+    }
+}
+
+fn truncate(text: &str) -> String {
+    match text.char_indices().nth(MAX_RESPONSE_CHARS) {
+        Some((end, _)) => format!("{}…", text.get(..end).unwrap_or(text)),
+        None => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hub_core::time::Timestamp;
+
+    use super::*;
+
+    fn error_of(outcome: &'static str, error_class: Option<&str>, response: Option<&str>) -> String {
+        error_text(&AttemptView {
+            number: 1,
+            node: 1,
+            instance: None,
+            started_at: Timestamp::EPOCH,
+            duration_ms: 5,
+            outcome: outcome.into(),
+            http_status: None,
+            error_class: error_class.map(Into::into),
+            response: response.map(Into::into),
+        })
+    }
+
+    fn failed(response: &str) -> String {
+        error_of("rejected", None, Some(response))
+    }
+
+    #[test]
+    fn the_targets_own_words_are_shown_as_one_plain_line() {
+        assert_eq!(failed("{\"error\":\"no such sku\"}"), "{\"error\":\"no such sku\"}");
+        assert_eq!(failed(" no\r\n\tsuch \u{1b}[31msku\u{7}\u{202e} "), "no such [31msku");
+        assert_eq!(failed(&"ä".repeat(MAX_RESPONSE_CHARS)), "ä".repeat(MAX_RESPONSE_CHARS));
+        assert_eq!(
+            failed(&"ä".repeat(MAX_RESPONSE_CHARS + 1)),
+            format!("{}…", "ä".repeat(MAX_RESPONSE_CHARS))
+        );
+    }
+
+    #[test]
+    fn a_node_that_is_gone_is_named_in_words() {
+        let gone = error_of("no_answer", Some("lease_expired"), None);
+        assert_eq!(gone, "the node is gone; the message may have arrived");
+        assert_eq!(error_of("not_sent", Some("connect"), None), "connect");
+        assert_eq!(error_of("delivered", None, Some("thanks")), "");
+    }
+}
