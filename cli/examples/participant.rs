@@ -225,9 +225,9 @@ async fn resolve_in_doubt(bank: &Bank) -> anyhow::Result<()> {
         for (transaction, id, epoch) in open {
             let call = Call::get(format!("/api/v1/transactions/{transaction}/outcome"));
             let answer = bank.hub.send(call).await;
-            let told: Result<Value, Error> = answer.and_then(|answer| answer.json());
+            let decision: Result<Value, Error> = answer.and_then(|answer| answer.json());
             let branch = Branch { transaction, id, epoch, deadline: now() };
-            match told.as_ref().map(|told| told["outcome"].as_str()) {
+            match decision.as_ref().map(|decision| decision["outcome"].as_str()) {
                 Ok(Some(outcome @ ("committed" | "aborted"))) => drop(settle(bank, &branch, outcome).await),
                 // Not decided yet.
                 Ok(_) => {}

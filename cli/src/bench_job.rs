@@ -100,7 +100,7 @@ pub(super) struct IsolationArgs {
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N")]
     clients: u16,
     /// Requests a second, to all targets together.
-    #[arg(long, default_value_t = 500.0, value_parser = dev::rate, value_name = "PER_SECOND")]
+    #[arg(long, default_value_t = 500.0, value_parser = dev::parse_rate, value_name = "PER_SECOND")]
     rate: f64,
     /// Rounds with all targets healthy, and as many with one that hangs; the median counts.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..), value_name = "N")]
@@ -146,7 +146,7 @@ pub(super) struct LoadArgs {
     #[arg(long, default_value = "2s", value_parser = time_args::parse_duration, value_name = "DURATION")]
     warm_up: Duration,
     /// Requests a second, all clients together [default: as fast as answers come].
-    #[arg(long, value_parser = dev::rate, value_name = "PER_SECOND")]
+    #[arg(long, value_parser = dev::parse_rate, value_name = "PER_SECOND")]
     rate: Option<f64>,
 }
 

@@ -429,7 +429,7 @@ mod tests {
 
     #[test]
     fn a_change_is_told_in_one_line_with_the_next_step() {
-        let told = |line: &[&str], state: &str| {
+        let description = |line: &[&str], state: &str| {
             let args: Args = arguments(line).unwrap();
             let breaker = serde_json::json!({"state": state, "mode_until": "2026-11-23T12:00:00.000Z"});
             super::describe_change(&args.command, &breaker)
@@ -445,10 +445,10 @@ mod tests {
             (vec!["config", "a", "--defaults"], "closed", "breakers show a"),
         ];
         for (line, state, next) in cases {
-            let told = told(&line, state).unwrap();
-            assert!(told.ends_with(next) && told.lines().count() == 1, "{told}");
+            let description = description(&line, state).unwrap();
+            assert!(description.ends_with(next) && description.lines().count() == 1, "{description}");
         }
-        assert_eq!(told(&["show", "a"], "open"), None, "all is shown");
+        assert_eq!(description(&["show", "a"], "open"), None, "all is shown");
     }
 
     /// Takes an answer as the hub sends it: every column must find a value, and none may be an object or a list, which the table

@@ -127,8 +127,9 @@ fn row(node: &NodeView, first: &ClusterView, views: &BTreeMap<u64, ClusterView>)
     let groups = latest_group_views(first, views);
     let own = views.get(&node.id);
     let lag = |(name, group): (&String, &GroupView)| {
-        let said = own.and_then(|own| own.groups.get(name)?.applied_index);
-        let applied = said.or_else(|| node.applied.get(name).copied().filter(|_| node.live == Some(true)))?;
+        let own_index = own.and_then(|own| own.groups.get(name)?.applied_index);
+        let applied =
+            own_index.or_else(|| node.applied.get(name).copied().filter(|_| node.live == Some(true)))?;
         Some((name.clone(), group.last_log_index.unwrap_or(0).saturating_sub(applied)))
     };
     Row {

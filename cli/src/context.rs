@@ -50,7 +50,7 @@ struct Name {
 #[derive(Debug, clap::Args)]
 struct Add {
     /// A name of your choice.
-    #[arg(value_parser = name)]
+    #[arg(value_parser = parse_name)]
     name: String,
     /// A node's address; repeat it to fail over to the next one.
     #[arg(long = "url", required = true, value_name = "URL", value_parser = Addresses::parse)]
@@ -69,7 +69,7 @@ struct Add {
     ca_file: Option<PathBuf>,
 }
 
-fn name(text: &str) -> Result<String, &'static str> {
+fn parse_name(text: &str) -> Result<String, &'static str> {
     let fits = !text.is_empty()
         && !text.starts_with('-')
         && text.chars().all(|char| char.is_alphanumeric() || matches!(char, '.' | '_' | '-'));

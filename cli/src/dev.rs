@@ -42,7 +42,7 @@ pub(super) struct Args {
     #[arg(long)]
     no_demo: bool,
     /// Messages that the demo sends each second.
-    #[arg(long, default_value_t = 50.0, value_parser = rate, value_name = "PER_SECOND", conflicts_with = "no_demo")]
+    #[arg(long, default_value_t = 50.0, value_parser = parse_rate, value_name = "PER_SECOND", conflicts_with = "no_demo")]
     rate: f64,
     /// Do not restart a node that has ended.
     #[arg(long)]
@@ -62,7 +62,7 @@ pub(super) struct Args {
 }
 
 /// Reads a rate, and refuses one that cannot be kept.
-pub(super) fn rate(text: &str) -> Result<f64, String> {
+pub(super) fn parse_rate(text: &str) -> Result<f64, String> {
     let rate: f64 = text.parse().map_err(|_| "is not a number".to_owned())?;
     if (0.01..=1_000_000.0).contains(&rate) {
         Ok(rate)
@@ -305,9 +305,9 @@ mod tests {
 
     #[test]
     fn rates_are_sane() {
-        assert!(rate("50").is_ok());
+        assert!(parse_rate("50").is_ok());
         for text in ["0", "-1", "x", "NaN", "inf"] {
-            assert!(rate(text).is_err(), "{text}");
+            assert!(parse_rate(text).is_err(), "{text}");
         }
     }
 }

@@ -81,14 +81,14 @@ fn failure_line(failure: &Failure) -> String {
 /// Asks all nodes. Ends with the exit code of the first that takes no traffic.
 async fn check_all(args: &Args, client: &Client, path: &str) -> Result<(), Failure> {
     let output = args.client.output();
-    let asked = client.urls().iter().map(|url| async move {
+    let requests = client.urls().iter().map(|url| async move {
         let result = fetch_status(&client.only(url.clone()), output, path).await;
         (url.as_str().trim_end_matches('/').to_owned(), result)
     });
     let mut rows = Vec::new();
     let mut nodes = Vec::new();
     let mut exit = Exit::Ok;
-    for (url, result) in join_all(asked).await {
+    for (url, result) in join_all(requests).await {
         if let (Exit::Ok, Err(failure)) = (exit, &result) {
             exit = failure.exit();
         }

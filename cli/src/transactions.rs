@@ -99,7 +99,7 @@ struct Filter {
 )]
 struct Begin {
     /// A registered service that takes part, with the id of its branch if that is not its name; may be given several times.
-    #[arg(long, value_parser = participant, value_name = "[ID=]SERVICE")]
+    #[arg(long, value_parser = parse_participant, value_name = "[ID=]SERVICE")]
     participant: Vec<NewParticipant>,
     /// A JSON object of up to 16 KiB that only this participant is told; may be given once for each.
     #[arg(long, value_parser = parse_branch_value, value_name = "ID=JSON|ID=@FILE")]
@@ -143,7 +143,7 @@ struct HeuristicBranch {
     note: String,
 }
 
-fn participant(text: &str) -> Result<NewParticipant, String> {
+fn parse_participant(text: &str) -> Result<NewParticipant, String> {
     let (id, service) = text.split_once('=').map_or((None, text), |(id, service)| (Some(id), service));
     let id = id.map(|id| id.parse().map_err(|error| format!("{id} {error}"))).transpose()?;
     let service = service.parse().map_err(|error| format!("{service} {error}"))?;
@@ -439,8 +439,8 @@ mod tests {
 
     #[test]
     fn what_is_no_id_is_explained() {
-        let told = arguments::<Args>(&["show", "ID"]).unwrap_err().to_string();
-        assert!(told.contains("an id is a UUID, as `message-hub transactions begin` prints it"), "{told}");
+        let error = arguments::<Args>(&["show", "ID"]).unwrap_err().to_string();
+        assert!(error.contains("an id is a UUID, as `message-hub transactions begin` prints it"), "{error}");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use super::output::{self, Column, Output};
 
 /// How long one call waits for a change.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after a failed call, and between two reads of a list without long polls.
+/// The wait after a failed call, and between two reads of a list without long polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A list to watch.

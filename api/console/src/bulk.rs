@@ -11,8 +11,8 @@ fn text(group: &Value, name: &str) -> Option<String> {
     group.get_attr(name).ok()?.as_str().map(str::to_owned)
 }
 
-/// Adds `alone` to each group: whether a job for it takes no letters of another group. A job takes all letters of the same
-/// service and reason whose error contains the group's. So for a group without an error text, it takes them all.
+/// Adds `alone` to each group: whether a job for it takes no dead letters of another group. A job takes all those of the
+/// same service and reason whose error contains the group's. So for a group without an error text, it takes them all.
 pub(crate) fn mark_disjoint(groups: &mut Json) {
     let Some(items) = groups.get_mut("items").and_then(Json::as_array_mut) else { return };
     let cause = |group: &Json| (group["service"].to_string(), group["reason"].to_string());

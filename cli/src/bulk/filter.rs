@@ -127,7 +127,7 @@ mod tests {
             ..JobFilter::default()
         };
         let options = JobOptions { rate: Some(50), ..JobOptions::default() };
-        let asked = JobRequest {
+        let request = JobRequest {
             action: "replay",
             filter: &choice,
             extra_filter: ("reason", None),
@@ -140,7 +140,7 @@ mod tests {
             "dry_run": true,
             "rate_per_second": 50,
         });
-        assert_eq!(asked.body(JobKind::DeadLetters, true), expected);
+        assert_eq!(request.body(JobKind::DeadLetters, true), expected);
     }
 
     #[test]

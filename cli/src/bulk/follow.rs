@@ -12,7 +12,7 @@ use crate::output::{self, Output};
 use crate::watch::{Outage, is_transient};
 use crate::{Exit, Failure};
 
-/// The pause between two requests.
+/// How often the job is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
@@ -178,9 +178,9 @@ mod tests {
             result,
             "job 7 has finished: it replayed 8 dead letters, and skipped 1 that had changed or expired"
         );
-        for (status, told) in [("stopping", "how far it got"), ("finished", "had already finished")] {
+        for (status, expected) in [("stopping", "how far it got"), ("finished", "had already finished")] {
             let stopped = job(status, 0).stop_notice(JobKind::DeadLetters);
-            assert!(stopped.contains(told) && stopped.ends_with("dead-letters jobs 7"), "{stopped}");
+            assert!(stopped.contains(expected) && stopped.ends_with("dead-letters jobs 7"), "{stopped}");
         }
     }
 

@@ -19,7 +19,7 @@ const MAX_BATCH_SIZE: usize = 1_000;
 const MAX_BATCH_BYTES: usize = 4 << 20;
 /// How long to keep trying while the hub accepts no message.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause before another try if the hub does not name one.
+/// The backoff before another try if the hub does not name one.
 const DEFAULT_BACKOFF: Duration = Duration::from_secs(1);
 /// The most refusals that the JSON document lists. `--output jsonl` has them all.
 const MAX_LISTED_REJECTIONS: usize = 1_000;
@@ -67,7 +67,7 @@ pub(super) async fn run(
     mut preparer: MessagePreparer,
 ) -> Result<(), Failure> {
     let (input, bar): (Box<dyn std::io::Read>, _) = if file == "-" {
-        (Box::new(std::io::stdin()), bar(None)?)
+        (Box::new(std::io::stdin()), progress_bar(None)?)
     } else {
         let path = arg_parsers::expand_path(Path::new(file))?;
         let opened = std::fs::File::open(&path).and_then(|file| Ok((file.metadata()?, file)));
@@ -76,7 +76,7 @@ pub(super) async fn run(
         if metadata.is_dir() {
             return Err(Failure::Usage(format!("{} is a folder", path.display())));
         }
-        let bar = bar(metadata.is_file().then_some(metadata.len()))?;
+        let bar = progress_bar(metadata.is_file().then_some(metadata.len()))?;
         (Box::new(bar.wrap_read(file)), bar)
     };
     let mut reader = MessageReader::open(input)?;
@@ -108,7 +108,7 @@ pub(super) async fn run(
 }
 
 /// Shows the progress on a terminal.
-fn bar(bytes: Option<u64>) -> Result<ProgressBar, Failure> {
+fn progress_bar(bytes: Option<u64>) -> Result<ProgressBar, Failure> {
     if !output::is_stderr_terminal() {
         return Ok(ProgressBar::hidden());
     }

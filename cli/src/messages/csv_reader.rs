@@ -29,7 +29,7 @@ const FIELDS: &[(&str, &str, CellKind)] = &[
 ];
 
 /// The field with this short name.
-pub(super) fn field(short: &str) -> Option<&'static str> {
+pub(super) fn field_for_alias(short: &str) -> Option<&'static str> {
     let found = FIELDS.iter().find(|(_, name, _)| !name.is_empty() && *name == short);
     found.map(|(field, ..)| *field)
 }
@@ -241,8 +241,9 @@ mod tests {
 
     #[test]
     fn a_wrong_header_sends_nothing() {
-        for (header, said) in [("target,nmae", "content.nmae"), ("target,target_service", "two columns")] {
-            assert!(open(header).err().unwrap().to_string().contains(said), "{header}");
+        for (header, expected) in [("target,nmae", "content.nmae"), ("target,target_service", "two columns")]
+        {
+            assert!(open(header).err().unwrap().to_string().contains(expected), "{header}");
         }
         let unknown = open("traget").err().unwrap().to_string();
         assert!(unknown.contains("known: target (target_service), type (message_type)"), "{unknown}");

@@ -36,7 +36,7 @@ type Input = BufReader<Box<dyn Read>>;
 
 /// The messages of a file.
 pub(super) enum MessageReader {
-    Lines(Lines<Input>),
+    JsonLines(JsonLinesReader<Input>),
     Array(JsonArrayReader<Input>),
     Csv(Box<CsvReader>),
 }
@@ -54,7 +54,7 @@ impl MessageReader {
                     input.consume(1);
                     return Ok(Self::Array(JsonArrayReader::new(input, line)));
                 }
-                Some(b'{') | None => return Ok(Self::Lines(Lines { input, line })),
+                Some(b'{') | None => return Ok(Self::JsonLines(JsonLinesReader { input, line })),
                 Some(byte) if byte.is_ascii_whitespace() => {
                     line += u64::from(*byte == b'\n');
                     input.consume(1);
@@ -67,7 +67,7 @@ impl MessageReader {
     /// The next message.
     pub(super) fn next(&mut self) -> io::Result<Option<Entry>> {
         match self {
-            Self::Lines(lines) => lines.next(),
+            Self::JsonLines(lines) => lines.next(),
             Self::Array(elements) => elements.next(),
             Self::Csv(rows) => rows.next(),
         }
@@ -75,12 +75,12 @@ impl MessageReader {
 }
 
 /// JSON Lines: one message a line, empty lines left out.
-pub(super) struct Lines<R> {
+pub(super) struct JsonLinesReader<R> {
     input: R,
     line: u64,
 }
 
-impl<R: BufRead> Lines<R> {
+impl<R: BufRead> JsonLinesReader<R> {
     fn next(&mut self) -> io::Result<Option<Entry>> {
         loop {
             let line = self.line;

@@ -72,7 +72,7 @@ impl Fields<'_> {
     fn expand_aliases(&mut self) -> Option<String> {
         let mut is_renamed = false;
         for (name, _) in &mut self.0 {
-            if let Some(field) = csv_reader::field(name) {
+            if let Some(field) = csv_reader::field_for_alias(name) {
                 field.clone_into(name);
                 is_renamed = true;
             }

@@ -17,7 +17,7 @@ const PRESERVED_SETTINGS: [&str; 4] = ["version", "retry", "breaker", "metadata"
 const DELIVERY_OPTIONS: &[&str] = &["path", "timeout_ms", "max_concurrency", "rate_per_second"];
 const HEALTH_CHECK_OPTIONS: &[&str] = &["kind", "path", "interval_s"];
 
-/// The pause between two tries to read a service while the cluster has no leader.
+/// The backoff between two tries to read a service while the cluster has no leader.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The fields of an object, each as the hub wrote it: large numbers keep their digits.

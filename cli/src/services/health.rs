@@ -193,9 +193,9 @@ mod tests {
     #[test]
     fn an_open_breaker_has_its_reason() {
         let open = json!({"effective_state": "open", "retry_at": "2026-12-20T05:38:44Z"});
-        let told = breaker_block_reason(&open).unwrap();
-        assert_eq!(told["until"], open["retry_at"]);
-        assert_eq!(told["reason"], "the circuit breaker is open: deliveries failed");
+        let reason = breaker_block_reason(&open).unwrap();
+        assert_eq!(reason["until"], open["retry_at"]);
+        assert_eq!(reason["reason"], "the circuit breaker is open: deliveries failed");
         let forced = json!({"effective_state": "forced_open", "actor": "ada", "reason": "an audit"});
         assert_eq!(
             breaker_block_reason(&forced).unwrap()["reason"],

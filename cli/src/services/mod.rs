@@ -9,16 +9,15 @@ use message_hub_client::{Call, push_query, segment};
 use super::args::ClientArgs;
 use super::messages::PageArgs;
 use super::output::{self, Column};
+use super::watch::ListWatch;
 use super::{Failure, Output, completers};
 
 mod deregister;
 mod existing;
 mod health;
-mod pause;
 mod probe;
 mod register;
 mod secret;
-mod watch;
 
 /// Register services, and see how they are.
 #[derive(Debug, clap::Args)]
@@ -45,16 +44,16 @@ enum Command {
         page: PageArgs,
     },
     /// Show the services now and whenever one changes, until interrupted.
-    Watch(watch::Watch),
+    Watch(Watch),
     /// Show a service and its instances.
     Get(Name),
     /// Remove a service, or one instance of it.
     #[command(aliases = ["remove", "delete"])]
     Deregister(deregister::Deregister),
     /// Stop deliveries to a service; its messages wait.
-    Pause(pause::PauseArgs),
+    Pause(PauseArgs),
     /// Deliver to a paused service again.
-    Resume(pause::PauseArgs),
+    Resume(PauseArgs),
     /// Send a test message, wait for it, and show what the service answered.
     Test(Name),
     /// Show the health of one service, or of all.
@@ -86,6 +85,62 @@ struct Name {
     /// The service.
     #[arg(add = ArgValueCompleter::new(completers::services))]
     name: ServiceName,
+}
+
+/// Show the services now and whenever one changes, until interrupted.
+#[derive(Debug, clap::Args)]
+struct Watch {
+    /// Only with this tag.
+    #[arg(long)]
+    tag: Option<String>,
+    /// Only with this status.
+    #[arg(long)]
+    status: Option<String>,
+}
+
+impl Watch {
+    /// The list to watch.
+    fn list_watch(&self) -> ListWatch {
+        let mut path = format!("{BASE}/watch");
+        for (name, value) in [("tag", &self.tag), ("status", &self.status)] {
+            if let Some(value) = value {
+                push_query(&mut path, name, value);
+            }
+        }
+        ListWatch { path, columns: LIST }
+    }
+}
+
+/// Which service, and why.
+#[derive(Debug, clap::Args)]
+struct PauseArgs {
+    #[command(flatten)]
+    service: Name,
+    /// Why, for the record.
+    #[arg(long)]
+    reason: Option<String>,
+}
+
+impl PauseArgs {
+    /// The call that does this to the service.
+    fn call(&self, what: &str) -> Call {
+        let path = format!("{BASE}/{}/{what}", segment(self.service.name.as_str()));
+        Call::put(path).reason(self.reason.clone())
+    }
+
+    /// What holds after a pause, and how to end it.
+    fn paused_notice(&self) -> String {
+        let name = &self.service.name;
+        format!(
+            "{name} gets no deliveries, and its messages wait. To end this: message-hub services resume {name}"
+        )
+    }
+
+    /// What holds after the end of a pause, and where to look if it does not help.
+    fn resumed_notice(&self) -> String {
+        let name = &self.service.name;
+        format!("{name} gets deliveries again. If its messages still wait, see why: message-hub overview")
+    }
 }
 
 const LIST: &[Column] = &[

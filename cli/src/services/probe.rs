@@ -98,7 +98,7 @@ mod tests {
 
     const ID: &str = "00000000-0001-7000-8000-000000000001";
 
-    fn told(status: &str, attempt: &Value) -> String {
+    fn summary(status: &str, attempt: &Value) -> String {
         let answer = json!({"message_id": ID, "status": status, "attempt": attempt});
         serde_json::from_value::<TestResult>(answer).unwrap().summary(&"demo".parse().unwrap())
     }
@@ -106,12 +106,12 @@ mod tests {
     #[test]
     fn only_an_id_that_can_be_looked_up_is_shown() {
         let attempt = json!({"outcome": "rejected"});
-        assert!(told("delivering", &Value::Null).ends_with(&format!("messages get {ID}")));
+        assert!(summary("delivering", &Value::Null).ends_with(&format!("messages get {ID}")));
         for (status, attempt) in
             [("delivered", &attempt), ("dead_letter", &attempt), ("cancelled", &Value::Null)]
         {
-            let told = told(status, attempt);
-            assert!(told.contains("message-hub ") && !told.contains(ID), "{told}");
+            let summary = summary(status, attempt);
+            assert!(summary.contains("message-hub ") && !summary.contains(ID), "{summary}");
         }
         assert!(ITEM.iter().all(|(_, pointer)| *pointer != "/message_id"));
     }

@@ -313,8 +313,8 @@ mod tests {
     #[test]
     fn the_url_of_deliveries_is_told_in_full() {
         let requested = json!({"name": "demo", "instances": [{"url": "http://localhost:9000/messages/"}]});
-        let told = destinations(&requested, &json!({"delivery": {"path": "/messages"}})).unwrap();
-        assert_eq!(told, "deliveries go to http://localhost:9000/messages/messages");
+        let notice = destinations(&requested, &json!({"delivery": {"path": "/messages"}})).unwrap();
+        assert_eq!(notice, "deliveries go to http://localhost:9000/messages/messages");
     }
 
     #[test]
@@ -323,16 +323,16 @@ mod tests {
             let instance = |port| json!({"id": format!("a-{port}"), "url": format!("http://a:{port}")});
             json!({"name": "demo", "instances": ports.iter().map(instance).collect::<Vec<_>>()})
         };
-        let told = |before, now, named: &[&str]| {
+        let notice = |before, now, named: &[&str]| {
             let named: Vec<String> = named.iter().map(|url| (*url).to_owned()).collect();
             added_instance_notice(&service(before), &service(now), &named)
         };
-        let second = told(&[9009], &[9000, 9009], &["http://a:9000"]).unwrap();
+        let second = notice(&[9009], &[9000, 9009], &["http://a:9000"]).unwrap();
         assert!(second.starts_with("added a second instance; to remove the other: "), "{second}");
         assert!(second.ends_with("services deregister demo --instance a-9009"), "{second}");
-        assert!(told(&[1, 2], &[1, 2, 3], &["http://a:3"]).unwrap().contains("has 3 instances"));
-        assert_eq!(told(&[1, 2], &[1, 2], &["http://a:2"]), None, "it was registered again");
-        assert_eq!(told(&[1], &[1, 2], &["http://a:1", "http://a:2"]), None, "both were named");
+        assert!(notice(&[1, 2], &[1, 2, 3], &["http://a:3"]).unwrap().contains("has 3 instances"));
+        assert_eq!(notice(&[1, 2], &[1, 2], &["http://a:2"]), None, "it was registered again");
+        assert_eq!(notice(&[1], &[1, 2], &["http://a:1", "http://a:2"]), None, "both were named");
     }
 
     #[test]

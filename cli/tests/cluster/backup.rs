@@ -109,25 +109,25 @@ impl ClosingServer {
 
 /// Counts the calls to addresses of nodes that have stopped.
 struct ConnectionCounter {
-    heard: Arc<AtomicUsize>,
+    connections: Arc<AtomicUsize>,
     _listening: JoinSet<()>,
 }
 
 impl ConnectionCounter {
     async fn at(addresses: &[String]) -> anyhow::Result<Self> {
-        let heard = Arc::new(AtomicUsize::new(0));
+        let connections = Arc::new(AtomicUsize::new(0));
         let mut listening = JoinSet::new();
         for address in addresses {
             let listener =
                 until("free again", || async { Ok(tokio::net::TcpListener::bind(address).await?) }).await?;
-            let heard = Arc::clone(&heard);
+            let connections = Arc::clone(&connections);
             listening.spawn(async move {
                 while listener.accept().await.is_ok() {
-                    heard.fetch_add(1, Ordering::AcqRel);
+                    connections.fetch_add(1, Ordering::AcqRel);
                 }
             });
         }
-        Ok(Self { heard, _listening: listening })
+        Ok(Self { connections, _listening: listening })
     }
 }
 
@@ -137,7 +137,7 @@ async fn status_of(http: &Http, url: &str, id: &str) -> anyhow::Result<String> {
     Ok(message["status"].as_str().unwrap_or_default().to_owned())
 }
 
-/// Checks that the node is ready, and says that its cluster stands still and how to resume it.
+/// Checks that the node is ready, and reports the restore hold and how to resume it.
 async fn assert_restore_hold(http: &Http, node: &TestNode) -> anyhow::Result<()> {
     node.ready(http).await?;
     let (_, text) = http.get(&format!("{}/readyz?verbose", node.url)).await?;
@@ -271,7 +271,7 @@ async fn a_backup_under_load_is_whole_elsewhere_and_calls_nobody_until_it_is_res
     ensure!(open.iter().all(|id| came.contains(id.as_str())), "a message did not arrive under its old id");
     let (_, cluster) = http.get(&format!("{}/api/v1/cluster", first.url)).await?;
     ensure!(cluster["standstill"].is_null() && cluster["generation"] == 2, "{cluster}");
-    assert_eq!(counter.heard.load(Ordering::Acquire), 0, "an old node was called");
+    assert_eq!(counter.connections.load(Ordering::Acquire), 0, "an old node was called");
     for node in others.iter_mut().chain([&mut first]) {
         node.stop().await;
     }

@@ -250,7 +250,7 @@ async fn a_redis_that_refuses_or_is_missing_stops_nobody() -> anyhow::Result<()>
     let without = format!("redis://127.0.0.1:{}", server.port());
     let closed = ClosedPort::reserve()?;
     let missing = format!("redis://{}", closed.address()?);
-    for (name, url, said) in [("1", &without, "password"), ("2", &missing, "cannot be reached")] {
+    for (name, url, expected) in [("1", &without, "password"), ("2", &missing, "cannot be reached")] {
         let settings =
             [("redis.url", url.as_str()), ("limits.caller_per_second", "1"), ("limits.caller_burst", "9")];
         let mut node = TestNode::start(&folder.path().join(name), &settings).await?;
@@ -259,7 +259,7 @@ async fn a_redis_that_refuses_or_is_missing_stops_nobody() -> anyhow::Result<()>
         until("said", || async {
             let check = cache_check(&http, &node).await?;
             let detail = check["detail"].as_str().unwrap_or_default();
-            ensure!(check["status"] == "degraded" && detail.contains(said), "{check}");
+            ensure!(check["status"] == "degraded" && detail.contains(expected), "{check}");
             Ok(())
         })
         .await?;
@@ -326,9 +326,9 @@ async fn the_doctor_says_how_redis_is_and_what_it_lacks() -> anyhow::Result<()> 
     let wrong = server.url().replace(":message_hub@", ":hunter2@");
     let closed = ClosedPort::reserve()?;
     let missing = format!("redis://{}", closed.address()?);
-    for (url, said) in [(wrong, "password"), (missing, "cannot be reached")] {
+    for (url, expected) in [(wrong, "password"), (missing, "cannot be reached")] {
         let ill = found(&url).await?;
-        ensure!(ill.status == "degraded" && ill.found.contains(said) && ill.cure.is_some(), "{ill:?}");
+        ensure!(ill.status == "degraded" && ill.found.contains(expected) && ill.cure.is_some(), "{ill:?}");
         ensure!(!format!("{ill:?}").contains("hunter2"), "{ill:?}");
     }
     Ok(())

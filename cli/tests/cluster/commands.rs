@@ -30,9 +30,9 @@ impl User<'_> {
     async fn run(&self, words: &str) -> anyhow::Result<(Option<i32>, Value)> {
         let mut command = self.command(words);
         let output = command.args(["--output", "json"]).env("MESSAGE_HUB_URL", self.url).output().await?;
-        let said = || String::from_utf8_lossy(&output.stderr).into_owned();
+        let stderr = || String::from_utf8_lossy(&output.stderr).into_owned();
         let printed = if output.stdout.is_empty() { b"null" } else { &*output.stdout };
-        Ok((output.status.code(), serde_json::from_slice(printed).with_context(said)?))
+        Ok((output.status.code(), serde_json::from_slice(printed).with_context(stderr)?))
     }
 }
 
@@ -46,18 +46,21 @@ async fn a_file_is_sent_once_however_often_it_is_tried() -> anyhow::Result<()> {
     let send = "messages send --sender tester --type row.made --file rows.csv";
     let rows = "\u{feff}target;content.name;;\r\ntarget;Ada;;\r\ntraget;Bo;;\r\n;;;\r\ntarget;Ada;;\r\n";
     std::fs::write(folder.path().join("rows.csv"), rows)?;
-    let (exit, told) = user.run(send).await?;
-    ensure!(exit == Some(6), "{exit:?}: {told}");
-    assert_eq!((&told["sent"], &told["refused"]), (&json!(2), &json!(1)), "{told}");
+    let (exit, report) = user.run(send).await?;
+    ensure!(exit == Some(6), "{exit:?}: {report}");
+    assert_eq!((&report["sent"], &report["refused"]), (&json!(2), &json!(1)), "{report}");
     assert_eq!(
-        (&told["refusals"][0]["line"], &told["refusals"][0]["problem"]["code"]),
+        (&report["refusals"][0]["line"], &report["refusals"][0]["problem"]["code"]),
         (&json!(3), &json!("HUB-1202"))
     );
 
     std::fs::write(folder.path().join("rows.csv"), rows.replace("traget", "target"))?;
-    let (exit, told) = user.run(send).await?;
-    ensure!(exit == Some(0), "{exit:?}: {told}");
-    assert_eq!((&told["sent"], &told["sent_before"], &told["refused"]), (&json!(1), &json!(2), &json!(0)));
+    let (exit, report) = user.run(send).await?;
+    ensure!(exit == Some(0), "{exit:?}: {report}");
+    assert_eq!(
+        (&report["sent"], &report["sent_before"], &report["refused"]),
+        (&json!(1), &json!(2), &json!(0))
+    );
     until("delivered", || async {
         ensure!(receiver.received().len() == 3, "{:?}", receiver.received());
         Ok(())
@@ -67,8 +70,8 @@ async fn a_file_is_sent_once_however_often_it_is_tried() -> anyhow::Result<()> {
     let lines: String = (0..2_500).map(|number| format!("{{\"content\":{number}}}\n")).collect();
     std::fs::write(folder.path().join("many.jsonl"), lines)?;
     let many = "messages send --sender tester --type t --target later --allow-unregistered --file many.jsonl";
-    let (exit, told) = user.run(many).await?;
-    assert_eq!((exit, &told["sent"]), (Some(0), &json!(2_500)), "{told}");
+    let (exit, report) = user.run(many).await?;
+    assert_eq!((exit, &report["sent"]), (Some(0), &json!(2_500)), "{report}");
 
     // All is sent, though nobody reads what the command prints.
     let (reader, writer) = std::io::pipe()?;
@@ -77,8 +80,8 @@ async fn a_file_is_sent_once_however_often_it_is_tried() -> anyhow::Result<()> {
     let mut unread = user.command(&format!("{again} --output jsonl"));
     let status = unread.env("MESSAGE_HUB_URL", user.url).stdout(writer).status().await?;
     ensure!(status.success(), "{status}");
-    let (exit, told) = user.run(&again).await?;
-    assert_eq!((exit, &told["sent_before"]), (Some(0), &json!(2_500)), "{told}");
+    let (exit, report) = user.run(&again).await?;
+    assert_eq!((exit, &report["sent_before"]), (Some(0), &json!(2_500)), "{report}");
     node.stop().await;
     Ok(())
 }
@@ -97,9 +100,9 @@ async fn a_message_is_followed_and_sent_again() -> anyhow::Result<()> {
     ensure!(shown.lines().last().is_some_and(|line| line.contains("delivered")), "{shown}");
 
     let replayed = user.command(&format!("dead-letters replay {id} --url {}", node.url)).output().await?;
-    let said = String::from_utf8(replayed.stderr)?;
-    ensure!(said.contains(&format!("use `message-hub messages resend {id}`")), "{said}");
-    assert_eq!((replayed.status.code(), &*replayed.stdout), (Some(3), &b""[..]), "{said}");
+    let stderr = String::from_utf8(replayed.stderr)?;
+    ensure!(stderr.contains(&format!("use `message-hub messages resend {id}`")), "{stderr}");
+    assert_eq!((replayed.status.code(), &*replayed.stdout), (Some(3), &b""[..]), "{stderr}");
 
     let (exit, again) = user.run(&format!("messages resend {id}")).await?;
     let again = again["id"].as_str().context("no new id")?;
@@ -225,9 +228,9 @@ async fn a_service_keeps_the_settings_for_which_there_is_no_option() -> anyhow::
     let (status, answer) = http.post(&format!("{}/api/v1/services/register", node.url), body).await?;
     ensure!(status.is_success(), "{status}: {answer}");
 
-    let (exit, told) = user.run(&format!("services register target {} --health-tcp", receiver.url)).await?;
-    let service = &told["service"];
-    ensure!(exit == Some(0) && service["health_check"]["kind"] == "tcp", "{exit:?}: {told}");
+    let (exit, report) = user.run(&format!("services register target {} --health-tcp", receiver.url)).await?;
+    let service = &report["service"];
+    ensure!(exit == Some(0) && service["health_check"]["kind"] == "tcp", "{exit:?}: {report}");
     assert_eq!(service["delivery"]["headers"], json!({"x-api-key": "k"}));
     assert_eq!((&service["retry"]["cap_ms"], &service["metadata"]), (&json!(5000), &json!({"team": "a"})));
     assert_eq!(service["delivery"]["path"], "/messages", "what has an option goes back to its default");
@@ -256,12 +259,12 @@ async fn a_measurement_leaves_only_services_whose_messages_wait() -> anyhow::Res
         Ok::<_, anyhow::Error>((services(&http, user.url).await?, String::from_utf8(output.stderr)?))
     };
     for what in ["control", "messages --targets 2", "transactions"] {
-        let (names, said) = left(what).await?;
-        assert_eq!(names, ["target"], "{what}: {said}");
+        let (names, stderr) = left(what).await?;
+        assert_eq!(names, ["target"], "{what}: {stderr}");
     }
-    let (names, said) = left("messages --targets 1 --deliver off").await?;
-    assert_eq!(names, ["bench-0", "target"], "{said}");
-    ensure!(said.contains("message-hub services deregister bench-0 --drain"), "{said}");
+    let (names, stderr) = left("messages --targets 1 --deliver off").await?;
+    assert_eq!(names, ["bench-0", "target"], "{stderr}");
+    ensure!(stderr.contains("message-hub services deregister bench-0 --drain"), "{stderr}");
     node.stop().await;
     Ok(())
 }
@@ -328,11 +331,11 @@ async fn a_second_signal_ends_a_measurement_at_once() -> anyhow::Result<()> {
     // On its own, it would go on for ten seconds.
     let status = tokio::time::timeout(Duration::from_secs(5), child.wait()).await.context("it goes on")??;
     assert_eq!(status.code(), Some(1));
-    let mut said = String::new();
+    let mut stderr = String::new();
     while let Some(line) = lines.next_line().await? {
-        said.push_str(&line);
+        stderr.push_str(&line);
     }
-    ensure!(said.contains("message-hub services deregister bench-0 --drain"), "{said}");
+    ensure!(stderr.contains("message-hub services deregister bench-0 --drain"), "{stderr}");
     node.stop().await;
     Ok(())
 }

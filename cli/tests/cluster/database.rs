@@ -278,12 +278,15 @@ async fn a_broker_is_reached_by_tls_and_its_authority_is_checked() -> anyhow::Re
     let amqps = amqps.replace(&format!(":{}/", broker.port()), &format!(":{port}/"));
     let trusting =
         [("postgres.url", url.as_str()), ("rabbitmq.url", &amqps), ("rabbitmq.ca_file", tls::AUTHORITY)];
-    for (pairs, status, said) in
+    for (pairs, status, expected) in
         [(&trusting[..], "ok", "has the rights"), (&trusting[..2], "failing", "certificate")]
     {
         let found = diagnose(&configuration(&folder.path().join("1"), &settings(pairs))?).await;
         let fits = |line: &Finding| line.part == "rabbitmq" && line.status == status;
-        ensure!(found.iter().any(|line| fits(line) && line.found.contains(said)), "{said}: {found:?}");
+        ensure!(
+            found.iter().any(|line| fits(line) && line.found.contains(expected)),
+            "{expected}: {found:?}"
+        );
     }
     Ok(())
 }

@@ -73,11 +73,11 @@ impl Dev {
     /// Stops it; what it said on standard error.
     fn stop(mut self) -> anyhow::Result<String> {
         kill_process(Pid::from_child(&self.child), Signal::TERM)?;
-        let mut said = String::new();
-        self.child.stderr.take().context("no stderr")?.read_to_string(&mut said)?;
+        let mut stderr = String::new();
+        self.child.stderr.take().context("no stderr")?.read_to_string(&mut stderr)?;
         let status = self.child.wait()?;
-        ensure!(status.success(), "{status}: {said}");
-        Ok(said)
+        ensure!(status.success(), "{status}: {stderr}");
+        Ok(stderr)
     }
 }
 
@@ -88,8 +88,11 @@ fn the_service_of_the_demo_rests_while_no_demo_runs() -> anyhow::Result<()> {
     dev.until_paused(false)?;
     dev.run("messages send --sender tester --target demo --type t --content 1 --delay 1h")?;
     std::thread::sleep(Duration::from_secs(3));
-    let said = dev.stop()?;
-    ensure!(said.contains("asked again") && !said.contains("(asked again 0)\nstopping"), "no limit: {said}");
+    let stderr = dev.stop()?;
+    ensure!(
+        stderr.contains("asked again") && !stderr.contains("(asked again 0)\nstopping"),
+        "no limit: {stderr}"
+    );
 
     let dev = Dev::start(folder.path(), &["--no-demo"])?;
     dev.until_paused(true)?;

@@ -48,12 +48,12 @@ async fn queues_are_made_shown_and_emptied() -> anyhow::Result<()> {
     assert_eq!(names, ["shop.orders", "shop.dlq.orders", "shop.=dlq.orders", "shop.dlq.dlq.orders"]);
     assert_eq!(run_ok(&url, &["list", "orders"])?[0]["messages"], json!(0));
 
-    let said = run_failing(&url, &["purge", "orders"])?;
-    assert!(said.contains("nothing was changed") && said.contains("--yes"), "{said}");
+    let stderr = run_failing(&url, &["purge", "orders"])?;
+    assert!(stderr.contains("nothing was changed") && stderr.contains("--yes"), "{stderr}");
     let purged = run_ok(&url, &["purge", "orders", "--yes"])?;
     assert_eq!(purged, json!({ "queue": "shop.orders", "messages": 0, "purged": true }));
-    let said = run_failing(&url, &["purge", "another", "--dead-letters", "--yes"])?;
-    assert!(said.contains("shop.dlq.another: there is no such queue"), "{said}");
+    let stderr = run_failing(&url, &["purge", "another", "--dead-letters", "--yes"])?;
+    assert!(stderr.contains("shop.dlq.another: there is no such queue"), "{stderr}");
     Ok(())
 }
 
@@ -69,10 +69,10 @@ async fn a_refusal_has_a_code_and_shows_no_password() -> anyhow::Result<()> {
         ("http://user:no-such-word@127.0.0.1/", "HUB-2001"),
     ] {
         let output = queues(url, &["list", "orders"])?;
-        let said = String::from_utf8(output.stderr)?;
-        assert!(!output.status.success() && said.contains(code), "{code}: {said}");
-        assert!(!said.contains("no-such-word"), "{said}");
-        assert!(said.lines().count() < 12, "{said}");
+        let stderr = String::from_utf8(output.stderr)?;
+        assert!(!output.status.success() && stderr.contains(code), "{code}: {stderr}");
+        assert!(!stderr.contains("no-such-word"), "{stderr}");
+        assert!(stderr.lines().count() < 12, "{stderr}");
     }
     Ok(())
 }

@@ -57,11 +57,11 @@ fn key() -> ClusterKey {
 async fn until<T, F: Future<Output = Option<T>>>(
     clock: &ManualClock,
     what: &str,
-    mut ask: impl FnMut() -> F,
+    mut poll: impl FnMut() -> F,
 ) -> T {
     let deadline = clock.instant() + TIMEOUT;
     loop {
-        if let Some(answer) = ask().await {
+        if let Some(answer) = poll().await {
             return answer;
         }
         assert!(clock.instant() < deadline, "{what} did not come about");
@@ -156,8 +156,8 @@ impl Node {
     async fn join(env: &TestEnv, dir: &Path, incarnation: u128, peer: &str) -> Self {
         let (mut join_request, listener) = new_join_request(incarnation).await;
         let joiner = JoinClient { key: key(), tls: Arc::default(), boot: incarnation };
-        let ask = || async { joiner.join(peer, &join_request, Duration::from_secs(10)).await.ok() };
-        let joined = until(&env.clock, "joining", ask).await;
+        let poll = || async { joiner.join(peer, &join_request, Duration::from_secs(10)).await.ok() };
+        let joined = until(&env.clock, "joining", poll).await;
         join_request.node = Some(joined.node);
         Self::open(env, join_request, listener, dir).await
     }
@@ -329,7 +329,7 @@ async fn run_case(case: &Case, count: usize) -> Option<suite::CaseResult> {
     let through =
         Arc::new(ViaFollower { other: nodes[other].store.clone(), leader: nodes[leader].store.clone() });
     let queue = Arc::new(nodes[leader].store.clone());
-    let stage = Harness {
+    let harness = Harness {
         store: through.clone(),
         transactions: queue.clone(),
         audit: through,
@@ -339,7 +339,7 @@ async fn run_case(case: &Case, count: usize) -> Option<suite::CaseResult> {
         clock_hook: None,
         has_broker: false,
     };
-    let verdict = (case.run)(&stage).await;
+    let verdict = (case.run)(&harness).await;
     let moved = nodes[leader].messages.leadership() != before;
     for node in nodes {
         node.shutdown().await;

@@ -34,9 +34,9 @@ async fn transactions(arguments: &[&str], standstill: Value) -> anyhow::Result<O
 async fn a_pause_comes_with_the_command_that_ends_it() -> anyhow::Result<()> {
     let restored = json!({"backup_at": "2026-12-20T05:38:44.059Z"});
     for (standstill, resumes_cluster) in [(Value::Null, false), (restored, true)] {
-        let said = String::from_utf8(transactions(&["list"], standstill).await?.stderr)?;
-        assert!(said.contains("message-hub transactions resume"), "{said}");
-        assert_eq!(said.contains("message-hub cluster resume, then"), resumes_cluster, "{said}");
+        let stderr = String::from_utf8(transactions(&["list"], standstill).await?.stderr)?;
+        assert!(stderr.contains("message-hub transactions resume"), "{stderr}");
+        assert_eq!(stderr.contains("message-hub cluster resume, then"), resumes_cluster, "{stderr}");
     }
     Ok(())
 }
@@ -48,8 +48,8 @@ async fn a_transaction_of_nothing_is_reported() -> anyhow::Result<()> {
     for (line, warns) in [(empty, true), (full, false)] {
         let output = transactions(&line, Value::Null).await?;
         assert!(String::from_utf8(output.stdout)?.contains("committed"));
-        let said = String::from_utf8(output.stderr)?;
-        assert_eq!(said.contains("did nothing"), warns, "{said}");
+        let stderr = String::from_utf8(output.stderr)?;
+        assert_eq!(stderr.contains("did nothing"), warns, "{stderr}");
     }
     Ok(())
 }
