@@ -18,7 +18,7 @@ const LEVEL_ALIASES: [(&str, &[&str]); 6] = [
 ];
 
 /// The modules that can be selected by name alone: those of the program, and libraries that log.
-const MODULES: [&str; 22] = [
+const MODULES: [&str; 23] = [
     "hub_api",
     "hub_console",
     "hub_core",
@@ -26,6 +26,8 @@ const MODULES: [&str; 22] = [
     "hub_outbound",
     "hub_raft",
     "hub_telemetry",
+    // The name of `hub_telemetry` in released versions.
+    "hub_spans",
     "hub_storage",
     "hub_tls",
     "message_hub",
@@ -97,5 +99,17 @@ impl Setting for LogLevel {
         let parts: Vec<String> =
             parse::list(&text).into_iter().map(parse_directive).collect::<Result<_, _>>()?;
         Ok(Self(if parts.is_empty() { "info".to_owned() } else { parts.join(",") }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crate_can_be_selected_by_its_released_name() {
+        for level in ["warn,hub_spans", "warn,hub_node_runtime"] {
+            assert_eq!(&*LogLevel::parse(&Raw::Text(level.to_owned())).unwrap(), level);
+        }
     }
 }
