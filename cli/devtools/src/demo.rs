@@ -238,7 +238,7 @@ async fn send_one(client: Client, number: u64, traffic: Arc<Traffic>) {
     .to_string();
     let Ok(key) = source::request_key() else { return };
     let began = source::instant();
-    let mut turn = None;
+    let mut throttle_guard = None;
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         let call = Call::post("/api/v1/messages").json(body.clone()).key(Some(key.clone()));
@@ -251,11 +251,12 @@ async fn send_one(client: Client, number: u64, traffic: Arc<Traffic>) {
             return;
         }
         let problem = error.problem();
-        if turn.is_none() && problem.is_some_and(|problem| problem.status == 429) {
-            turn = Some(traffic.throttle.lock().await);
+        if throttle_guard.is_none() && problem.is_some_and(|problem| problem.status == 429) {
+            throttle_guard = Some(traffic.throttle.lock().await);
         }
-        let asked = problem.and_then(|problem| problem.retry_after_ms).map(Duration::from_millis);
-        tokio::time::sleep(asked.map_or(backoff.current(), |asked| asked.max(INITIAL_BACKOFF))).await;
+        let retry_after = problem.and_then(|problem| problem.retry_after_ms).map(Duration::from_millis);
+        tokio::time::sleep(retry_after.map_or_else(|| backoff.current(), |wait| wait.max(INITIAL_BACKOFF)))
+            .await;
         backoff.advance();
         traffic.counters.repeated.fetch_add(1, Ordering::Relaxed);
     }

@@ -162,8 +162,8 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     ensure!(entries(&nodes, &http).await? == 0, "deliveries cost entries");
 
     target.well.store(false, Ordering::SeqCst);
-    #[expect(clippy::disallowed_methods, reason = "the nodes run in real time")]
     let healthy = target.calls();
+    #[expect(clippy::disallowed_methods, reason = "the nodes run in real time")]
     let since = Instant::now();
     let mut ids = Vec::new();
     for number in 0..30 {

@@ -1,13 +1,12 @@
-//! Sets up logging, and logs why the process ends.
+//! Sets up logging, changes its level, and logs why the process ends.
 
 use std::io::{IsTerminal, stderr};
 
 use hub_core::error::chain;
 use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::prelude::*;
-use tracing_subscriber::{fmt, reload};
+use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
-use super::LevelHandle;
 use crate::config::{Log, filter};
 use crate::error::CodedError;
 
@@ -20,6 +19,21 @@ pub enum LogError {
     /// Logging was set up before.
     #[error("logging is already set up")]
     AlreadyInstalled,
+}
+
+/// Changes the log level while the process runs.
+pub struct LevelHandle(reload::Handle<EnvFilter, Registry>);
+
+impl LevelHandle {
+    /// Uses this level from now on. It was validated with the other settings.
+    pub fn set(&self, level: &str) {
+        let changed = filter(level)
+            .map_err(|error| chain(&error))
+            .and_then(|filter| self.0.reload(filter).map_err(|error| chain(&error)));
+        if let Err(error) = changed {
+            tracing::warn!(error, level, "the log level stays as it is");
+        }
+    }
 }
 
 /// Logs why the process ends, with cause and cure. `false` without a log.
@@ -52,5 +66,5 @@ pub fn init(options: &Log) -> Result<LevelHandle, LogError> {
         let message = panic.payload_as_str().unwrap_or("no message");
         tracing::error!(place, message, "panic");
     }));
-    Ok(LevelHandle::new(handle))
+    Ok(LevelHandle(handle))
 }

@@ -4,13 +4,11 @@ mod cache;
 mod certificates;
 mod checks;
 mod disk;
-mod level;
 mod log;
 mod process;
 
 pub use cache::CacheCollector;
 pub use checks::ReadinessCollector;
 pub use disk::disk_space;
-pub use level::LevelHandle;
-pub use log::{LogError, init, log_fatal};
+pub use log::{LevelHandle, LogError, init, log_fatal};
 pub use process::{register, register_files};
