@@ -111,7 +111,7 @@ fn stable_instances_cost_no_proposals() {
         let now = begin + Duration::from_secs(second);
         let mut at_once = 0;
         while let Some(due) = schedule.pop(now, CONCURRENCY) {
-            let seen = if checks % 1_000 == 0 { Health::Critical } else { Health::Passing };
+            let seen = if checks.is_multiple_of(1_000) { Health::Critical } else { Health::Passing };
             schedule.record_result(&due.key, due.round, Some(seen), now, below);
             checks += 1;
             at_once += 1;
