@@ -17,8 +17,8 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
+use super::AcceptedView;
 use super::batch_body::{split_json, split_lines};
-use super::send::AcceptedView;
 use crate::extract::{Caller, MediaType, Params, Trace, idempotency_key, read_body};
 use crate::hub::Hub;
 use crate::json;

@@ -15,9 +15,8 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub use batch::{BatchInput, BatchItem, BatchView};
-pub use send::AcceptedView;
-pub use view::{AttemptView, CancelledView, HeldView, MessagePage, MessageView};
-pub use waiting::WaitingFor;
+pub use hub_types::message::{AcceptedView, AttemptView, MessagePage, MessageView, WaitingFor};
+pub use view::{CancelledView, HeldView};
 
 pub(super) use waiting::{forced_open, service_blocker};
 

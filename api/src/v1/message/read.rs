@@ -18,8 +18,8 @@ use uuid::Uuid;
 
 use super::filter::{READERS, list_query};
 use super::view::{CancelledView, message_response, page_response, waiting_message_response};
-use super::view::{MessagePage, MessageView};
 use super::waiting::{HeldBy, joined_transaction, service_blocker, waiting_for};
+use super::{MessagePage, MessageView};
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;

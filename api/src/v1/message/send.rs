@@ -11,11 +11,9 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::id::MessageId;
-use hub_core::message::{MessageInput, NewMessage, Status};
+use hub_core::message::{MessageInput, NewMessage};
 use hub_core::port::{AcceptMode, Accepted, StoreError};
-use hub_core::time::Timestamp;
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_types::message::AcceptedView;
 
 use crate::extract::{Caller, Params, Trace, idempotency_key, read_body};
 use crate::hub::{Hub, record_message_attributes};
@@ -145,31 +143,6 @@ fn store_problem(id: MessageId, error: StoreError) -> Problem {
     let unknown = matches!(error, StoreError::Unknown(_));
     let problem = Problem::from(error);
     if unknown { problem.message_id(id) } else { problem }
-}
-
-/// A message that was accepted.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct AcceptedView {
-    /// Its id.
-    #[schema(value_type = String, format = "uuid")]
-    pub id: MessageId,
-    /// Its state: `pending` or `held` for a new message, and the present one for a repeat.
-    #[schema(value_type = String, example = "pending")]
-    pub status: Status,
-    /// When it was accepted.
-    #[schema(value_type = String, format = DateTime)]
-    pub created_at: Timestamp,
-    /// True when an earlier request with the same key had sent it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
-    pub replayed: bool,
-}
-
-impl From<Accepted> for AcceptedView {
-    fn from(accepted: Accepted) -> Self {
-        let Accepted { id, status, created_at, replayed } = accepted;
-        Self { id, status, created_at, replayed }
-    }
 }
 
 fn accepted_response(hub: &Hub, accepted: Accepted) -> Response {

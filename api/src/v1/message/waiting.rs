@@ -8,45 +8,10 @@ use hub_core::message::{Attempt, ClaimHolder, HoldKind, Record, Status};
 use hub_core::registry::{Pause, PauseCause};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
-use serde::Serialize;
-use utoipa::ToSchema;
+use hub_types::message::WaitingFor;
 
 /// The error class of an attempt whose node did not report how it ended.
 const LEASE_EXPIRED: &str = "lease_expired";
-
-/// What a message waits for.
-#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
-pub struct WaitingFor {
-    /// `answer` (an attempt is running), `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
-    /// `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
-    /// For a participant also `transactions_resume`.
-    #[schema(value_type = String, example = "circuit_breaker")]
-    pub reason: &'static str,
-    /// When the wait ends by itself; absent if something has to happen first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
-    pub until: Option<Timestamp>,
-    /// The reason as a sentence.
-    pub explanation: String,
-    /// A command that ends the wait, or shows more.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(example = "message-hub breakers reset character")]
-    pub action: Option<String>,
-}
-
-impl WaitingFor {
-    pub(crate) fn new(reason: &'static str, explanation: impl Into<String>) -> Self {
-        Self { reason, until: None, explanation: explanation.into(), action: None }
-    }
-
-    pub(crate) fn until(self, until: Option<Timestamp>) -> Self {
-        Self { until, ..self }
-    }
-
-    pub(crate) fn action(self, command: String) -> Self {
-        Self { action: Some(format!("message-hub {command}")), ..self }
-    }
-}
 
 /// What holds a message until somebody decides.
 pub(super) enum HeldBy {

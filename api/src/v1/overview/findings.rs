@@ -1,5 +1,6 @@
 //! Finds what is wrong in the state of the hub. Each cause is one finding, with its next step.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,7 +40,7 @@ pub struct Finding {
     /// `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
     /// `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
-    pub kind: &'static str,
+    pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
     pub severity: Severity,
     /// The service that it is about.
@@ -68,9 +69,14 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn new(kind: &'static str, severity: Severity, explanation: impl Into<String>, command: &str) -> Self {
+    fn new(
+        kind: impl Into<Cow<'static, str>>,
+        severity: Severity,
+        explanation: impl Into<String>,
+        command: &str,
+    ) -> Self {
         Self {
-            kind,
+            kind: kind.into(),
             severity,
             service: None,
             node: None,
@@ -92,7 +98,7 @@ impl Finding {
 
     /// Whether it explains why the messages of its service are not delivered.
     pub(super) fn blocks_delivery(&self) -> bool {
-        self.service.is_some() && !matches!(self.kind, "dead_letters" | "health_check")
+        self.service.is_some() && !matches!(&*self.kind, "dead_letters" | "health_check")
     }
 
     fn service(self, name: &ServiceName, messages: u64, since: Option<Timestamp>) -> Self {
@@ -275,7 +281,7 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
     if let Some(found) = service_blocker(name, inputs.state, inputs.now) {
         let pause = service.and_then(|service| service.pause.as_ref());
         let is_gone = |pause: &Pause| pause.cause == PauseCause::Gone;
-        let severity = match found.reason {
+        let severity = match &*found.reason {
             // Nobody has asked for this pause.
             "service_resume" if backlog.depth > 0 && pause.is_some_and(is_gone) => Severity::Warning,
             "service_resume" => Severity::Notice,
@@ -431,7 +437,7 @@ mod tests {
             let mut found = found(&state, &cluster(&[1]), false, depth);
             assert_eq!(found.len(), 1, "{found:?}");
             let finding = found.remove(0);
-            assert_eq!((finding.kind, finding.severity), ("service_resume", severity));
+            assert_eq!((&*finding.kind, finding.severity), ("service_resume", severity));
             assert_eq!(finding.is_gone(), depth > 0);
         }
     }
@@ -442,15 +448,18 @@ mod tests {
         state.last_node = NodeId(1);
         let severity = |state: &State, voters: &[u64], is_fragile: bool| {
             let found = found(state, &cluster(voters), is_fragile, 0);
-            found.first().map(|finding| (finding.kind, finding.severity))
+            found.first().map(|finding| {
+                assert_eq!(finding.kind, "node_away");
+                finding.severity
+            })
         };
         assert_eq!(severity(&state, &[1], false), None);
         assert_eq!(severity(&state, &[1], true), None, "it never had more");
         state.last_node = NodeId(8);
-        assert_eq!(severity(&state, &[1], false), Some(("node_away", Severity::Warning)));
-        assert_eq!(severity(&state, &[1, 6], false), Some(("node_away", Severity::Warning)));
+        assert_eq!(severity(&state, &[1], false), Some(Severity::Warning));
+        assert_eq!(severity(&state, &[1, 6], false), Some(Severity::Warning));
         assert_eq!(severity(&state, &[1, 6, 8], false), None);
-        assert_eq!(severity(&state, &[1, 6, 8], true), Some(("node_away", Severity::Critical)));
+        assert_eq!(severity(&state, &[1, 6, 8], true), Some(Severity::Critical));
     }
 
     #[test]
@@ -464,7 +473,7 @@ mod tests {
         });
         let found = found(&with_stock(CheckKind::None, Vec::new()), &cluster, true, 0);
         let found: Vec<_> =
-            found.iter().map(|finding| (finding.kind, finding.severity, finding.node)).collect();
+            found.iter().map(|finding| (&*finding.kind, finding.severity, finding.node)).collect();
         assert_eq!(found, [("node_check", Severity::Critical, Some(3))]);
     }
 
