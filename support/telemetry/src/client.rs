@@ -1,32 +1,29 @@
-//! The client of the collector: `opentelemetry-otlp` over gRPC or HTTP, on connections with the hub's TLS settings.
+//! The client of the collector: OTLP over gRPC or HTTP, with the messages and the gRPC client of `opentelemetry-proto`.
 //!
-//! The library's own retries are off. They hide failures until the last attempt, and give up on a broken gRPC connection.
+//! `opentelemetry-otlp` would hide what the hub reports: how many spans a collector rejects, and the message of a gRPC status.
 
-use std::sync::Arc;
+use std::error::Error as _;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hub_core::error::chain;
+use hub_tls::TrustError;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
-use hyper::{Request, Response};
+use hyper::{Request, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use opentelemetry_http::{HttpClient, HttpError};
-use opentelemetry_otlp::{RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig};
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
-use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::error::OTelSdkError;
-use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
-use parking_lot::Mutex;
+use opentelemetry_proto::tonic::collector::trace::v1::trace_service_client::TraceServiceClient;
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use prost::Message;
+use tonic::body::Body;
 use tonic::metadata::MetadataMap;
-use tonic::transport::Endpoint;
+use tonic::{Code, Extensions, Status};
 
-use crate::BuildError;
 use crate::settings::{Options, Protocol};
 
 /// Maximum bytes read of an HTTP response.
@@ -40,128 +37,105 @@ pub(crate) struct ExportError {
     pub(crate) is_retryable: bool,
 }
 
-/// The result of the latest HTTP request. The library reports neither why a connection failed nor how many spans were rejected.
-type HttpOutcome = Arc<Mutex<Option<Result<u64, ExportError>>>>;
+impl From<Status> for ExportError {
+    fn from(status: Status) -> Self {
+        let is_retryable = match status.code() {
+            Code::Cancelled
+            | Code::DeadlineExceeded
+            | Code::ResourceExhausted
+            | Code::Aborted
+            | Code::OutOfRange
+            | Code::Unavailable
+            | Code::DataLoss => true,
+            // Only a failed connection has a source.
+            Code::Unknown => status.source().is_some(),
+            _ => false,
+        };
+        let reason = match status.source() {
+            Some(source) => chain(source),
+            None => format!("it answers {:?}: {}", status.code(), status.message()),
+        };
+        Self { reason, is_retryable }
+    }
+}
 
-/// The client of one collector. It sends one batch at a time.
+/// The client of one collector.
 #[derive(Debug)]
 pub(crate) struct OtlpClient {
-    exporter: SpanExporter,
-    http_outcome: HttpOutcome,
+    client: Client<HttpsConnector<HttpConnector>, Body>,
+    protocol: Protocol,
+    uri: Uri,
+    headers: HeaderMap,
 }
 
 impl OtlpClient {
     /// If nothing arrives for `keep_alive` during a gRPC call, the connection is pinged, and has the same time to respond.
-    ///
-    /// The library also reads headers from the environment, where they would override the hub's flags. So both transports
-    /// replace its headers with those of `options`.
     pub(crate) fn new(
         options: &Options,
         authorities: Option<&[u8]>,
-        resource: &Resource,
         keep_alive: Duration,
-    ) -> Result<Self, BuildError> {
+    ) -> Result<Self, TrustError> {
         let https =
             HttpsConnectorBuilder::new().with_tls_config(hub_tls::trust(authorities)?).https_or_http();
-        let http_outcome = HttpOutcome::default();
-        let mut exporter = match options.protocol {
-            Protocol::Grpc => {
-                let channel = Endpoint::from(options.uri.clone())
-                    .http2_keep_alive_interval(keep_alive)
-                    .keep_alive_timeout(keep_alive)
-                    .connect_with_connector_lazy(https.enable_http2().build());
-                let metadata = MetadataMap::from_headers(options.headers.clone());
-                SpanExporter::builder()
-                    .with_tonic()
-                    .with_channel(channel)
-                    .with_interceptor(move |mut request: tonic::Request<()>| {
-                        request.metadata_mut().clone_from(&metadata);
-                        Ok(request)
-                    })
-                    .with_retry_policy(RetryPolicy::disabled())
-                    .build()?
-            }
-            Protocol::Http => {
-                let client = Client::builder(TokioExecutor::new())
-                    .pool_timer(TokioTimer::new())
-                    .build(https.enable_http1().build());
-                let mut headers = options.headers.clone();
-                headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
-                SpanExporter::builder()
-                    .with_http()
-                    .with_protocol(opentelemetry_otlp::Protocol::HttpBinary)
-                    .with_endpoint(options.uri.to_string())
-                    .with_http_client(HttpTransport { client, headers, outcome: Arc::clone(&http_outcome) })
-                    .with_retry_policy(RetryPolicy::disabled())
-                    .build()?
-            }
-        };
-        exporter.set_resource(resource);
-        Ok(Self { exporter, http_outcome })
+        let is_grpc = options.protocol == Protocol::Grpc;
+        let connector = if is_grpc { https.enable_http2().build() } else { https.enable_http1().build() };
+        let client = Client::builder(TokioExecutor::new())
+            .http2_only(is_grpc)
+            .pool_timer(TokioTimer::new())
+            .timer(TokioTimer::new())
+            .http2_keep_alive_interval(keep_alive)
+            .http2_keep_alive_timeout(keep_alive)
+            .build(connector);
+        Ok(Self {
+            client,
+            protocol: options.protocol,
+            uri: options.uri.clone(),
+            headers: options.headers.clone(),
+        })
     }
 
-    /// Makes one attempt to send the spans. Returns how many of them the collector rejected; over gRPC, the library does not say.
-    pub(crate) async fn export(&self, spans: Vec<SpanData>) -> Result<u64, ExportError> {
-        let result = self.exporter.export(spans).await;
-        match (self.http_outcome.lock().take(), result) {
-            (Some(outcome), _) => outcome,
-            (None, Ok(())) => Ok(0),
-            (None, Err(error)) => Err(classify_grpc_error(&error)),
+    /// Makes one attempt to send the spans. Returns how many of them the collector rejected.
+    pub(crate) async fn export(&self, spans: &ExportTraceServiceRequest) -> Result<u64, ExportError> {
+        let response = match self.protocol {
+            Protocol::Grpc => self.export_grpc(spans).await?,
+            Protocol::Http => self.export_http(spans).await?,
+        };
+        let rejected = response.partial_success.map_or(0, |partial| partial.rejected_spans);
+        Ok(u64::try_from(rejected).unwrap_or(0))
+    }
+
+    async fn export_grpc(
+        &self,
+        spans: &ExportTraceServiceRequest,
+    ) -> Result<ExportTraceServiceResponse, Status> {
+        let mut service = TraceServiceClient::with_origin(self.client.clone(), self.uri.clone());
+        let metadata = MetadataMap::from_headers(self.headers.clone());
+        let request = tonic::Request::from_parts(metadata, Extensions::new(), spans.clone());
+        Ok(service.export(request).await?.into_inner())
+    }
+
+    async fn export_http(
+        &self,
+        spans: &ExportTraceServiceRequest,
+    ) -> Result<ExportTraceServiceResponse, ExportError> {
+        let mut request = Request::post(self.uri.clone())
+            .body(Body::new(Full::<Bytes>::from(spans.encode_to_vec())))
+            .map_err(|error| ExportError { reason: chain(&error), is_retryable: false })?;
+        *request.headers_mut() = self.headers.clone();
+        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
+        let response = self
+            .client
+            .request(request)
+            .await
+            .map_err(|error| ExportError { reason: chain(&error), is_retryable: true })?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_SIZE).collect().await;
+        if !status.is_success() {
+            let is_retryable = matches!(status.as_u16(), 429 | 502 | 503 | 504);
+            return Err(ExportError { reason: format!("it answers {status}"), is_retryable });
         }
-    }
-}
-
-/// The library passes on a gRPC status only as text, which ends in `gRPC code: CODE` or `gRPC code: CODE: SOURCE`.
-fn classify_grpc_error(error: &OTelSdkError) -> ExportError {
-    let text = error.to_string();
-    let Some((_, status)) = text.split_once("gRPC code: ") else {
-        return ExportError { reason: text, is_retryable: false };
-    };
-    // Only a failed connection has a source.
-    if let Some((_, source)) = status.split_once(": ") {
-        return ExportError { reason: source.to_owned(), is_retryable: true };
-    }
-    let is_retryable = matches!(
-        status,
-        "Cancelled"
-            | "DeadlineExceeded"
-            | "ResourceExhausted"
-            | "Aborted"
-            | "OutOfRange"
-            | "Unavailable"
-            | "DataLoss"
-    );
-    ExportError { reason: format!("it answers {status}"), is_retryable }
-}
-
-/// Sends the library's HTTP requests, and records their outcome.
-#[derive(Debug)]
-struct HttpTransport {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    headers: HeaderMap,
-    outcome: HttpOutcome,
-}
-
-#[async_trait]
-impl HttpClient for HttpTransport {
-    async fn send_bytes(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        request.headers_mut().clone_from(&self.headers);
-        let response = self.client.request(request.map(Full::new)).await.inspect_err(|error| {
-            *self.outcome.lock() = Some(Err(ExportError { reason: chain(error), is_retryable: true }));
-        })?;
-        let (head, body) = response.into_parts();
-        // The status decides whether the spans were accepted, even if the body cannot be read.
-        let body = Limited::new(body, MAX_RESPONSE_SIZE).collect().await;
+        // The spans were accepted, even if the body cannot be read.
         let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-        let outcome = if head.status.is_success() {
-            let reply = ExportTraceServiceResponse::decode(body.clone()).unwrap_or_default();
-            let rejected = reply.partial_success.map_or(0, |partial| partial.rejected_spans);
-            Ok(u64::try_from(rejected).unwrap_or(0))
-        } else {
-            let is_retryable = matches!(head.status.as_u16(), 429 | 502 | 503 | 504);
-            Err(ExportError { reason: format!("it answers {}", head.status), is_retryable })
-        };
-        *self.outcome.lock() = Some(outcome);
-        Ok(Response::from_parts(head, body))
+        Ok(ExportTraceServiceResponse::decode(body).unwrap_or_default())
     }
 }

@@ -9,7 +9,9 @@ use hub_core::backoff::Backoff;
 use hub_core::port::IdSource;
 use hub_tls::TrustError;
 use opentelemetry::{InstrumentationScope, KeyValue};
-use opentelemetry_otlp::ExporterBuildError;
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
+use opentelemetry_proto::transform::trace::tonic::group_spans_by_resource_and_scope;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use opentelemetry_sdk::trace::{
@@ -45,9 +47,6 @@ pub enum BuildError {
     /// Its certificate authorities cannot be used.
     #[error("the certificate authorities of the collector cannot be used")]
     Trust(#[from] TrustError),
-    /// The OTLP library rejects the options.
-    #[error("the OTLP exporter cannot be built")]
-    Exporter(#[from] ExporterBuildError),
     /// A metric of the same name exists.
     #[error("metrics could not be registered")]
     Metrics(#[from] prometheus::Error),
@@ -73,7 +72,7 @@ impl Options {
         let instance = [KeyValue::new("service.instance.id", instance)];
         let attributes = instance.into_iter().chain(self.resource.iter().cloned());
         let resource = Resource::builder_empty().with_attributes(attributes).build();
-        let client = OtlpClient::new(&self, authorities, &resource, KEEP_ALIVE)?;
+        let client = OtlpClient::new(&self, authorities, KEEP_ALIVE)?;
 
         let opts = Opts::new("hub_spans_total", "Trace spans of this node, by result: sent or dropped");
         let counters = IntCounterVec::new(opts, &["result"])?;
@@ -81,6 +80,7 @@ impl Options {
 
         let shared = Arc::new(Shared {
             client,
+            resource: (&resource).into(),
             queued: AtomicUsize::new(0),
             sent: counters.with_label_values(&["sent"]),
             dropped: counters.with_label_values(&["dropped"]),
@@ -167,6 +167,7 @@ impl SpanExporter for RetryingExporter {
 #[derive(Debug)]
 struct Shared {
     client: OtlpClient,
+    resource: ResourceAttributesWithSchema,
     /// Spans in the processor's queue.
     queued: AtomicUsize,
     sent: IntCounter,
@@ -190,8 +191,10 @@ impl Shared {
     /// Sends one batch, and retries while the collector may accept it later.
     async fn export_with_retry(&self, batch: Vec<SpanData>) {
         let count = batch.len() as u64;
+        let resource_spans = group_spans_by_resource_and_scope(batch, &self.resource);
+        let request = ExportTraceServiceRequest { resource_spans };
         loop {
-            let error = match timeout(EXPORT_TIMEOUT, self.client.export(batch.clone())).await {
+            let error = match timeout(EXPORT_TIMEOUT, self.client.export(&request)).await {
                 Ok(Ok(rejected)) => {
                     let rejected = rejected.min(count);
                     self.sent.inc_by(count - rejected);

@@ -18,7 +18,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTracePartialSuccess, ExportTraceServiceResponse,
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_sdk::Resource;
 use prometheus::Registry;
@@ -243,10 +243,8 @@ async fn a_connection_that_has_died_in_silence_is_replaced() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let options = settings(&url).validate().unwrap().unwrap();
-    let client =
-        OtlpClient::new(&options, None, &Resource::builder_empty().build(), Duration::from_millis(50))
-            .unwrap();
-    let calls = async { while client.export(Vec::new()).await.is_err() {} };
+    let client = OtlpClient::new(&options, None, Duration::from_millis(50)).unwrap();
+    let calls = async { while client.export(&ExportTraceServiceRequest::default()).await.is_err() {} };
     // Both connections stay open, and nobody reads from them.
     let accepted = async { (listener.accept().await.unwrap(), listener.accept().await.unwrap()) };
     tokio::select! {
@@ -284,7 +282,6 @@ async fn spans_that_wait_are_sent_at_shutdown_and_rejected_ones_count_as_dropped
     assert_eq!((count(&registry, "sent"), count(&registry, "dropped")), (2, 1));
 }
 
-/// Also pins the text in which the library passes on a gRPC status.
 #[tokio::test]
 async fn grpc_failures_over_tls_say_why_and_whether_to_retry() {
     let dir = tempfile::tempdir().unwrap();
@@ -302,8 +299,10 @@ async fn grpc_failures_over_tls_say_why_and_whether_to_retry() {
     let service = service_fn(|request: Request<Incoming>| async move {
         let status = request.headers()["status"].clone();
         request.into_body().collect().await.unwrap();
-        let response =
-            Response::builder().header("content-type", "application/grpc").header("grpc-status", status);
+        let response = Response::builder()
+            .header("content-type", "application/grpc")
+            .header("grpc-status", status)
+            .header("grpc-message", "no key");
         response.body(Full::<Bytes>::default())
     });
     let collector = async {
@@ -321,14 +320,13 @@ async fn grpc_failures_over_tls_say_why_and_whether_to_retry() {
         for (authorities, headers, reason, is_retryable) in [
             (trusted, "status=14", "it answers Unavailable", true),
             (trusted, "status=8", "it answers ResourceExhausted", true),
-            (trusted, "status=16", "it answers Unauthenticated", false),
+            (trusted, "status=16", "it answers Unauthenticated: no key", false),
             (trusted, "status=2", "it answers Unknown", false),
             (None, "status=14", "invalid peer certificate", true),
         ] {
             let options = Settings { headers: Some(headers), ..settings(&url) }.validate().unwrap().unwrap();
-            let resource = Resource::builder_empty().build();
-            let client = OtlpClient::new(&options, authorities, &resource, Duration::from_secs(30)).unwrap();
-            let error = client.export(Vec::new()).await.unwrap_err();
+            let client = OtlpClient::new(&options, authorities, Duration::from_secs(30)).unwrap();
+            let error = client.export(&ExportTraceServiceRequest::default()).await.unwrap_err();
             assert!(error.reason.contains(reason), "{error:?}");
             assert_eq!(error.is_retryable, is_retryable, "{error:?}");
         }
