@@ -100,7 +100,7 @@ pub(super) struct FailureReportTime {
 
 impl FailureReportTime {
     /// Converts a time of the leader's clock to this node's clock. The result is never too early.
-    pub(super) fn to_local_time(&self, moment: Timestamp) -> Timestamp {
+    pub(super) fn to_local_time(self, moment: Timestamp) -> Timestamp {
         if moment >= self.at {
             self.seen_at.plus(moment.since(self.at))
         } else {
