@@ -77,20 +77,32 @@ impl Delivery<'_> {
 
     /// `content` and `metadata` are JSON text that was checked when the message was accepted; they are sent unchanged.
     fn body(&self, id: &str, created_at: &str) -> String {
-        let message = self.message;
-        let metadata = message.metadata.as_deref().unwrap_or("{}");
-        let mut body = String::with_capacity(
-            224 + 2 * message.message_type.len() + message.content.len() + metadata.len(),
-        );
+        // No `..` here: decide for each new field whether the target gets it.
+        let Message {
+            sender,
+            target,
+            message_type,
+            content,
+            metadata,
+            // The caller has formatted these.
+            id: _,
+            created_at: _,
+            // The trace goes into the headers. The others only steer the hub.
+            traceparent: _,
+            priority: _,
+            expires_at: _,
+            max_retries: _,
+        } = self.message;
+        let metadata = metadata.as_deref().unwrap_or("{}");
+        let mut body = String::with_capacity(224 + 2 * message_type.len() + content.len() + metadata.len());
         // Ids, names and times hold nothing that JSON escapes; writing to a string cannot fail.
         let _ = write!(
             body,
-            r#"{{"id":"{id}","sender_service":"{}","target_service":"{}","message_type":"#,
-            message.sender, message.target
+            r#"{{"id":"{id}","sender_service":"{sender}","target_service":"{target}","message_type":"#
         );
-        push_json(&mut body, &message.message_type);
+        push_json(&mut body, message_type);
         body.push_str(r#","content":"#);
-        body.push_str(&message.content);
+        body.push_str(content);
         body.push_str(r#","metadata":"#);
         body.push_str(metadata);
         let _ = write!(body, r#","created_at":"{created_at}","attempt":{}}}"#, self.attempt);
