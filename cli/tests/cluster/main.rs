@@ -9,6 +9,7 @@ mod contract;
 mod database;
 mod doctor;
 mod encryption;
+mod every_field;
 mod health;
 mod jwks;
 mod lone;

@@ -7,6 +7,7 @@ mod accept;
 mod archive;
 mod audit;
 mod dead_groups;
+mod every_field;
 mod expedite;
 mod fairness;
 mod fixtures;
@@ -32,6 +33,7 @@ use hub_core::port::{AuditLog, BacklogLimits, DeliveryQueue, MessageStore, Store
 use hub_core::time::Timestamp;
 
 pub use archive::ended_transaction;
+pub use every_field::{check_every_field, full_message};
 pub use fixtures::{ManualClock, RealClock, SequentialIds, TestSlots, plain_message};
 pub use local::{LocalReplicator, store_ports};
 pub use postgres_clock::{INSTALL_MANUAL_CLOCK, database_clock_hook, make_partitions};
@@ -148,6 +150,7 @@ pub fn cases() -> Vec<Case> {
         accept::bounds_the_backlog_in_bytes,
         accept::bounds_the_backlog_in_age,
         accept::hands_over_what_found_a_slot,
+        every_field::is_read_and_claimed_unchanged,
         settle::claims_by_priority_then_due,
         settle::only_a_broker_waits_for_results,
         settle::lets_none_wait_for_ever,

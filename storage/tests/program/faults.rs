@@ -20,7 +20,9 @@ use hub_storage::sqlite::command::{Insert, Item};
 use hub_storage::sqlite::{
     Command, DiskLimit, Feed, Options, Reply, SqliteMachine, Store, StoreOptions, StorePorts,
 };
-use hub_storage::suite::{LocalReplicator, ManualClock, TestSlots, plain_message, store_ports};
+use hub_storage::suite::{
+    LocalReplicator, ManualClock, TestSlots, check_every_field, full_message, plain_message, store_ports,
+};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -204,14 +206,18 @@ impl Harness {
     }
 
     async fn overwrite(&self, number: i64, content: &str) {
+        let mut connection = self.connect().await;
+        let update = sqlx::query("UPDATE messages SET content = ? WHERE seq = ?").bind(content).bind(number);
+        assert_eq!(update.execute(&mut connection).await.unwrap().rows_affected(), 1);
+    }
+
+    /// Opens the database beside the store.
+    async fn connect(&self) -> sqlx::SqliteConnection {
         // Reading more than one message ends the open transaction, which locks the database.
         self.store.backlog(&target()).await.unwrap();
         let database = self.folder.path().join("db").join("messages-0.db");
         let options = sqlx::sqlite::SqliteConnectOptions::new().filename(database);
-        let mut connection =
-            <sqlx::SqliteConnection as sqlx::Connection>::connect_with(&options).await.unwrap();
-        let update = sqlx::query("UPDATE messages SET content = ? WHERE seq = ?").bind(content).bind(number);
-        assert_eq!(update.execute(&mut connection).await.unwrap().rows_affected(), 1);
+        <sqlx::SqliteConnection as sqlx::Connection>::connect_with(&options).await.unwrap()
     }
 
     async fn claim(&self) -> Result<Vec<hub_core::port::Claimed>, StoreError> {
@@ -505,6 +511,42 @@ async fn delivered_after_repair(by_copy: bool) {
         };
         // The clock stands still, so the message is not due by itself.
         assert_eq!(tokio::time::timeout(Duration::from_secs(60), claimed).await.unwrap(), id);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_repair_restores_every_field_of_a_message() {
+    /// The columns that another node's record does not carry. The test damages all others, so also a new one.
+    const NOT_REPAIRED: [&str; 7] =
+        ["seq", "id", "attempt", "may_have_arrived", "too_old_at", "last_request", "correlation_id"];
+    let peer = Arc::<FakePeer>::default();
+    with_harness_and_replicas(peer.clone(), tempfile::tempdir().unwrap(), NO_LIMIT, |harness| async move {
+        let store = &harness.store;
+        let deadline = harness.deadline();
+        let plain = harness.message(1);
+        let sent = full_message(plain.id, plain.sender, plain.target, plain.created_at);
+        store.accept(vec![sent.clone()], AcceptMode::Each, deadline).await.unwrap();
+        let read = async || store.get(sent.id, Consistency::Stale, deadline).await;
+        let intact = read().await.unwrap();
+
+        let mut connection = harness.connect().await;
+        let columns = sqlx::query_scalar::<_, String>("SELECT name FROM pragma_table_info('messages')");
+        let mut columns = columns.fetch_all(&mut connection).await.unwrap();
+        columns.retain(|column| !NOT_REPAIRED.contains(&column.as_str()));
+        let assignments: Vec<_> = columns.iter().map(|column| format!("{column} = 1")).collect();
+        let damage = format!("UPDATE messages SET {}", assignments.join(", "));
+        sqlx::query(sqlx::AssertSqlSafe(damage)).execute(&mut connection).await.unwrap();
+        assert!(matches!(read().await, Err(StoreError::Corrupt(_))));
+
+        *peer.0.lock() = Some(intact);
+        let repaired = async {
+            while read().await.is_err() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), repaired).await.unwrap();
+        check_every_field(store, store, &sent, deadline).await.unwrap();
     })
     .await;
 }

@@ -9,7 +9,7 @@ use hub_core::audit;
 use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{
-    Attempt, Filter, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Page, Priority, Record, Status,
+    Attempt, Filter, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Page, Record, Status,
 };
 use hub_core::port::{
     AcceptMode, AcceptRefusal, AuditLog, Backlog, Claimed, Clock, Consistency, DeliveryQueue, FreeSlots,
@@ -21,8 +21,8 @@ use hub_storage::copy::{self, CopyProgress, Origin};
 use hub_storage::postgres::{DestinationState, Import, ImportError, SetupError, prepare};
 use hub_storage::sqlite::{DiskLimit, Export, Feed, Options, Store, StoreOptions};
 use hub_storage::suite::{
-    LocalReplicator, ManualClock, RealClock, SequentialIds, TestSlots, ended_transaction, plain_message,
-    store_ports,
+    LocalReplicator, ManualClock, RealClock, SequentialIds, TestSlots, check_every_field, ended_transaction,
+    full_message, plain_message, store_ports,
 };
 use secrecy::SecretString;
 use tokio::task::JoinHandle;
@@ -153,20 +153,11 @@ impl EmbeddedStore {
         ids
     }
 
-    /// One with every field.
+    /// One with every field, except a key and a hold.
     fn full(&self) -> NewMessage {
         let now = self.clock.now();
-        NewMessage {
-            content: "{ \"text\": \"\\u0000 \u{c4}da's \\ud800\", \"n\": 1.50e2 }".into(),
-            metadata: Some("{\"correlation_id\":\"a\\u0000\\\\b\"}".into()),
-            correlation_id: Some("a\0\\b".into()),
-            priority: Priority::new(9).unwrap(),
-            deliver_at: Some(now.plus(Duration::from_secs(3_600))),
-            expires_at: Some(now.plus(Duration::from_secs(7_200))),
-            max_retries: Some(100),
-            traceparent: Some("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".into()),
-            ..self.message("scheduled")
-        }
+        let full = full_message(self.ids.message_id(now), service("sender"), service("scheduled"), now);
+        NewMessage { idempotency: None, hold: None, ..full }
     }
 }
 
@@ -299,6 +290,24 @@ async fn what_was_copied_reads_and_goes_on_as_before() {
     assert_eq!(node.claim("dead", 5).await.len(), 1);
     node.stop().await;
     db.assert_counters_match().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_field_of_a_message_is_copied() {
+    let folder = tempfile::tempdir().unwrap();
+    let db = TestDatabase::with_manual_clock().await;
+    let clock = Arc::default();
+    let embedded = EmbeddedStore::open(folder.path(), &clock).await;
+    let now = clock.now();
+    let sent = full_message(embedded.ids.message_id(now), service("sender"), service("target"), now);
+    embedded.send(sent.clone()).await;
+    embedded.close().await;
+    db.set_clock(now).await;
+    run(folder.path(), &db.url, &clock, |_| {}).await.unwrap();
+
+    let node = Node::start_with(&db.url, 9, clock.clone(), |_| {});
+    check_every_field(&node.store, &node.store, &sent, deadline()).await.unwrap();
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
