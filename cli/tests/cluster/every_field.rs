@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use hub_core::port::Clock;
 use hub_core::time::Timestamp;
-use hub_node_workers::clock::SystemMachine;
+use hub_node_workers::clock::SystemTimeSource;
 use hub_storage::suite::RealClock;
 use hub_types::message_input::{CheckInput, MessageInput};
 use hyper::{Method, StatusCode};
@@ -141,7 +141,7 @@ async fn every_field_survives_a_backup_a_delivery_and_a_resend() -> anyhow::Resu
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = single_node(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     http.register(&node.url, "sender", &receiver).await?;
     let request = full_request(RealClock.now());
     let id = send(&http, &node.url, "?hold=true", serde_json::to_value(&request)?).await?;
@@ -200,7 +200,7 @@ async fn a_corrected_message_keeps_the_fields_of_the_rejected_one() -> anyhow::R
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
-    let mut node = single_node(SystemMachine, folder.path(), &http, &receiver).await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let url = node.url.clone();
     http.register(&url, "sender", &receiver).await?;
     let rejecting = json!({"name": "target", "url": receiver.url, "delivery": {"path": "/refuse"}});
