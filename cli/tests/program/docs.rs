@@ -100,7 +100,7 @@ fn every_error() -> anyhow::Result<()> {
 #[test]
 fn the_way_through_the_code() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = fs::read_to_string(root.join("docs/inside.md"))?;
+    let page = fs::read_to_string(root.join("docs/architecture.md"))?;
     let named = page.lines().filter_map(|line| {
         let (file, rest) = line.strip_prefix("| `")?.split_once("` | `")?;
         Some((file, rest.split_once('`')?.0))
@@ -108,11 +108,11 @@ fn the_way_through_the_code() -> anyhow::Result<()> {
     let mut count = 0;
     for (file, function) in named {
         let text =
-            fs::read_to_string(root.join(file)).with_context(|| format!("docs/inside.md names {file}"))?;
+            fs::read_to_string(root.join(file)).with_context(|| format!("docs/architecture.md names {file}"))?;
         let start = format!("fn {function}");
-        anyhow::ensure!(text.contains(&start), "docs/inside.md names {function}, which is not in {file}");
+        anyhow::ensure!(text.contains(&start), "docs/architecture.md names {function}, which is not in {file}");
         count += 1;
     }
-    anyhow::ensure!(count > 30, "docs/inside.md names only {count} files");
+    anyhow::ensure!(count > 30, "docs/architecture.md names only {count} files");
     Ok(())
 }

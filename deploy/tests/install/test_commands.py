@@ -18,7 +18,7 @@ import pytest
 from support import ROOT, await_true, run
 
 # Their commands need servers, tools or time that other tests give them.
-ELSEWHERE = {"install", "stores", "tracing", "develop"}
+ELSEWHERE = {"install", "stores", "tracing", "performance"}
 PAGES = sorted(
     path.stem
     for path in [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]
