@@ -105,11 +105,11 @@ impl Metrics {
     /// Counts an answered request. `route` is a route's template, never a path.
     pub fn observe_request(&self, route: &str, method: &Method, status: StatusCode, seconds: f64) {
         let key = (method_label(method), status.as_u16());
-        let known = {
+        let cached = {
             let series = self.series.read();
-            series.get(route).and_then(|answers| answers.get(&key)).cloned()
+            series.get(route).and_then(|by_status| by_status.get(&key)).cloned()
         };
-        let series = known.unwrap_or_else(|| self.open(route, key));
+        let series = cached.unwrap_or_else(|| self.open(route, key));
         series.count.inc();
         series.seconds.observe(seconds);
     }

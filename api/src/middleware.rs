@@ -96,11 +96,11 @@ const MIN_COMPRESSED_BYTES: u64 = 1_400;
 
 /// Compresses all but event streams, which must not wait for a full buffer, and backups, which are compressed already.
 fn compression() -> CompressionLayer<impl Predicate> {
-    let worth_it = SizeAbove::new(MIN_COMPRESSED_BYTES)
+    let predicate = SizeAbove::new(MIN_COMPRESSED_BYTES)
         .and(NotForContentType::SSE)
         .and(NotForContentType::IMAGES)
         .and(NotForContentType::const_new("application/octet-stream"));
-    CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(worth_it)
+    CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(predicate)
 }
 
 /// `Hub-Node`: the node that answered.
@@ -121,7 +121,7 @@ tokio::task_local! {
 }
 
 /// A page for people while it is made. The console calls the API in this process. These calls belong to the request for the page:
-/// they take no places of their own, and are neither counted nor logged as further requests.
+/// they do not count towards the limit on requests in flight, and are neither counted nor logged as further requests.
 struct PageContext {
     /// The trace id of the request for the page. Problems on the page show it, so that people find the request in the log.
     id: Option<Arc<str>>,
@@ -229,10 +229,10 @@ async fn handle_request(State(hub): State<Arc<Hub>>, mut request: Request, next:
     request.extensions_mut().insert(context.trace.clone());
     request.extensions_mut().insert(context.caller.clone());
     let in_flight = context.page.is_none().then(|| hub.load.enter());
-    let free = in_flight.as_ref().is_none_or(|(_, free)| *free);
+    let within_limit = in_flight.as_ref().is_none_or(|(_, within_limit)| *within_limit);
     let response = if has_invalid_host(&request) {
         Problem::new(code::BAD_REQUEST, "an HTTP/1.1 request needs one `Host` header").into_response()
-    } else if free || context.is_never_shed() {
+    } else if within_limit || context.is_never_shed() {
         AssertUnwindSafe(handle_if_none_match(&hub, request, next)).catch_unwind().await.unwrap_or_else(
             |panic| {
                 tracing::error!(
@@ -265,8 +265,8 @@ fn finish_response(hub: &Hub, context: &RequestContext, mut response: Response) 
         } else {
             problem.render(&context.trace.id, context.uri.path())
         };
-        let kept = std::mem::replace(&mut response, rendered);
-        for (name, value) in kept.headers() {
+        let original = std::mem::replace(&mut response, rendered);
+        for (name, value) in original.headers() {
             if name.as_str().starts_with("hub-") || name == ALLOW {
                 response.headers_mut().insert(name.clone(), value.clone());
             }
@@ -289,7 +289,7 @@ fn finish_response(hub: &Hub, context: &RequestContext, mut response: Response) 
     }
     let refused = response.extensions_mut().remove::<PageRejection>();
     let problem = problem.or_else(|| refused.map(|PageRejection(problem)| problem));
-    let answered = CompletedRequest {
+    let completed = CompletedRequest {
         method: &context.method,
         uri: &context.uri,
         trace: &context.trace,
@@ -300,7 +300,7 @@ fn finish_response(hub: &Hub, context: &RequestContext, mut response: Response) 
         elapsed,
         is_minor: context.is_probe() || context.page.is_some(),
     };
-    hub.request_log.write(&answered, now);
+    hub.request_log.write(&completed, now);
     response
 }
 
@@ -308,9 +308,10 @@ fn finish_response(hub: &Hub, context: &RequestContext, mut response: Response) 
 fn framework_problem(response: &Response) -> Option<Problem> {
     let status = response.status();
     // Pages for people tell what is wrong in their own way.
-    let says_why = |kind: &HeaderValue| kind == PROBLEM_JSON || kind.as_bytes().starts_with(b"text/html");
-    let is_told = response.headers().get(CONTENT_TYPE).is_some_and(says_why);
-    if !(status.is_client_error() || status.is_server_error()) || is_told {
+    let is_error_body =
+        |kind: &HeaderValue| kind == PROBLEM_JSON || kind.as_bytes().starts_with(b"text/html");
+    let has_explanation = response.headers().get(CONTENT_TYPE).is_some_and(is_error_body);
+    if !(status.is_client_error() || status.is_server_error()) || has_explanation {
         return None;
     }
     Some(match status {

@@ -8,7 +8,7 @@ use hub_core::control::Refusal;
 use hub_core::error::{FieldError, code};
 use hub_core::job::MAX_RUNNING;
 use hub_core::port::{AcceptRefusal, BacklogBound, ClusterError, ProposeError, ReadError, StoreError};
-use hub_core::transaction::{self, MAX_OWN_METADATA_TOTAL};
+use hub_core::transaction::{self, MAX_PARTICIPANT_METADATA_TOTAL};
 
 use crate::problem::Problem;
 
@@ -184,7 +184,7 @@ impl From<transaction::Refused> for Problem {
                 Self::new(code::TOO_MANY_TRANSACTIONS, detail).retry_after(RETRY_AFTER)
             }
             R::MetadataFull => {
-                let max_mib = MAX_OWN_METADATA_TOTAL >> 20;
+                let max_mib = MAX_PARTICIPANT_METADATA_TOTAL >> 20;
                 let detail = format!(
                     "open transactions hold {max_mib} MiB of metadata for single participants: the limit"
                 );

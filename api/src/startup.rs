@@ -36,9 +36,9 @@ pub async fn serve_startup(
     reason: WaitReason,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
-    let answers = Router::new().fallback(respond).with_state(reason);
+    let router = Router::new().fallback(respond).with_state(reason);
     let left = stop.clone();
-    let served = axum::serve(Acceptor::new(listener, tls, HANDSHAKE_TIMEOUT), answers)
+    let served = axum::serve(Acceptor::new(listener, tls, HANDSHAKE_TIMEOUT), router)
         .with_graceful_shutdown(stop.cancelled_owned());
     let late = async {
         left.cancelled().await;

@@ -49,7 +49,7 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
 }
 
 fn file(name: &str) -> Response {
-    match FILES.iter().find(|(known, ..)| *known == name) {
+    match FILES.iter().find(|(file_name, ..)| *file_name == name) {
         Some(&(_, kind, content)) => ([(CONTENT_TYPE, kind)], content).into_response(),
         None => StatusCode::NOT_FOUND.into_response(),
     }

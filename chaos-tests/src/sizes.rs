@@ -70,7 +70,7 @@ pub struct Sizes {
     /// Whether a test that breaks no server starts its own all the same, instead of using those that all tests share.
     pub own_servers: bool,
     /// Whether a target and each server fail in every way with every store.
-    pub every_illness: bool,
+    pub all_fault_kinds: bool,
     /// Whether all tests load the machine, even those that mostly wait in a short run.
     pub heavy: bool,
     /// Time limit of a scenario. One that hangs ends after this, with its logs.
@@ -110,7 +110,7 @@ const SHORT: Sizes = Sizes {
     large_messages: 5,
     volume: (700, 820),
     own_servers: false,
-    every_illness: false,
+    all_fault_kinds: false,
     heavy: false,
     limit: Duration::from_secs(540),
 };
@@ -148,7 +148,7 @@ const LONG: Sizes = Sizes {
     large_messages: 500,
     volume: (1_500, 12_000),
     own_servers: true,
-    every_illness: true,
+    all_fault_kinds: true,
     heavy: true,
     limit: Duration::from_secs(2 * 3600),
 };

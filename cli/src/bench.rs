@@ -271,7 +271,7 @@ async fn run_job(harness: &mut Harness, job: &Job, progress: &Progress) -> Resul
 
 pub(super) fn to_failure(error: bench::Error) -> Failure {
     match error {
-        bench::Error::Usage(_) | bench::Error::InMemory { .. } => Failure::Usage(error.to_string()),
+        bench::Error::Usage(_) | bench::Error::InMemoryFileSystem { .. } => Failure::Usage(error.to_string()),
         bench::Error::Database(cause) if matches!(cause.downcast_ref(), Some(SetupError::Url(_))) => {
             Failure::Usage(cause.to_string())
         }

@@ -253,16 +253,16 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if let Command::Watch { .. } = &args.command {
         return ListWatch { path: call.path, columns: LIST }.run(&client, output).await;
     }
-    let answer = client.send(call).await?;
+    let response = client.send(call).await?;
     match &args.command {
-        Command::List { .. } => output.page(&answer.body, LIST),
-        Command::Show { events: true, .. } => output.page(&answer.body, EVENTS),
-        command => match describe_change(command, &answer.json()?).filter(|_| output.is_table()) {
+        Command::List { .. } => output.page(&response.body, LIST),
+        Command::Show { events: true, .. } => output.page(&response.body, EVENTS),
+        command => match describe_change(command, &response.json()?).filter(|_| output.is_table()) {
             Some(line) => {
                 note(&line);
-                if output.is_on_screen() { Ok(()) } else { show_breaker(output, &answer) }
+                if output.is_on_screen() { Ok(()) } else { show_breaker(output, &response) }
             }
-            None => show_breaker(output, &answer),
+            None => show_breaker(output, &response),
         },
     }
 }
@@ -303,11 +303,11 @@ fn describe_change(command: &Command, breaker: &Value) -> Option<String> {
     })
 }
 
-fn show_breaker(output: Output, answer: &Answer) -> Result<(), Failure> {
-    output.item(&answer.body, ITEM)?;
+fn show_breaker(output: Output, response: &Answer) -> Result<(), Failure> {
+    output.item(&response.body, ITEM)?;
     if output.is_table() {
-        output.nested_list(&answer.body, "/windows", WINDOWS)?;
-        output.nested_list(&answer.body, "/votes", VOTES)?;
+        output.nested_list(&response.body, "/windows", WINDOWS)?;
+        output.nested_list(&response.body, "/votes", VOTES)?;
     }
     Ok(())
 }

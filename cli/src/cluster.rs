@@ -155,12 +155,12 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             let call = Call::post("/api/v1/cluster/transfer-leader").json(body.to_string()).long();
             // Without a target, a repeat could move the leadership again.
             let client = if to.is_none() { client.once() } else { client };
-            let answer = client.send(call).await?;
-            if answer.body.is_empty() {
+            let response = client.send(call).await?;
+            if response.body.is_empty() {
                 output::note("handed over");
                 return Ok(());
             }
-            output.item(&answer.body, &[("group", "/group"), ("leader", "/leader"), ("term", "/term")])
+            output.item(&response.body, &[("group", "/group"), ("leader", "/leader"), ("term", "/term")])
         }
         Command::Quorum { without } => quorum(&client, output, without).await,
     }
@@ -181,9 +181,9 @@ async fn resolve_node(client: &Client, node: Option<u64>) -> Result<u64, Failure
         return Ok(node);
     }
     let first = client.urls().first().map(|url| client.only(url.clone()));
-    let answer = first.as_ref().unwrap_or(client).send(Call::get("/api/v1/cluster")).await;
-    let answer = answer.map_err(Failure::DefaultNode)?;
-    Ok(answer.json::<ClusterView>()?.node_id)
+    let response = first.as_ref().unwrap_or(client).send(Call::get("/api/v1/cluster")).await;
+    let response = response.map_err(Failure::DefaultNode)?;
+    Ok(response.json::<ClusterView>()?.node_id)
 }
 
 async fn resume(client: &Client) -> Result<(), Failure> {
@@ -192,8 +192,8 @@ async fn resume(client: &Client) -> Result<(), Failure> {
         resumed: bool,
         transactions_paused: bool,
     }
-    let answer = client.send(Call::post("/api/v1/cluster/resume")).await?;
-    let Resumed { resumed, transactions_paused } = answer.json()?;
+    let response = client.send(Call::post("/api/v1/cluster/resume")).await?;
+    let Resumed { resumed, transactions_paused } = response.json()?;
     output::note(if resumed {
         "resumed: messages are delivered"
     } else {
@@ -219,15 +219,15 @@ async fn quorum(client: &Client, output: Output, without: Option<u64>) -> Result
     };
     let mut path = "/api/v1/cluster/quorum".to_owned();
     push_query(&mut path, "without", &node.to_string());
-    let answer = match client.send(Call::get(path)).await {
+    let response = match client.send(Call::get(path)).await {
         Err(Error::Refused(problem)) if problem.code == code::NO_NODE.to_string() => {
             let detail = format!("no node {node} belongs to the cluster; see `message-hub cluster members`");
             return Err(Failure::Usage(detail));
         }
-        answer => answer?,
+        response => response?,
     };
-    let QuorumReport { safe } = answer.json()?;
-    output.item(&answer.body, &[("safe", "/safe"), ("reason", "/reason")])?;
+    let QuorumReport { safe } = response.json()?;
+    output.item(&response.body, &[("safe", "/safe"), ("reason", "/reason")])?;
     if safe { Ok(()) } else { Err(Failure::Reported(Exit::Refused)) }
 }
 

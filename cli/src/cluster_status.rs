@@ -112,8 +112,8 @@ fn latest_group_views(
     for view in std::iter::once(first).chain(views.values()) {
         for (name, group) in &view.groups {
             let own = group.leader == Some(view.node_id);
-            let better = found.get(name).is_none_or(|(known_own, known)| {
-                (group.term, own, group.last_log_index) > (known.term, *known_own, known.last_log_index)
+            let better = found.get(name).is_none_or(|(best_own, best)| {
+                (group.term, own, group.last_log_index) > (best.term, *best_own, best.last_log_index)
             });
             if better {
                 found.insert(name.clone(), (own, group.clone()));

@@ -8,8 +8,8 @@ use super::{Exit, Failure};
 
 pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result<(), Failure> {
     if finish {
-        let answer = client.send(Call::post("/api/v1/cluster/upgrade/finish")).await?;
-        let upgrade: UpgradeView = answer.json()?;
+        let response = client.send(Call::post("/api/v1/cluster/upgrade/finish")).await?;
+        let upgrade: UpgradeView = response.json()?;
         note(&format!("finished: from now on every node runs {} or newer", upgrade.oldest_version));
         if Formats::supported_by(&upgrade.oldest_version) < Formats::NEWEST {
             let newest = Formats::NEWEST.min_version();
@@ -55,8 +55,8 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
 
 /// Whether the node that answered does not know the formats of one of these versions, and so nothing about the upgrade to it.
 fn is_outdated<'a>(upgrade: &UpgradeView, mut versions: impl Iterator<Item = &'a str>) -> bool {
-    let known = Formats::supported_by(&upgrade.next_oldest_version);
-    versions.any(|version| Formats::supported_by(version) > known)
+    let supported = Formats::supported_by(&upgrade.next_oldest_version);
+    versions.any(|version| Formats::supported_by(version) > supported)
 }
 
 /// The operator's next step.
@@ -94,12 +94,12 @@ mod tests {
 
     #[test]
     fn an_old_node_that_has_nothing_to_finish_is_not_believed_beside_a_new_one() {
-        let answer = UpgradeView {
+        let response = UpgradeView {
             oldest_version: "0.2.0".to_owned(),
             next_oldest_version: "0.2.0".to_owned(),
             outdated_nodes: Vec::new(),
         };
-        assert!(!is_outdated(&answer, ["0.2.0", "0.2.1"].into_iter()));
-        assert!(is_outdated(&answer, ["0.2.0", "0.3.0"].into_iter()));
+        assert!(!is_outdated(&response, ["0.2.0", "0.2.1"].into_iter()));
+        assert!(is_outdated(&response, ["0.2.0", "0.3.0"].into_iter()));
     }
 }

@@ -46,8 +46,8 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
 
 /// Answers a shell that asks for completions and exits. Otherwise does nothing.
 pub(super) fn complete_if_requested() {
-    let is_asked = std::env::var_os(COMPLETE_VAR).is_some_and(|shell| !shell.is_empty() && shell != "0");
-    if is_asked && let Ok(nowhere) = File::options().write(true).open("/dev/null") {
+    let is_requested = std::env::var_os(COMPLETE_VAR).is_some_and(|shell| !shell.is_empty() && shell != "0");
+    if is_requested && let Ok(nowhere) = File::options().write(true).open("/dev/null") {
         // The shell would show warnings and errors in the middle of the line that is being typed.
         let _or_they_are_shown = rustix::stdio::dup2_stderr(nowhere);
     }

@@ -39,8 +39,8 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
 /// Reads the settings from all their sources. Reports every mistake, and warns of every value that may be one.
 pub(super) fn load(flags: &ServeFlags) -> Result<config::Loaded, Failure> {
     let loaded = load_from(&flags.inputs())?;
-    for doubt in &loaded.warnings {
-        output::note(&format!("warning: {doubt}"));
+    for warning in &loaded.warnings {
+        output::note(&format!("warning: {warning}"));
     }
     Ok(loaded)
 }

@@ -112,9 +112,9 @@ impl Contexts {
     /// The context of this name.
     pub(crate) fn get(&self, name: &str) -> Result<&Context, Failure> {
         self.contexts.get(name).ok_or_else(|| {
-            let known: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
-            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            Failure::Usage(format!("there is no context {name:?}; there are: {known}"))
+            let names: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
+            let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+            Failure::Usage(format!("there is no context {name:?}; there are: {names}"))
         })
     }
 }

@@ -122,14 +122,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 push_query(&mut path, "service", service.as_str());
             }
             page.push(&mut path);
-            let answer = client.send(Call::get(path)).await?;
-            output.page(&answer.body, LIST)?;
-            unregistered::check_filter(&client, &answer, service.as_ref()).await;
+            let response = client.send(Call::get(path)).await?;
+            output.page(&response.body, LIST)?;
+            unregistered::check_filter(&client, &response, service.as_ref()).await;
             Ok(())
         }
         Command::Show { id } => {
-            let answer = client.send(Call::get(format!("/api/v1/dead-letters/{id}"))).await?;
-            messages::show(output, &answer)
+            let response = client.send(Call::get(format!("/api/v1/dead-letters/{id}"))).await?;
+            messages::show(output, &response)
         }
         Command::Replay(selection) => {
             let replay = |id| Call::post(format!("/api/v1/dead-letters/{id}/replay"));
@@ -161,8 +161,8 @@ async fn call_each(
     let mut worst: Option<Exit> = None;
     for id in ids {
         match client.send(call(*id)).await {
-            Ok(answer) => {
-                let document: Value = answer.json()?;
+            Ok(response) => {
+                let document: Value = response.json()?;
                 let status = document.pointer("/status").and_then(Value::as_str).unwrap_or("done");
                 rows.push(vec![id.to_string(), status.to_owned()]);
                 documents.push(document);

@@ -280,13 +280,13 @@ impl Session {
 async fn poll_leaders(client: Client, sender: watch::Sender<Leaders>) {
     loop {
         tokio::time::sleep(LEADER_POLL_INTERVAL).await;
-        if let Ok(answer) = client.send(Call::get("/api/v1/cluster")).await
-            && let Ok(view) = answer.json::<ClusterView>()
+        if let Ok(response) = client.send(Call::get("/api/v1/cluster")).await
+            && let Ok(view) = response.json::<ClusterView>()
         {
             let now = leaders(&view);
-            sender.send_if_modified(|known| {
-                let changed = *known != now;
-                *known = now;
+            sender.send_if_modified(|current| {
+                let changed = *current != now;
+                *current = now;
                 changed
             });
         }

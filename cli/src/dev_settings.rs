@@ -84,7 +84,7 @@ impl Variables {
 fn setting_of_variable(name: &str) -> Option<(String, bool)> {
     // Nodes also accept single underscores.
     let flat = name.replace("__", "_");
-    let known = KEYS.iter().find_map(|key| {
+    let matched = KEYS.iter().find_map(|key| {
         let long = format!("{PREFIX}{}", key.path().replace('.', "_").to_ascii_uppercase());
         let names = [Some(long.as_str()), key.env];
         let is_file = names.into_iter().flatten().find_map(|own| match flat.strip_prefix(own) {
@@ -95,7 +95,7 @@ fn setting_of_variable(name: &str) -> Option<(String, bool)> {
         Some((key.path(), is_file))
     });
     let looks_like_one = || name.strip_prefix(PREFIX).is_some_and(|rest| rest.contains("__"));
-    known.or_else(|| looks_like_one().then(|| (String::new(), false)))
+    matched.or_else(|| looks_like_one().then(|| (String::new(), false)))
 }
 
 /// The settings of `--set` for nodes in folders of their own: relative paths become absolute. Leaves out those that have no

@@ -54,8 +54,8 @@ fn status(entry: &Explanation) -> String {
 }
 
 fn text(entry: &Explanation) -> String {
-    let answered = if entry.status == 0 { String::new() } else { format!(" (HTTP {})", entry.status) };
-    format!("{}: {}{answered}\n  Cause: {}\n  Cure:  {}", entry.code, entry.title, entry.cause, entry.cure)
+    let http_status = if entry.status == 0 { String::new() } else { format!(" (HTTP {})", entry.status) };
+    format!("{}: {}{http_status}\n  Cause: {}\n  Cure:  {}", entry.code, entry.title, entry.cause, entry.cure)
 }
 
 fn document(entry: &Explanation) -> serde_json::Value {

@@ -48,8 +48,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 async fn fetch_status(client: &Client, output: Output, path: &str) -> Result<NodeStatus, Failure> {
-    let answer = client.send(Call::get(path)).await?;
-    let status = String::from_utf8_lossy(&answer.body).trim().to_owned();
+    let response = client.send(Call::get(path)).await?;
+    let status = String::from_utf8_lossy(&response.body).trim().to_owned();
     let why = if status == DEGRADED && output.is_table() { degraded_reason(client).await } else { None };
     let text = why.map_or_else(|| status.clone(), |why| format!("{status}: {why}"));
     Ok(NodeStatus { status, text })
@@ -66,8 +66,8 @@ async fn degraded_reason(client: &Client) -> Option<String> {
         status: String,
         detail: String,
     }
-    let answer = client.within(REASON_TIMEOUT).send(Call::get("/health")).await;
-    let Health { checks } = answer.ok()?.json().ok()?;
+    let response = client.within(REASON_TIMEOUT).send(Call::get("/health")).await;
+    let Health { checks } = response.ok()?.json().ok()?;
     let degraded = checks.into_iter().filter(|(_, check)| check.status == DEGRADED);
     let reasons: Vec<String> = degraded.map(|(name, check)| format!("{name}: {}", check.detail)).collect();
     (!reasons.is_empty()).then(|| one_line(&reasons.join("; ")))

@@ -7,7 +7,7 @@ use hub_core::error::code;
 use hub_core::port::Group;
 use hub_node::config::{ServeFlags, file_name};
 use hub_node::error::CodedError;
-use hub_node::recover::{Action, GroupOutcome, Report, recover};
+use hub_node::recover::{Action, GroupOutcome, RecoveryReport, recover};
 use hub_node_workers::clock::{SystemTimeSource, TimeSource as _};
 
 use super::{Exit, Failure, config, output};
@@ -57,7 +57,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     Err(Failure::Reported(Exit::Refused))
 }
 
-fn describe(report: &Report, done: bool) -> String {
+fn describe(report: &RecoveryReport, done: bool) -> String {
     let mut text = String::new();
     let becomes = if done { "is" } else { "would be" };
     let _ = writeln!(

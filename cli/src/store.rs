@@ -11,7 +11,7 @@ use hub_node::database::url_of;
 use hub_node::error::CodedError;
 use hub_node::store_copy::{Options, Plan, inspect, run as copy};
 use hub_node_workers::clock::{HubClock, SystemTimeSource, TimeSource as _};
-use hub_storage::copy::{CopyProgress, Origin, Totals};
+use hub_storage::copy::{CopyProgress, Origin, SourceTotals};
 use hub_storage::postgres::DestinationState;
 use message_hub_client::source;
 use secrecy::{ExposeSecret as _, SecretString};
@@ -127,7 +127,7 @@ fn origin_document(origin: Origin) -> Value {
 }
 
 fn show_plan(printer: Output, plan: &Plan) -> Result<(), Failure> {
-    let Totals { messages, open, dead_letters, keys } = plan.totals.unwrap_or_default();
+    let SourceTotals { messages, open, dead_letters, keys } = plan.totals.unwrap_or_default();
     let counts = [messages, open, dead_letters, keys].map(|count| count.to_string());
     let begun = match plan.target_state {
         DestinationState::Partial(done) => Some(done.messages),

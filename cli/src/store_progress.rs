@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use hub_storage::copy::{CopyProgress, Totals};
+use hub_storage::copy::{CopyProgress, SourceTotals};
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::source;
 
@@ -32,7 +32,7 @@ impl Progress {
         Ok(Self { bar, last_logged: (shown && !interactive).then(source::instant), started: false })
     }
 
-    pub(super) fn update(&mut self, done: &CopyProgress, all: &Totals) {
+    pub(super) fn update(&mut self, done: &CopyProgress, all: &SourceTotals) {
         if !self.started {
             self.started = true;
             self.bar.set_length(all.messages);

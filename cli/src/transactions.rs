@@ -211,13 +211,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if let Command::Watch { .. } = &args.command {
         return ListWatch { path: call.path, columns: LIST }.run(&client, output).await;
     }
-    let answer = client.send(call).await.map_err(|error| {
+    let response = client.send(call).await.map_err(|error| {
         note_transaction_id(&args.command, &error);
         if let Command::Begin(_) = args.command { Failure::Idempotent(error) } else { error.into() }
     })?;
     match &args.command {
-        Command::List { filter, .. } => show_list(&client, output, filter, &answer).await,
-        Command::Show { .. } => show_transaction(output, &answer),
+        Command::List { filter, .. } => show_list(&client, output, filter, &response).await,
+        Command::Show { .. } => show_transaction(output, &response),
         _ => {
             if matches!(&args.command, Command::Begin(begin) if begin.does_nothing()) {
                 note(
@@ -225,10 +225,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                      --message",
                 );
             }
-            if answer.status == hyper::StatusCode::ACCEPTED {
+            if response.status == hyper::StatusCode::ACCEPTED {
                 note("decided for good; the hub is still telling participants, however long that takes");
             }
-            if let Ok(DecisionResponse { id, not_followed }) = answer.json() {
+            if let Ok(DecisionResponse { id, not_followed }) = response.json() {
                 for HeuristicBranch { branch, service, note: reason } in not_followed {
                     note(&format!(
                         "{service} did not follow the decision ({reason}): settle its part by hand, then run \
@@ -236,8 +236,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                     ));
                 }
             }
-            output.item(&answer.body, RESULT)?;
-            if let Some(step) = next_step(&args.command, &answer.json()?).filter(|_| output.is_table()) {
+            output.item(&response.body, RESULT)?;
+            if let Some(step) = next_step(&args.command, &response.json()?).filter(|_| output.is_table()) {
                 note(&step);
             }
             Ok(())
@@ -246,10 +246,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// How to end what a command has begun.
-fn next_step(command: &Command, answer: &Value) -> Option<String> {
+fn next_step(command: &Command, response: &Value) -> Option<String> {
     match command {
         Command::Begin(begin) if !begin.one_shot => {
-            let id = answer.get("id")?.as_str()?;
+            let id = response.get("id")?.as_str()?;
             Some(format!("to end it: message-hub transactions commit {id}, or rollback {id}"))
         }
         Command::Pause => Some("to resume all transactions: message-hub transactions resume".to_owned()),
@@ -265,10 +265,15 @@ fn note_transaction_id(command: &Command, error: &Error) {
     }
 }
 
-async fn show_list(client: &Client, output: Output, filter: &Filter, answer: &Answer) -> Result<(), Failure> {
-    output.page(&answer.body, LIST)?;
-    unregistered::check_filter(client, answer, filter.participant.as_ref()).await;
-    let list: Value = answer.json()?;
+async fn show_list(
+    client: &Client,
+    output: Output,
+    filter: &Filter,
+    response: &Answer,
+) -> Result<(), Failure> {
+    output.page(&response.body, LIST)?;
+    unregistered::check_filter(client, response, filter.participant.as_ref()).await;
+    let list: Value = response.json()?;
     if let Some(by) = list.pointer("/pause/by").and_then(Value::as_str) {
         let first = if is_restored(client).await { "message-hub cluster resume, then " } else { "" };
         let (who, step) = match by {
@@ -286,16 +291,17 @@ async fn show_list(client: &Client, output: Output, filter: &Filter, answer: &An
 /// Whether the cluster was restored and not resumed yet: until then, it refuses to resume transactions. If the token may not read
 /// this, the refusal says it.
 async fn is_restored(client: &Client) -> bool {
-    let answer = client.send(Call::get("/api/v1/cluster")).await;
-    answer.is_ok_and(|answer| answer.json().is_ok_and(|cluster: ClusterView| cluster.standstill.is_some()))
+    let response = client.send(Call::get("/api/v1/cluster")).await;
+    response
+        .is_ok_and(|response| response.json().is_ok_and(|cluster: ClusterView| cluster.standstill.is_some()))
 }
 
-fn show_transaction(output: Output, answer: &Answer) -> Result<(), Failure> {
-    output.item(&answer.body, ITEM)?;
+fn show_transaction(output: Output, response: &Answer) -> Result<(), Failure> {
+    output.item(&response.body, ITEM)?;
     if output.is_table() {
-        let branches = bytes::Bytes::from(relabel_heuristic(answer.json()?).to_string());
+        let branches = bytes::Bytes::from(relabel_heuristic(response.json()?).to_string());
         output.nested_list(&branches, "/participants", BRANCHES)?;
-        output.nested_list(&answer.body, "/timeline", TIMELINE)?;
+        output.nested_list(&response.body, "/timeline", TIMELINE)?;
     }
     Ok(())
 }

@@ -68,7 +68,7 @@ fn not_registered_notice(service: &str, names: Vec<String>) -> String {
 /// The names of the services; none if the hub does not show them to this token.
 async fn service_names(client: &Client) -> Vec<String> {
     let listed = client.within(LOOKUP_TIMEOUT).send(Call::get("/api/v1/services?limit=1000")).await;
-    let listed = listed.and_then(|answer| answer.json::<Services>());
+    let listed = listed.and_then(|response| response.json::<Services>());
     listed.map(|listed| listed.items.into_iter().map(|service| service.name).collect()).unwrap_or_default()
 }
 

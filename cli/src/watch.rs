@@ -35,13 +35,13 @@ impl ListWatch {
     /// not answer, it keeps trying.
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         let long_poll = client.waiting(LONG_POLL_TIMEOUT);
-        let mut answer = client.send(Call::get(self.path.clone())).await?;
+        let mut response = client.send(Call::get(self.path.clone())).await?;
         loop {
-            output.page(&answer.body, self.columns)?;
+            output.page(&response.body, self.columns)?;
             if output::is_stdout_closed() {
                 return Ok(());
             }
-            answer = self.next_change(&long_poll, answer).await?;
+            response = self.next_change(&long_poll, response).await?;
         }
     }
 
@@ -54,11 +54,11 @@ impl ListWatch {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             match client.send(Call::get(self.path_since(index))).await {
-                Ok(answer) => {
+                Ok(response) => {
                     outage.on_success();
-                    let list: List = answer.json()?;
+                    let list: List = response.json()?;
                     if list.items != seen {
-                        return Ok(answer);
+                        return Ok(response);
                     }
                     index = list.index;
                 }

@@ -73,8 +73,8 @@ pub fn from_request_headers(parent: &str, state: Option<&str>) -> Option<Arc<str
     if let Some(context) = TraceContext::from_headers(parent, state) {
         return Some(context.to_text());
     }
-    let (known, more) = parent.split_at_checked(TRACEPARENT_LEN)?;
-    let (version, fields) = known.split_at_checked(2)?;
+    let (head, more) = parent.split_at_checked(TRACEPARENT_LEN)?;
+    let (version, fields) = head.split_at_checked(2)?;
     let is_later = is_hex(version) && !matches!(version, "00" | "ff");
     if !is_later || !(more.is_empty() || more.starts_with('-')) {
         return None;

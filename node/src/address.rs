@@ -217,29 +217,29 @@ pub(crate) async fn initial_cluster(
     listen: SocketAddr,
     advertised: &str,
 ) -> Result<Option<InitialCluster>, CodedError> {
-    let mut known: Vec<(String, Vec<SocketAddr>)> = Vec::new();
+    let mut resolved: Vec<(String, Vec<SocketAddr>)> = Vec::new();
     for peer in peers {
         let addresses = resolve(peer).await.unwrap_or_default();
         if peers.len() == 1 && expect > 1 {
-            known.extend(addresses.into_iter().map(|address| (address.to_string(), vec![address])));
+            resolved.extend(addresses.into_iter().map(|address| (address.to_string(), vec![address])));
         } else {
-            known.push((peer.to_string(), addresses));
+            resolved.push((peer.to_string(), addresses));
         }
     }
-    known.sort();
-    known.dedup();
-    if known.len() < expect {
+    resolved.sort();
+    resolved.dedup();
+    if resolved.len() < expect {
         return Ok(None);
     }
     let is_me = |(name, addresses): &(String, Vec<SocketAddr>)| {
         name == advertised || addresses.iter().any(|address| is_local(*address, listen))
     };
-    let me = known.iter().position(is_me).ok_or_else(|| {
-        let names: Vec<_> = known.iter().map(|(name, _)| name.as_str()).collect();
+    let me = resolved.iter().position(is_me).ok_or_else(|| {
+        let names: Vec<_> = resolved.iter().map(|(name, _)| name.as_str()).collect();
         let detail = format!("raft.peers ({}) does not name this node, {advertised}", names.join(", "));
         CodedError::new(code::CONFIG, detail)
     })?;
-    Ok(Some(InitialCluster { peers: known.into_iter().map(|(name, _)| name).collect(), me }))
+    Ok(Some(InitialCluster { peers: resolved.into_iter().map(|(name, _)| name).collect(), me }))
 }
 
 /// Whether `address` leads to the listener at `listen`.

@@ -411,7 +411,7 @@ impl Announcer {
         if self.identity.founder
             && let Some(cluster) = self.request.cluster
         {
-            self.propose(Command::Found { cluster }).await?;
+            self.propose(Command::InitCluster { cluster }).await?;
         }
         let reply = self
             .propose(Command::Admit {

@@ -52,10 +52,10 @@ impl Reloader {
 }
 
 fn log_changes(changes: &Changes, newer: &Loaded) {
-    for doubt in &newer.warnings {
-        warn!(%doubt, "look at this setting: it may not mean what you want");
+    for warning in &newer.warnings {
+        warn!(doubt = %warning, "look at this setting: it may not mean what you want");
     }
-    let list = |keys: &[&config::Key]| {
+    let list = |keys: &[&config::SettingSpec]| {
         keys.iter().map(|key| config::assignment(key, newer)).collect::<Vec<_>>().join(", ")
     };
     if changes.applied.is_empty() {

@@ -26,8 +26,8 @@ pub fn run(inputs: Inputs, loaded: Loaded, rejoin: bool) -> Result<(), CodedErro
     let level = telemetry::init(&config.log)
         .map_err(|error| CodedError::new(code::CONFIG, "logging cannot be set up").with_source(error))?;
     open_files::raise_limit();
-    for doubt in &warnings {
-        warn!(%doubt, "look at this setting: it may not mean what you want");
+    for warning in &warnings {
+        warn!(doubt = %warning, "look at this setting: it may not mean what you want");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

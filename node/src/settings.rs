@@ -6,7 +6,7 @@ use hub_core::reloadable::Reloadable;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 
-use crate::config::{Config, KEYS, Key};
+use crate::config::{Config, KEYS, SettingSpec};
 
 /// Applies the settings of one part of the node.
 type Subscriber = Box<dyn FnMut(&Config) + Send>;
@@ -25,9 +25,9 @@ struct Inner {
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     /// Settings that apply from now on.
-    pub applied: Vec<&'static Key>,
+    pub applied: Vec<&'static SettingSpec>,
     /// Settings that keep their old value until the node restarts.
-    pub pending_restart: Vec<&'static Key>,
+    pub pending_restart: Vec<&'static SettingSpec>,
 }
 
 impl Settings {
@@ -115,7 +115,7 @@ mod tests {
         load(&Inputs { file: Some(empty.path().into()), flags, ..Inputs::default() }).unwrap().config
     }
 
-    fn paths(keys: &[&Key]) -> Vec<String> {
+    fn paths(keys: &[&SettingSpec]) -> Vec<String> {
         keys.iter().map(|key| key.path()).collect()
     }
 

@@ -47,10 +47,10 @@ impl StartupServer {
 
     /// Reports what the node is waiting for, and logs it when it changes.
     pub(crate) fn report_waiting(&self, reason: &str) {
-        let changed = self.reason.send_if_modified(|known| {
-            let changed = **known != *reason;
+        let changed = self.reason.send_if_modified(|current| {
+            let changed = **current != *reason;
             if changed {
-                *known = reason.into();
+                *current = reason.into();
             }
             changed
         });

@@ -16,7 +16,7 @@ use hub_core::port::{Clock, Group};
 use hub_core::time::Timestamp;
 use hub_node_workers::clock::HubClock;
 use hub_raft::{Rebuild, RecoveredLog};
-use hub_storage::copy::{self, CopyProgress, Origin, Totals};
+use hub_storage::copy::{self, CopyProgress, Origin, SourceTotals};
 use hub_storage::postgres::{DestinationState, Import, ImportError};
 use hub_storage::sqlite::Export;
 use secrecy::SecretString;
@@ -46,14 +46,14 @@ pub struct Plan {
     /// What would be copied.
     pub origin: Origin,
     /// How much there is to copy; `None` once the old data is set aside.
-    pub totals: Option<Totals>,
+    pub totals: Option<SourceTotals>,
     /// The part of it that the database already holds.
     pub target_state: DestinationState,
 }
 
 /// The result of a copy.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub struct CopyReport {
     /// The store that was copied.
     pub origin: Origin,
     /// How much.
@@ -95,8 +95,8 @@ pub async fn run(
     options: &Options,
     clock: Arc<HubClock>,
     wall: Timestamp,
-    mut on_progress: impl FnMut(&CopyProgress, &Totals) + Send,
-) -> Result<Report, CodedError> {
+    mut on_progress: impl FnMut(&CopyProgress, &SourceTotals) + Send,
+) -> Result<CopyReport, CodedError> {
     let mut source = Source::open(&options.data).await?;
     let destination = Import::inspect(&options.url, source.origin, &*clock).await.map_err(import_error)?;
     source.check(destination, options.start_over)?;
@@ -109,7 +109,7 @@ pub async fn run(
             Some(old) => damaged_in(&old, done).await,
             None => Vec::new(),
         };
-        return Ok(Report { origin: source.origin, done, already_copied: true, aside: None, damaged });
+        return Ok(CopyReport { origin: source.origin, done, already_copied: true, aside: None, damaged });
     };
     // The copied times are in the cluster's time, which may be ahead of the date.
     clock.advance_to(export.clock());
@@ -132,7 +132,7 @@ pub async fn run(
     source.folder.save(source.identity.moved(source.origin.entry))?;
     import.finish().await.map_err(import_error)?;
     let aside = source.folder.set_group_aside(Group::Messages.as_str(), wall)?;
-    Ok(Report { origin: source.origin, done, already_copied, aside: Some(aside), damaged })
+    Ok(CopyReport { origin: source.origin, done, already_copied, aside: Some(aside), damaged })
 }
 
 impl Source {
@@ -177,8 +177,8 @@ impl Source {
             }
             _ => {}
         }
-        let known = matches!(destination, DestinationState::Partial(_) | DestinationState::Finished(_));
-        if self.identity.copied.is_none() || known || (start_over && self.export.is_some()) {
+        let has_copy = matches!(destination, DestinationState::Partial(_) | DestinationState::Finished(_));
+        if self.identity.copied.is_none() || has_copy || (start_over && self.export.is_some()) {
             return Ok(());
         }
         let first = if self.export.is_some() {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::id::MessageId;
-use hub_core::limit::{Gcra, Key, LimitDecision, LimitRequest, PermitDemand, decide};
+use hub_core::limit::{Gcra, LimitDecision, LimitKey, LimitRequest, PermitDemand, decide};
 use hub_core::message::Record;
 use hub_core::port::{CacheError, Clock, SharedCache};
 use parking_lot::Mutex;
@@ -30,7 +30,7 @@ struct Inner {
 
 #[derive(Default)]
 struct Meters {
-    by_key: HashMap<Key, Gcra>,
+    by_key: HashMap<LimitKey, Gcra>,
     /// When the map reaches this size, meters that are full again are removed.
     sweep_at: usize,
 }
@@ -74,7 +74,7 @@ impl LocalCache {
 }
 
 impl Meters {
-    fn store(&mut self, key: &Key, meter: Gcra, now: u64) {
+    fn store(&mut self, key: &LimitKey, meter: Gcra, now: u64) {
         if let Some(existing) = self.by_key.get_mut(key) {
             *existing = meter;
         } else if !meter.is_full(now) {
@@ -141,7 +141,7 @@ mod tests {
     fn limit_request(caller: &str, permits: u32) -> LimitRequest {
         let rate = Rate::per_second(9, 9).unwrap();
         LimitRequest {
-            caller: Some(PermitDemand { key: Key::Caller(caller.into()), rate, permits }),
+            caller: Some(PermitDemand { key: LimitKey::Caller(caller.into()), rate, permits }),
             ..LimitRequest::default()
         }
     }

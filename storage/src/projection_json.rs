@@ -23,8 +23,8 @@ pub(crate) fn settings(config: &Config) -> Map<String, Value> {
 }
 
 /// The replicated state of the breaker. It does not depend on when it is read.
-pub(crate) fn record(copy: &BreakerSnapshot) -> Map<String, Value> {
-    let record = &*copy.record;
+pub(crate) fn record(snapshot: &BreakerSnapshot) -> Map<String, Value> {
+    let record = &*snapshot.record;
     let (opened_at, votes, decide_at, probe) = match &record.phase {
         Phase::Closed(closed) => {
             let votes = closed.votes.iter().map(|(node, voted)| vote(*node, voted)).collect();
@@ -33,10 +33,10 @@ pub(crate) fn record(copy: &BreakerSnapshot) -> Map<String, Value> {
         Phase::Open { opened_at, .. } => (Some(*opened_at), Vec::new(), None, None),
         Phase::HalfOpen { opened_at, probe } => (Some(*opened_at), Vec::new(), None, Some(*probe)),
     };
-    let mut config = settings(&copy.config);
+    let mut config = settings(&snapshot.config);
     config.insert("own".to_owned(), record.config.is_some().into());
     without_nulls(json!({
-        "service": copy.service,
+        "service": snapshot.service,
         "state": record.state().as_str(),
         "retry_at": record.retry_at(),
         "opened_at": opened_at,
@@ -64,8 +64,8 @@ pub(crate) fn probe(probe: &Probe) -> Value {
 
 /// One state transition of a breaker.
 pub(crate) fn transition(service: &ServiceName, transition: &Transition) -> Map<String, Value> {
-    let (why, mode, votes) = reason_fields(transition.why);
-    let (by, node, actor, reason) = match &transition.who {
+    let (why, mode, votes) = reason_fields(transition.reason);
+    let (by, node, actor, reason) = match &transition.initiator {
         Initiator::Cluster => ("cluster", None, None, None),
         Initiator::Node { node } => ("node", Some(node.0), None, None),
         Initiator::Operator { actor, reason } => ("operator", None, Some(&**actor), reason.as_deref()),
@@ -107,14 +107,14 @@ const fn reason_fields(why: TransitionReason) -> (&'static str, Option<Mode>, Op
 }
 
 fn vote(node: NodeId, vote: &Vote) -> Value {
-    let (stand, cause, since) = match vote.stand {
+    let (verdict, cause, since) = match vote.verdict {
         BreakerVote::Unhealthy { cause, since } => ("unhealthy", Some(cause_name(cause)), Some(since)),
         BreakerVote::Healthy { success } => ("healthy", None, success),
     };
     let Counts { calls, failures, slow, consecutive } = vote.counts;
     let counts = json!({"calls": calls, "failures": failures, "slow": slow, "consecutive": consecutive});
     let fields = json!({
-        "node_id": node.0, "stand": stand, "cause": cause, "at": vote.at, "since": since, "counts": counts,
+        "node_id": node.0, "stand": verdict, "cause": cause, "at": vote.at, "since": since, "counts": counts,
     });
     without_nulls(fields).into()
 }

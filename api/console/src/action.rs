@@ -98,7 +98,7 @@ async fn call_api(request: &PageRequest, form: &Params) -> Result<serde_json::Va
     let mut keyed = headers.clone();
     keyed.extend(key.map(|key| (IDEMPOTENCY_KEY, key)));
     let what = ApiRequest { method: method.unwrap_or(Method::POST), path, body, headers: keyed };
-    let answer = request.call(what).await?.body;
+    let response = request.call(what).await?.body;
     if let Some(path) = form.get("remove").filter(|path| path.starts_with(API_PREFIX)) {
         // The call itself was successful. People who are shown a failure would repeat it.
         if let Err(problem) =
@@ -107,7 +107,7 @@ async fn call_api(request: &PageRequest, form: &Params) -> Result<serde_json::Va
             tracing::warn!(path, status = %problem.status, "what the call replaces could not be deleted");
         }
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// The body; `None` if the call has none.

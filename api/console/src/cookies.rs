@@ -41,8 +41,8 @@ impl FormKey {
 
     /// Whether a form that was sent with these headers came from a page of the console.
     pub(crate) fn matches(headers: &HeaderMap, sent: Option<&str>) -> bool {
-        let known = value(headers, FORM_COOKIE);
-        known.is_some() && known == sent && !is_cross_origin(headers)
+        let expected = value(headers, FORM_COOKIE);
+        expected.is_some() && expected == sent && !is_cross_origin(headers)
     }
 }
 

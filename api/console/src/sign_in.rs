@@ -81,6 +81,6 @@ async fn session(
     let mut headers = HeaderMap::new();
     headers.extend(request.headers().get(ORIGIN).cloned().map(|origin| (ORIGIN, origin)));
     headers.extend(token.map(|token| (AUTHORIZATION, token)));
-    let answer = request.call(ApiRequest { method, path: SESSION, body: None, headers }).await?;
-    Ok(answer.headers.get_all(SET_COOKIE).iter().map(|cookie| (SET_COOKIE, cookie.clone())).collect())
+    let response = request.call(ApiRequest { method, path: SESSION, body: None, headers }).await?;
+    Ok(response.headers.get_all(SET_COOKIE).iter().map(|cookie| (SET_COOKIE, cookie.clone())).collect())
 }

@@ -28,14 +28,14 @@ fn join_reasons(reasons: &[String]) -> String {
 }
 
 /// A key with its only algorithm.
-pub(super) struct Key {
+pub(super) struct VerificationKey {
     pub(super) kid: Option<String>,
     pub(super) algorithm: Algorithm,
     pub(super) decoding: DecodingKey,
     pub(super) validation: Validation,
 }
 
-impl Key {
+impl VerificationKey {
     /// Whether it is the cluster's own key, and not one of an identity provider.
     pub(super) fn is_cluster_key(&self) -> bool {
         self.algorithm == Algorithm::HS256
@@ -55,7 +55,7 @@ impl Key {
 /// All keys of a cluster: its own secret, the keys of an identity provider, or both.
 #[derive(Default)]
 pub struct KeySet {
-    keys: Vec<Key>,
+    keys: Vec<VerificationKey>,
     lacks_provider: bool,
 }
 
@@ -74,7 +74,7 @@ impl KeySet {
         if secret.len() < MIN_SECRET_BYTES {
             return Err(KeyError::ShortSecret(secret.len()));
         }
-        self.keys.push(Key::new(None, Algorithm::HS256, DecodingKey::from_secret(secret)));
+        self.keys.push(VerificationKey::new(None, Algorithm::HS256, DecodingKey::from_secret(secret)));
         Ok(self)
     }
 
@@ -125,8 +125,10 @@ impl KeySet {
         &'a self,
         algorithm: Algorithm,
         kid: Option<&'a str>,
-    ) -> impl Iterator<Item = &'a Key> {
-        let named = move |key: &&Key| key.kid.as_deref().is_none_or(|own| kid.is_none_or(|kid| kid == own));
+    ) -> impl Iterator<Item = &'a VerificationKey> {
+        let named = move |key: &&VerificationKey| {
+            key.kid.as_deref().is_none_or(|own| kid.is_none_or(|kid| kid == own))
+        };
         self.keys.iter().filter(move |key| key.algorithm == algorithm).filter(named)
     }
 }
@@ -140,14 +142,14 @@ enum JwksDocument {
 }
 
 /// The key if tokens can be verified with it, otherwise the reason why not.
-fn parse_jwk(key: &Value) -> Result<Key, String> {
+fn parse_jwk(key: &Value) -> Result<VerificationKey, String> {
     let jwk = Jwk::deserialize(key).map_err(|error| format!("cannot be read: {error}"))?;
     if jwk.common.public_key_use == Some(PublicKeyUse::Encryption) {
         return Err("is for encryption".to_owned());
     }
     let algorithm = algorithm_of(&jwk)?;
     let decoding = DecodingKey::from_jwk(&jwk).map_err(|error| format!("is damaged: {error}"))?;
-    Ok(Key::new(jwk.common.key_id, algorithm, decoding))
+    Ok(VerificationKey::new(jwk.common.key_id, algorithm, decoding))
 }
 
 fn algorithm_of(jwk: &Jwk) -> Result<Algorithm, &'static str> {

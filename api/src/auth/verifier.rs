@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::claims::{ClaimNames, RegisteredClaims};
-use super::keys::{Key, KeySet};
+use super::keys::{KeySet, VerificationKey};
 
 /// How far clocks may differ.
 const LEEWAY: Duration = Duration::from_secs(5);
@@ -180,7 +180,7 @@ const fn is_symmetric(algorithm: Algorithm) -> bool {
     matches!(algorithm, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512)
 }
 
-fn decode_claims(token: &str, key: &Key) -> Result<Value, TokenError> {
+fn decode_claims(token: &str, key: &VerificationKey) -> Result<Value, TokenError> {
     let decoded = jsonwebtoken::decode(token, &key.decoding, &key.validation);
     decoded.map(|token| token.claims).map_err(|error| match error.kind() {
         jsonwebtoken::errors::ErrorKind::InvalidSignature => TokenError::Signature,

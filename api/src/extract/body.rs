@@ -41,7 +41,7 @@ impl RequestBody {
     }
 }
 
-/// Reads a body of at most `limit` bytes. `lines` says whether NDJSON is accepted.
+/// Reads a body of at most `limit` bytes. `allow_ndjson` says whether NDJSON is accepted.
 pub(crate) async fn read_body(
     hub: &Arc<Hub>,
     headers: &HeaderMap,
@@ -92,14 +92,14 @@ async fn read_reserved(
 
 /// Reads the whole body, if it is small enough and arrives in time.
 async fn collect(hub: &Hub, body: Body, limit: usize) -> Result<Bytes, Problem> {
-    let patience = hub.options.get().body_timeout;
-    match tokio::time::timeout(patience, Limited::new(body, limit).collect()).await {
+    let timeout = hub.options.get().body_timeout;
+    match tokio::time::timeout(timeout, Limited::new(body, limit).collect()).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large(limit)),
         Ok(Err(error)) => Err(Problem::new(code::BAD_REQUEST, format!("the body broke off: {error}"))),
         Err(_) => {
             hub.metrics.rejected("body_timeout");
-            let detail = format!("the body did not arrive within {} s", patience.as_secs_f32());
+            let detail = format!("the body did not arrive within {} s", timeout.as_secs_f32());
             Err(Problem::new(code::HEADER_TIMEOUT, detail))
         }
     }

@@ -116,7 +116,12 @@ pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// The problem for a caller that acts in the name of another service, which only the scope `beyond` allows.
-fn foreign_service_problem(caller: &Principal, does: &str, service: &ServiceName, beyond: Scope) -> Problem {
+fn foreign_service_problem(
+    caller: &Principal,
+    does: &str,
+    service: &ServiceName,
+    required_scope: Scope,
+) -> Problem {
     let who = match (&caller.service, &caller.no_service_reason) {
         (Some(own), _) => format!("the token speaks for {own}, which {does} only as itself"),
         (None, Some(why)) => format!("the token speaks for no service: {why}"),
@@ -124,8 +129,8 @@ fn foreign_service_problem(caller: &Principal, does: &str, service: &ServiceName
             format!("the token speaks for no service: {:?} is not the name of a service", caller.subject)
         }
     };
-    let detail = format!("{who}; for {service} it needs the scope {}", beyond.as_str());
-    Problem::new(code::FOREIGN_SERVICE, detail).required_scope(beyond)
+    let detail = format!("{who}; for {service} it needs the scope {}", required_scope.as_str());
+    Problem::new(code::FOREIGN_SERVICE, detail).required_scope(required_scope)
 }
 
 fn no_token() -> Problem {

@@ -89,7 +89,7 @@ pub struct Server {
     shutdown: ShutdownNotice,
     hub: Arc<Hub>,
     /// The number of connections, with a notification when one ends.
-    open: AtomicUsize,
+    open_connections: AtomicUsize,
     connection_closed: Notify,
 }
 
@@ -98,7 +98,7 @@ struct ConnectionGuard(Arc<Server>);
 
 impl ConnectionGuard {
     fn new(server: &Arc<Server>) -> Self {
-        server.open.fetch_add(1, Ordering::Relaxed);
+        server.open_connections.fetch_add(1, Ordering::Relaxed);
         server.metrics.connections.inc();
         Self(Arc::clone(server))
     }
@@ -106,7 +106,7 @@ impl ConnectionGuard {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Ordering::Relaxed);
+        self.0.open_connections.fetch_sub(1, Ordering::Relaxed);
         self.0.metrics.connections.dec();
         self.0.connection_closed.notify_one();
     }
@@ -128,7 +128,7 @@ impl Server {
     pub fn new(hub: Arc<Hub>, options: ServerOptions, clock: Arc<dyn Clock>, tasks: TaskTracker) -> Self {
         let metrics = hub.metrics();
         let shutdown = hub.shutdown();
-        let open = AtomicUsize::new(0);
+        let open_connections = AtomicUsize::new(0);
         let connection_closed = Notify::new();
         Self {
             router: router(Arc::clone(&hub)),
@@ -138,7 +138,7 @@ impl Server {
             tasks,
             shutdown,
             hub,
-            open,
+            open_connections,
             connection_closed,
         }
     }
@@ -201,7 +201,7 @@ impl Server {
     /// The next connection, once a slot is free. `None` when accepting failed. Then it pauses first, since the cause
     /// (too few file descriptors) does not disappear at once.
     async fn accept(&self, listener: &TcpListener) -> Option<TcpStream> {
-        while self.open.load(Ordering::Relaxed) >= *self.options.max_connections.get() {
+        while self.open_connections.load(Ordering::Relaxed) >= *self.options.max_connections.get() {
             self.connection_closed.notified().await;
         }
         match listener.accept().await {
@@ -221,27 +221,27 @@ impl Server {
         let _only_slower = stream.set_nodelay(true);
         let origin = stream.peer_addr().ok().map(|address| PeerAddr(address.ip()));
         let header_timeout = *self.options.header_timeout.get();
-        let entered = tokio::select! {
-            entered = acceptor::handshake(stream, &self.options.tls, header_timeout) => entered,
+        let handshake = tokio::select! {
+            handshake = acceptor::handshake(stream, &self.options.tls, header_timeout) => handshake,
             () = stop.cancelled(), if self.options.tls.mode() != Mode::Off => return,
         };
-        let stream = match entered {
+        let stream = match handshake {
             Ok(stream) => stream,
-            Err(missed) => return self.metrics.rejected(missed.reason()),
+            Err(handshake_error) => return self.metrics.rejected(handshake_error.reason()),
         };
         let activity = Arc::new(Activity::new(self.clock.instant()));
         let io = TimeoutStream::new(stream, Arc::clone(&activity), Arc::clone(&self.clock), &self.options);
         let server = Arc::clone(&self);
-        let work = Arc::clone(&activity);
+        let request_activity = Arc::clone(&activity);
         let service = service_fn(move |mut request: Request<Incoming>| {
             origin.map(|origin| request.extensions_mut().insert(origin));
-            let watches = ["/watch", "/outcome"].iter().any(|end| request.uri().path().ends_with(end));
-            if watches {
-                request.extensions_mut().insert(work.half_close.clone());
+            let is_watch = ["/watch", "/outcome"].iter().any(|end| request.uri().path().ends_with(end));
+            if is_watch {
+                request.extensions_mut().insert(request_activity.half_close.clone());
             }
             // Not within the future: the library may read the end of the input before it first polls that.
-            let guard = work.begin(watches);
-            Arc::clone(&server).handle(request, Arc::clone(&work), guard)
+            let guard = request_activity.begin(is_watch);
+            Arc::clone(&server).handle(request, Arc::clone(&request_activity), guard)
         });
         let builder = self.builder();
         let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
@@ -267,13 +267,13 @@ impl Server {
         guard: RequestGuard,
     ) -> Result<Response<Body>, Infallible> {
         let unread = UnreadBody::default();
-        let waits = request.headers().contains_key(EXPECT);
-        let request =
-            request.map(|body| IncomingBody::new(body, Arc::clone(&activity), waits, unread.clone()));
-        let closes = request.version() <= Version::HTTP_11;
+        let expects_continue = request.headers().contains_key(EXPECT);
+        let request = request
+            .map(|body| IncomingBody::new(body, Arc::clone(&activity), expects_continue, unread.clone()));
+        let is_http1 = request.version() <= Version::HTTP_11;
         let mut response = self.router.clone().oneshot(request).await?;
         unread.discard(activity).await;
-        if closes && self.shutdown.is_announced() {
+        if is_http1 && self.shutdown.is_announced() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if response.body().size_hint().exact().is_some() {

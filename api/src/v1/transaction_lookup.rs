@@ -61,7 +61,7 @@ pub(super) async fn find(
     consistency: Consistency,
     deadline: Instant,
 ) -> Result<FoundTransaction, Problem> {
-    let mut known = consistency;
+    let mut effective_consistency = consistency;
     let mut state = hub.read_control(consistency == Consistency::Linearizable, deadline).await?;
     if state.transactions.get(id).is_none() {
         // What its id says is true on every node that knows its cluster's own.
@@ -70,14 +70,14 @@ pub(super) async fn find(
         }
         if consistency == Consistency::Stale {
             state = hub.read_control(true, deadline).await?;
-            known = Consistency::Linearizable;
+            effective_consistency = Consistency::Linearizable;
         }
     }
     let found = |transaction, archived| FoundTransaction {
         transaction,
         archived,
         revision: state.revision,
-        consistency: known,
+        consistency: effective_consistency,
     };
     if let Some(transaction) = state.transactions.get(id) {
         return Ok(found(Arc::clone(transaction), false));

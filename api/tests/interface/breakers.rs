@@ -49,7 +49,7 @@ fn report_failures_at(harness: &Harness, node: u64, service: &str, epoch: u64) {
     let report = Report {
         service: service.parse().unwrap(),
         epoch,
-        stand: BreakerVote::Unhealthy { cause: Cause::Consecutive, since: 700 },
+        verdict: BreakerVote::Unhealthy { cause: Cause::Consecutive, since: 700 },
         counts: Counts { calls: 5, failures: 5, slow: 0, consecutive: 5 },
         success_age_ms: None,
         failure_age_ms: Some(10),
@@ -141,7 +141,7 @@ async fn what_nodes_say_is_shown() {
     harness.fakes.neighbours.windows.lock().insert(NodeId(3), PeerWindow::Unsupported);
     assert_eq!(get(&harness, "stock").await.expect(200).json()["windows"][2]["status"], "unsaid");
     // A list does not ask the other nodes.
-    let asked = || harness.fakes.neighbours.asked.load(std::sync::atomic::Ordering::SeqCst);
+    let asked = || harness.fakes.neighbours.request_count.load(std::sync::atomic::Ordering::SeqCst);
     let before = asked();
     harness.call(Call::get(BREAKERS).admin()).await.expect(200);
     assert_eq!(asked(), before);

@@ -204,7 +204,7 @@ async fn services_get_the_calls_that_the_document_describes() {
     let record = rig.fakes.store.records.lock().values().next().unwrap().clone();
     let delivery =
         Delivery { message: &record.message, attempt: 1, service, instance, now, context: Some(TRACE) };
-    let call = delivery.call(patience).unwrap();
+    let call = delivery.to_call(patience).unwrap();
     check(&document, "message", &call);
     let received: DeliveredMessage = serde_json::from_slice(&call.body).unwrap();
     assert_eq!((received.content, received.attempt), (json!({"text": "hello"}), 1));

@@ -12,7 +12,7 @@ const DEAD_LETTERS: &str = "/api/v1/dead-letters";
 const GROUPS: &str = "/api/v1/dead-letters/groups";
 
 async fn dead_letter(harness: &Harness, extra: Option<(&str, Value)>) -> String {
-    *harness.fakes.store.fate.lock() = Some(|record| {
+    *harness.fakes.store.on_accept.lock() = Some(|record| {
         record.status = Status::DeadLetter;
         record.dead_reason = Some("exhausted".into());
         record.error_message = Some("target answered 500".into());
@@ -97,7 +97,7 @@ async fn send_dead_letter(
     to: &str,
     update: fn(&mut Record),
 ) -> String {
-    *harness.fakes.store.fate.lock() = Some(update);
+    *harness.fakes.store.on_accept.lock() = Some(update);
     let body = json!({"sender_service": from, "target_service": to, "message_type": "t", "content": 1});
     let sent = Call::post("/api/v1/messages?allow_unregistered").token(token).json(&body);
     harness.call(sent).await.expect(202).json()["id"].as_str().unwrap().to_owned()

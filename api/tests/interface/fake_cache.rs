@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_core::id::MessageId;
-use hub_core::limit::{Gcra, Key, LimitDecision, LimitRequest, decide};
+use hub_core::limit::{Gcra, LimitDecision, LimitKey, LimitRequest, decide};
 use hub_core::message::Record;
 use hub_core::port::{CacheError, SharedCache};
 use parking_lot::Mutex;
@@ -18,10 +18,10 @@ pub struct FakeCache {
     /// Whether every call fails.
     pub down: AtomicBool,
     /// The requests for permits.
-    pub asked: Mutex<Vec<LimitRequest>>,
+    pub requests: Mutex<Vec<LimitRequest>>,
     /// The cached records, with the time for which each is to be kept.
     pub kept: Mutex<HashMap<MessageId, (Record, Duration)>>,
-    meters: Mutex<HashMap<Key, Gcra>>,
+    meters: Mutex<HashMap<LimitKey, Gcra>>,
 }
 
 impl FakeCache {
@@ -34,7 +34,7 @@ impl FakeCache {
 impl SharedCache for FakeCache {
     async fn take_permits(&self, ask: &LimitRequest) -> Result<LimitDecision, CacheError> {
         self.check()?;
-        self.asked.lock().push(ask.clone());
+        self.requests.lock().push(ask.clone());
         let mut kept = self.meters.lock();
         let mut meters: Vec<Gcra> =
             ask.demands().map(|demand| kept.get(&demand.key).copied().unwrap_or_default()).collect();

@@ -102,7 +102,7 @@ pub struct FakeStore {
     /// `accept` panics.
     pub panics: Mutex<bool>,
     /// Changes each message as soon as it is accepted.
-    pub fate: Mutex<Option<fn(&mut Record)>>,
+    pub on_accept: Mutex<Option<fn(&mut Record)>>,
     pub depth: AtomicU64,
     /// Messages that are missing in `depth` until the node has caught up.
     pub lag: AtomicU64,
@@ -143,7 +143,7 @@ impl FakeStore {
             self.keys.lock().insert((key.caller.clone(), key.key.clone()), entry);
         }
         let mut record = record(&new);
-        if let Some(fate) = *self.fate.lock() {
+        if let Some(fate) = *self.on_accept.lock() {
             fate(&mut record);
         }
         self.records.lock().insert(new.id, record);
@@ -511,7 +511,7 @@ pub struct FakeCluster {
     pub checks: Mutex<Vec<Check>>,
     pub troubles: Mutex<BTreeMap<u64, Vec<Trouble>>>,
     pub fault: Mutex<Option<ClusterError>>,
-    pub asked: Mutex<Vec<String>>,
+    pub requests: Mutex<Vec<String>>,
 }
 
 impl FakeCluster {
@@ -521,7 +521,7 @@ impl FakeCluster {
     }
 
     fn done<T>(&self, asked: String, value: T) -> Result<T, ClusterError> {
-        self.asked.lock().push(asked);
+        self.requests.lock().push(asked);
         self.fault.lock().clone().map_or(Ok(value), Err)
     }
 }
@@ -545,7 +545,7 @@ impl ClusterControl for FakeCluster {
             version: "0.1.0".into(),
             role: Role::Voter,
             live: true,
-            silence: None,
+            last_seen_ago: None,
             draining: false,
             applied: std::collections::BTreeMap::new(),
             tls: Some("allow"),
@@ -559,7 +559,7 @@ impl ClusterControl for FakeCluster {
             messages: Some(GroupStatus { leader: None, ..group }),
             nodes: (1..=3).map(node).collect(),
             formats: Formats::default(),
-            standstill: None,
+            restore_hold: None,
         }
     }
 
@@ -617,13 +617,13 @@ impl BreakerView for FakeBreakers {
 pub struct FakePeerBreakers {
     pub windows: Mutex<BTreeMap<NodeId, PeerWindow>>,
     pub checks: Mutex<BTreeMap<NodeId, BTreeMap<InstanceId, CheckResult>>>,
-    pub asked: AtomicU64,
+    pub request_count: AtomicU64,
 }
 
 #[async_trait]
 impl BreakerPeers for FakePeerBreakers {
     async fn window(&self, node: NodeId, _: &ServiceName, _: Duration) -> PeerWindow {
-        self.asked.fetch_add(1, Ordering::SeqCst);
+        self.request_count.fetch_add(1, Ordering::SeqCst);
         self.windows.lock().get(&node).cloned().unwrap_or(PeerWindow::Unreachable)
     }
 
@@ -640,7 +640,7 @@ impl BreakerPeers for FakePeerBreakers {
 /// Handles heartbeats like a leader with the state of `FakeControl`.
 pub struct FakeHeartbeats {
     pub control: Arc<FakeControl>,
-    pub heard: Mutex<Vec<String>>,
+    pub received: Mutex<Vec<String>>,
     pub leaderless: Mutex<bool>,
 }
 
@@ -661,7 +661,7 @@ impl Heartbeats for FakeHeartbeats {
         if found.health_check.kind != CheckKind::Ttl {
             return Err(HeartbeatError::NotExpected);
         }
-        self.heard.lock().push(format!("{service}/{instance}"));
+        self.received.lock().push(format!("{service}/{instance}"));
         Ok(())
     }
 }
@@ -679,7 +679,7 @@ pub struct Fakes {
     pub backups: Arc<FakeBackups>,
     pub direct: Arc<FakeDirect>,
     pub clock: Arc<FakeClock>,
-    pub news: Arc<FakeNotifier>,
+    pub notifier: Arc<FakeNotifier>,
 }
 
 impl Default for Fakes {
@@ -687,14 +687,14 @@ impl Default for Fakes {
         let control: Arc<FakeControl> = Arc::default();
         let heartbeats = FakeHeartbeats {
             control: Arc::clone(&control),
-            heard: Mutex::default(),
+            received: Mutex::default(),
             leaderless: Mutex::default(),
         };
         Self {
             direct: Arc::default(),
             store: Arc::default(),
             cache: Arc::default(),
-            news: Arc::new(FakeNotifier(control.subscribe())),
+            notifier: Arc::new(FakeNotifier(control.subscribe())),
             control,
             heartbeats: Arc::new(heartbeats),
             cluster: Arc::default(),

@@ -225,7 +225,7 @@ impl Harness {
             store: fakes.store.clone(),
             audit: fakes.store.clone(),
             transactions: fakes.store.clone(),
-            transaction_notifier: fakes.news.clone(),
+            transaction_notifier: fakes.notifier.clone(),
             cache: fakes.cache.clone(),
             control: fakes.control.clone(),
             view: fakes.control.subscribe(),

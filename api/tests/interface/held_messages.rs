@@ -165,7 +165,7 @@ fn archive(harness: &Harness, id: &Value) {
 #[tokio::test]
 async fn a_repeat_gets_its_first_answer_however_long_the_transaction_is_over() {
     let rig = harness().await;
-    rig.fakes.control.apply(RequestId(Uuid::nil()), Command::Found { cluster: 42 });
+    rig.fakes.control.apply(RequestId(Uuid::nil()), Command::InitCluster { cluster: 42 });
     let id = post(&rig, ALL, json!({})).await.expect(201).json()["id"].clone();
     let keyed =
         |path: &str, body: &Value| Call::post(path).token(&shop()).header("idempotency-key", "k").json(body);

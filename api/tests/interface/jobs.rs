@@ -28,7 +28,7 @@ fn harness() -> Harness {
 }
 
 async fn add_dead_letters(harness: &Harness, service: &str, count: usize) {
-    *harness.fakes.store.fate.lock() = Some(|record| {
+    *harness.fakes.store.on_accept.lock() = Some(|record| {
         record.status = Status::DeadLetter;
         record.dead_reason = Some("exhausted".into());
         record.error_message = Some("target answered 503".into());
@@ -107,23 +107,23 @@ async fn a_job_is_begun_shown_and_stopped() {
     let job = JobId(1);
     let item =
         |number| JobItem { id: hub_core::id::MessageId(Uuid::from_u128(number)), at: Timestamp::EPOCH };
-    let place = rig.fakes.control.view().jobs.get(job).unwrap().place;
+    let cursor = rig.fakes.control.view().jobs.get(job).unwrap().cursor;
     let blank = JobProgress {
         job,
-        turn: 0,
+        sequence: 0,
         at: Timestamp::from_millis(NOW_MS),
         matched: Some(5),
-        tally: JobCounts::default(),
-        left: Vec::new(),
+        counts: JobCounts::default(),
+        unfinished: Vec::new(),
         next: vec![item(9), item(8)],
-        place,
+        cursor,
         deferred: Default::default(),
         waits_for: None,
     };
-    let tally = JobCounts { done: 1, skipped: 1, failed: 0 };
-    let second = JobProgress { turn: 1, matched: None, tally, next: vec![item(7)], ..blank.clone() };
+    let counts = JobCounts { done: 1, skipped: 1, failed: 0 };
+    let second = JobProgress { sequence: 1, matched: None, counts, next: vec![item(7)], ..blank.clone() };
     for turn in [blank, second] {
-        assert_eq!(apply(&rig, Command::Job(JobCommand::Turn(Box::new(turn)))), Reply::Changed(1));
+        assert_eq!(apply(&rig, Command::Job(JobCommand::Progress(Box::new(turn)))), Reply::Changed(1));
     }
     let shown = rig.call(Call::get(&path).admin()).await.expect(200).json();
     let numbers = ["matched", "done", "skipped", "failed", "remaining"].map(|name| shown[name].as_u64());

@@ -76,7 +76,7 @@ async fn a_message_that_waits_for_its_targets_breaker_says_until_when() {
 #[tokio::test]
 async fn a_message_for_a_paused_service_shows_no_attempt_in_the_past() {
     let rig = harness().await;
-    *rig.fakes.store.fate.lock() = Some(|record| {
+    *rig.fakes.store.on_accept.lock() = Some(|record| {
         record.status = Status::Retrying;
         record.retry_at = Some(Timestamp::from_millis(NOW_MS - 1_000));
     });
@@ -92,7 +92,7 @@ async fn a_message_for_a_paused_service_shows_no_attempt_in_the_past() {
 
 /// Lets every message be delivered, with a response.
 fn deliver_all(harness: &Harness) {
-    *harness.fakes.store.fate.lock() = Some(|record| {
+    *harness.fakes.store.on_accept.lock() = Some(|record| {
         record.status = Status::Delivered;
         record.processed_at = Some(record.message.created_at);
         record.attempts.push(Attempt {

@@ -61,7 +61,7 @@ async fn steering() {
     assert_eq!(moved, json!({"group": "messages", "leader": 3}));
     harness.call(Call::delete("/api/v1/cluster/members/3").admin()).await.expect(204);
     harness.call(Call::delete("/api/v1/cluster/members/x").admin()).await.expect(404).rejected(code::NO_NODE);
-    let asked = harness.fakes.cluster.asked.lock().clone();
+    let asked = harness.fakes.cluster.requests.lock().clone();
     assert_eq!(
         asked,
         [

@@ -17,7 +17,7 @@ const OVERVIEW: &str = "/api/v1/overview";
 
 /// Sends a message to `target`. `update` then changes its record in the store.
 async fn send(harness: &Harness, target: &str, update: fn(&mut Record)) {
-    *harness.fakes.store.fate.lock() = Some(update);
+    *harness.fakes.store.on_accept.lock() = Some(update);
     let body = json!({"sender_service": "shop", "target_service": target, "message_type": "t", "content": 1});
     let call = Call::post("/api/v1/messages?allow_unregistered=true").admin().json(&body);
     harness.call(call).await.expect(202);

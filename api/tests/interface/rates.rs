@@ -64,7 +64,7 @@ async fn without_limits_nobody_is_asked() {
     let response = rig.send("shop", "stock").await.expect(202);
     assert_eq!((response.header("ratelimit"), response.header("ratelimit-policy")), (None, None));
     rig.batch("", &[("stock", 3)]).await.expect(200);
-    assert!(rig.fakes.cache.asked.lock().is_empty());
+    assert!(rig.fakes.cache.requests.lock().is_empty());
 }
 
 #[tokio::test]
@@ -192,7 +192,7 @@ fn end(record: &mut Record) {
 #[tokio::test]
 async fn a_message_that_has_come_to_its_end_is_shown_without_the_store() {
     let rig = harness(0, 0).await;
-    *rig.fakes.store.fate.lock() = Some(end);
+    *rig.fakes.store.on_accept.lock() = Some(end);
     let sent = rig.send("shop", "stock").await.expect(202);
     let path = sent.header("location").unwrap().to_owned();
     let show = async |service: &str| {
@@ -222,7 +222,7 @@ async fn what_may_change_or_is_about_to_go_is_not_kept() {
     let pending = harness.send("shop", "stock").await.expect(202);
     harness.call(Call::get(pending.header("location").unwrap()).admin()).await.expect(200);
     assert!(kept().is_empty());
-    *harness.fakes.store.fate.lock() = Some(|record| {
+    *harness.fakes.store.on_accept.lock() = Some(|record| {
         end(record);
         record.processed_at = Some(Timestamp::from_millis(NOW_MS - 20_000));
     });

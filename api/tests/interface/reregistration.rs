@@ -70,7 +70,7 @@ async fn an_instance_that_registers_again_has_sent_a_heartbeat() {
     let all = json!([{"id": "a", "url": "http://a.test"}, {"id": "b", "url": "http://b.test"}]);
     let body = json!({"name": "stock", "instances": all, "health_check": {"kind": "ttl"}});
     register(&harness, &body).await.expect(201);
-    let heard = || harness.fakes.heartbeats.heard.lock().clone();
+    let heard = || harness.fakes.heartbeats.received.lock().clone();
     assert_eq!(heard(), Vec::<String>::new(), "its time has just begun");
     let back = json!({"name": "stock", "instances": [{"id": "a", "url": "http://a.test"}]});
     register(&harness, &back).await.expect(200);

@@ -23,7 +23,7 @@ struct RunningServer {
     abort: CancellationToken,
     leaving: ShutdownNotice,
     task: JoinHandle<()>,
-    rig: Harness,
+    harness: Harness,
 }
 
 async fn serve(harness: Harness, change: impl FnOnce(&mut ServerOptions)) -> RunningServer {
@@ -38,7 +38,7 @@ async fn serve(harness: Harness, change: impl FnOnce(&mut ServerOptions)) -> Run
     let stop = CancellationToken::new();
     let abort = CancellationToken::new();
     let task = tasks.spawn(server.run(listener, stop.clone(), abort.clone()));
-    RunningServer { address, stop, abort, leaving, task, rig: harness }
+    RunningServer { address, stop, abort, leaving, task, harness }
 }
 
 async fn read_to_end(stream: &mut TcpStream) -> String {
@@ -160,7 +160,7 @@ async fn leaving_and_stopping() {
 
 /// A request that the store never answers.
 async fn stuck(running: &RunningServer) -> TcpStream {
-    *running.rig.fakes.store.stuck.lock() = true;
+    *running.harness.fakes.store.stuck.lock() = true;
     let body = r#"{"sender_service":"a","target_service":"b","message_type":"t","content":1}"#;
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     let request = format!(
@@ -171,7 +171,7 @@ async fn stuck(running: &RunningServer) -> TcpStream {
     );
     stream.write_all(request.as_bytes()).await.unwrap();
     let reached = async {
-        while running.rig.fakes.store.calls.lock().is_empty() {
+        while running.harness.fakes.store.calls.lock().is_empty() {
             tokio::task::yield_now().await;
         }
     };
@@ -257,7 +257,7 @@ async fn a_half_close_within_the_body_is_refused_at_once() {
 #[tokio::test]
 async fn a_half_close_ends_a_watch_with_a_response() {
     let running = serve_without_timeouts().await;
-    running.rig.register("a").await;
+    running.harness.register("a").await;
     let text = half_closed(&running, "GET /api/v1/services/watch?index=1&wait=60", "\r\n").await;
     assert!(text.starts_with("HTTP/1.1 200 ") && text.contains(r#""name":"a""#), "{text}");
     let text = half_closed(&running, "GET /api/v1/services/watch", "accept: text/event-stream\r\n\r\n").await;
@@ -272,7 +272,7 @@ async fn a_half_close_does_not_cut_a_response_that_exceeds_the_socket_buffers() 
         let instance =
             |number| json!({"id": format!("i{number}"), "url": format!("http://i{number}.test/{path}")});
         let body = json!({"name": name, "instances": (0..1_000).map(instance).collect::<Vec<_>>()});
-        running.rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
+        running.harness.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
     }
     let text = half_closed(&running, "GET /api/v1/services", "\r\n").await;
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
@@ -328,7 +328,7 @@ async fn http2_without_upgrade() {
     use hyper_util::rt::{TokioExecutor, TokioIo};
     let running =
         serve(Harness::new(), |options| options.header_timeout = Duration::from_millis(200).into()).await;
-    *running.rig.fakes.store.fault.lock() = Some(|| StoreError::DiskLow);
+    *running.harness.fakes.store.fault.lock() = Some(|| StoreError::DiskLow);
     let stream = TcpStream::connect(running.address).await.unwrap();
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
@@ -364,7 +364,7 @@ async fn a_stream_outlives_the_idle_time_and_ends_with_the_server() {
     let count = tokio::time::timeout(TIMEOUT, stream.read(&mut first)).await.unwrap().unwrap();
     assert!(String::from_utf8_lossy(&first[..count]).starts_with("HTTP/1.1 200"));
     tokio::time::sleep(Duration::from_millis(300)).await;
-    running.rig.register("later").await;
+    running.harness.register("later").await;
     running.stop.cancel();
     let rest = read_to_end(&mut stream).await;
     assert!(rest.contains("\"later\"") && rest.ends_with("0\r\n\r\n"), "{rest}");
@@ -394,7 +394,7 @@ async fn a_watcher_that_reads_nothing_loses_its_place() {
     let running = serve(harness, |options| options.write_timeout = Duration::from_millis(200)).await;
     let _silent = begin_watch(&running, "", "text/event-stream").await;
     let place = async |wanted: u16| {
-        while running.rig.raw(Call::get("/api/v1/services/watch?wait=0").admin()).await.status != wanted {
+        while running.harness.raw(Call::get("/api/v1/services/watch?wait=0").admin()).await.status != wanted {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -405,7 +405,7 @@ async fn a_watcher_that_reads_nothing_loses_its_place() {
         let instance =
             |number| json!({"id": format!("i{number}"), "url": format!("http://i{number}.test/{path}")});
         let body = json!({"name": name, "instances": (0..1_000).map(instance).collect::<Vec<_>>()});
-        running.rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
+        running.harness.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     tokio::time::timeout(TIMEOUT, place(200)).await.unwrap();

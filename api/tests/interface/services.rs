@@ -374,7 +374,7 @@ async fn removing() {
 async fn test_messages() {
     let harness = Harness::new();
     harness.register("stock").await;
-    *harness.fakes.store.fate.lock() = Some(|record| {
+    *harness.fakes.store.on_accept.lock() = Some(|record| {
         record.status = Status::DeadLetter;
         record.error_message = Some("target answered 500".into());
         record.attempts.push(Attempt {
@@ -492,7 +492,7 @@ async fn heartbeats() {
     harness.call(beat("told", "i").admin()).await.expect(204);
     let own = token("told", &[Scope::ServicesRegister]);
     harness.call(beat("told", "i").token(&own)).await.expect(204);
-    assert_eq!(*harness.fakes.heartbeats.heard.lock(), ["told/i", "told/i"]);
+    assert_eq!(*harness.fakes.heartbeats.received.lock(), ["told/i", "told/i"]);
     assert_eq!(harness.fakes.control.view().revision, index, "nothing of it is in the log");
     for (service, instance) in [("told", "j"), ("told", "NO ID"), ("nobody", "i")] {
         let call = beat(service, &instance.replace(' ', "%20")).admin();

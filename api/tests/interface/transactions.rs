@@ -411,7 +411,7 @@ async fn who_may() {
 async fn never_issued_forgotten_and_archived() {
     let rig = harness().await;
     let cluster = 42;
-    rig.fakes.control.apply(RequestId(Uuid::nil()), Command::Found { cluster });
+    rig.fakes.control.apply(RequestId(Uuid::nil()), Command::InitCluster { cluster });
     let paths =
         [("GET", ""), ("GET", "/outcome"), ("POST", "/commit"), ("POST", "/rollback"), ("POST", "/renew")];
     let call = |method: &str, id: &Value, path: &str| {

@@ -94,7 +94,7 @@ async fn for_a_time() {
 async fn check(cases: impl IntoIterator<Item = (RecordUpdate, Value)>) {
     for (update, expected) in cases {
         let rig = harness().await;
-        *rig.fakes.store.fate.lock() = Some(update);
+        *rig.fakes.store.on_accept.lock() = Some(update);
         assert_eq!(waiting(&rig, "", &json!({})).await, expected);
     }
 }

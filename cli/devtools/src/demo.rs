@@ -242,7 +242,7 @@ async fn send_one(client: Client, number: u64, traffic: Arc<Traffic>) {
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         let call = Call::post("/api/v1/messages").json(body.clone()).key(Some(key.clone()));
-        let error = match client.send(call).await.and_then(|answer| answer.json::<Accepted>()) {
+        let error = match client.send(call).await.and_then(|response| response.json::<Accepted>()) {
             Ok(accepted) => return traffic.ledger.lock().accept(accepted.id.as_u128(), source::instant()),
             Err(error) => error,
         };
@@ -307,11 +307,11 @@ mod tests {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 let count = Arc::clone(&count);
-                let answer = service_fn(move |request| {
+                let response = service_fn(move |request| {
                     count.fetch_add(1, Ordering::Relaxed);
                     refuse(request, wait_ms)
                 });
-                connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
+                connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), response));
             }
         });
         let options = client::Options {

@@ -95,18 +95,18 @@ pub(super) async fn follow(
         }
     };
     bar.finish_and_clear();
-    let Some(answer) = ended else {
+    let Some(response) = ended else {
         let command = kind.command();
         output::note(&format!("job {id} goes on. To follow it: {command} {id} --follow"));
         output::note(&format!("To stop it: {command} {id} --stop"));
         return Ok(());
     };
-    let job: Job = answer.json()?;
+    let job: Job = response.json()?;
     if job.has_succeeded() && output.is_table() {
         output::note(&job.summary(kind));
         return Ok(());
     }
-    output.item(&answer.body, ITEM)?;
+    output.item(&response.body, ITEM)?;
     if job.has_succeeded() { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
 }
 
@@ -123,25 +123,25 @@ fn progress_bar() -> Result<ProgressBar, Failure> {
 async fn poll_until_ended(
     client: &Client,
     kind: JobKind,
-    mut answer: Answer,
+    mut response: Answer,
     bar: &ProgressBar,
 ) -> Result<Answer, Failure> {
     let mut outage = Outage::default();
     loop {
-        let job: Job = answer.json()?;
+        let job: Job = response.json()?;
         if let (Some(matched), Some(remaining)) = (job.matched, job.remaining) {
             bar.set_length(matched);
             bar.set_position(matched.saturating_sub(remaining));
         }
         bar.set_message(job.progress_text());
         if job.has_ended() {
-            return Ok(answer);
+            return Ok(response);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         match client.send(Call::get(format!("{}/{}", kind.path(), job.id))).await {
             Ok(next) => {
                 outage.on_success();
-                answer = next;
+                response = next;
             }
             Err(error) if is_transient(&error) => {
                 if let Some(notice) = outage.on_failure(&error) {

@@ -64,14 +64,14 @@ impl Jobs {
         };
         let path = format!("{}/{id}", kind.path());
         let call = if self.stop { Call::delete(path).reason(self.reason) } else { Call::get(path) };
-        let answer = client.send(call).await?;
+        let response = client.send(call).await?;
         if self.follow {
-            follow::follow(client, output, kind, answer).await
+            follow::follow(client, output, kind, response).await
         } else if self.stop && output.is_table() {
-            note(&answer.json::<Job>()?.stop_notice(kind));
+            note(&response.json::<Job>()?.stop_notice(kind));
             Ok(())
         } else {
-            output.item(&answer.body, ITEM)
+            output.item(&response.body, ITEM)
         }
     }
 }

@@ -95,19 +95,19 @@ pub(crate) async fn run(
     request: JobRequest<'_>,
 ) -> Result<(), Failure> {
     let job_call = |dry_run| Call::post(kind.path()).json(request.body(kind, dry_run).to_string());
-    let answer = client.send(job_call(true)).await?;
-    let preview: Preview = answer.json()?;
+    let response = client.send(job_call(true)).await?;
+    let preview: Preview = response.json()?;
     let matches_none = preview.matched == 0 && !preview.more;
     if let Some(service) = request.filter.service.as_ref().filter(|_| matches_none) {
         unregistered::check(client, service).await;
     }
     if request.options.dry_run {
         if !output.is_table() {
-            return output.raw(&answer.body);
+            return output.raw(&response.body);
         }
         output::note(&preview.describe(kind, ["matches", "match"]));
         warn_if_rejected(client, kind, &request).await;
-        return output.nested_list(&answer.body, "/newest", NEWEST);
+        return output.nested_list(&response.body, "/newest", NEWEST);
     }
     if matches_none {
         output::note("nothing matches, so there is nothing to do");
@@ -130,7 +130,7 @@ async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'
     }
     let refused = JobRequest { extra_filter: ("reason", Some(rejected)), ..*request };
     let call = Call::post(kind.path()).json(refused.body(kind, true).to_string());
-    let Ok(preview) = client.send(call).await.and_then(|answer| answer.json::<Preview>()) else { return };
+    let Ok(preview) = client.send(call).await.and_then(|response| response.json::<Preview>()) else { return };
     if let Some(MessageView { id, .. }) = preview.newest.first() {
         output::note(&format!(
             "warning: {} refused by the target. Unless the target has changed, it refuses the same content again. To see how to \

@@ -173,8 +173,8 @@ impl BatchSender {
         let texts: Vec<&str> = batch.iter().map(|item| item.text.as_str()).collect();
         let body = format!("{{\"messages\":[{}]}}", texts.join(","));
         match self.client.send(Call::post(self.path.clone()).json(body)).await {
-            Ok(answer) => {
-                let BatchResponse { results } = answer.json()?;
+            Ok(response) => {
+                let BatchResponse { results } = response.json()?;
                 if results.len() != batch.len() {
                     return Err(Failure::failed(anyhow::anyhow!(
                         "the hub's answer does not match the request"

@@ -71,10 +71,10 @@ impl Column {
                 "" => (*field).to_owned(),
                 short => format!("{short} ({field})"),
             };
-            let known: Vec<_> = FIELDS.iter().map(names).collect();
+            let field_names: Vec<_> = FIELDS.iter().map(names).collect();
             format!(
                 "the column {title:?} is not a field of a message; known: {}, and parts of the content such as content.{title}",
-                known.join(", ")
+                field_names.join(", ")
             )
         })
     }

@@ -88,9 +88,9 @@ struct Cancel {
 impl Cancel {
     async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         if let Some(id) = self.id {
-            let answer = client.send(Call::delete(format!("/api/v1/messages/{id}"))).await?;
+            let response = client.send(Call::delete(format!("/api/v1/messages/{id}"))).await?;
             let columns = [("id", "/id"), ("status", "/status"), ("may have arrived", "/may_have_arrived")];
-            return output.item(&answer.body, &columns);
+            return output.item(&response.body, &columns);
         }
         let extra_filter = ("status", self.status.as_deref());
         let filter = &self.choice;
@@ -220,13 +220,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     match args.command {
         Command::Send(message) => send::run(&client, output, &message, args.client.token()?.as_ref()).await,
         Command::Get { id } => {
-            let answer = client.send(Call::get(format!("/api/v1/messages/{id}"))).await?;
-            show(output, &answer)
+            let response = client.send(Call::get(format!("/api/v1/messages/{id}"))).await?;
+            show(output, &response)
         }
         Command::List(filter) => {
-            let answer = client.send(Call::get(list_path(&filter))).await?;
-            output.page(&answer.body, LIST)?;
-            unregistered::check_filter(&client, &answer, filter.filter.target.as_ref()).await;
+            let response = client.send(Call::get(list_path(&filter))).await?;
+            output.page(&response.body, LIST)?;
+            unregistered::check_filter(&client, &response, filter.filter.target.as_ref()).await;
             Ok(())
         }
         Command::Watch(watch) => watch.run(&client, output).await,
@@ -239,10 +239,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Shows a message that was just accepted, and how to see what becomes of it.
-fn show_accepted(output: Output, answer: &Answer) -> Result<(), Failure> {
-    output.item(&answer.body, &[("id", "/id"), ("status", "/status"), ("created", "/created_at")])?;
+fn show_accepted(output: Output, response: &Answer) -> Result<(), Failure> {
+    output.item(&response.body, &[("id", "/id"), ("status", "/status"), ("created", "/created_at")])?;
     if output.is_table() {
-        let AcceptedView { id, .. } = answer.json()?;
+        let AcceptedView { id, .. } = response.json()?;
         note(&format!("to see what becomes of it: message-hub messages get {id}"));
     }
     Ok(())
@@ -250,17 +250,17 @@ fn show_accepted(output: Output, answer: &Answer) -> Result<(), Failure> {
 
 /// Ends the wait of a held message.
 async fn resolve_held(client: &Client, output: Output, id: MessageId, how: &str) -> Result<(), Failure> {
-    let answer = client.send(Call::post(format!("/api/v1/messages/{id}/{how}"))).await?;
-    output.item(&answer.body, &[("id", "/id"), ("status", "/status")])
+    let response = client.send(Call::post(format!("/api/v1/messages/{id}/{how}"))).await?;
+    output.item(&response.body, &[("id", "/id"), ("status", "/status")])
 }
 
 /// Shows a message with its attempts. The JSON formats print the node's own text, with all that a newer node adds.
-pub(super) fn show(output: Output, answer: &Answer) -> Result<(), Failure> {
+pub(super) fn show(output: Output, response: &Answer) -> Result<(), Failure> {
     if !output.is_table() {
-        return output.raw(&answer.body);
+        return output.raw(&response.body);
     }
-    let message: MessageView<'_> = answer.json()?;
-    let mut document: Value = answer.json()?;
+    let message: MessageView<'_> = response.json()?;
+    let mut document: Value = response.json()?;
     if let Some(action) = document.pointer_mut("/waiting_for/action")
         && let Some(command) = correction::command(&message)?
     {

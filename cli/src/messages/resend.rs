@@ -54,7 +54,7 @@ impl Resend {
         let body = serde_json::to_string(&request).map_err(Failure::failed)?;
         let call = Call::post("/api/v1/messages").json(body).key(self.idempotency_key);
         match client.send(call).await {
-            Ok(answer) => show_accepted(output, &answer),
+            Ok(response) => show_accepted(output, &response),
             Err(error) => Err(unregistered::send_failure(client, &message.target_service, error).await),
         }
     }

@@ -90,17 +90,17 @@ pub(super) async fn run(
         let path = path("/api/v1/messages/batch", message.allow_unregistered);
         return batches::run(client, output, path, file, preparer).await;
     }
-    let answer = match client.send(build_call(message, subject)?).await {
-        Ok(answer) => answer,
+    let response = match client.send(build_call(message, subject)?).await {
+        Ok(response) => response,
         Err(error) => {
             let target = message.target.as_ref().map_or("", ServiceName::as_str);
             return Err(unregistered::send_failure(client, target, error).await);
         }
     };
-    if answer.header("idempotent-replayed") == Some("true") {
+    if response.header("idempotent-replayed") == Some("true") {
         output::note("this request was carried out before; this is the message that it sent");
     }
-    show_accepted(output, &answer)
+    show_accepted(output, &response)
 }
 
 fn path(base: &str, allow_unregistered: bool) -> String {

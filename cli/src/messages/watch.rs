@@ -50,13 +50,13 @@ struct RawPage {
 
 /// What is compared to find out whether a message has changed.
 #[derive(Clone, PartialEq, Eq)]
-struct State {
+struct WatchedState {
     status: MessageStatus,
     retry_count: u32,
     is_open: bool,
 }
 
-impl From<&MessageView<'_>> for State {
+impl From<&MessageView<'_>> for WatchedState {
     fn from(message: &MessageView<'_>) -> Self {
         Self { status: message.status.clone(), retry_count: message.retry_count, is_open: message.is_open() }
     }
@@ -69,12 +69,12 @@ struct ChangeTracker {
     started: bool,
     /// Messages older than this one are not shown, unless they were shown before.
     oldest: Option<MessageId>,
-    states: BTreeMap<MessageId, State>,
+    states: BTreeMap<MessageId, WatchedState>,
 }
 
 impl ChangeTracker {
     /// Whether this state has not been shown yet.
-    fn update(&mut self, id: MessageId, state: State) -> bool {
+    fn update(&mut self, id: MessageId, state: WatchedState) -> bool {
         if self.oldest.is_some_and(|oldest| id < oldest) && !self.states.contains_key(&id) {
             return false;
         }
@@ -119,7 +119,7 @@ impl Watch {
             for item in items.iter().rev() {
                 let message = parse(item)?;
                 let is_new = !tracker.states.contains_key(&message.id);
-                if tracker.update(message.id, State::from(&message)) {
+                if tracker.update(message.id, WatchedState::from(&message)) {
                     changed = true;
                     show(client, output, item, &message, is_new).await?;
                 }
@@ -242,9 +242,9 @@ mod tests {
     use super::*;
     use crate::testing::message;
 
-    fn state(status: &str, retry_count: u32) -> State {
+    fn state(status: &str, retry_count: u32) -> WatchedState {
         let message = message(&json!({"status": status, "retry_count": retry_count}));
-        State::from(&serde_json::from_str::<MessageView<'_>>(&message).unwrap())
+        WatchedState::from(&serde_json::from_str::<MessageView<'_>>(&message).unwrap())
     }
 
     fn id(number: u8) -> MessageId {

@@ -40,7 +40,9 @@ impl ExistingService {
             let client = client.within(client.timeout().saturating_sub(began.elapsed()));
             let read = client.send(Call::get(format!("{BASE}/{}", segment(name)))).await;
             match (read, refused) {
-                (Ok(answer), _) => return Ok(Some(Self { fields: answer.json()?, service: answer.json()? })),
+                (Ok(response), _) => {
+                    return Ok(Some(Self { fields: response.json()?, service: response.json()? }));
+                }
                 // Whoever may not read a service may not register it either, and the registration says so.
                 (Err(Error::Refused(problem)), _) if matches!(problem.status, 403 | 404) => return Ok(None),
                 (Err(Error::Refused(problem)), _) if problem.is_passing() => {

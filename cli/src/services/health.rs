@@ -152,8 +152,8 @@ fn breaker_block_reason(breaker: &Value) -> Option<Value> {
 
 /// The answer to a further call; null if there is none. What the command was asked for is known without it.
 async fn fetch_optional(client: &Client, path: String) -> Value {
-    let answer = client.within(DETAILS_TIMEOUT).send(Call::get(path)).await;
-    answer.and_then(|answer| answer.json()).unwrap_or_default()
+    let response = client.within(DETAILS_TIMEOUT).send(Call::get(path)).await;
+    response.and_then(|response| response.json()).unwrap_or_default()
 }
 
 fn parse_json(body: &Bytes) -> Result<Value, Failure> {

@@ -212,24 +212,28 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     // Each repeat would send another test message.
     let client = if matches!(args.command, Command::Test(_)) { client.once() } else { client };
     let call = build_call(&args.command)?;
-    let answer = client.send(call).await?;
+    let response = client.send(call).await?;
     match &args.command {
-        Command::List { .. } => output.page(&answer.body, LIST),
+        Command::List { .. } => output.page(&response.body, LIST),
         // Handled above.
         Command::Register(_) | Command::Watch(_) => Ok(()),
-        Command::Get(_) => {
-            show_with_list(output, &health::for_display(output, &answer.body)?, ITEM, "/instances", INSTANCES)
-        }
+        Command::Get(_) => show_with_list(
+            output,
+            &health::for_display(output, &response.body)?,
+            ITEM,
+            "/instances",
+            INSTANCES,
+        ),
         Command::Health { name: None, cursor } => {
-            health::show_list(&client, output, cursor.as_deref(), &answer.body).await
+            health::show_list(&client, output, cursor.as_deref(), &response.body).await
         }
         Command::Health { name: Some(name), .. } => {
-            health::show_one(&client, output, name, &answer.body).await
+            health::show_one(&client, output, name, &response.body).await
         }
-        Command::Routes(_) => show_with_list(output, &answer.body, ROUTE, "/instances", ROUTES),
-        Command::Test(service) => probe::show(&client, output, &service.name, &answer).await,
-        Command::Backlog(_) => output.item(&answer.body, BACKLOG),
-        Command::Secret(_) => secret::show(output, &answer.body),
+        Command::Routes(_) => show_with_list(output, &response.body, ROUTE, "/instances", ROUTES),
+        Command::Test(service) => probe::show(&client, output, &service.name, &response).await,
+        Command::Backlog(_) => output.item(&response.body, BACKLOG),
+        Command::Secret(_) => secret::show(output, &response.body),
         Command::Deregister(removal) => {
             output::note(&removal.summary());
             Ok(())
@@ -238,8 +242,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             output::note(&format!("the hub has the heartbeat of {instance}"));
             Ok(())
         }
-        Command::Pause(change) => show_change(output, &answer.body, &change.paused_notice()),
-        Command::Resume(change) => show_change(output, &answer.body, &change.resumed_notice()),
+        Command::Pause(change) => show_change(output, &response.body, &change.paused_notice()),
+        Command::Resume(change) => show_change(output, &response.body, &change.resumed_notice()),
     }
 }
 

@@ -63,8 +63,8 @@ async fn is_paused(client: &Client, service: &ServiceName) -> bool {
     struct Service {
         paused: bool,
     }
-    let answer = client.within(LOOKUP_TIMEOUT).send(Call::get(service_path(service, ""))).await;
-    answer.and_then(|answer| answer.json::<Service>()).is_ok_and(|service| service.paused)
+    let response = client.within(LOOKUP_TIMEOUT).send(Call::get(service_path(service, ""))).await;
+    response.and_then(|response| response.json::<Service>()).is_ok_and(|service| service.paused)
 }
 
 fn still_paused_notice(service: &ServiceName) -> String {
@@ -78,11 +78,11 @@ pub(super) async fn show(
     client: &Client,
     output: Output,
     service: &ServiceName,
-    answer: &Answer,
+    response: &Answer,
 ) -> Result<(), Failure> {
     let more: &[Column] = if output.is_on_screen() { &[] } else { SCRIPT_COLUMNS };
-    output.item(&answer.body, &[more, ITEM].concat())?;
-    let tested: TestResult = answer.json()?;
+    output.item(&response.body, &[more, ITEM].concat())?;
+    let tested: TestResult = response.json()?;
     if output.is_table() {
         let is_paused = tested.status == Status::Delivered && is_paused(client, service).await;
         output::note(&if is_paused { still_paused_notice(service) } else { tested.summary(service) });
@@ -99,8 +99,8 @@ mod tests {
     const ID: &str = "00000000-0001-7000-8000-000000000001";
 
     fn summary(status: &str, attempt: &Value) -> String {
-        let answer = json!({"message_id": ID, "status": status, "attempt": attempt});
-        serde_json::from_value::<TestResult>(answer).unwrap().summary(&"demo".parse().unwrap())
+        let response = json!({"message_id": ID, "status": status, "attempt": attempt});
+        serde_json::from_value::<TestResult>(response).unwrap().summary(&"demo".parse().unwrap())
     }
 
     #[test]

@@ -110,9 +110,9 @@ impl Register {
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         let body = self.body()?;
         let requested: Value = serde_json::from_str(&body).unwrap_or_default();
-        let (before, answer) = self.send(client, &body, &requested).await?;
-        let registered: Value = answer.json()?;
-        show(output, &answer, &registered)?;
+        let (before, response) = self.send(client, &body, &requested).await?;
+        let registered: Value = response.json()?;
+        show(output, &response, &registered)?;
         let before = before.as_ref();
         let service = registered.get("service").unwrap_or(&Value::Null);
         let reset = before
@@ -155,7 +155,7 @@ impl Register {
             let may_repeat = kept.is_some() && self.if_match.is_none();
             match client.send(call).await {
                 Err(error) if may_repeat && is_revision_conflict(&error) && tries.next().is_some() => {}
-                answer => return Ok((before, answer?)),
+                response => return Ok((before, response?)),
             }
         }
     }
@@ -219,7 +219,7 @@ fn is_revision_conflict(error: &Error) -> bool {
 }
 
 /// Shows the service as it is registered now.
-fn show(output: Output, answer: &Answer, registered: &Value) -> Result<(), Failure> {
+fn show(output: Output, response: &Answer, registered: &Value) -> Result<(), Failure> {
     if output.is_table() {
         let mut shown = registered.clone();
         if let Some(service) = shown.get_mut("service") {
@@ -228,7 +228,7 @@ fn show(output: Output, answer: &Answer, registered: &Value) -> Result<(), Failu
         let columns = [("service", "/service/name"), ("revision", "/revision"), ("secret", "/secret")];
         show_with_list(output, &shown.to_string().into(), &columns, "/service/instances", INSTANCES)?;
     } else {
-        output.raw(&answer.body)?;
+        output.raw(&response.body)?;
     }
     if registered.get("secret").is_some_and(|secret| !secret.is_null()) {
         output::note("the secret signs deliveries; it is shown only now");

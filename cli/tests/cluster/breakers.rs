@@ -22,23 +22,23 @@ use crate::support::{DEFAULT_RAFT_PROFILE, Http, TestNode, serve_router, stop_al
 /// A target that answers 503 until it is well. It counts its calls.
 struct FlakyTarget {
     url: String,
-    well: Arc<AtomicBool>,
+    healthy: Arc<AtomicBool>,
     calls: Arc<AtomicUsize>,
     _task: tokio::task::JoinSet<()>,
 }
 
 impl FlakyTarget {
-    async fn start(well: bool) -> anyhow::Result<Self> {
-        let well = Arc::new(AtomicBool::new(well));
+    async fn start(healthy: bool) -> anyhow::Result<Self> {
+        let healthy = Arc::new(AtomicBool::new(healthy));
         let calls = Arc::<AtomicUsize>::default();
-        let take = |State((well, calls)): State<(Arc<AtomicBool>, Arc<AtomicUsize>)>| async move {
+        let take = |State((healthy, calls)): State<(Arc<AtomicBool>, Arc<AtomicUsize>)>| async move {
             calls.fetch_add(1, Ordering::SeqCst);
-            if well.load(Ordering::SeqCst) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
+            if healthy.load(Ordering::SeqCst) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
         };
-        let state = (Arc::clone(&well), Arc::clone(&calls));
+        let state = (Arc::clone(&healthy), Arc::clone(&calls));
         let router = Router::new().route("/messages", post(take)).with_state(state);
         let (url, task) = serve_router(router).await?;
-        Ok(Self { url, well, calls, _task: task })
+        Ok(Self { url, healthy, calls, _task: task })
     }
 
     fn calls(&self) -> usize {
@@ -107,7 +107,7 @@ async fn entries_without(kinds: &[&str], nodes: &[TestNode], http: &Http) -> any
 }
 
 fn count_events(record: &Record, why: impl Fn(&TransitionReason) -> bool) -> usize {
-    record.transitions.iter().filter(|transition| why(&transition.why)).count()
+    record.transitions.iter().filter(|transition| why(&transition.reason)).count()
 }
 
 async fn attempts(http: &Http, url: &str, id: &str) -> anyhow::Result<usize> {
@@ -161,7 +161,7 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     }
     ensure!(entries(&nodes, &http).await? == 0, "deliveries cost entries");
 
-    target.well.store(false, Ordering::SeqCst);
+    target.healthy.store(false, Ordering::SeqCst);
     let healthy = target.calls();
     #[expect(clippy::disallowed_methods, reason = "the nodes run in real time")]
     let since = Instant::now();
@@ -191,7 +191,7 @@ async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     }
     ensure!(spent <= target.calls() - healthy, "{spent} attempts, {calls} calls");
 
-    target.well.store(true, Ordering::SeqCst);
+    target.healthy.store(true, Ordering::SeqCst);
     let closed = |record: &Record| {
         matches!(record.phase, Phase::Closed(_))
             && count_events(record, |why| matches!(why, TransitionReason::ProbesSucceeded)) == 1
@@ -240,7 +240,7 @@ async fn an_open_breaker_with_nothing_to_deliver_costs_no_entries() -> anyhow::R
     let after = (entries(&nodes, &http).await?, record(&nodes[0], "target")?.epoch);
     ensure!(before == after, "{before:?} became {after:?}");
     // The next message is the probe.
-    target.well.store(true, Ordering::SeqCst);
+    target.healthy.store(true, Ordering::SeqCst);
     let id = http.send(&nodes[1].url, "target", 1).await?;
     http.wait_delivered(&nodes[2].url, &id).await?;
     stop_all(&mut nodes).await;
@@ -269,7 +269,7 @@ async fn without_a_majority_an_open_breaker_stays_open_and_the_node_tries_by_its
     for node in &mut nodes {
         node.fail().await;
     }
-    target.well.store(true, Ordering::SeqCst);
+    target.healthy.store(true, Ordering::SeqCst);
     // One message at a time, and another only after the reset timeout.
     let before = target.calls();
     until("tries", || async {

@@ -107,10 +107,13 @@ fn the_way_through_the_code() -> anyhow::Result<()> {
     });
     let mut count = 0;
     for (file, function) in named {
-        let text =
-            fs::read_to_string(root.join(file)).with_context(|| format!("docs/architecture.md names {file}"))?;
+        let text = fs::read_to_string(root.join(file))
+            .with_context(|| format!("docs/architecture.md names {file}"))?;
         let start = format!("fn {function}");
-        anyhow::ensure!(text.contains(&start), "docs/architecture.md names {function}, which is not in {file}");
+        anyhow::ensure!(
+            text.contains(&start),
+            "docs/architecture.md names {function}, which is not in {file}"
+        );
         count += 1;
     }
     anyhow::ensure!(count > 30, "docs/architecture.md names only {count} files");

@@ -146,7 +146,7 @@ impl Node {
             rest_url: join_request.rest_url.as_str().into(),
             version: join_request.version.as_str().into(),
         };
-        for command in [Command::Found { cluster: CLUSTER }, admit] {
+        for command in [Command::InitCluster { cluster: CLUSTER }, admit] {
             let proposal = Submitted { request: RequestId(Uuid::nil()), command };
             node.control.propose(proposal, env.clock.instant() + TIMEOUT).await.unwrap();
         }

@@ -83,10 +83,11 @@ struct Failures {
 impl Failures {
     /// The error of a call that ends without success.
     fn into_error(self, key: String, tried: usize) -> Error {
-        let said = self.per_node;
+        let node_error = self.per_node;
         let with_others = |last: String| {
-            let is_named = |said: &String| said.split(": ").next().is_some_and(|url| last.contains(url));
-            let others = said.iter().filter(|said| !is_named(said));
+            let is_named =
+                |node_error: &String| node_error.split(": ").next().is_some_and(|url| last.contains(url));
+            let others = node_error.iter().filter(|node_error| !is_named(node_error));
             [&last].into_iter().chain(others).map(String::as_str).collect::<Vec<_>>().join("\n  ")
         };
         match (self.lost, self.refused, self.unreachable) {

@@ -73,10 +73,10 @@ impl Problem {
     #[must_use]
     pub fn parse(status: u16, body: &[u8]) -> Self {
         let raw: Option<Value> = serde_json::from_slice(body).ok();
-        let known = raw.clone().and_then(|value| serde_json::from_value::<Self>(value).ok());
+        let parsed = raw.clone().and_then(|value| serde_json::from_value::<Self>(value).ok());
         // Other programs answer with JSON, too.
-        let known = known.filter(|problem| !problem.code.is_empty() || !problem.title.is_empty());
-        let mut problem = known.unwrap_or_else(|| Self {
+        let parsed = parsed.filter(|problem| !problem.code.is_empty() || !problem.title.is_empty());
+        let mut problem = parsed.unwrap_or_else(|| Self {
             title: "the answer is not from the hub".to_owned(),
             detail: Some(String::from_utf8_lossy(body).chars().take(200).collect()),
             ..Self::default()
@@ -116,8 +116,8 @@ impl fmt::Display for Problem {
             write!(f, ": {detail}")?;
         }
         // If only one field is wrong, the problem's detail already includes the error.
-        let said = |error: &FieldProblem| !error.detail.is_empty() && detail.ends_with(&error.detail);
-        for error in self.errors.iter().filter(|error| !said(error)) {
+        let is_in_detail = |error: &FieldProblem| !error.detail.is_empty() && detail.ends_with(&error.detail);
+        for error in self.errors.iter().filter(|error| !is_in_detail(error)) {
             let pointer = if error.pointer.is_empty() { "(whole body)" } else { &error.pointer };
             write!(f, "\n  {pointer}: {}", error.detail)?;
         }

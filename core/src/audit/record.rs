@@ -32,8 +32,8 @@ impl Record {
     /// epochs are never reused, even if the service name is.
     #[must_use]
     pub fn from_breaker_transition(service: &ServiceName, transition: &Transition) -> Option<Self> {
-        let Initiator::Operator { actor, reason } = &transition.who else { return None };
-        let action = match transition.why {
+        let Initiator::Operator { actor, reason } = &transition.initiator else { return None };
+        let action = match transition.reason {
             TransitionReason::ModeSet { mode: Mode::Auto } => "breaker.auto",
             TransitionReason::ModeSet { mode: Mode::ForcedOpen } => "breaker.force_open",
             TransitionReason::ModeSet { mode: Mode::ForcedClosed } => "breaker.force_close",
@@ -108,13 +108,13 @@ mod tests {
     #[test]
     fn a_move_has_one_record_wherever_it_is_made() {
         let service: ServiceName = "stock".parse().unwrap();
-        let transition = |millis, epoch, why, who| Transition {
+        let transition = |millis, epoch, reason, initiator| Transition {
             at: Timestamp::from_millis(millis),
             epoch,
             from: State::Closed,
             to: State::Closed,
-            why,
-            who,
+            reason,
+            initiator,
         };
         let operator = || Initiator::Operator { actor: "ops".into(), reason: Some("x".into()) };
         let one = Record::from_breaker_transition(

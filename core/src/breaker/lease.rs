@@ -179,7 +179,7 @@ impl Record {
         if probe.node != node {
             return Err(Refused::NotHolder);
         }
-        let (retry_after_ms, why) = match outcome {
+        let (retry_after_ms, reason) = match outcome {
             ProbeOutcome::Succeeded => {
                 self.last_success = self.last_success.max(Some(cx.clock));
                 self.successes = self.successes.saturating_add(1);
@@ -194,7 +194,7 @@ impl Record {
             ProbeOutcome::Failed { retry_after_ms } => (retry_after_ms, TransitionReason::ProbeFailed),
             ProbeOutcome::Throttled { retry_after_ms } => (retry_after_ms, TransitionReason::ProbeThrottled),
             ProbeOutcome::Unused => {
-                let phase = Phase::Open { opened_at, retry_at: cx.clock, asked_until: None };
+                let phase = Phase::Open { opened_at, retry_at: cx.clock, retry_after_until: None };
                 self.transition_to(cx, phase, TransitionReason::LeaseEnded, Initiator::Node { node });
                 return Ok(());
             }
@@ -202,8 +202,8 @@ impl Record {
         self.last_failure = self.last_failure.max(Some(cx.clock));
         (self.successes, self.failure_count) = (0, 1);
         self.trip_count = self.trip_count.saturating_add(1);
-        let asked = retry_after_ms.map(|wait| cx.clock.plus(Duration::from_millis(wait)));
-        self.open(cx, asked, why, Initiator::Node { node });
+        let retry_after_until = retry_after_ms.map(|wait| cx.clock.plus(Duration::from_millis(wait)));
+        self.open(cx, retry_after_until, reason, Initiator::Node { node });
         Ok(())
     }
 
@@ -220,8 +220,8 @@ impl Record {
             return;
         }
         let spaced = self.transitions.back().map(|last| last.at.plus(spacing));
-        if let Phase::Open { retry_at, asked_until, .. } = &mut self.phase {
-            let soonest = [spaced, *asked_until].into_iter().flatten().fold(clock, Timestamp::max);
+        if let Phase::Open { retry_at, retry_after_until, .. } = &mut self.phase {
+            let soonest = [spaced, *retry_after_until].into_iter().flatten().fold(clock, Timestamp::max);
             *retry_at = (*retry_at).min(soonest);
         }
     }

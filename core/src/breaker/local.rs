@@ -167,11 +167,11 @@ impl LocalBreaker {
         }
         self.is_recovering = record.is_some_and(|record| record.successes > 0);
         let newest = record.and_then(newest_failure_report);
-        if newest != self.failure_report.map(|accused| accused.at) {
+        if newest != self.failure_report.map(|report| report.at) {
             self.failure_report = newest.map(|at| FailureReportTime { at, seen_at: now });
         }
         if let Some(success) = record.and_then(newest_objection) {
-            self.refute(self.failure_report.map_or(success, |accused| accused.to_local_time(success)));
+            self.refute(self.failure_report.map_or(success, |report| report.to_local_time(success)));
         }
         has_closed
     }
@@ -322,9 +322,9 @@ impl LocalBreaker {
     /// Gives trials the time to refute a new verdict, if bad messages may have caused it. `call` is the one that turned it.
     fn begin_confirmation(&mut self, call: &CallSample, config: &Config, now: Timestamp) {
         let is_by_streak = self.unhealthy.is_some_and(|unhealthy| unhealthy.cause == Cause::Consecutive);
-        let is_in_doubt = is_by_streak && self.streak.is_ambiguous(config.window() + call.took, now);
-        self.confirm_until = is_in_doubt.then(|| now.plus(CONFIRM_PERIOD));
-        if is_in_doubt {
+        let is_ambiguous = is_by_streak && self.streak.is_ambiguous(config.window() + call.took, now);
+        self.confirm_until = is_ambiguous.then(|| now.plus(CONFIRM_PERIOD));
+        if is_ambiguous {
             self.trial_at = Some(now);
         }
     }
@@ -373,14 +373,14 @@ impl LocalBreaker {
 
 fn newest_failure_report(record: &Record) -> Option<Timestamp> {
     let Phase::Closed(closed) = &record.phase else { return None };
-    let accuses = closed.votes.values().filter(|vote| matches!(vote.stand, BreakerVote::Unhealthy { .. }));
+    let accuses = closed.votes.values().filter(|vote| matches!(vote.verdict, BreakerVote::Unhealthy { .. }));
     accuses.map(|vote| vote.at).max()
 }
 
 /// The newest success that a node has set against a failure report, by the leader's clock.
 fn newest_objection(record: &Record) -> Option<Timestamp> {
     let Phase::Closed(closed) = &record.phase else { return None };
-    let success = |vote: &Vote| match vote.stand {
+    let success = |vote: &Vote| match vote.verdict {
         BreakerVote::Healthy { success } => success,
         BreakerVote::Unhealthy { .. } => None,
     };
@@ -458,7 +458,7 @@ impl LocalBreaker {
     fn probe_gate(&self, epoch: u64, quorum: bool, config: &Config, now: Timestamp) -> Gate {
         match self.next_probe_request {
             _ if !quorum => self.trial_gate(config, now),
-            Some((asked_at, at)) if asked_at == epoch && at > now => Gate::BlockedUntil(at),
+            Some((requested_epoch, at)) if requested_epoch == epoch && at > now => Gate::BlockedUntil(at),
             _ => Gate::RequestProbe { epoch },
         }
     }

@@ -18,7 +18,7 @@ mod window;
 pub use config::Config;
 pub use lease::ProbeOutcome;
 pub use local::{CallEffects, CallPermit, CallTicket, Gate, LocalBreaker, UnhealthyVerdict};
-pub use overrides::{BreakerOverride, MAX_MODE_DURATION, OverrideError, is_valid_remark};
+pub use overrides::{BreakerOverride, MAX_MODE_DURATION, OverrideError, is_valid_comment};
 pub use record::{Closed, Mode, Phase, Probe, Record, State, Vote};
 pub use report::{BreakerVote, NextReport, Report};
 pub use streak::CallSubject;

@@ -18,7 +18,7 @@ const MAX_TEXT_BYTES: usize = 200;
 
 /// Whether a text is valid as a name or reason in a record: 1 to 200 bytes, no control characters.
 #[must_use]
-pub fn is_valid_remark(text: &str) -> bool {
+pub fn is_valid_comment(text: &str) -> bool {
     !text.trim().is_empty() && text.len() <= MAX_TEXT_BYTES && !text.chars().any(char::is_control)
 }
 
@@ -36,10 +36,10 @@ pub struct BreakerOverride {
 impl BreakerOverride {
     fn check(&self) -> Option<FieldError> {
         const TEXT_RULE: &str = "must be 1 to 200 bytes without control characters";
-        if !is_valid_remark(&self.actor) {
+        if !is_valid_comment(&self.actor) {
             return Some(FieldError::invalid("/actor", TEXT_RULE));
         }
-        let bad = self.reason.as_deref().is_some_and(|reason| !is_valid_remark(reason));
+        let bad = self.reason.as_deref().is_some_and(|reason| !is_valid_comment(reason));
         bad.then(|| FieldError::invalid("/reason", TEXT_RULE))
     }
 
@@ -107,25 +107,25 @@ impl Record {
         match (mode, until) {
             (Mode::ForcedOpen, Some(until)) => {
                 // A pause that the target asked for still counts, and so does a probe that may be under way.
-                let (opened_at, asked_until) = match &self.phase {
+                let (opened_at, retry_after_until) = match &self.phase {
                     Phase::Closed(_) => (cx.clock, None),
-                    Phase::Open { opened_at, asked_until, .. } => (*opened_at, *asked_until),
+                    Phase::Open { opened_at, retry_after_until, .. } => (*opened_at, *retry_after_until),
                     Phase::HalfOpen { opened_at, probe } => (*opened_at, Some(probe.lease_until)),
                 };
-                let retry_at = asked_until.map_or(until, |asked| asked.max(until));
+                let retry_at = retry_after_until.map_or(until, |retry_after| retry_after.max(until));
                 self.transition_to(
                     cx,
-                    Phase::Open { opened_at, retry_at, asked_until },
+                    Phase::Open { opened_at, retry_at, retry_after_until },
                     why,
                     request.initiator(),
                 );
             }
             (Mode::Auto, _) | (Mode::ForcedOpen, None) => {
                 let phase = match &self.phase {
-                    Phase::Open { opened_at, asked_until, .. } if was_held => Phase::Open {
+                    Phase::Open { opened_at, retry_after_until, .. } if was_held => Phase::Open {
                         opened_at: *opened_at,
-                        retry_at: asked_until.map_or(cx.clock, |asked| asked.max(cx.clock)),
-                        asked_until: *asked_until,
+                        retry_at: retry_after_until.map_or(cx.clock, |retry_after| retry_after.max(cx.clock)),
+                        retry_after_until: *retry_after_until,
                     },
                     Phase::Closed(closed) => Phase::Closed(closed.without_votes(cx.clock)),
                     other => other.clone(),

@@ -74,11 +74,11 @@ pub struct Vote {
     /// When it was reported.
     pub at: Timestamp,
     /// For or against opening.
-    pub stand: BreakerVote<Timestamp>,
+    pub verdict: BreakerVote<Timestamp>,
     /// The calls it rests on.
     pub counts: Counts,
     /// The end of the wait that the target asked for.
-    pub asked_until: Option<Timestamp>,
+    pub retry_after_until: Option<Timestamp>,
 }
 
 /// The data of a closed breaker.
@@ -117,7 +117,7 @@ pub enum Phase {
         /// When a node with a due message may first ask for the probe.
         retry_at: Timestamp,
         /// The end of the wait that the target asked for.
-        asked_until: Option<Timestamp>,
+        retry_after_until: Option<Timestamp>,
     },
     /// One node sends one delivery at a time.
     HalfOpen {
@@ -246,8 +246,8 @@ impl Record {
         let sets_state = |why: &TransitionReason| {
             matches!(why, TransitionReason::Reset | TransitionReason::ModeSet { .. })
         };
-        let mut since = self.transitions.iter().rev().take_while(|move_| !sets_state(&move_.why));
-        self.mode != Mode::Auto || since.all(|move_| matches!(move_.who, Initiator::Operator { .. }))
+        let mut since = self.transitions.iter().rev().take_while(|move_| !sets_state(&move_.reason));
+        self.mode != Mode::Auto || since.all(|move_| matches!(move_.initiator, Initiator::Operator { .. }))
     }
 
     /// An operator's newest override that resumes deliveries at once: a reset, or forcing the breaker closed.
@@ -256,7 +256,7 @@ impl Record {
         let lets_go = |why: &TransitionReason| {
             matches!(why, TransitionReason::Reset | TransitionReason::ModeSet { mode: Mode::ForcedClosed })
         };
-        self.transitions.iter().rev().find(|move_| lets_go(&move_.why))
+        self.transitions.iter().rev().find(|move_| lets_go(&move_.reason))
     }
 
     /// The epoch of [`Self::manual_close`]; 0 if there is none.

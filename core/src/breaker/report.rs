@@ -34,7 +34,7 @@ pub struct Report {
     /// The record's epoch that the node knows.
     pub epoch: u64,
     /// Its opinion, with ages in milliseconds.
-    pub stand: BreakerVote<u64>,
+    pub verdict: BreakerVote<u64>,
     /// The calls it rests on.
     pub counts: Counts,
     /// Age of the newest success, in milliseconds.
@@ -81,25 +81,25 @@ impl LocalBreaker {
             return NextReport::Nothing;
         }
         let config = record.settings(defaults);
-        let Some((stand, not_before)) = self.pending_vote(record, closed, me, &config, now) else {
+        let Some((verdict, not_before)) = self.pending_vote(record, closed, me, &config, now) else {
             return NextReport::Nothing;
         };
-        let answered =
-            self.objected_to.is_some() && self.objected_to == self.failure_report.map(|accused| accused.at);
-        let objects = matches!(stand, BreakerVote::Healthy { .. }) && !closed.has_failure_report_from(me);
+        let has_objected =
+            self.objected_to.is_some() && self.objected_to == self.failure_report.map(|reported| reported.at);
+        let objects = matches!(verdict, BreakerVote::Healthy { .. }) && !closed.has_failure_report_from(me);
         // An objection answers a failure report and would be too late a second later, so each failure report gets one at once.
-        let spaced = self.reported_at.filter(|_| !objects || answered);
+        let spaced = self.reported_at.filter(|_| !objects || has_objected);
         let soonest = spaced.map_or(not_before, |last| not_before.max(last.plus(MIN_REPORT_INTERVAL)));
         if soonest > now {
             return NextReport::At(soonest);
         }
-        NextReport::Due(self.build_report(service, record, stand, &config, now))
+        NextReport::Due(self.build_report(service, record, verdict, &config, now))
     }
 
     /// Notes that a report was sent.
     pub fn on_reported(&mut self, now: Timestamp) {
         self.reported_at = Some(now);
-        self.objected_to = self.failure_report.map(|accused| accused.at);
+        self.objected_to = self.failure_report.map(|reported| reported.at);
     }
 
     /// The opinion that would change the votes, and the earliest time to report it.
@@ -113,30 +113,30 @@ impl LocalBreaker {
     ) -> Option<(BreakerVote<u64>, Timestamp)> {
         let age = |moment: Timestamp| u64::try_from(now.since(moment).as_millis()).unwrap_or(u64::MAX);
         let here =
-            |moment: Timestamp| self.failure_report.map_or(moment, |accused| accused.to_local_time(moment));
+            |moment: Timestamp| self.failure_report.map_or(moment, |reported| reported.to_local_time(moment));
         let is_over = |vote: &Vote| now.since(here(vote.at)) > config.window();
         let mine = closed.votes.get(&me).filter(|vote| !is_over(vote));
-        let said = mine.is_some_and(Vote::is_unhealthy);
+        let has_reported = mine.is_some_and(Vote::is_unhealthy);
         if let Some((cause, unhealthy)) = self.verdict(record, config) {
             // Repeat a lapsed failure report only for recent failures: others may have had successes in the meantime, and their
             // votes lapse too.
             let fresh = self.window.snapshot(config, now).last_failure;
             let fresh = fresh.is_some_and(|seen| now.since(seen) <= config.window());
-            let accuses = !said && fresh;
+            let should_report = !has_reported && fresh;
             let not_before = self.confirm_until.unwrap_or(now);
-            return accuses
+            return should_report
                 .then_some((BreakerVote::Unhealthy { cause, since: age(unhealthy.since) }, not_before));
         }
         let snapshot = self.window.snapshot(config, now);
         let success = snapshot.last_success.map(age);
-        if said {
+        if has_reported {
             return Some((BreakerVote::Healthy { success }, now));
         }
         let decide_at = closed.decide_at?;
         let saw = snapshot.last_success.filter(|saw| now.since(*saw) <= config.window())?;
         let (newest, all_contradicted) = closed.failure_reports(&snapshot.counts, config, is_over)?;
         let objected = mine.is_some_and(
-            |vote| matches!(vote.stand, BreakerVote::Healthy { success: Some(at) } if at >= newest),
+            |vote| matches!(vote.verdict, BreakerVote::Healthy { success: Some(at) } if at >= newest),
         );
         let objects = !objected && all_contradicted && saw >= here(newest);
         objects.then(|| (BreakerVote::Healthy { success }, here(decide_at).minus(OBJECTION_LEAD_TIME)))
@@ -146,21 +146,21 @@ impl LocalBreaker {
         &self,
         service: &ServiceName,
         record: &Record,
-        stand: BreakerVote<u64>,
+        verdict: BreakerVote<u64>,
         config: &Config,
         now: Timestamp,
     ) -> Report {
         let age = |moment: Timestamp| u64::try_from(now.since(moment).as_millis()).unwrap_or(u64::MAX);
         let snapshot = self.window.snapshot(config, now);
-        let asked = self.retry_after_until.filter(|until| *until > now);
+        let retry_after_until = self.retry_after_until.filter(|until| *until > now);
         Report {
             service: service.clone(),
             epoch: record.epoch,
-            stand,
+            verdict,
             counts: self.verdict(record, config).map_or(snapshot.counts, |(_, unhealthy)| unhealthy.counts),
             success_age_ms: snapshot.last_success.map(age),
             failure_age_ms: snapshot.last_failure.map(age),
-            retry_after_ms: asked
+            retry_after_ms: retry_after_until
                 .map(|until| u64::try_from(until.since(now).as_millis()).unwrap_or(u64::MAX)),
         }
     }
@@ -180,11 +180,14 @@ impl Closed {
         config: &Config,
         is_over: impl Fn(&Vote) -> bool,
     ) -> Option<(Timestamp, bool)> {
-        let accused = self.votes.values().filter(|vote| !is_over(vote)).filter_map(|vote| match vote.stand {
-            BreakerVote::Unhealthy { cause, since } => Some((since, cause.is_contradicted(counts, config))),
-            BreakerVote::Healthy { .. } => None,
-        });
-        accused.reduce(|one, other| (one.0.max(other.0), one.1 && other.1))
+        let reported =
+            self.votes.values().filter(|vote| !is_over(vote)).filter_map(|vote| match vote.verdict {
+                BreakerVote::Unhealthy { cause, since } => {
+                    Some((since, cause.is_contradicted(counts, config)))
+                }
+                BreakerVote::Healthy { .. } => None,
+            });
+        reported.reduce(|one, other| (one.0.max(other.0), one.1 && other.1))
     }
 
     fn has_failure_report_from(&self, node: NodeId) -> bool {

@@ -85,9 +85,9 @@ pub struct Transition {
     /// The new state.
     pub to: State,
     /// Why.
-    pub why: TransitionReason,
+    pub reason: TransitionReason,
     /// By whom.
-    pub who: Initiator,
+    pub initiator: Initiator,
 }
 
 /// Why a breaker refused a command.
@@ -184,14 +184,21 @@ impl Record {
         &mut self,
         cx: &Context<'_>,
         phase: Phase,
-        why: TransitionReason,
-        who: Initiator,
+        reason: TransitionReason,
+        initiator: Initiator,
     ) {
         let from = self.state();
         self.epoch = self.epoch.saturating_add(1);
         self.phase = phase;
         let to = self.state();
-        self.transitions.push_back(Transition { at: cx.clock, epoch: self.epoch, from, to, why, who });
+        self.transitions.push_back(Transition {
+            at: cx.clock,
+            epoch: self.epoch,
+            from,
+            to,
+            reason,
+            initiator,
+        });
         while self.transitions.len() > Self::MAX_TRANSITIONS {
             self.transitions.pop_front();
         }
@@ -202,9 +209,9 @@ impl Record {
     pub(super) fn open(
         &mut self,
         cx: &Context<'_>,
-        asked_until: Option<Timestamp>,
-        why: TransitionReason,
-        who: Initiator,
+        retry_after_until: Option<Timestamp>,
+        reason: TransitionReason,
+        initiator: Initiator,
     ) {
         let config = self.settings(cx.defaults);
         let opened_at = match &self.phase {
@@ -213,17 +220,17 @@ impl Record {
         };
         let own =
             cx.clock.plus(open_duration(cx.service, self.epoch.saturating_add(1), self.trip_count, &config));
-        let asked_until = asked_until.map(|until| until.min(cx.clock.plus(config.max_open())));
-        let retry_at = asked_until.map_or(own, |until| until.max(own));
-        self.transition_to(cx, Phase::Open { opened_at, retry_at, asked_until }, why, who);
+        let retry_after_until = retry_after_until.map(|until| until.min(cx.clock.plus(config.max_open())));
+        let retry_at = retry_after_until.map_or(own, |until| until.max(own));
+        self.transition_to(cx, Phase::Open { opened_at, retry_at, retry_after_until }, reason, initiator);
     }
 
     /// Closes the breaker. Nodes then forget earlier calls.
-    pub(super) fn close(&mut self, cx: &Context<'_>, why: TransitionReason, who: Initiator) {
+    pub(super) fn close(&mut self, cx: &Context<'_>, reason: TransitionReason, initiator: Initiator) {
         let closed = Closed { healthy_since: Some(cx.clock), ..Closed::default() };
         (self.successes, self.failure_count) = (0, 0);
         self.closed_epoch = self.epoch.saturating_add(1);
-        self.transition_to(cx, Phase::Closed(closed), why, who);
+        self.transition_to(cx, Phase::Closed(closed), reason, initiator);
     }
 
     /// Applies the changes that depend on time alone.
@@ -233,7 +240,7 @@ impl Record {
         if let Phase::HalfOpen { opened_at, probe } = self.phase
             && probe.lease_until <= cx.clock
         {
-            let phase = Phase::Open { opened_at, retry_at: probe.lease_until, asked_until: None };
+            let phase = Phase::Open { opened_at, retry_at: probe.lease_until, retry_after_until: None };
             self.transition_to(cx, phase, TransitionReason::LeaseEnded, Initiator::Node { node: probe.node });
         }
     }

@@ -18,7 +18,7 @@ impl Vote {
     /// Whether it is for opening.
     #[must_use]
     pub const fn is_unhealthy(&self) -> bool {
-        matches!(self.stand, BreakerVote::Unhealthy { .. })
+        matches!(self.verdict, BreakerVote::Unhealthy { .. })
     }
 }
 
@@ -99,7 +99,7 @@ impl Record {
     /// Whether bad messages can explain every failure report. A success on any node then shows that the service works.
     fn yields_to_one_objection(&self, cx: &Context<'_>) -> bool {
         let Phase::Closed(closed) = &self.phase else { return false };
-        let is_ambiguous = |vote: &Vote| match vote.stand {
+        let is_ambiguous = |vote: &Vote| match vote.verdict {
             BreakerVote::Unhealthy { cause, .. } => cause.is_ambiguous(&vote.counts),
             BreakerVote::Healthy { .. } => true,
         };
@@ -113,16 +113,16 @@ impl Record {
         let config = self.settings(cx.defaults);
         let Phase::Closed(closed) = &mut self.phase else { return };
         closed.decide_at = None;
-        let accused = || closed.votes.values().filter(|vote| vote.is_unhealthy());
-        let unhealthy = u32::try_from(accused().count()).unwrap_or(u32::MAX);
+        let failure_reports = || closed.votes.values().filter(|vote| vote.is_unhealthy());
+        let unhealthy = u32::try_from(failure_reports().count()).unwrap_or(u32::MAX);
         let objections = u32::try_from(closed.objections(&config, cx.clock)).unwrap_or(u32::MAX);
         if unhealthy <= objections || (yields && objections > 0) {
             return;
         }
-        let failures = accused().fold(0, |sum: u32, vote| {
+        let failures = failure_reports().fold(0, |sum: u32, vote| {
             sum.saturating_add(vote.counts.failures.max(vote.counts.consecutive).max(vote.counts.slow))
         });
-        let asked_until = accused().filter_map(|vote| vote.asked_until).max();
+        let retry_after_until = failure_reports().filter_map(|vote| vote.retry_after_until).max();
         self.failure_count = failures;
         if self.mode == Mode::Observe {
             // Takes a new epoch, because watchers detect changes by epoch.
@@ -136,7 +136,12 @@ impl Record {
         }
         self.trip_count = self.trip_count.saturating_add(1);
         self.successes = 0;
-        self.open(cx, asked_until, TransitionReason::Votes { unhealthy, objections }, Initiator::Cluster);
+        self.open(
+            cx,
+            retry_after_until,
+            TransitionReason::Votes { unhealthy, objections },
+            Initiator::Cluster,
+        );
     }
 }
 
@@ -157,7 +162,7 @@ impl Closed {
         if self.decide_at.is_none() || !self.is_objection(&vote, config, clock) {
             return withdraws;
         }
-        let newer = self.votes.get(&node).is_none_or(|before| before.stand != vote.stand);
+        let newer = self.votes.get(&node).is_none_or(|before| before.verdict != vote.verdict);
         if newer {
             self.votes.insert(node, vote);
         }
@@ -186,9 +191,10 @@ impl Closed {
     /// Whether the vote rests on a success within its window that is no older than the failures that others saw, and its counts
     /// contradict those failures.
     fn is_objection(&self, vote: &Vote, config: &Config, now: Timestamp) -> bool {
-        let BreakerVote::Healthy { success: Some(saw) } = vote.stand else { return false };
-        let accused = self.failure_reports(&vote.counts, config, |vote| vote.is_expired(config, now));
-        vote.at.since(saw) <= config.window() && accused.is_some_and(|(newest, all)| all && saw >= newest)
+        let BreakerVote::Healthy { success: Some(saw) } = vote.verdict else { return false };
+        let failure_reports = self.failure_reports(&vote.counts, config, |vote| vote.is_expired(config, now));
+        vote.at.since(saw) <= config.window()
+            && failure_reports.is_some_and(|(newest, all)| all && saw >= newest)
     }
 }
 
@@ -196,7 +202,7 @@ impl Closed {
 fn vote_from_report(report: &Report, config: &Config, clock: Timestamp) -> Result<Vote, Refused> {
     let ago = |age: u64| clock.minus(Duration::from_millis(age));
     let counts = report.counts;
-    let stand = match report.stand {
+    let verdict = match report.verdict {
         BreakerVote::Unhealthy { cause, since } => {
             if Cause::from_counts(&counts, config) != Some(cause) {
                 return Err(Refused::NoEvidence);
@@ -205,6 +211,6 @@ fn vote_from_report(report: &Report, config: &Config, clock: Timestamp) -> Resul
         }
         BreakerVote::Healthy { success } => BreakerVote::Healthy { success: success.map(ago) },
     };
-    let asked_until = report.retry_after_ms.map(|wait| clock.plus(Duration::from_millis(wait)));
-    Ok(Vote { at: clock, stand, counts, asked_until })
+    let retry_after_until = report.retry_after_ms.map(|wait| clock.plus(Duration::from_millis(wait)));
+    Ok(Vote { at: clock, verdict, counts, retry_after_until })
 }

@@ -166,9 +166,14 @@ impl CallSample {
     /// A call whose answer asked for a pause of `asked`. The pause counts only if the target throttles, and only up to
     /// [`RetryPolicy::max_retry_after`].
     #[must_use]
-    pub fn new(evidence: Evidence, took: Duration, asked: Option<Duration>, policy: &RetryPolicy) -> Self {
-        let asked = asked.filter(|_| evidence == Evidence::Throttle);
-        Self { evidence, took, retry_after: asked.map(|wait| wait.min(policy.max_retry_after())) }
+    pub fn new(
+        evidence: Evidence,
+        took: Duration,
+        retry_after: Option<Duration>,
+        policy: &RetryPolicy,
+    ) -> Self {
+        let retry_after = retry_after.filter(|_| evidence == Evidence::Throttle);
+        Self { evidence, took, retry_after: retry_after.map(|wait| wait.min(policy.max_retry_after())) }
     }
 }
 

@@ -37,7 +37,7 @@ pub enum BreakerCommand {
     /// Breakers that are due by the leader's timer, each at its epoch; at most 10,000. Replies with `Changed`.
     Advance(Vec<(ServiceName, u64)>),
     /// A node that holds a due message asks for the probe. Replies with `Breaker`.
-    AskProbe {
+    RequestProbe {
         /// The target.
         service: ServiceName,
         /// The node that asks: a member.
@@ -57,11 +57,11 @@ pub enum BreakerCommand {
         outcome: ProbeOutcome,
     },
     /// An operator changes a breaker. Replies with `Breaker`.
-    Order {
+    Override {
         /// The service that the breaker belongs to.
         service: ServiceName,
         /// By whom, why, and at which epoch.
-        order: BreakerOverride,
+        request: BreakerOverride,
         /// The change.
         change: BreakerChange,
     },

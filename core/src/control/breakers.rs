@@ -63,11 +63,13 @@ pub(super) fn apply(state: &mut State, command: &BreakerCommand) -> Result<Cache
     match command {
         BreakerCommand::Reports { node, reports: all } => apply_reports(state, *node, all),
         BreakerCommand::Advance(due) => advance(state, due),
-        BreakerCommand::AskProbe { service, node, epoch } => request_probe(state, service, *node, *epoch),
+        BreakerCommand::RequestProbe { service, node, epoch } => request_probe(state, service, *node, *epoch),
         BreakerCommand::ProbeDone { service, node, epoch, outcome } => {
             complete_probe(state, service, *node, *epoch, *outcome)
         }
-        BreakerCommand::Order { service, order: by, change } => apply_override(state, service, by, change),
+        BreakerCommand::Override { service, request: by, change } => {
+            apply_override(state, service, by, change)
+        }
         BreakerCommand::Defaults(config) => set_defaults(state, config),
     }
 }
@@ -95,7 +97,7 @@ fn advance(state: &mut State, due: &[(ServiceName, u64)]) -> Result<CachedReply,
     Ok(CachedReply::Changed(count))
 }
 
-/// `AskProbe`.
+/// `RequestProbe`.
 fn request_probe(
     state: &mut State,
     service: &ServiceName,
@@ -121,7 +123,7 @@ fn complete_probe(
     Ok(CachedReply::Breaker(service.clone()))
 }
 
-/// `Order`.
+/// `Override`.
 fn apply_override(
     state: &mut State,
     service: &ServiceName,

@@ -174,7 +174,7 @@ impl ServiceChange {
 pub enum Command {
     /// Initialises the cluster: its first entry, which gives it an id. Has no effect if it has one. Replies with `Cluster` and
     /// the id that the cluster then has.
-    Found {
+    InitCluster {
         /// A random id.
         cluster: u128,
     },

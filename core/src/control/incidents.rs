@@ -57,7 +57,7 @@ fn breaker_incident(before: Option<&Arc<Record>>, now: &Record) -> Option<Incide
         (true, BreakerState::Open | BreakerState::HalfOpen) => {
             // The record itself names whoever set its mode, perhaps long ago.
             let opened = now.transitions.iter().rev().find(|step| step.from == BreakerState::Closed);
-            let (by, reason) = match opened.map(|step| &step.who) {
+            let (by, reason) = match opened.map(|step| &step.initiator) {
                 Some(Initiator::Operator { actor, reason }) => (Some(Arc::clone(actor)), reason.clone()),
                 _ => (None, None),
             };
@@ -93,11 +93,11 @@ mod tests {
     #[test]
     fn a_breaker_is_logged_when_it_opens_and_when_it_closes() {
         let at = Timestamp::from_millis(1);
-        let asked_until = None;
+        let retry_after_until = None;
         let none = State::default();
-        let open = with_breaker(Phase::Open { opened_at: at, retry_at: at, asked_until });
+        let open = with_breaker(Phase::Open { opened_at: at, retry_at: at, retry_after_until });
         let later = Timestamp::from_millis(2);
-        let still_open = with_breaker(Phase::Open { opened_at: at, retry_at: later, asked_until });
+        let still_open = with_breaker(Phase::Open { opened_at: at, retry_at: later, retry_after_until });
         let closed = with_breaker(Phase::Closed(Closed::default()));
         let found = |before, now| {
             let mut found = incidents(before, now).into_iter();
@@ -114,14 +114,15 @@ mod tests {
     fn an_operator_is_named_only_for_opening_the_breaker() {
         let at = Timestamp::from_millis(1);
         let ops: Option<Arc<str>> = Some("ops".into());
-        let opened_by = |why, who| {
+        let opened_by = |reason, initiator| {
             let from = BreakerState::Closed;
             let to = BreakerState::Open;
             // The same operator had reset it before.
             let record = Record {
-                phase: Phase::Open { opened_at: at, retry_at: at, asked_until: None },
+                phase: Phase::Open { opened_at: at, retry_at: at, retry_after_until: None },
                 actor: ops.clone(),
-                transitions: std::iter::once(Transition { at, epoch: 2, from, to, why, who }).collect(),
+                transitions: std::iter::once(Transition { at, epoch: 2, from, to, reason, initiator })
+                    .collect(),
                 ..Record::default()
             };
             match breaker_incident(None, &record) {

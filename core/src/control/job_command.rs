@@ -13,7 +13,7 @@ pub enum JobCommand {
     /// Begins a job.
     Begin(Box<JobSpec>),
     /// The leader reports the results of a page, and sets the next page. Replies with `Changed`.
-    Turn(Box<JobProgress>),
+    Progress(Box<JobProgress>),
     /// Stops a job. One that has ended stays as it is.
     Stop {
         /// The job.

@@ -3,26 +3,26 @@
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
 use super::{Formats, JobCommand, Refusal, State};
-use crate::breaker::is_valid_remark;
+use crate::breaker::is_valid_comment;
 use crate::error::FieldError;
 use crate::job::Job;
 
 /// Performs any job command.
 pub(super) fn apply(state: &mut State, command: &JobCommand) -> Result<CachedReply, Refusal> {
     match command {
-        JobCommand::Begin(order) => {
+        JobCommand::Begin(spec) => {
             check_formats(state, Formats::V0_2)?;
-            order.check().map_err(invalid)?;
-            state.jobs.begin((**order).clone()).map(CachedReply::Job).ok_or(Refusal::TooManyJobs)
+            spec.check().map_err(invalid)?;
+            state.jobs.begin((**spec).clone()).map(CachedReply::Job).ok_or(Refusal::TooManyJobs)
         }
-        JobCommand::Turn(turn) => {
-            if !turn.deferred.is_empty() {
+        JobCommand::Progress(progress) => {
+            if !progress.deferred.is_empty() {
                 check_formats(state, Formats::V0_3)?;
             }
-            Ok(CachedReply::Changed(state.jobs.apply_progress(turn).into()))
+            Ok(CachedReply::Changed(state.jobs.apply_progress(progress).into()))
         }
         JobCommand::Stop { job, by, at } => {
-            if !is_valid_remark(by) {
+            if !is_valid_comment(by) {
                 let detail = "must be 1 to 200 bytes without control characters";
                 return Err(invalid(FieldError::invalid("/by", detail)));
             }

@@ -51,7 +51,7 @@ impl Machine {
         }
         let fingerprint = fingerprint(command);
         match self.requests.get(request) {
-            Some(known) if known.fingerprint == fingerprint => return known.reply.clone(),
+            Some(cached) if cached.fingerprint == fingerprint => return cached.reply.clone(),
             Some(_) => return CachedReply::Refused(Refusal::RequestReused),
             None if self.requests.is_full() => return CachedReply::Refused(Refusal::RequestTableFull),
             None => {}
@@ -73,7 +73,9 @@ impl Machine {
         let state = &mut self.state;
         let index = cx.index;
         let result = match command {
-            Command::Found { cluster } => Ok(CachedReply::Cluster(*state.cluster.get_or_insert(*cluster))),
+            Command::InitCluster { cluster } => {
+                Ok(CachedReply::Cluster(*state.cluster.get_or_insert(*cluster)))
+            }
             Command::Admit { .. } => members::admit(state, index, command),
             Command::Remove { node } => members::remove(state, *node),
             Command::SetDraining { node, draining } => members::set_draining(state, *node, *draining),
@@ -116,7 +118,7 @@ impl Machine {
             Command::Job(command) => jobs::apply(state, command),
             Command::FinishUpgrade(formats) => formats::finish_upgrade(state, *formats),
             Command::Resume => {
-                if state.standstill.take().is_some() {
+                if state.restore_hold.take().is_some() {
                     transactions::extend_deadlines(state, Timestamp::EPOCH);
                 }
                 Ok(CachedReply::Done)
@@ -236,12 +238,12 @@ mod tests {
                     participants: Vec::new(),
                     timeout_s: 60,
                     metadata: None,
-                    asked: None,
+                    requested_phase: None,
                     limit: 1,
                 };
                 Command::Transaction(TransactionCommand::Begin(Box::new(begin)))
             };
-            submit(0, Command::Found { cluster: 7 });
+            submit(0, Command::InitCluster { cluster: 7 });
             submit(0, Command::FinishUpgrade(formats));
             let Reply::Transaction(first) = submit(1, begin()) else { panic!("there is room for one") };
             let full = Reply::Refused(Refused::TooMany { open: 1 }.into());

@@ -78,7 +78,7 @@ pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<
             &format!("{version} cannot join: the cluster needs {since} or newer"),
         ));
     }
-    let known = |member: &&Member| member.incarnation == *incarnation;
+    let is_same_incarnation = |member: &&Member| member.incarnation == *incarnation;
     let (id, old) = match node {
         Some(id) => match state.members.get(id) {
             Some(member) if member.incarnation != *incarnation => return Err(Refusal::IdentityTaken),
@@ -86,7 +86,7 @@ pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<
             None if state.last_node == NodeId(0) && id.0 > 0 && id.0 < u64::MAX => (*id, None),
             None => return Err(Refusal::NoNode),
         },
-        None => match state.members.values().find(known) {
+        None => match state.members.values().find(is_same_incarnation) {
             Some(member) => (member.id, Some(member.clone())),
             None => (NodeId(next_id(state.last_node.0, index)), None),
         },

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::requests::CachedReply;
 use super::services::{find, invalid, put, service_reply};
 use super::{Gone, Refusal, State, recovery};
-use crate::breaker::is_valid_remark;
+use crate::breaker::is_valid_comment;
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
 use crate::registry::{Pause, PauseCause, Service};
@@ -37,7 +37,7 @@ pub(super) fn pause(
     comment: Option<&Arc<str>>,
 ) -> Result<CachedReply, Refusal> {
     for (field, text) in [("/by", Some(by)), ("/comment", comment)] {
-        if text.is_some_and(|text| !is_valid_remark(text)) {
+        if text.is_some_and(|text| !is_valid_comment(text)) {
             return Err(invalid(FieldError::invalid(
                 field,
                 "must be 1 to 200 bytes without control characters",

@@ -47,8 +47,8 @@ impl ServiceRecoveries {
 impl State {
     /// The services whose recovery or breaker has changed since an earlier state. Cheap if few have changed.
     pub fn recovery_changes_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a ServiceName> {
-        let revivals = earlier.revivals.0.diff(&self.revivals.0).map(name_of);
-        revivals.chain(earlier.breakers.diff(&self.breakers).map(name_of))
+        let recoveries = earlier.recoveries.0.diff(&self.recoveries.0).map(name_of);
+        recoveries.chain(earlier.breakers.diff(&self.breakers).map(name_of))
     }
 }
 
@@ -61,7 +61,7 @@ fn name_of<'a, V>(change: DiffItem<'a, 'a, ServiceName, V>) -> &'a ServiceName {
 /// Notes that a service takes messages again.
 pub(super) fn record_recovery(state: &mut State, service: &ServiceName) {
     let recovery = ServiceRecovery { revision: state.revision, at: state.clock };
-    state.revivals.0.insert(service.clone(), recovery);
+    state.recoveries.0.insert(service.clone(), recovery);
 }
 
 /// Notes that a service takes messages again without a health check, and allows the next probe of its breaker.
@@ -91,10 +91,10 @@ mod tests {
             epoch: 2,
             from,
             to,
-            why: TransitionReason::ProbeFailed,
-            who: Initiator::Cluster,
+            reason: TransitionReason::ProbeFailed,
+            initiator: Initiator::Cluster,
         };
-        let phase = Phase::Open { opened_at: at(1), retry_at: at(900), asked_until: None };
+        let phase = Phase::Open { opened_at: at(1), retry_at: at(900), retry_after_until: None };
         let record =
             Record { epoch: 2, phase, transitions: std::iter::once(failed).collect(), ..Record::default() };
         for (formats, now, expected) in
@@ -105,7 +105,7 @@ mod tests {
             recover(&mut state, &service);
             let Phase::Open { retry_at, .. } = state.breakers[&service].phase else { panic!("it is open") };
             assert_eq!(retry_at, at(expected), "{formats:?} at {now}");
-            assert_eq!(state.revivals.get(&service).map(|recovery| recovery.at), Some(at(now)));
+            assert_eq!(state.recoveries.get(&service).map(|recovery| recovery.at), Some(at(now)));
         }
     }
 }

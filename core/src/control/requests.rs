@@ -75,9 +75,9 @@ pub(super) struct RequestEntry {
 
 /// A request id as a number, which is quicker to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key(u128);
+struct RequestKey(u128);
 
-impl From<&RequestId> for Key {
+impl From<&RequestId> for RequestKey {
     fn from(request: &RequestId) -> Self {
         Self(request.0.as_u128())
     }
@@ -86,7 +86,7 @@ impl From<&RequestId> for Key {
 /// Requests of the last minute of state time. An entry is never dropped sooner: a full table refuses new requests instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestTable {
-    by_id: OrdMap<Key, RequestEntry>,
+    by_id: OrdMap<RequestKey, RequestEntry>,
     /// Oldest first. State time never steps back, so this is the order of expiry too.
     order: Vector<RequestId>,
     capacity: usize,
@@ -122,7 +122,7 @@ impl RequestTable {
     }
 
     pub(super) fn get(&self, request: &RequestId) -> Option<&RequestEntry> {
-        self.by_id.get(&Key::from(request))
+        self.by_id.get(&RequestKey::from(request))
     }
 
     /// Oldest first.
@@ -133,7 +133,7 @@ impl RequestTable {
     /// Appends a request; one that is already there stays as is.
     pub(super) fn push(&mut self, request: RequestId, entry: RequestEntry) {
         // Repeats are rare, and `entry` would search the map three times for every request.
-        let key = Key::from(&request);
+        let key = RequestKey::from(&request);
         match self.by_id.insert(key, entry) {
             Some(first) => drop(self.by_id.insert(key, first)),
             None => self.order.push_back(request),
@@ -145,14 +145,14 @@ impl RequestTable {
             if self.get(oldest).is_some_and(|entry| entry.expires_at > clock) {
                 return;
             }
-            self.by_id.remove(&Key::from(oldest));
+            self.by_id.remove(&RequestKey::from(oldest));
             self.order.pop_front();
         }
     }
 
     /// Whether the queue lists each request of the map exactly once.
     pub(super) fn is_consistent(&self) -> bool {
-        let named: BTreeSet<_> = self.order.iter().map(Key::from).collect();
+        let named: BTreeSet<_> = self.order.iter().map(RequestKey::from).collect();
         self.order.len() == self.by_id.len() && named.iter().eq(self.by_id.keys())
     }
 }
@@ -178,9 +178,9 @@ pub(super) fn fingerprint(command: &Command) -> u64 {
             let change = ServiceChange::RotateSecret { secret: "".into() };
             Command::OwnChange { service: service.clone(), revisions: revisions.clone(), change }.encode()
         }
-        Command::Job(JobCommand::Begin(order)) => {
-            let order = JobSpec { given_at: Timestamp::EPOCH, ..(**order).clone() };
-            Command::Job(JobCommand::Begin(Box::new(order))).encode()
+        Command::Job(JobCommand::Begin(spec)) => {
+            let spec = JobSpec { started_at: Timestamp::EPOCH, ..(**spec).clone() };
+            Command::Job(JobCommand::Begin(Box::new(spec))).encode()
         }
         Command::Job(JobCommand::Stop { job, by, .. }) => {
             Command::Job(JobCommand::Stop { job: *job, by: Arc::clone(by), at: Timestamp::EPOCH }).encode()

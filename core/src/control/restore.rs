@@ -54,7 +54,7 @@ impl Machine {
         state.last_node = id;
         state.origins = state.origins.iter().copied().chain(state.cluster).collect();
         state.cluster = Some(restore.cluster);
-        state.standstill = Some(RestoreHold { backup_at: restore.backup_at });
+        state.restore_hold = Some(RestoreHold { backup_at: restore.backup_at });
         jobs::stop_all(state);
         if state.transactions.open() > 0 {
             let since = state.clock;
@@ -98,7 +98,7 @@ mod tests {
             participants: Vec::new(),
             timeout_s: 30,
             metadata: None,
-            asked: None,
+            requested_phase: None,
             limit: 10,
         };
         match apply(machine, index, Command::Transaction(TransactionCommand::Begin(Box::new(begin)))) {
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn a_restored_cluster_is_paused_with_one_member_and_knows_its_old_transactions() {
         let mut old = Machine::default();
-        apply(&mut old, 1, Command::Found { cluster: 5 });
+        apply(&mut old, 1, Command::InitCluster { cluster: 5 });
         apply(&mut old, 2, admit(Some(NodeId(1)), 11));
         apply(&mut old, 3, admit(None, 12));
         let last = old.state().last_node;
@@ -132,7 +132,7 @@ mod tests {
         assert!(after.was_issued_by(9) && new.state().has_issued(before) && new.state().has_issued(after));
         assert_eq!(apply(&mut new, 7, Command::Resume), Reply::Done);
         assert_eq!(apply(&mut new, 8, Command::Resume), Reply::Done);
-        assert_eq!(new.state().standstill, None);
+        assert_eq!(new.state().restore_hold, None);
         assert!(new.state().transactions_paused(), "the open transaction waits for an operator");
         let (again, _) = new.restored(&RestoreParams { cluster: 10, ..RESTORE });
         assert_eq!(again.state().origins.to_vec(), [5, 9]);

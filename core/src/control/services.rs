@@ -222,7 +222,7 @@ pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> 
         return Err(Refusal::Transaction(transaction::Refused::BranchesOpen { open }));
     }
     state.breakers.remove(name);
-    state.revivals.remove(name);
+    state.recoveries.remove(name);
     state.services.remove(name).map(|_| CachedReply::Done).ok_or(Refusal::NoService)
 }
 

@@ -50,10 +50,10 @@ pub struct State {
     /// The clusters whose state this one was restored from, the oldest first: it answers for their transactions.
     pub origins: Arc<[u128]>,
     /// Set when a cluster is restored; an operator ends it.
-    pub standstill: Option<RestoreHold>,
+    pub restore_hold: Option<RestoreHold>,
     /// Services that came back after an outage.
     #[serde(skip)]
-    pub revivals: ServiceRecoveries,
+    pub recoveries: ServiceRecoveries,
 }
 
 /// The decisions about one service that its registration does not show. Recorded from [`Formats::V0_3`] on.
@@ -71,7 +71,7 @@ impl State {
     /// Whether transactions are paused: an operator paused them, or the whole cluster is under a restore hold.
     #[must_use]
     pub const fn transactions_paused(&self) -> bool {
-        self.transactions.pause.is_some() || self.standstill.is_some()
+        self.transactions.pause.is_some() || self.restore_hold.is_some()
     }
 
     /// Whether the id was issued by this cluster, or by one whose state it was restored from.

@@ -51,7 +51,7 @@ pub enum TransactionCommand {
         /// The messages.
         messages: Vec<MessageId>,
         /// Set if nothing else will join.
-        asked: Option<RequestedPhase>,
+        requested_phase: Option<RequestedPhase>,
     },
     /// Restarts its timeout.
     Renew {
@@ -62,11 +62,11 @@ pub enum TransactionCommand {
     },
     /// The owner asks for votes, or for the commit. If the outcome is already decided, the reply shows it instead of
     /// refusing.
-    Ask {
+    RequestPhase {
         /// The transaction.
         id: TransactionId,
         /// The request of its owner.
-        asked: RequestedPhase,
+        requested_phase: RequestedPhase,
         /// If set, has an effect only at this version.
         if_version: Option<u64>,
     },

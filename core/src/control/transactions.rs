@@ -12,8 +12,8 @@ use crate::json;
 use crate::time::Timestamp;
 use crate::transaction::{
     Begin, Branch, BranchEnd, Context, MAX_BRANCHES, MAX_CALL_TIMEOUT_MS, MAX_MESSAGES, MAX_METADATA_BYTES,
-    MAX_OWN_METADATA_BYTES, MAX_OWN_METADATA_TOTAL, MAX_TEXT_BYTES, MAX_TIMEOUT_S, MAX_TRANSACTIONS,
-    MIN_CALL_TIMEOUT_MS, Participant, Pause, Refused, Transaction, TransactionId,
+    MAX_PARTICIPANT_METADATA_BYTES, MAX_PARTICIPANT_METADATA_TOTAL, MAX_TEXT_BYTES, MAX_TIMEOUT_S,
+    MAX_TRANSACTIONS, MIN_CALL_TIMEOUT_MS, Participant, Pause, Refused, Transaction, TransactionId,
 };
 
 /// Maximum steps per command.
@@ -42,7 +42,7 @@ pub(super) fn apply(
         C::Enlist { id, participants } => {
             check_count("/participants", participants.len(), MAX_BRANCHES)?;
             // A repeat succeeds even if a service is gone by now.
-            if !state.transactions.get(*id).is_some_and(|known| known.has_all(participants)) {
+            if !state.transactions.get(*id).is_some_and(|existing| existing.has_all(participants)) {
                 check_participants(state, participants)?;
                 check_metadata_capacity(state, participants)?;
             }
@@ -51,21 +51,25 @@ pub(super) fn apply(
                 check_count("/participants", transaction.branches.len(), MAX_BRANCHES)
             })
         }
-        C::Attach { id, messages, asked } => {
+        C::Attach { id, messages, requested_phase } => {
             check_count("/messages", messages.len(), MAX_MESSAGES)?;
             update_as_owner(state, cx, *id, |transaction| {
                 transaction.attach(messages, cx)?;
                 check_count("/messages", transaction.messages.len(), MAX_MESSAGES)?;
-                asked.map_or(Ok(()), |asked| Ok(transaction.request_phase(asked, None, cx)?))
+                requested_phase.map_or(Ok(()), |requested_phase| {
+                    Ok(transaction.request_phase(requested_phase, None, cx)?)
+                })
             })
         }
         C::Renew { id, timeout_s } => {
             timeout_s.map_or(Ok(()), check_timeout)?;
             update_as_owner(state, cx, *id, |transaction| Ok(transaction.renew(*timeout_s, cx)?))
         }
-        C::Ask { id, asked, if_version } => update_as_owner(state, cx, *id, |transaction| {
-            Ok(transaction.request_phase(*asked, *if_version, cx)?)
-        }),
+        C::RequestPhase { id, requested_phase, if_version } => {
+            update_as_owner(state, cx, *id, |transaction| {
+                Ok(transaction.request_phase(*requested_phase, *if_version, cx)?)
+            })
+        }
         C::RollBack { id, by } => roll_back(state, cx, *id, by),
         C::Resolve { id, branch, by, note } => {
             check_note(note)?;
@@ -128,8 +132,8 @@ fn update_as_owner(
     id: TransactionId,
     change: impl FnOnce(&mut Transaction) -> Result<(), Refusal>,
 ) -> Result<CachedReply, Refusal> {
-    let known = state.transactions.get(id);
-    let may_be_decided = known.is_some_and(|known| state.may_be_decided(known, cx.term));
+    let existing = state.transactions.get(id);
+    let may_be_decided = existing.is_some_and(|existing| state.may_be_decided(existing, cx.term));
     update(state, id, |transaction| {
         if !may_be_decided {
             return change(transaction);
@@ -156,7 +160,7 @@ fn roll_back(
         transaction.roll_back(by, cx);
         Ok(())
     };
-    let is_owner = state.transactions.get(id).is_some_and(|known| known.owner == *by);
+    let is_owner = state.transactions.get(id).is_some_and(|existing| existing.owner == *by);
     if is_owner { update_as_owner(state, cx, id, change) } else { update(state, id, change) }
 }
 
@@ -178,10 +182,10 @@ fn update(
 /// `Begin`.
 fn begin(state: &mut State, cx: Context, request: RequestId, begin: &Begin) -> Result<CachedReply, Refusal> {
     if let Some((key, fingerprint)) = &begin.key
-        && let Some(known) = state.transactions.get_by_key(&begin.owner, key)
+        && let Some(existing) = state.transactions.get_by_key(&begin.owner, key)
     {
-        let same = known.key.as_ref().is_some_and(|(_, before)| before == fingerprint);
-        return if same { Ok(CachedReply::Transaction(known.id)) } else { Err(Refused::KeyReused.into()) };
+        let same = existing.key.as_ref().is_some_and(|(_, before)| before == fingerprint);
+        return if same { Ok(CachedReply::Transaction(existing.id)) } else { Err(Refused::KeyReused.into()) };
     }
     check_begin(begin)?;
     check_participants(state, &begin.participants)?;
@@ -250,7 +254,7 @@ fn check_metadata(pointer: &str, metadata: Option<&str>, max: usize) -> Result<(
 /// Limits the participants' own metadata, because every node keeps it in memory.
 fn check_metadata_capacity(state: &State, participants: &[Participant]) -> Result<(), Refusal> {
     let more: usize = participants.iter().map(Participant::own_bytes).sum();
-    if more == 0 || state.transactions.own_metadata() + more as u64 <= MAX_OWN_METADATA_TOTAL {
+    if more == 0 || state.transactions.own_metadata() + more as u64 <= MAX_PARTICIPANT_METADATA_TOTAL {
         return Ok(());
     }
     Err(Refused::MetadataFull.into())
@@ -271,7 +275,7 @@ fn check_participants(state: &State, participants: &[Participant]) -> Result<(),
             return Err(invalid(&field("path"), "must be a path that begins with '/'"));
         }
         let metadata = participant.metadata.as_deref();
-        check_metadata(&field("metadata"), metadata, MAX_OWN_METADATA_BYTES)?;
+        check_metadata(&field("metadata"), metadata, MAX_PARTICIPANT_METADATA_BYTES)?;
         if metadata.is_some() && state.formats < Formats::V0_2 {
             return Err(invalid(&field("metadata"), Formats::V0_2.upgrade_required_message()));
         }
@@ -344,7 +348,7 @@ mod tests {
     use crate::control::{Command, Machine, Registration, Reply};
     use crate::id::{MessageId, ServiceName};
     use crate::port::{Entry, MemoryMachine as _, Submitted};
-    use crate::transaction::{RECOVERY_TERMS, RequestedPhase, Status, Vote};
+    use crate::transaction::{RECOVERY_TERM_STEP, RequestedPhase, Status, Vote};
 
     /// A machine with one service, at second 0.
     struct Fixture(Machine, u64);
@@ -353,7 +357,7 @@ mod tests {
         fn new() -> Self {
             let registration = Registration::named("bank");
             let mut fixture = Self(Machine::default(), 0);
-            fixture.at(0, Command::Found { cluster: 7 });
+            fixture.at(0, Command::InitCluster { cluster: 7 });
             let reply = fixture.at(0, Command::Register(Box::new(registration)));
             assert!(matches!(reply, Reply::Service { .. }), "{reply:?}");
             fixture
@@ -370,21 +374,21 @@ mod tests {
             self.0.apply(&Entry { index: self.1, term, now, commands }).remove(0)
         }
 
-        fn tell(&mut self, second: i64, command: TransactionCommand) -> Reply {
+        fn apply_command(&mut self, second: i64, command: TransactionCommand) -> Reply {
             self.at(second, Command::Transaction(command))
         }
 
-        fn begin(&mut self, metadata: Option<&str>, asked: Option<RequestedPhase>) -> Reply {
+        fn begin(&mut self, metadata: Option<&str>, requested_phase: Option<RequestedPhase>) -> Reply {
             let begin = Begin {
                 owner: "shop".into(),
                 key: None,
                 participants: vec![participant(metadata)],
                 timeout_s: 60,
                 metadata: None,
-                asked,
+                requested_phase,
                 limit: 9,
             };
-            self.tell(0, TransactionCommand::Begin(Box::new(begin)))
+            self.apply_command(0, TransactionCommand::Begin(Box::new(begin)))
         }
 
         fn expires_in(&self, id: TransactionId) -> Duration {
@@ -419,7 +423,7 @@ mod tests {
         assert_eq!(&*field, "/participants/0/metadata");
         assert!(problem.contains("message-hub cluster upgrade --finish"), "{problem}");
         fixture.at(0, Command::FinishUpgrade(Formats::V0_2));
-        let large = format!("{{\"a\":\"{}\"}}", "x".repeat(MAX_OWN_METADATA_BYTES));
+        let large = format!("{{\"a\":\"{}\"}}", "x".repeat(MAX_PARTICIPANT_METADATA_BYTES));
         for wrong in ["[]", &large] {
             let reply = fixture.begin(Some(wrong), None);
             assert!(matches!(reply, Reply::Refused(Refusal::Invalid { .. })), "{reply:?}");
@@ -436,7 +440,7 @@ mod tests {
         let mut state = fixture.0.state().clone();
         let service = participant(None).service;
         let later = state.clock.plus(Duration::from_secs(900));
-        let phase = Phase::Open { opened_at: state.clock, retry_at: later, asked_until: None };
+        let phase = Phase::Open { opened_at: state.clock, retry_at: later, retry_after_until: None };
         state.breakers.insert(service.clone(), Arc::new(Record { phase, ..Record::default() }));
         let transaction = Arc::clone(state.transactions.get(id).unwrap());
         for (end, retry_at) in
@@ -455,7 +459,7 @@ mod tests {
         let service = participant(None).service;
         let opened_at = fixture.0.state().clock;
         let retry_at = opened_at.plus(Duration::from_secs(900));
-        let phase = Phase::Open { opened_at, retry_at, asked_until: None };
+        let phase = Phase::Open { opened_at, retry_at, retry_after_until: None };
         let record = Arc::new(Record { phase, ..Record::default() });
         fixture.0.state.breakers.insert(service.clone(), record);
         for was_called in [false, true] {
@@ -467,21 +471,21 @@ mod tests {
             // A refusal is one entry. An answer comes after the entry with the decision.
             let entries = if was_called { vec![vec![voted], vec![ended]] } else { vec![vec![voted, ended]] };
             for steps in entries {
-                fixture.tell(10, TransactionCommand::Drive { term: 1, steps });
+                fixture.apply_command(10, TransactionCommand::Drive { term: 1, steps });
             }
             let state = fixture.0.state();
             assert_eq!(state.transactions.get(id).unwrap().status(), Status::Aborted);
             let expected = if was_called { state.clock } else { retry_at };
             assert_eq!(state.breakers[&service].retry_at(), Some(expected), "called: {was_called}");
-            let recovered_at = state.revivals.get(&service).map(|recovery| recovery.at);
+            let recovered_at = state.recoveries.get(&service).map(|recovery| recovery.at);
             assert_eq!(recovered_at == Some(state.clock), was_called);
         }
     }
 
     #[test]
     fn own_metadata_has_a_limit_of_its_own() {
-        let participant = participant(Some(&"x".repeat(MAX_OWN_METADATA_BYTES)));
-        let fitting = (MAX_OWN_METADATA_TOTAL / MAX_OWN_METADATA_BYTES as u64) as usize;
+        let participant = participant(Some(&"x".repeat(MAX_PARTICIPANT_METADATA_BYTES)));
+        let fitting = (MAX_PARTICIPANT_METADATA_TOTAL / MAX_PARTICIPANT_METADATA_BYTES as u64) as usize;
         let check = |count| check_metadata_capacity(&State::default(), &vec![participant.clone(); count]);
         assert_eq!(check(fitting), Ok(()));
         assert_eq!(check(fitting + 1), Err(Refused::MetadataFull.into()));
@@ -493,8 +497,8 @@ mod tests {
             let mut fixture = Fixture::new();
             fixture.at(0, Command::FinishUpgrade(formats));
             let id = id_of(fixture.begin(None, None));
-            fixture.tell(20, TransactionCommand::Pause { by: "ops".into() });
-            fixture.tell(3_600, TransactionCommand::Resume);
+            fixture.apply_command(20, TransactionCommand::Pause { by: "ops".into() });
+            fixture.apply_command(3_600, TransactionCommand::Resume);
             assert_eq!(fixture.expires_in(id).as_secs(), left, "{formats:?}");
         }
     }
@@ -503,15 +507,15 @@ mod tests {
     fn what_begins_in_a_pause_has_all_of_its_time_after_it() {
         let mut fixture = Fixture::new();
         fixture.at(0, Command::FinishUpgrade(Formats::V0_2));
-        fixture.tell(0, TransactionCommand::Pause { by: "ops".into() });
+        fixture.apply_command(0, TransactionCommand::Pause { by: "ops".into() });
         let id = id_of(fixture.begin(None, Some(RequestedPhase::Commit)));
-        fixture.tell(100, TransactionCommand::Resume);
+        fixture.apply_command(100, TransactionCommand::Resume);
         assert_eq!(fixture.expires_in(id), crate::transaction::PREPARE_TIMEOUT);
     }
 
     /// Applies a command about a transaction after a recovery, and returns its status then.
     fn recovered(fixture: &mut Fixture, id: TransactionId, command: TransactionCommand) -> Status {
-        fixture.in_term(RECOVERY_TERMS, 10, Command::Transaction(command));
+        fixture.in_term(RECOVERY_TERM_STEP, 10, Command::Transaction(command));
         fixture.0.state().transactions.get(id).unwrap().status()
     }
 
@@ -525,8 +529,12 @@ mod tests {
                 term,
                 steps: vec![DriverStep::Voted { id, votes }],
             };
-            fixture.tell(1, voted(1, vec![("bank".parse().unwrap(), Vote::Prepared)]));
-            let commit = || TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None };
+            fixture.apply_command(1, voted(1, vec![("bank".parse().unwrap(), Vote::Prepared)]));
+            let commit = || TransactionCommand::RequestPhase {
+                id,
+                requested_phase: RequestedPhase::Commit,
+                if_version: None,
+            };
             if formats == Formats::V0_1 {
                 assert_eq!(recovered(&mut fixture, id, commit()), Status::Committing);
                 continue;
@@ -535,7 +543,7 @@ mod tests {
             for command in [commit(), roll_back] {
                 assert_eq!(recovered(&mut fixture, id, command), Status::Prepared);
             }
-            assert_eq!(recovered(&mut fixture, id, voted(RECOVERY_TERMS, Vec::new())), Status::Prepared);
+            assert_eq!(recovered(&mut fixture, id, voted(RECOVERY_TERM_STEP, Vec::new())), Status::Prepared);
             assert_eq!(
                 fixture.expires_in(id),
                 crate::transaction::PREPARED_TIMEOUT,
@@ -553,13 +561,17 @@ mod tests {
         let messages = vec![MessageId(Uuid::from_u128(1))];
         for command in [
             TransactionCommand::Renew { id, timeout_s: None },
-            TransactionCommand::Attach { id, messages, asked: None },
-            TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None },
+            TransactionCommand::Attach { id, messages, requested_phase: None },
+            TransactionCommand::RequestPhase {
+                id,
+                requested_phase: RequestedPhase::Commit,
+                if_version: None,
+            },
         ] {
             recovered(&mut fixture, id, command);
             let state = fixture.0.state();
             let transaction = state.transactions.get(id).unwrap();
-            assert!(state.may_be_decided(transaction, RECOVERY_TERMS + 1), "{transaction:?}");
+            assert!(state.may_be_decided(transaction, RECOVERY_TERM_STEP + 1), "{transaction:?}");
         }
         let by_operator = TransactionCommand::RollBack { id, by: "ops".into() };
         assert_eq!(recovered(&mut fixture, id, by_operator), Status::Aborting);
@@ -579,13 +591,16 @@ mod tests {
                     ends: vec![(branch.clone(), BranchEnd::Heuristic { note: "gone".into() })],
                 },
             ];
-            assert_eq!(fixture.tell(1, TransactionCommand::Drive { term: 1, steps }), Reply::Changed(2));
+            assert_eq!(
+                fixture.apply_command(1, TransactionCommand::Drive { term: 1, steps }),
+                Reply::Changed(2)
+            );
             let resolve = || {
                 let by = "ops".into();
                 let note = "booked".into();
                 TransactionCommand::Resolve { id, branch: branch.clone(), by, note }
             };
-            let replies = [fixture.tell(2, resolve()), fixture.tell(3, resolve())];
+            let replies = [fixture.apply_command(2, resolve()), fixture.apply_command(3, resolve())];
             let transaction = Arc::clone(fixture.0.state().transactions.get(id).unwrap());
             assert_eq!(transaction.status(), Status::Committed);
             let is_settled = formats == Formats::V0_2;

@@ -297,8 +297,8 @@ pub struct AttemptResult {
 }
 
 impl AttemptResult {
-    /// Reads the answer to an attempt. `retries_done` counts the retries so far, `max_retries` how many may be made; `below`
-    /// returns a random number below its argument, for the jitter.
+    /// Reads the answer to an attempt. `retries_done` counts the retries so far, `max_retries` how many may be made;
+    /// `random_below` returns a random number below its argument, for the jitter.
     pub fn from_response(
         response: &TargetResponse,
         policy: &RetryPolicy,
@@ -354,8 +354,9 @@ impl AttemptResult {
         now: Timestamp,
         random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
-        let ResponseClass { attempt, evidence, final_outcome, retry_after: asked, is_unauthorized } = class;
-        let retry_after = asked.map(|wait| wait.min(policy.max_retry_after()));
+        let ResponseClass { attempt, evidence, final_outcome, retry_after: requested_delay, is_unauthorized } =
+            class;
+        let retry_after = requested_delay.map(|wait| wait.min(policy.max_retry_after()));
         let counted = attempt != AttemptOutcome::HubFault;
         let outcome = match final_outcome {
             Some(final_outcome) => final_outcome,
@@ -368,7 +369,7 @@ impl AttemptResult {
         // A target that throttles without a time gets no calls for one base step.
         let base = Duration::from_millis(u64::from(policy.base_ms));
         let cooldown = (evidence == Evidence::Throttle).then(|| retry_after.unwrap_or(base));
-        let asks_for_time = evidence == Evidence::Throttle && asked.is_some();
+        let asks_for_time = evidence == Evidence::Throttle && requested_delay.is_some();
         let fails = attempt == AttemptOutcome::Failed && !asks_for_time;
         let at_instance = if fails { Evidence::Failure } else { evidence.at_instance() };
         Self { outcome, attempt, evidence, at_instance, cooldown, error, is_unauthorized }

@@ -65,7 +65,7 @@ impl RetryPolicy {
     ) -> Duration {
         let ceiling = u64::try_from(self.max_backoff(n).as_millis()).unwrap_or(u64::MAX);
         let jittered = Duration::from_millis(random_below(ceiling.saturating_add(1)));
-        let asked = retry_after.unwrap_or_default().min(self.max_retry_after());
-        jittered.max(asked)
+        let requested_delay = retry_after.unwrap_or_default().min(self.max_retry_after());
+        jittered.max(requested_delay)
     }
 }

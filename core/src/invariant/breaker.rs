@@ -50,11 +50,11 @@ pub fn breaker(record: &Record, clock: Timestamp) -> Result<(), String> {
 }
 
 fn check_closed(closed: &Closed, clock: Timestamp) -> Result<(), String> {
-    let accused = closed.votes.values().any(Vote::is_unhealthy);
-    ensure(closed.decide_at.is_none() || accused, || "a decision without an accusation".into())?;
-    ensure(closed.healthy_since.is_none() || !accused, || "accused, and healthy".into())?;
+    let has_failure_report = closed.votes.values().any(Vote::is_unhealthy);
+    ensure(closed.decide_at.is_none() || has_failure_report, || "a decision without an accusation".into())?;
+    ensure(closed.healthy_since.is_none() || !has_failure_report, || "accused, and healthy".into())?;
     for (node, vote) in &closed.votes {
-        let saw = match vote.stand {
+        let saw = match vote.verdict {
             BreakerVote::Unhealthy { since, .. } => Some(since),
             BreakerVote::Healthy { success } => success,
         };
@@ -85,7 +85,7 @@ pub fn breaker_step(before: &Record, after: &Record, clock: Timestamp) -> Result
     }
     let new = after.transitions.iter().filter(|transition| transition.epoch > before.epoch);
     let mut closings = new.filter(|one| one.from != State::Closed && one.to == State::Closed);
-    ensure(closings.all(|one| may_close(one.from, &one.why)), || "closed without a delivery".into())
+    ensure(closings.all(|one| may_close(one.from, &one.reason)), || "closed without a delivery".into())
 }
 
 const fn may_close(from: State, why: &TransitionReason) -> bool {

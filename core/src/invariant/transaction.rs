@@ -233,7 +233,7 @@ mod tests {
             participants: vec![participant("a"), participant("b")],
             timeout_s: 60,
             metadata: None,
-            asked: None,
+            requested_phase: None,
             limit: 1,
         };
         let mut record = Transaction::begin(TransactionId::issue(1, 2, 3), &begin, cx(0)).unwrap();

@@ -102,17 +102,17 @@ pub struct Job {
     /// Its number: later jobs have higher ones.
     pub id: JobId,
     /// What the operator asked for.
-    pub order: JobSpec,
+    pub spec: JobSpec,
     /// Reports taken so far.
-    pub turn: u64,
+    pub sequence: u64,
     /// How many messages there were at the start; `None` until they are counted.
     pub matched: Option<u64>,
     /// How the messages that it has gone through ended.
-    pub tally: JobCounts,
+    pub counts: JobCounts,
     /// The messages that are being worked on.
     pub page: Arc<[JobItem]>,
     /// Where the next page begins; `None` if only deferred targets can have messages after `page`.
-    pub place: Option<JobCursor>,
+    pub cursor: Option<JobCursor>,
     /// The targets that have their own places. Empty before [`Formats::V0_3`](crate::control::Formats::V0_3).
     pub deferred: DeferredTargets,
     /// The target whose backlog it waits for.
@@ -128,20 +128,20 @@ pub struct Job {
 pub struct JobProgress {
     /// The job.
     pub job: JobId,
-    /// The job's turn when the page was noted. A report about another turn has no effect, so it is safe to repeat one.
-    pub turn: u64,
+    /// The job's sequence number when the page was noted. A report about another page has no effect, so it is safe to repeat one.
+    pub sequence: u64,
     /// When, in the time of the message store.
     pub at: Timestamp,
     /// How many messages there are, once they are counted.
     pub matched: Option<u64>,
     /// How the messages of the noted page ended.
-    pub tally: JobCounts,
+    pub counts: JobCounts,
     /// Those of them that have to be tried again.
-    pub left: Vec<JobItem>,
+    pub unfinished: Vec<JobItem>,
     /// The next page.
     pub next: Vec<JobItem>,
     /// Where the page after that begins; `None` if only deferred targets can have one.
-    pub place: Option<JobCursor>,
+    pub cursor: Option<JobCursor>,
     /// The same for the deferred targets.
     pub deferred: DeferredTargets,
     /// The target whose backlog the job waits for.
@@ -154,12 +154,12 @@ impl Job {
     pub fn new(id: JobId, spec: JobSpec) -> Self {
         Self {
             id,
-            order: spec,
-            turn: 0,
+            spec,
+            sequence: 0,
             matched: None,
-            tally: JobCounts::default(),
+            counts: JobCounts::default(),
             page: Arc::default(),
-            place: Some(JobCursor::default()),
+            cursor: Some(JobCursor::default()),
             deferred: DeferredTargets::new(),
             waits_for: None,
             stopped_by: None,
@@ -182,27 +182,28 @@ impl Job {
     /// How many messages it has not gone through; `None` until they are counted.
     #[must_use]
     pub fn remaining(&self) -> Option<u64> {
-        Some(self.matched?.saturating_sub(self.tally.total()))
+        Some(self.matched?.saturating_sub(self.counts.total()))
     }
 
-    /// Takes a report; `false` if it is about another turn, or contradicts the page.
-    pub(super) fn apply_progress(&mut self, turn: &JobProgress) -> bool {
-        let told = turn.tally.total().saturating_add(turn.left.len() as u64);
-        if self.ended_at.is_some() || turn.turn != self.turn || told != self.page.len() as u64 {
+    /// Takes a report; `false` if it is about another page, or contradicts the page.
+    pub(super) fn apply_progress(&mut self, progress: &JobProgress) -> bool {
+        let reported = progress.counts.total().saturating_add(progress.unfinished.len() as u64);
+        if self.ended_at.is_some() || progress.sequence != self.sequence || reported != self.page.len() as u64
+        {
             return false;
         }
-        self.turn += 1;
-        self.tally = self.tally.plus(turn.tally);
-        self.matched = turn.matched.or(self.matched).map(|matched| matched.max(self.tally.total()));
-        self.waits_for.clone_from(&turn.waits_for);
+        self.sequence += 1;
+        self.counts = self.counts.plus(progress.counts);
+        self.matched = progress.matched.or(self.matched).map(|matched| matched.max(self.counts.total()));
+        self.waits_for.clone_from(&progress.waits_for);
         // Once it is stopped, it begins nothing new.
-        let next = if self.stopped_by.is_none() { turn.next.as_slice() } else { &[] };
-        self.page = turn.left.iter().chain(next).copied().collect();
-        self.place = turn.place;
-        self.deferred.clone_from(&turn.deferred);
-        let has_read_all = self.place.is_none() && self.deferred.values().all(Option::is_none);
+        let next = if self.stopped_by.is_none() { progress.next.as_slice() } else { &[] };
+        self.page = progress.unfinished.iter().chain(next).copied().collect();
+        self.cursor = progress.cursor;
+        self.deferred.clone_from(&progress.deferred);
+        let has_read_all = self.cursor.is_none() && self.deferred.values().all(Option::is_none);
         if self.page.is_empty() && (has_read_all || self.stopped_by.is_some()) {
-            self.end(turn.at);
+            self.end(progress.at);
         }
         true
     }
@@ -224,8 +225,8 @@ impl Job {
         self.deferred.clear();
         if self.stopped_by.is_none() {
             // The rest had changed or ended before the job got to them.
-            self.tally.skipped = self.tally.skipped.saturating_add(self.remaining().unwrap_or_default());
-            self.matched = Some(self.tally.total());
+            self.counts.skipped = self.counts.skipped.saturating_add(self.remaining().unwrap_or_default());
+            self.matched = Some(self.counts.total());
         }
     }
 }
@@ -269,11 +270,11 @@ pub(super) mod tests {
     pub(in crate::job) fn order(action: Action) -> JobSpec {
         JobSpec {
             action,
-            choice: Selector { target: Some("stock".parse().unwrap()), ..Selector::default() },
+            selector: Selector { target: Some("stock".parse().unwrap()), ..Selector::default() },
             per_second: 100,
             by: "ops".into(),
             reason: None,
-            given_at: Timestamp::from_millis(10_000),
+            started_at: Timestamp::from_millis(10_000),
         }
     }
 
@@ -281,20 +282,20 @@ pub(super) mod tests {
         JobItem { id: MessageId(Uuid::from_u128(number)), at: Timestamp::EPOCH }
     }
 
-    fn turn(job: &Job) -> JobProgress {
-        let tally = JobCounts { done: job.page.len() as u64, ..JobCounts::default() };
-        let (job, turn, at) = (job.id, job.turn, Timestamp::from_millis(20_000));
-        let left = Vec::new();
+    fn progress(job: &Job) -> JobProgress {
+        let counts = JobCounts { done: job.page.len() as u64, ..JobCounts::default() };
+        let (job, progress, at) = (job.id, job.sequence, Timestamp::from_millis(20_000));
+        let unfinished = Vec::new();
         let next = Vec::new();
         JobProgress {
             job,
-            turn,
+            sequence: progress,
             at,
             matched: None,
-            tally,
-            left,
+            counts,
+            unfinished,
             next,
-            place: None,
+            cursor: None,
             deferred: DeferredTargets::new(),
             waits_for: None,
         }
@@ -302,9 +303,9 @@ pub(super) mod tests {
 
     fn running() -> Job {
         let mut job = Job::new(JobId(1), order(Action::Replay));
-        let first = JobProgress { matched: Some(5), place: job.place, ..turn(&job) };
+        let first = JobProgress { matched: Some(5), cursor: job.cursor, ..progress(&job) };
         assert!(job.apply_progress(&first));
-        let page = JobProgress { next: vec![item(9), item(8)], place: job.place, ..turn(&job) };
+        let page = JobProgress { next: vec![item(9), item(8)], cursor: job.cursor, ..progress(&job) };
         assert!(job.apply_progress(&page));
         job
     }
@@ -312,25 +313,25 @@ pub(super) mod tests {
     #[test]
     fn a_report_counts_once() {
         let mut job = running();
-        let next = JobProgress { next: vec![item(7)], place: job.place, ..turn(&job) };
+        let next = JobProgress { next: vec![item(7)], cursor: job.cursor, ..progress(&job) };
         assert!(job.apply_progress(&next));
         let before = job.clone();
         assert!(!job.apply_progress(&next), "a repeat after a lost answer");
         assert_eq!(job, before);
-        assert_eq!((job.tally.done, job.remaining(), job.status()), (2, Some(3), Status::Running));
+        assert_eq!((job.counts.done, job.remaining(), job.status()), (2, Some(3), Status::Running));
     }
 
     #[test]
     fn a_report_must_account_for_the_whole_page() {
         let mut job = running();
-        let short = JobProgress { tally: JobCounts { done: 1, ..JobCounts::default() }, ..turn(&job) };
+        let short = JobProgress { counts: JobCounts { done: 1, ..JobCounts::default() }, ..progress(&job) };
         assert!(!job.apply_progress(&short));
-        assert!(job.apply_progress(&JobProgress { left: vec![item(8)], ..short }));
+        assert!(job.apply_progress(&JobProgress { unfinished: vec![item(8)], ..short }));
         assert_eq!((job.page.as_ref(), job.status()), ([item(8)].as_slice(), Status::Running));
-        let last = turn(&job);
+        let last = progress(&job);
         assert!(job.apply_progress(&last));
         // The other three were gone when their page came.
-        assert_eq!(job.tally, JobCounts { done: 2, skipped: 3, failed: 0 });
+        assert_eq!(job.counts, JobCounts { done: 2, skipped: 3, failed: 0 });
         assert_eq!((job.remaining(), job.status()), (Some(0), Status::Finished));
     }
 
@@ -338,11 +339,12 @@ pub(super) mod tests {
     fn a_job_does_not_end_before_its_deferred_targets() {
         let mut job = running();
         let deferred = |place| DeferredTargets::from([("stock".parse().unwrap(), place)]);
-        assert!(
-            job.apply_progress(&JobProgress { deferred: deferred(Some(JobCursor::default())), ..turn(&job) })
-        );
+        assert!(job.apply_progress(&JobProgress {
+            deferred: deferred(Some(JobCursor::default())),
+            ..progress(&job)
+        }));
         assert_eq!((job.status(), job.remaining()), (Status::Running, Some(3)));
-        assert!(job.apply_progress(&JobProgress { deferred: deferred(None), ..turn(&job) }));
+        assert!(job.apply_progress(&JobProgress { deferred: deferred(None), ..progress(&job) }));
         assert_eq!(job.status(), Status::Finished);
     }
 
@@ -351,9 +353,9 @@ pub(super) mod tests {
         let mut job = running();
         job.stop(&"ops".into(), Timestamp::from_millis(15_000));
         assert_eq!(job.status(), Status::Stopping);
-        let next = JobProgress { next: vec![item(7)], place: job.place, ..turn(&job) };
+        let next = JobProgress { next: vec![item(7)], cursor: job.cursor, ..progress(&job) };
         assert!(job.apply_progress(&next));
         assert_eq!((job.status(), job.page.len(), job.remaining()), (Status::Stopped, 0, Some(3)));
-        assert!(!job.apply_progress(&JobProgress { turn: job.turn, ..next }), "the job has ended");
+        assert!(!job.apply_progress(&JobProgress { sequence: job.sequence, ..next }), "the job has ended");
     }
 }

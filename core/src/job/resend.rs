@@ -59,7 +59,7 @@ pub fn resend_message(
         max_metadata_entries: usize::MAX,
         ..Limits::default()
     };
-    let key = format!("{} {} {}", job.id, job.order.given_at.as_millis(), message.id);
+    let key = format!("{} {} {}", job.id, job.spec.started_at.as_millis(), message.id);
     let idempotency = Some(IdempotencyKey {
         caller: CALLER.to_owned(),
         key,

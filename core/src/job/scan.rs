@@ -29,7 +29,7 @@ pub async fn scan(
 ) -> Result<ScanPage, StoreError> {
     let lists = spec.statuses();
     let Some(status) = lists.get(usize::from(place.list)).copied() else { return Ok(ScanPage::default()) };
-    let (mut records, after) = if spec.choice.ids.is_empty() {
+    let (mut records, after) = if spec.selector.ids.is_empty() {
         let page = store.list(&spec.filter(status), place.after.map(Cursor), limit).await?;
         (page.items, page.next.map(|cursor| cursor.0))
     } else {
@@ -53,7 +53,7 @@ async fn scan_ids(
     limit: u32,
     deadline: Instant,
 ) -> Result<(Vec<Record>, Option<MessageId>), StoreError> {
-    let mut ids: Vec<MessageId> = spec.choice.ids.to_vec();
+    let mut ids: Vec<MessageId> = spec.selector.ids.to_vec();
     ids.retain(|id| place.after.is_none_or(|after| *id < after));
     ids.sort_unstable_by(|one, other| other.cmp(one));
     ids.dedup();

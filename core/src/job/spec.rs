@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::breaker::is_valid_remark;
+use crate::breaker::is_valid_comment;
 use crate::delivery::status_error_message;
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
@@ -100,7 +100,7 @@ pub struct JobSpec {
     /// What to do.
     pub action: Action,
     /// Which messages to do it with.
-    pub choice: Selector,
+    pub selector: Selector,
     /// Most messages a second.
     pub per_second: u32,
     /// Who started it: 1 to 200 bytes, no control characters.
@@ -108,7 +108,7 @@ pub struct JobSpec {
     /// Why, in the same form as `by`.
     pub reason: Option<Arc<str>>,
     /// When it was started, by the clock of the message store. Messages that died or were accepted later are not part of it.
-    pub given_at: Timestamp,
+    pub started_at: Timestamp,
 }
 
 impl JobSpec {
@@ -117,7 +117,7 @@ impl JobSpec {
     /// # Errors
     /// That field.
     pub fn check(&self) -> Result<(), FieldError> {
-        let selector = &self.choice;
+        let selector = &self.selector;
         let ensure = |holds: bool, pointer: &str, detail: String| {
             if holds { Ok(()) } else { Err(FieldError::invalid(pointer, detail)) }
         };
@@ -140,14 +140,14 @@ impl JobSpec {
         let is_chosen = self.action.is_for_dead_letters() || !selector.is_unfiltered();
         ensure(is_chosen, "/filter", "needs at least one condition besides `status`".into())?;
         let remark = "must be 1 to 200 bytes without control characters";
-        ensure(is_valid_remark(&self.by), "/by", remark.into())?;
-        ensure(self.reason.as_deref().is_none_or(is_valid_remark), "/reason", remark.into())
+        ensure(is_valid_comment(&self.by), "/by", remark.into())?;
+        ensure(self.reason.as_deref().is_none_or(is_valid_comment), "/reason", remark.into())
     }
 
     /// The states whose messages the job goes through, in this order.
     pub(super) fn statuses(&self) -> Vec<Status> {
         let (possible, usual) = self.action.statuses();
-        match self.choice.status {
+        match self.selector.status {
             Some(status) => vec![status],
             None => possible.iter().copied().take(usual).collect(),
         }
@@ -155,7 +155,7 @@ impl JobSpec {
 
     /// What the store can filter by itself, so that it reads no other messages.
     pub(super) fn filter(&self, status: Status) -> Filter {
-        let selector = &self.choice;
+        let selector = &self.selector;
         let is_created = !self.action.is_for_dead_letters();
         Filter {
             status: Some(status),
@@ -179,7 +179,7 @@ impl JobSpec {
     /// Whether the job is for this message.
     #[must_use]
     pub fn matches(&self, record: &Record) -> bool {
-        let selector = &self.choice;
+        let selector = &self.selector;
         let message = &record.message;
         let at = Self::time_of(self.action, record);
         let error = record.error_message.as_deref().unwrap_or_default();
@@ -191,7 +191,7 @@ impl JobSpec {
             && selector.http_status.is_none_or(|status| error == status_error_message(status))
             && selector.after.is_none_or(|after| at >= after)
             && selector.before.is_none_or(|before| at < before)
-            && at <= self.given_at.plus(MAX_CLOCK_SKEW)
+            && at <= self.started_at.plus(MAX_CLOCK_SKEW)
     }
 
     /// The time that `after` and `before` are compared with: when the letter died, or the message was accepted.
@@ -223,7 +223,7 @@ mod tests {
         let letter = dead(7, 5_000);
         let takes = |change: fn(&mut Selector)| {
             let mut spec = order(Action::Replay);
-            change(&mut spec.choice);
+            change(&mut spec.selector);
             spec.matches(&letter)
         };
         assert!(takes(|_| {}));
@@ -241,8 +241,8 @@ mod tests {
     #[test]
     fn the_store_reads_only_dead_letters_with_the_chosen_cause() {
         let mut spec = order(Action::Replay);
-        spec.choice.reason = Some("exhausted".into());
-        spec.choice.http_status = Some(503);
+        spec.selector.reason = Some("exhausted".into());
+        spec.selector.http_status = Some(503);
         let filter = spec.filter(Status::DeadLetter);
         assert_eq!(filter.dead_reason, Some(DeadReason::Exhausted));
         assert_eq!(filter.error, dead(7, 5_000).error_message);
@@ -251,7 +251,7 @@ mod tests {
     #[test]
     fn what_dies_after_the_order_is_not_part_of_it() {
         let spec = order(Action::Replay);
-        let just = spec.given_at.plus(MAX_CLOCK_SKEW).as_millis();
+        let just = spec.started_at.plus(MAX_CLOCK_SKEW).as_millis();
         assert!(spec.matches(&dead(1, just)));
         assert!(!spec.matches(&dead(1, just + 1)));
     }
@@ -265,11 +265,11 @@ mod tests {
         };
         assert_eq!(wrong(Action::Replay, |_| {}), None);
         assert_eq!(wrong(Action::Replay, |spec| spec.per_second = 0).unwrap(), "/rate_per_second");
-        assert_eq!(wrong(Action::Resend, |spec| spec.choice = Selector::default()).unwrap(), "/filter");
-        let delivered = |spec: &mut JobSpec| spec.choice.status = Some(Status::Delivered);
+        assert_eq!(wrong(Action::Resend, |spec| spec.selector = Selector::default()).unwrap(), "/filter");
+        let delivered = |spec: &mut JobSpec| spec.selector.status = Some(Status::Delivered);
         assert_eq!(wrong(Action::Cancel, delivered).unwrap(), "/filter/status");
         assert_eq!(wrong(Action::Resend, delivered), None);
-        let many = |spec: &mut JobSpec| spec.choice.ids = vec![dead(1, 1).message.id; MAX_IDS + 1].into();
+        let many = |spec: &mut JobSpec| spec.selector.ids = vec![dead(1, 1).message.id; MAX_IDS + 1].into();
         assert_eq!(wrong(Action::Discard, many).unwrap(), "/filter/ids");
     }
 }

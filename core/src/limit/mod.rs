@@ -8,4 +8,4 @@ mod request;
 pub use decide::decide;
 pub use gcra::Gcra;
 pub use rate::{MAX_PERMITS, Rate};
-pub use request::{DemandResult, Key, LimitDecision, LimitOutcome, LimitRequest, PermitDemand};
+pub use request::{DemandResult, LimitDecision, LimitKey, LimitOutcome, LimitRequest, PermitDemand};

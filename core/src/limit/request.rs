@@ -8,7 +8,7 @@ use crate::id::ServiceName;
 
 /// Which permits are counted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Key {
+pub enum LimitKey {
     /// Permits of a caller, by its token's subject.
     Caller(Arc<str>),
     /// Permits of a target, for messages that are sent to it.
@@ -21,7 +21,7 @@ pub enum Key {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PermitDemand {
     /// Which permits.
-    pub key: Key,
+    pub key: LimitKey,
     /// How fast permits are added, and how many are saved up.
     pub rate: Rate,
     /// How many; at most [`MAX_PERMITS`](super::MAX_PERMITS).

@@ -16,8 +16,8 @@ pub enum DiskHeadroom {
 
 /// Whether new messages would still reach a majority: more than half of the voters have headroom for them.
 pub fn quorum_has_headroom(voters: &[NodeId], is_low: impl Fn(NodeId) -> bool) -> bool {
-    let with_room = voters.iter().filter(|voter| !is_low(**voter)).count();
-    voters.is_empty() || with_room > voters.len() / 2
+    let with_headroom = voters.iter().filter(|voter| !is_low(**voter)).count();
+    voters.is_empty() || with_headroom > voters.len() / 2
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ pub fn next_change(view: &MembershipView) -> Option<MembershipChange> {
     for (id, address) in &view.members {
         match view.nodes.get(id) {
             None => return Some(MembershipChange::Add(*id, address.clone())),
-            Some(known) if known != address => {
+            Some(current) if current != address => {
                 return Some(MembershipChange::Readdress(*id, address.clone()));
             }
             Some(_) => {}

@@ -88,7 +88,7 @@ impl Draft {
         entry: (MessageId, Timestamp, Duration),
         sender: Option<&ServiceName>,
     ) -> Result<NewMessage, Vec<FieldError>> {
-        match self.check_repeatable(limits, entry, sender)? {
+        match self.check_allowing_expired(limits, entry, sender)? {
             (message, None) => Ok(message),
             (_, Some(expired)) => Err(vec![expired]),
         }
@@ -99,7 +99,7 @@ impl Draft {
     ///
     /// # Errors
     /// What is wrong with it: the first [`FieldError::MAX_LISTED`] errors.
-    pub fn check_repeatable(
+    pub fn check_allowing_expired(
         self,
         limits: &Limits,
         (id, now, max_age): (MessageId, Timestamp, Duration),

@@ -136,12 +136,12 @@ impl OutlierDetector {
         let config = instance_config(config);
         let suspect = is_suspect(service, instance);
         let tracker = self.entry(instance);
-        let turn =
+        let change =
             tracker.finish((instance_call.started_at, instance_call.trial), suspect, call, &config, now);
         if instance.is_available() && tracker.is_fully_recovered(&config, now) {
             self.trackers.remove(&instance_call.instance);
         }
-        turn
+        change
     }
 
     fn entry(&mut self, instance: &Instance) -> &mut InstanceTracker {
@@ -327,11 +327,13 @@ impl OutlierDetector {
             // Instances with failing checks get only the calls that the others cannot take.
             let whole: u64 = all.iter().map(|instance| u64::from(instance.weight)).sum();
             let most = u64::from(service.delivery.max_concurrency);
-            let has_room = |instance: &Instance| {
+            let has_capacity = |instance: &Instance| {
                 let part = (most * u64::from(instance.weight)).div_ceil(whole.max(1));
                 u64::from(in_flight(&instance.id)) < part
             };
-            prefer(&mut working, |candidate| !suspect(candidate.instance) && has_room(candidate.instance));
+            prefer(&mut working, |candidate| {
+                !suspect(candidate.instance) && has_capacity(candidate.instance)
+            });
         }
         prefer(&mut working, |candidate| !load(&candidate.instance.id).stalled);
         prefer(&mut working, |candidate| Some(&candidate.instance.id) != options.failed);

@@ -48,7 +48,7 @@ fn units(text: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// The text with its units in lower case, except for `M`, which has always meant months.
 fn normalize_units(text: &str) -> String {
-    units(text).fold(String::new(), |known, (before, unit)| {
+    units(text).fold(String::new(), |joined, (before, unit)| {
         let unit = match unit.to_lowercase().as_str() {
             "m" => unit.to_owned(),
             "mo" | "mos" => "months".to_owned(),
@@ -56,6 +56,6 @@ fn normalize_units(text: &str) -> String {
             "\u{3bc}s" | "\u{b5}s" => "us".to_owned(),
             small => small.to_owned(),
         };
-        known + before + &unit
+        joined + before + &unit
     })
 }

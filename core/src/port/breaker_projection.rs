@@ -37,7 +37,7 @@ pub trait BreakerProjection: Send + Sync + 'static {
     /// Writes these, at most 1,000.
     async fn write(
         &self,
-        copies: Vec<BreakerSnapshot>,
+        snapshots: Vec<BreakerSnapshot>,
         revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError>;

@@ -94,7 +94,7 @@ pub struct NodeStatus {
     /// Whether it answered recently (this node always counts itself as live).
     pub live: bool,
     /// How long ago another node last answered; `None` if it has not answered since this node started.
-    pub silence: Option<Duration>,
+    pub last_seen_ago: Option<Duration>,
     /// Whether it is draining.
     pub draining: bool,
     /// Index of the last entry that it has applied in each group, as last reported.
@@ -123,7 +123,7 @@ pub struct ClusterStatus {
     /// The formats that the nodes write: each node has to be able to read them.
     pub formats: Formats,
     /// Set while the cluster, after a restore, calls no services.
-    pub standstill: Option<RestoreHold>,
+    pub restore_hold: Option<RestoreHold>,
 }
 
 impl ClusterStatus {

@@ -15,7 +15,7 @@ pub trait TransactionProjection: Send + Sync + 'static {
     /// Writes these, at most 1,000.
     async fn write(
         &self,
-        copies: Vec<Arc<Transaction>>,
+        transactions: Vec<Arc<Transaction>>,
         revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError>;

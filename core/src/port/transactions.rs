@@ -136,5 +136,10 @@ impl WaitUntil {
 pub trait TransactionNotifier: Send + Sync + 'static {
     /// Waits until `known` has got this far, or the deadline has passed. Returns the newest state that this node has seen.
     /// Does not poll.
-    async fn wait(&self, known: Arc<Transaction>, until: WaitUntil, deadline: Instant) -> Arc<Transaction>;
+    async fn wait(
+        &self,
+        last_seen: Arc<Transaction>,
+        until: WaitUntil,
+        deadline: Instant,
+    ) -> Arc<Transaction>;
 }

@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 
 /// A cluster that is recovered or restored continues with the next term that is a multiple of this. An ordinary election raises
 /// the term by one, so no cluster gets this far by elections alone.
-pub const RECOVERY_TERMS: u64 = 1 << 20;
+pub const RECOVERY_TERM_STEP: u64 = 1 << 20;
 
 /// Where a transaction stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -171,7 +171,7 @@ pub enum Phase {
     /// Its participants vote.
     Preparing {
         /// What follows if all say yes.
-        asked: RequestedPhase,
+        requested_phase: RequestedPhase,
         /// When it is rolled back.
         until: Timestamp,
     },
@@ -253,7 +253,7 @@ impl Transaction {
     /// decision, but a participant may have followed it. `term` is the current one.
     #[must_use]
     pub const fn may_be_decided(&self, term: u64) -> bool {
-        self.decision().is_none() && self.epoch / RECOVERY_TERMS < term / RECOVERY_TERMS
+        self.decision().is_none() && self.epoch / RECOVERY_TERM_STEP < term / RECOVERY_TERM_STEP
     }
 
     /// When it is rolled back unless something happens; `None` once it is decided.

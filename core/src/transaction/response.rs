@@ -64,7 +64,7 @@ impl BranchState {
         if name.eq_ignore_ascii_case("read-only") {
             return Some(Self::ReadOnly);
         }
-        Self::ALL.into_iter().find(|standing| name.eq_ignore_ascii_case(standing.as_str()))
+        Self::ALL.into_iter().find(|branch_state| name.eq_ignore_ascii_case(branch_state.as_str()))
     }
 }
 
@@ -93,7 +93,7 @@ pub enum CallResult {
 
 /// What follows from an answer to `prepare`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Prepared {
+pub enum PrepareResult {
     /// It voted.
     Voted(Vote),
     /// It is still working: ask for its status.
@@ -139,22 +139,22 @@ fn unclear_reason(status: u16, cause: &str) -> Arc<str> {
 }
 
 /// The vote of a participant that reports a state. Only a promise to wait for the decision is a yes.
-fn vote(standing: BranchState, reason: Option<&Arc<str>>) -> Prepared {
-    Prepared::Voted(match standing {
-        BranchState::Working => return Prepared::Working,
+fn vote(branch_state: BranchState, reason: Option<&Arc<str>>) -> PrepareResult {
+    PrepareResult::Voted(match branch_state {
+        BranchState::Working => return PrepareResult::Working,
         BranchState::Prepared => Vote::Prepared,
         BranchState::ReadOnly => Vote::ReadOnly,
         BranchState::Committed | BranchState::Aborted => {
-            let state = || format!("answered with the state \"{}\"", standing.as_str()).into();
+            let state = || format!("answered with the state \"{}\"", branch_state.as_str()).into();
             Vote::No { reason: reason.map_or_else(state, truncated) }
         }
     })
 }
 
 /// What the state of a participant means once there is a decision.
-fn phase2_result(standing: BranchState, call: Call) -> Phase2Result {
+fn phase2_result(branch_state: BranchState, call: Call) -> Phase2Result {
     let otherwise = |what: &str| Phase2Result::Ended(BranchEnd::Heuristic { note: what.into() });
-    match (standing, call) {
+    match (branch_state, call) {
         (BranchState::Committed, Call::Commit)
         | (BranchState::Aborted, Call::Abort)
         | (BranchState::ReadOnly, _) => Phase2Result::Ended(BranchEnd::Done),
@@ -176,20 +176,20 @@ impl CallResult {
 
     /// Its meaning as an answer to `prepare`.
     #[must_use]
-    pub fn to_prepare(&self) -> Prepared {
+    pub fn to_prepare(&self) -> PrepareResult {
         let (status, state, reason) = match self {
             Self::Response { status, state, reason } => (*status, *state, reason.as_ref()),
             Self::Unclear { status, cause } => {
-                return Prepared::Voted(Vote::No { reason: unclear_reason(*status, cause) });
+                return PrepareResult::Voted(Vote::No { reason: unclear_reason(*status, cause) });
             }
-            Self::NoResponse(_) => return Prepared::Unknown,
+            Self::NoResponse(_) => return PrepareResult::Unknown,
         };
         match status {
-            202 | 425 => Prepared::Working,
-            200..=299 => state.map_or(Prepared::Voted(Vote::Prepared), |state| vote(state, reason)),
-            409 if reason.is_some_and(|reason| **reason == *STALE_EPOCH) => Prepared::Unknown,
-            408 | 429 | 500.. => Prepared::Unknown,
-            _ => Prepared::Voted(Vote::No { reason: reason_or_status(reason, status) }),
+            202 | 425 => PrepareResult::Working,
+            200..=299 => state.map_or(PrepareResult::Voted(Vote::Prepared), |state| vote(state, reason)),
+            409 if reason.is_some_and(|reason| **reason == *STALE_EPOCH) => PrepareResult::Unknown,
+            408 | 429 | 500.. => PrepareResult::Unknown,
+            _ => PrepareResult::Voted(Vote::No { reason: reason_or_status(reason, status) }),
         }
     }
 
@@ -209,7 +209,7 @@ impl CallResult {
             409 if reason.as_deref() == Some(STALE_EPOCH) => Phase2Result::Unknown,
             409 => match state.map(|state| phase2_result(state, call)) {
                 // It refuses a repeat of what it has done, or it still waits for the decision. Neither is a split.
-                Some(told) if !matches!(told, Phase2Result::Ended(BranchEnd::Heuristic { .. })) => told,
+                Some(result) if !matches!(result, Phase2Result::Ended(BranchEnd::Heuristic { .. })) => result,
                 _ => Phase2Result::Ended(BranchEnd::Heuristic {
                     note: reason_or_status(reason.as_ref(), *status),
                 }),
@@ -223,13 +223,13 @@ impl CallResult {
 
     /// Its meaning as an answer to `status`, while votes are collected.
     #[must_use]
-    pub fn to_status_of_vote(&self) -> Prepared {
+    pub fn to_status_of_vote(&self) -> PrepareResult {
         match self {
-            Self::Response { status: 200..=299, state: Some(standing), reason } => {
-                vote(*standing, reason.as_ref())
+            Self::Response { status: 200..=299, state: Some(branch_state), reason } => {
+                vote(*branch_state, reason.as_ref())
             }
             // The participant has forgotten its work, or its answer makes no sense. Only `prepare` itself can tell more.
-            _ => Prepared::Unknown,
+            _ => PrepareResult::Unknown,
         }
     }
 
@@ -274,43 +274,44 @@ mod tests {
         CallResult::Response { status, state: None, reason: None }
     }
 
-    fn no(status: u16) -> Prepared {
-        Prepared::Voted(Vote::No { reason: format!("answered {status}").into() })
+    fn no(status: u16) -> PrepareResult {
+        PrepareResult::Voted(Vote::No { reason: format!("answered {status}").into() })
     }
 
     #[test]
     fn answers_to_prepare() {
-        assert_eq!(response(200).to_prepare(), Prepared::Voted(Vote::Prepared));
+        assert_eq!(response(200).to_prepare(), PrepareResult::Voted(Vote::Prepared));
         let reads = CallResult::Response { status: 200, state: Some(BranchState::ReadOnly), reason: None };
-        assert_eq!(reads.to_prepare(), Prepared::Voted(Vote::ReadOnly));
+        assert_eq!(reads.to_prepare(), PrepareResult::Voted(Vote::ReadOnly));
         for status in [301, 400, 401, 404, 409, 410, 422] {
             assert_eq!(response(status).to_prepare(), no(status));
         }
         for status in [202, 425] {
-            assert_eq!(response(status).to_prepare(), Prepared::Working);
+            assert_eq!(response(status).to_prepare(), PrepareResult::Working);
         }
         for status in [408, 429, 500, 503, 504] {
-            assert_eq!(response(status).to_prepare(), Prepared::Unknown);
+            assert_eq!(response(status).to_prepare(), PrepareResult::Unknown);
         }
-        assert_eq!(CallResult::NoResponse("timeout").to_prepare(), Prepared::Unknown);
+        assert_eq!(CallResult::NoResponse("timeout").to_prepare(), PrepareResult::Unknown);
         let stale = CallResult::Response { status: 409, state: None, reason: Some("stale_epoch".into()) };
-        assert_eq!(stale.to_prepare(), Prepared::Unknown);
+        assert_eq!(stale.to_prepare(), PrepareResult::Unknown);
         assert_eq!(stale.to_decision(Call::Abort), Phase2Result::Unknown);
     }
 
     #[test]
     fn only_a_promise_to_wait_is_a_yes() {
-        let stands = |standing| CallResult::Response { status: 200, state: Some(standing), reason: None };
-        for (standing, vote) in
+        let stands =
+            |branch_state| CallResult::Response { status: 200, state: Some(branch_state), reason: None };
+        for (branch_state, vote) in
             [(BranchState::Prepared, Vote::Prepared), (BranchState::ReadOnly, Vote::ReadOnly)]
         {
-            assert_eq!(stands(standing).to_prepare(), Prepared::Voted(vote.clone()));
-            assert_eq!(stands(standing).to_status_of_vote(), Prepared::Voted(vote));
+            assert_eq!(stands(branch_state).to_prepare(), PrepareResult::Voted(vote.clone()));
+            assert_eq!(stands(branch_state).to_status_of_vote(), PrepareResult::Voted(vote));
         }
-        for standing in [BranchState::Aborted, BranchState::Committed] {
-            for result in [stands(standing).to_prepare(), stands(standing).to_status_of_vote()] {
-                let Prepared::Voted(Vote::No { reason }) = result else { panic!("{result:?}") };
-                assert!(reason.contains(standing.as_str()), "{reason}");
+        for branch_state in [BranchState::Aborted, BranchState::Committed] {
+            for result in [stands(branch_state).to_prepare(), stands(branch_state).to_status_of_vote()] {
+                let PrepareResult::Voted(Vote::No { reason }) = result else { panic!("{result:?}") };
+                assert!(reason.contains(branch_state.as_str()), "{reason}");
             }
         }
     }
@@ -319,8 +320,8 @@ mod tests {
     fn an_unclear_answer_is_a_no_to_a_question_and_no_answer_to_a_decision() {
         let unclear = CallResult::Unclear { status: 200, cause: "a web page".into() };
         let reason = "answered 200 with a web page".into();
-        assert_eq!(unclear.to_prepare(), Prepared::Voted(Vote::No { reason }));
-        assert_eq!(unclear.to_status_of_vote(), Prepared::Unknown);
+        assert_eq!(unclear.to_prepare(), PrepareResult::Voted(Vote::No { reason }));
+        assert_eq!(unclear.to_status_of_vote(), PrepareResult::Unknown);
         for call in [Call::Commit, Call::Abort] {
             assert_eq!(unclear.to_decision(call), Phase2Result::Ambiguous);
             assert_eq!(unclear.to_status_of_decision(call), Phase2Result::Unknown);
@@ -329,8 +330,8 @@ mod tests {
 
     #[test]
     fn states_are_compared_without_regard_to_case() {
-        for standing in BranchState::ALL {
-            assert_eq!(BranchState::from_name(&standing.as_str().to_uppercase()), Some(standing));
+        for branch_state in BranchState::ALL {
+            assert_eq!(BranchState::from_name(&branch_state.as_str().to_uppercase()), Some(branch_state));
         }
         assert_eq!(BranchState::from_name("Read-Only"), Some(BranchState::ReadOnly));
         assert_eq!(BranchState::from_name("no"), None);
@@ -356,9 +357,9 @@ mod tests {
 
     #[test]
     fn a_refusal_is_a_split_only_if_the_participant_stands_otherwise() {
-        let refuses = |standing, call| {
+        let refuses = |branch_state, call| {
             let reason = Some("no".into());
-            CallResult::Response { status: 409, state: Some(standing), reason }.to_decision(call)
+            CallResult::Response { status: 409, state: Some(branch_state), reason }.to_decision(call)
         };
         let split = Phase2Result::Ended(BranchEnd::Heuristic { note: "no".into() });
         for (call, same, other) in [
@@ -374,7 +375,8 @@ mod tests {
 
     #[test]
     fn only_a_clear_answer_tells_whether_a_decision_was_lost() {
-        let stands = |standing| CallResult::Response { status: 200, state: Some(standing), reason: None };
+        let stands =
+            |branch_state| CallResult::Response { status: 200, state: Some(branch_state), reason: None };
         let recalled = |result: &CallResult| result.to_status_of_lost_decision();
         assert_eq!(recalled(&stands(BranchState::Committed)), RecoveryStatus::Decided(Outcome::Committed));
         assert_eq!(recalled(&stands(BranchState::Aborted)), RecoveryStatus::Decided(Outcome::Aborted));
@@ -398,7 +400,8 @@ mod tests {
             response(404).to_status_of_decision(Call::Commit),
             Phase2Result::Ended(BranchEnd::Stuck { .. })
         ));
-        let stands = |standing| CallResult::Response { status: 200, state: Some(standing), reason: None };
+        let stands =
+            |branch_state| CallResult::Response { status: 200, state: Some(branch_state), reason: None };
         assert_eq!(
             stands(BranchState::Committed).to_status_of_decision(Call::Commit),
             Phase2Result::Ended(BranchEnd::Done)

@@ -18,7 +18,7 @@ pub const RETENTION: Duration = Duration::from_secs(60);
 pub const MAX_TRANSACTIONS: u64 = 300_000;
 
 /// Most bytes of metadata for single participants that are kept at a time.
-pub const MAX_OWN_METADATA_TOTAL: u64 = 128 << 20;
+pub const MAX_PARTICIPANT_METADATA_TOTAL: u64 = 128 << 20;
 
 /// While this is set, no undecided transaction times out, and no participant is called.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

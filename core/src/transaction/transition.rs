@@ -27,7 +27,7 @@ pub const MAX_MESSAGES: usize = 1_000;
 /// Largest metadata that all participants are told, in bytes.
 pub const MAX_METADATA_BYTES: usize = 4 << 10;
 /// Largest metadata of one participant, in bytes.
-pub const MAX_OWN_METADATA_BYTES: usize = 16 << 10;
+pub const MAX_PARTICIPANT_METADATA_BYTES: usize = 16 << 10;
 
 /// What a transition needs to know besides the transaction.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ pub struct Begin {
     /// JSON text of an object.
     pub metadata: Option<Arc<str>>,
     /// The next step, if no other participant joins: it is then taken at once.
-    pub asked: Option<RequestedPhase>,
+    pub requested_phase: Option<RequestedPhase>,
     /// How many others may be open.
     pub limit: u64,
 }
@@ -86,8 +86,8 @@ impl Transaction {
             }
             transaction.branches.push(Branch::new(participant.clone()));
         }
-        if let Some(asked) = begin.asked {
-            transaction.request_phase(asked, None, cx)?;
+        if let Some(requested_phase) = begin.requested_phase {
+            transaction.request_phase(requested_phase, None, cx)?;
         }
         Ok(transaction)
     }
@@ -105,8 +105,8 @@ impl Transaction {
         let mut joined = Vec::new();
         for participant in participants {
             let there = self.branches.iter().chain(&joined);
-            match there.map(|branch| &branch.participant).find(|known| known.id == participant.id) {
-                Some(known) if known == participant => {}
+            match there.map(|branch| &branch.participant).find(|existing| existing.id == participant.id) {
+                Some(existing) if existing == participant => {}
                 Some(_) => return Err(Refused::BranchTaken { branch: participant.id.clone() }),
                 None => joined.push(Branch::new(participant.clone())),
             }
@@ -119,9 +119,9 @@ impl Transaction {
     /// Whether all of them take part already, unchanged.
     #[must_use]
     pub fn has_all(&self, participants: &[Participant]) -> bool {
-        let known =
+        let existing =
             |participant: &Participant| self.branch(&participant.id).map(|branch| &branch.participant);
-        participants.iter().all(|participant| known(participant) == Some(participant))
+        participants.iter().all(|participant| existing(participant) == Some(participant))
     }
 
     /// Messages join that are already stored and held.
@@ -161,7 +161,7 @@ impl Transaction {
     /// It is undecided, and not at the version that was expected.
     pub fn request_phase(
         &mut self,
-        asked: RequestedPhase,
+        requested_phase: RequestedPhase,
         version: Option<u64>,
         cx: Context,
     ) -> Result<(), Refused> {
@@ -171,15 +171,18 @@ impl Transaction {
         {
             return Err(Refused::Version { current: self.version });
         }
-        match (&mut self.phase, asked) {
+        match (&mut self.phase, requested_phase) {
             (Phase::Active { .. }, _) => {
-                self.phase = Phase::Preparing { asked, until: cx.clock.plus(PREPARE_TIMEOUT) };
+                self.phase = Phase::Preparing { requested_phase, until: cx.clock.plus(PREPARE_TIMEOUT) };
                 self.frozen_at = Some(cx.clock);
                 self.epoch = cx.term;
                 // Without participants, there is no vote to wait for.
                 self.count_votes(cx);
             }
-            (Phase::Preparing { asked: before @ RequestedPhase::Prepare, .. }, RequestedPhase::Commit) => {
+            (
+                Phase::Preparing { requested_phase: before @ RequestedPhase::Prepare, .. },
+                RequestedPhase::Commit,
+            ) => {
                 *before = RequestedPhase::Commit;
                 self.epoch = cx.term;
             }
@@ -233,7 +236,7 @@ impl Transaction {
 
     /// Counts the votes. Returns whether they suffice.
     fn count_votes(&mut self, cx: Context) -> bool {
-        let Phase::Preparing { asked, .. } = self.phase else { return false };
+        let Phase::Preparing { requested_phase, .. } = self.phase else { return false };
         let no = self.branches.iter().find(|branch| matches!(branch.vote, Some(Vote::No { .. })));
         if let Some(branch) = no.map(|branch| branch.participant.id.clone()) {
             self.decide(Outcome::Aborted, Reason::VotedNo { branch }, cx);
@@ -244,7 +247,7 @@ impl Transaction {
         }
         self.prepared_at = Some(cx.clock);
         self.epoch = cx.term;
-        match asked {
+        match requested_phase {
             RequestedPhase::Prepare => {
                 self.phase = Phase::Prepared { until: cx.clock.plus(PREPARED_TIMEOUT) }
             }
@@ -347,9 +350,9 @@ impl Transaction {
     /// Records the end, once every participant knows the decision.
     fn finish(&mut self, cx: Context) {
         self.epoch = cx.term;
-        let told = !self.branches.iter().any(Branch::is_open);
+        let all_ended = !self.branches.iter().any(Branch::is_open);
         if let Phase::Decided { settled: true, ended_at: ended_at @ None, .. } = &mut self.phase
-            && told
+            && all_ended
         {
             *ended_at = Some(cx.clock);
         }

@@ -49,7 +49,7 @@ pub struct Delivery<'a> {
 impl Delivery<'_> {
     /// The request; `None` if the instance's URL and the path do not form a valid URL.
     #[must_use]
-    pub fn call(&self, timeout: std::time::Duration) -> Option<Call> {
+    pub fn to_call(&self, timeout: std::time::Duration) -> Option<Call> {
         let id = self.message.id.to_string();
         let created_at = with_dates(self.now, || self.message.created_at.to_string());
         let body = self.body(&id, &created_at);
@@ -257,7 +257,7 @@ mod tests {
             now,
             context: None,
         };
-        let call = || delivery.call(Duration::from_secs(1)).unwrap();
+        let call = || delivery.to_call(Duration::from_secs(1)).unwrap();
         // A test message is delivered while its request is handled, with true dates.
         for call in [call(), with_dates(now, call)] {
             let body: serde_json::Value = serde_json::from_slice(&call.body).unwrap();

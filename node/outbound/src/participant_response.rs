@@ -25,7 +25,7 @@ pub(super) fn interpret(
         }
         BodyEnd::Failed(_) => ParsedBody::unrecognized("a body that broke off"),
     };
-    let in_doubt = match status {
+    let is_indeterminate = match status {
         // It is still working, whatever else it says.
         202 => false,
         200..=299 => true,
@@ -33,7 +33,7 @@ pub(super) fn interpret(
         409 => body_end != BodyEnd::Complete,
         _ => false,
     };
-    match parsed.unrecognized.filter(|_| in_doubt) {
+    match parsed.unrecognized.filter(|_| is_indeterminate) {
         Some(unrecognized) => {
             let reason = parsed.reason.map_or_else(String::new, |reason| format!(": {reason}"));
             CallResult::Unclear { status, cause: truncate(&format!("{unrecognized}{reason}")).into() }
@@ -67,7 +67,7 @@ impl ParsedBody {
 
     /// Notes a field of a JSON object. Names, too, are compared without regard to case: some languages capitalise them.
     fn add_field(&mut self, name: &str, value: &RawValue) {
-        let is = |known: &str| name.eq_ignore_ascii_case(known);
+        let is = |expected: &str| name.eq_ignore_ascii_case(expected);
         let Some(text) = text_of(value) else { return };
         if is("reason") {
             self.reason = Some(text);
@@ -185,7 +185,7 @@ impl<'de> Deserialize<'de> for ParsedBody {
 
 #[cfg(test)]
 mod tests {
-    use hub_core::transaction::{BranchEnd, Call, Phase2Result, Prepared, Vote};
+    use hub_core::transaction::{BranchEnd, Call, Phase2Result, PrepareResult, Vote};
 
     use super::*;
 
@@ -195,11 +195,11 @@ mod tests {
     /// What follows from it as a response to `prepare`, and to `commit`.
     fn follows(response: &CallResult) -> (String, &'static str) {
         let vote = match response.to_prepare() {
-            Prepared::Voted(Vote::Prepared) => "yes".to_owned(),
-            Prepared::Voted(Vote::ReadOnly) => "reads".to_owned(),
-            Prepared::Voted(Vote::No { reason }) => format!("no: {reason}"),
-            Prepared::Working => "working".to_owned(),
-            Prepared::Unknown => "again".to_owned(),
+            PrepareResult::Voted(Vote::Prepared) => "yes".to_owned(),
+            PrepareResult::Voted(Vote::ReadOnly) => "reads".to_owned(),
+            PrepareResult::Voted(Vote::No { reason }) => format!("no: {reason}"),
+            PrepareResult::Working => "working".to_owned(),
+            PrepareResult::Unknown => "again".to_owned(),
         };
         let told = match response.to_decision(Call::Commit) {
             Phase2Result::Ended(BranchEnd::Done) => "done",
@@ -349,7 +349,10 @@ mod tests {
         let begins = body.iter().position(|byte| *byte == b'{').unwrap();
         for end in begins + 1..=body.len() {
             let response = interpret(200, None, &body[..end], BodyEnd::Complete);
-            assert!(matches!(response.to_prepare(), Prepared::Voted(Vote::No { .. })), "{end}: {response:?}");
+            assert!(
+                matches!(response.to_prepare(), PrepareResult::Voted(Vote::No { .. })),
+                "{end}: {response:?}"
+            );
         }
     }
 
@@ -362,7 +365,9 @@ mod tests {
             (200, format!(r#"{{"state":"aborted","reason":["{long}"]}}"#)),
         ] {
             let response = interpret(status, JSON, body.as_bytes(), BodyEnd::Complete);
-            let Prepared::Voted(Vote::No { reason }) = response.to_prepare() else { panic!("{response:?}") };
+            let PrepareResult::Voted(Vote::No { reason }) = response.to_prepare() else {
+                panic!("{response:?}")
+            };
             assert!((MAX_TEXT_BYTES - 1..=MAX_TEXT_BYTES).contains(&reason.len()), "{reason}");
         }
     }

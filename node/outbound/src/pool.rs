@@ -120,8 +120,8 @@ impl Pool {
     pub(super) fn prefer_http1(&self, target: &Uri, confirmed: bool) {
         let Some((shard, target)) = self.0.shard(target).zip(target.authority()) else { return };
         let mut shard = shard.lock();
-        let known = shard.http1_only.iter_mut().find(|fallback| fallback.target == *target);
-        match known {
+        let existing = shard.http1_only.iter_mut().find(|fallback| fallback.target == *target);
+        match existing {
             Some(fallback) => fallback.confirmed |= confirmed,
             None => shard.http1_only.push(Http1Fallback { target: target.clone(), confirmed }),
         }

@@ -28,9 +28,9 @@ mod malformed_responses;
 #[derive(Clone, Debug)]
 enum Behavior {
     /// Writes these bytes and keeps the connection.
-    Answer(Vec<u8>),
+    Respond(Vec<u8>),
     /// Writes these bytes and closes the connection.
-    AnswerAndClose(Vec<u8>),
+    RespondAndClose(Vec<u8>),
     /// Sends nothing.
     Silence,
 }
@@ -70,12 +70,12 @@ async fn serve(mut stream: TcpStream, behavior: Behavior, requests: Arc<AtomicUs
     while read_request(&mut stream).await {
         requests.fetch_add(1, Ordering::SeqCst);
         match &behavior {
-            Behavior::Answer(bytes) => {
+            Behavior::Respond(bytes) => {
                 if stream.write_all(bytes).await.is_err() {
                     return;
                 }
             }
-            Behavior::AnswerAndClose(bytes) => {
+            Behavior::RespondAndClose(bytes) => {
                 let _ = stream.write_all(bytes).await;
                 return;
             }
@@ -150,7 +150,7 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn reuses_connections_for_calls_one_after_the_other() {
-    let receiver = Receiver::start(Behavior::Answer(ok(b"fine"))).await;
+    let receiver = Receiver::start(Behavior::Respond(ok(b"fine"))).await;
     let client = client();
     for _ in 0..20 {
         let response = client.call(call(receiver.uri(), LONG_TIMEOUT)).await.unwrap();
@@ -163,12 +163,12 @@ async fn reuses_connections_for_calls_one_after_the_other() {
 
 #[tokio::test]
 async fn does_not_follow_redirects() {
-    let elsewhere = Receiver::start(Behavior::Answer(ok(b""))).await;
+    let elsewhere = Receiver::start(Behavior::Respond(ok(b""))).await;
     let redirect = format!(
         "HTTP/1.1 307 Temporary Redirect\r\nlocation: {}\r\ncontent-length: 0\r\n\r\n",
         elsewhere.uri()
     );
-    let receiver = Receiver::start(Behavior::Answer(redirect.into_bytes())).await;
+    let receiver = Receiver::start(Behavior::Respond(redirect.into_bytes())).await;
     let response = client().call(call(receiver.uri(), LONG_TIMEOUT)).await.unwrap();
     assert_eq!(response.status, 307);
     assert_eq!(elsewhere.connections.load(Ordering::SeqCst), 0);
@@ -176,7 +176,7 @@ async fn does_not_follow_redirects() {
 
 #[tokio::test]
 async fn keeps_a_kib_of_a_long_answer_and_gives_the_connection_up() {
-    let receiver = Receiver::start(Behavior::Answer(ok(&vec![b'x'; 8 << 20]))).await;
+    let receiver = Receiver::start(Behavior::Respond(ok(&vec![b'x'; 8 << 20]))).await;
     let client = client();
     for connections in 1..=2 {
         let response = client.call(call(receiver.uri(), LONG_TIMEOUT)).await.unwrap();
@@ -188,23 +188,23 @@ async fn keeps_a_kib_of_a_long_answer_and_gives_the_connection_up() {
 #[tokio::test]
 async fn hears_a_long_answer_whole_and_says_when_it_is_not() {
     let head = "HTTP/1.1 200 OK\r\ncontent-type: text/x\r\ncontent-length: 9\r\n\r\nhalf".to_owned();
-    let whole = Behavior::Answer(ok(&vec![b'x'; MAX_DRAINED_BODY]));
+    let whole = Behavior::Respond(ok(&vec![b'x'; MAX_DRAINED_BODY]));
     for (behavior, body_limit, body, body_end) in [
         (whole.clone(), MAX_DRAINED_BODY, MAX_DRAINED_BODY, BodyEnd::Complete),
         (whole, MAX_KEPT_BODY, MAX_KEPT_BODY, BodyEnd::Truncated),
         (
-            Behavior::Answer(ok(&vec![b'x'; MAX_DRAINED_BODY + 1])),
+            Behavior::Respond(ok(&vec![b'x'; MAX_DRAINED_BODY + 1])),
             MAX_DRAINED_BODY,
             MAX_DRAINED_BODY,
             BodyEnd::Truncated,
         ),
         (
-            Behavior::AnswerAndClose(head.clone().into()),
+            Behavior::RespondAndClose(head.clone().into()),
             MAX_DRAINED_BODY,
             4,
             BodyEnd::Failed(TransportError::Broken),
         ),
-        (Behavior::Answer(head.into()), MAX_DRAINED_BODY, 4, BodyEnd::Failed(TransportError::Timeout)),
+        (Behavior::Respond(head.into()), MAX_DRAINED_BODY, 4, BodyEnd::Failed(TransportError::Timeout)),
     ] {
         let receiver = Receiver::start(behavior).await;
         let is_late = body_end == BodyEnd::Failed(TransportError::Timeout);
@@ -222,7 +222,7 @@ async fn hears_a_long_answer_whole_and_says_when_it_is_not() {
 #[tokio::test]
 async fn hands_retry_after_on() {
     let busy = b"HTTP/1.1 429 Too Many Requests\r\nretry-after: 7\r\ncontent-length: 0\r\n\r\n".to_vec();
-    let receiver = Receiver::start(Behavior::Answer(busy)).await;
+    let receiver = Receiver::start(Behavior::Respond(busy)).await;
     let response = client().call(call(receiver.uri(), LONG_TIMEOUT)).await.unwrap();
     assert_eq!((response.status, response.retry_after.as_deref()), (429, Some("7")));
 }
@@ -230,7 +230,7 @@ async fn hands_retry_after_on() {
 #[tokio::test]
 async fn a_new_connection_that_ends_without_an_answer_is_not_replaced() {
     for cut in ["", "HTTP/1.1 200 O"] {
-        let receiver = Receiver::start(Behavior::AnswerAndClose(cut.as_bytes().to_vec())).await;
+        let receiver = Receiver::start(Behavior::RespondAndClose(cut.as_bytes().to_vec())).await;
         let call = call(receiver.uri(), LONG_TIMEOUT);
         let send_state = call.send_state.clone();
         assert_eq!(client().call(call).await, Err(TransportError::Broken), "{cut:?}");
@@ -250,7 +250,7 @@ async fn a_refused_connection_means_that_nothing_left() {
 
 #[tokio::test]
 async fn what_had_not_left_when_somebody_asked_never_does() {
-    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Respond(ok(b""))).await;
     let client = client();
     let call = call(receiver.uri(), LONG_TIMEOUT);
     assert!(!call.send_state.maybe_sent());
@@ -273,7 +273,7 @@ async fn silence_is_a_timeout_after_the_request_left() {
 
 #[tokio::test]
 async fn a_tls_handshake_with_a_plain_server_fails_as_tls() {
-    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Respond(ok(b""))).await;
     let mut tasks = JoinSet::new();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -310,7 +310,7 @@ impl Guard for SwitchableGuard {
 
 #[tokio::test]
 async fn a_renewed_client_uses_no_connection_of_before() {
-    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Respond(ok(b""))).await;
     let guard = Arc::new(SwitchableGuard(AtomicBool::new(true)));
     let client = Options::default().build(guard.clone(), Arc::new(SystemResolver)).unwrap();
     let clone = client.clone();
@@ -325,7 +325,7 @@ async fn a_renewed_client_uses_no_connection_of_before() {
 
 #[tokio::test]
 async fn the_hubs_own_ports_are_refused() {
-    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Respond(ok(b""))).await;
     let mut policy = AddressPolicy::clone(&with_loopback());
     policy.hub_ports.push(receiver.address.port());
     let client = Options::default().build(Arc::new(policy), Arc::new(SystemResolver)).unwrap();
@@ -334,7 +334,7 @@ async fn the_hubs_own_ports_are_refused() {
 
 #[tokio::test]
 async fn the_guard_is_asked_about_literals_and_about_what_names_resolve_to() {
-    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Respond(ok(b""))).await;
     let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
     let other = IpAddr::from([127, 0, 0, 9]);
     let mapped = IpAddr::from(Ipv4Addr::LOCALHOST.to_ipv6_mapped());
@@ -361,7 +361,7 @@ async fn the_guard_is_asked_about_literals_and_about_what_names_resolve_to() {
 
 #[tokio::test]
 async fn a_permitted_address_of_a_name_is_used_when_another_is_refused() {
-    let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
+    let receiver = Receiver::start(Behavior::Respond(ok(b""))).await;
     let refused = IpAddr::from(Ipv4Addr::UNSPECIFIED);
     let found = vec![refused, IpAddr::from(Ipv4Addr::LOCALHOST)];
     let client = Options::default().build(with_loopback(), Arc::new(FixedResolver(Some(found)))).unwrap();

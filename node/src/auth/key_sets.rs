@@ -149,8 +149,9 @@ impl KeySets {
             age += POLL_INTERVAL;
             let now = stamp();
             let changed = now.is_some() && now != seen;
-            let asked = self.provider.is_some() && (verifier.take_key_miss() || age >= REFRESH_INTERVAL);
-            if complete && !changed && !asked {
+            let needs_refresh =
+                self.provider.is_some() && (verifier.take_key_miss() || age >= REFRESH_INTERVAL);
+            if complete && !changed && !needs_refresh {
                 continue;
             }
             (seen, age) = (now.or(seen), Duration::ZERO);

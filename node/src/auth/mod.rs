@@ -66,7 +66,7 @@ fn claim_names(auth: &Auth) -> ClaimNames {
     ClaimNames {
         scopes: auth.scope_claims.clone(),
         service: auth.service_claim.clone(),
-        services: auth.services.iter().map(|known| (known.id.clone(), known.service.clone())).collect(),
+        services: auth.services.iter().map(|mapping| (mapping.id.clone(), mapping.service.clone())).collect(),
     }
 }
 
@@ -86,17 +86,17 @@ pub(crate) fn configured_key(config: &Config) -> Option<ClusterKey> {
     let secrets = [&config.auth.secret_key, &config.auth.other_secret_key];
     let is_other = |secret: &Secret| other.as_ref().is_some_and(|other| other.expose() == secret.expose());
     let derived = secrets.map(|secret| key(secret, ClusterKey::derived));
-    let (own, further) = match key(&config.raft.cluster_key, ClusterKey::new) {
+    let (own, derived_others) = match key(&config.raft.cluster_key, ClusterKey::new) {
         // Nodes that still have a derived key may be changing their `SECRET_KEY`, too.
         Some(own) if secrets.into_iter().flatten().any(is_other) => (own, derived),
         Some(own) => (own, [None, None]),
         None => {
-            let [own, changing] = derived;
-            (own?, [changing, None])
+            let [own, other_derived] = derived;
+            (own?, [other_derived, None])
         }
     };
     let others = [key(other, ClusterKey::new), key(other, ClusterKey::derived)];
-    Some(others.into_iter().chain(further).flatten().fold(own, ClusterKey::or))
+    Some(others.into_iter().chain(derived_others).flatten().fold(own, ClusterKey::also_accepting))
 }
 
 /// [`configured_key`], which only a node that is alone may lack.
@@ -155,10 +155,10 @@ mod tests {
     async fn accepts(called: &[(&str, &str)], caller: &[(&str, &str)]) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (called, answers) = node(called);
-        let (caller, asks) = node(caller);
-        let transport = answers.start_transport(listener, NodeId(1), (1, 1), &address);
-        let seen = asks.client().probe(&address).await;
+        let (called, server_admission) = node(called);
+        let (caller, client_admission) = node(caller);
+        let transport = server_admission.start_transport(listener, NodeId(1), (1, 1), &address);
+        let seen = client_admission.client().probe(&address).await;
         transport.shutdown().await;
         called.tasks.abort();
         caller.tasks.abort();

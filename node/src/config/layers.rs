@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::{Diagnostics, Problem, Source};
 use super::paths::resolve;
-use super::schema::Key;
+use super::schema::SettingSpec;
 use super::sections::{KEYS, SECTIONS};
 use super::value::Raw;
 use super::{Effective, Inputs};
@@ -24,7 +24,7 @@ const ENV_PREFIX: &str = "MESSAGE_HUB_";
 const FILE_SUFFIX: &str = "_file";
 
 /// The setting at this path; a secret is also found by `section.key_file`.
-fn find_key(path: &str) -> Option<&'static Key> {
+fn find_key(path: &str) -> Option<&'static SettingSpec> {
     KEYS.iter().find(|key| {
         let own = key.path();
         path == own || (key.secret && path.strip_suffix(FILE_SUFFIX) == Some(own.as_str()))
@@ -35,12 +35,12 @@ fn unknown_key(path: &str, source: Source) -> Problem {
     let (section, name) = path.rsplit_once('.').unwrap_or((path, ""));
     let near = KEYS
         .iter()
-        .map(Key::path)
-        .filter(|known| edit_distance(known, path) <= 3)
-        .min_by_key(|known| edit_distance(known, path));
+        .map(SettingSpec::path)
+        .filter(|candidate| edit_distance(candidate, path) <= 3)
+        .min_by_key(|candidate| edit_distance(candidate, path));
     let detail = match near {
         Some(near) => format!("is not a setting; did you mean {near}?"),
-        None if SECTIONS.iter().any(|(known, _)| *known == section) && !name.is_empty() => {
+        None if SECTIONS.iter().any(|(candidate, _)| *candidate == section) && !name.is_empty() => {
             let names: Vec<_> =
                 KEYS.iter().filter(|key| key.section == section).map(|key| key.name).collect();
             format!("is not a setting; [{section}] has {}", names.join(", "))
@@ -142,7 +142,7 @@ fn unquoted(line: &str) -> Option<&str> {
 }
 
 fn is_section(name: &str) -> bool {
-    SECTIONS.iter().any(|(known, _)| *known == name)
+    SECTIONS.iter().any(|(candidate, _)| *candidate == name)
 }
 
 /// Reads the settings of a section, and of the sections within it.
@@ -238,8 +238,9 @@ fn suggest_name(name: &str) -> Option<String> {
         return Some(rest.to_owned());
     }
     let all = KEYS.iter().map(|key| key.path().replace('.', "_").to_ascii_uppercase());
-    let near =
-        all.filter(|known| edit_distance(known, rest) <= 2).min_by_key(|known| edit_distance(known, rest))?;
+    let near = all
+        .filter(|candidate| edit_distance(candidate, rest) <= 2)
+        .min_by_key(|candidate| edit_distance(candidate, rest))?;
     Some(format!("{ENV_PREFIX}{near}"))
 }
 
@@ -291,7 +292,7 @@ pub(super) fn read_secret_files(home: Option<&str>, values: &mut Values, problem
     }
 }
 
-fn read_secret_file(key: &Key, name: &str, home: Option<&str>) -> Result<(PathBuf, String), String> {
+fn read_secret_file(key: &SettingSpec, name: &str, home: Option<&str>) -> Result<(PathBuf, String), String> {
     let (path, _) = resolve(name, home)?;
     let bytes = std::fs::read(&path).map_err(|error| format!("{path} cannot be read: {error}"))?;
     let text = parse::secret(&bytes).map_err(|error| format!("{path} cannot be read: {error}"))?;
@@ -306,7 +307,7 @@ fn read_secret_file(key: &Key, name: &str, home: Option<&str>) -> Result<(PathBu
 
 /// Replaces every path by the intended one.
 pub(super) fn resolve_paths(home: Option<&str>, values: &mut Values, found: &mut Diagnostics) {
-    for key in KEYS.iter().filter(|key| key.is_path).map(Key::path) {
+    for key in KEYS.iter().filter(|key| key.is_path).map(SettingSpec::path) {
         let Some(Effective { raw, source }) = values.get_mut(&key) else { continue };
         let Raw::Text(text) = &*raw else { continue };
         match resolve(text, home) {

@@ -30,7 +30,7 @@ pub use flags::{ServeFlags, file_name};
 pub use level::LogLevel;
 pub use paths::resolve;
 pub use render::{assignment, default_toml, show};
-pub use schema::Key;
+pub use schema::SettingSpec;
 pub use sections::{
     Auth, Config, Delivery, KEYS, Limits, Log, Messages, Node, Postgres, RabbitMq, Raft, RaftTls, Redis,
     Rest, RestTls, SECTIONS, Targets,

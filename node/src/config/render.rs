@@ -6,7 +6,7 @@ use hub_core::parse::{boolean, list, number};
 
 use super::sections::{KEYS, SECTIONS};
 use super::value::ValueKind;
-use super::{Key, Loaded, Source};
+use super::{Loaded, SettingSpec, Source};
 
 /// A configuration file with every setting, its default and its meaning. As is, it changes nothing.
 #[must_use]
@@ -67,12 +67,12 @@ pub fn show(loaded: &Loaded) -> String {
 
 /// One setting with its value, for a log line: `section.key = value`. For a secret, only its name.
 #[must_use]
-pub fn assignment(key: &Key, loaded: &Loaded) -> String {
+pub fn assignment(key: &SettingSpec, loaded: &Loaded) -> String {
     if key.secret { key.path() } else { format!("{} = {}", key.path(), value(key, loaded)) }
 }
 
 /// The effective value as written in the file; that of a secret is left out.
-fn value(key: &Key, loaded: &Loaded) -> String {
+fn value(key: &SettingSpec, loaded: &Loaded) -> String {
     let found = loaded.origins.get(&key.path()).map(|found| found.raw.text());
     let value = found.as_deref().unwrap_or(key.default);
     if key.secret && !value.is_empty() { "\"<redacted>\"".to_owned() } else { to_toml(key.form, value) }

@@ -9,7 +9,7 @@ use super::value::{Raw, Setting, ValueKind};
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]
-pub struct Key {
+pub struct SettingSpec {
     /// Its section.
     pub section: &'static str,
     /// Its name in the section.
@@ -30,7 +30,7 @@ pub struct Key {
     pub reload: bool,
 }
 
-impl Key {
+impl SettingSpec {
     /// `section.key`.
     #[must_use]
     pub fn path(&self) -> String {
@@ -133,8 +133,8 @@ macro_rules! settings {
         ];
 
         /// Every setting, section by section.
-        pub const KEYS: &[$crate::config::Key] = &[
-            $($($crate::config::Key {
+        pub const KEYS: &[$crate::config::SettingSpec] = &[
+            $($($crate::config::SettingSpec {
                 section: $Section::NAME,
                 name: stringify!($key),
                 doc: &[$($doc),*],

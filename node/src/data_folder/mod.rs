@@ -104,8 +104,8 @@ impl DataFolder {
     /// # Errors
     /// A different store is configured (`HUB-2022`).
     pub fn check_store(&self, kind: StoreKind) -> Result<(), CodedError> {
-        let known = self.identity().filter(|identity| identity.node.is_some());
-        match known.map(|identity| identity.store) {
+        let joined = self.identity().filter(|identity| identity.node.is_some());
+        match joined.map(|identity| identity.store) {
             Some(before) if before != kind => {
                 let folder = self.path.display();
                 let before = before.describe();

@@ -37,8 +37,8 @@ impl PromiseStore {
     /// The disk fails.
     pub fn promise(&self, founder: &str) -> Result<bool, CodedError> {
         let _giving = self.lock.lock();
-        if let Some(Promise { founder: known }) = read_json(&self.folder.join(FILE))? {
-            return Ok(known == founder);
+        if let Some(Promise { founder: promised }) = read_json(&self.folder.join(FILE))? {
+            return Ok(promised == founder);
         }
         write_json(&self.folder, FILE, &Promise { founder: founder.to_owned() })?;
         Ok(true)

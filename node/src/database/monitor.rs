@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hub_core::port::{Check, CheckStatus, Clock};
-use hub_storage::postgres::{Prepared, Store, prepare};
+use hub_storage::postgres::{PreparedDatabase, Store, prepare};
 use secrecy::SecretString;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -75,7 +75,7 @@ struct DatabaseBinding {
 
 impl DatabaseBinding {
     /// Refuses a database that does not hold the messages of this node.
-    fn check(&self, found: &Prepared) -> Result<(), CodedError> {
+    fn check(&self, found: &PreparedDatabase) -> Result<(), CodedError> {
         self.pin.check(Uuid::from_u128(found.id), found.copy, self.accepted)
     }
 }
@@ -148,7 +148,7 @@ impl Database {
     }
 
     /// Marks a prepared database as available, if it holds the messages of this node. Returns the server's version.
-    fn accept(&self, prepared: Prepared) -> Result<String, CodedError> {
+    fn accept(&self, prepared: PreparedDatabase) -> Result<String, CodedError> {
         self.binding.check(&prepared)?;
         // The first id found is kept.
         let _first = self.id.set(prepared.id);

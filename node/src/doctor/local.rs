@@ -114,11 +114,11 @@ fn check_disk_space(config: &Config, path: &Path) -> Option<Finding> {
 
 /// A line for each taken port, or one if both are free.
 fn check_ports(config: &Config) -> Vec<Finding> {
-    let asked = [("rest.listen", config.rest.listen), ("raft.listen", config.raft.listen)];
+    let configured = [("rest.listen", config.rest.listen), ("raft.listen", config.raft.listen)];
     let refused: Vec<_> =
-        asked.iter().filter_map(|(setting, address)| check_port(setting, *address)).collect();
+        configured.iter().filter_map(|(setting, address)| check_port(setting, *address)).collect();
     if refused.is_empty() {
-        let [(_, rest), (_, raft)] = asked;
+        let [(_, rest), (_, raft)] = configured;
         return vec![Finding::ok(PORTS, format!("{rest} and {raft} are free"))];
     }
     refused

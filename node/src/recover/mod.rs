@@ -23,7 +23,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of a recovery.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub struct RecoveryReport {
     /// The node.
     pub node: NodeId,
     /// The generation of the cluster after the recovery.
@@ -64,7 +64,7 @@ pub enum GroupOutcome {
 ///
 /// # Errors
 /// The folder is in use, belongs to no cluster, another voter answers, or the disk fails.
-pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<Report, CodedError> {
+pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<RecoveryReport, CodedError> {
     let nothing = || CodedError::new(code::CONFIG, format!("{} holds no node of a cluster", data.display()));
     if !data.is_dir() {
         return Err(nothing());
@@ -80,7 +80,8 @@ pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<Repo
     for group in begun.store.groups().iter().copied() {
         states.push((group, read_applied(&folder, group).await?));
     }
-    let mut report = Report { node, generation: begun.generation, groups: Vec::new(), renewed: Vec::new() };
+    let mut report =
+        RecoveryReport { node, generation: begun.generation, groups: Vec::new(), renewed: Vec::new() };
     for (group, state) in &states {
         let found = inspect(&folder, *group, state).await?;
         if let (GroupOutcome::Recovered(_), StateHealth::Readable(state)) = (&found, state) {
@@ -108,7 +109,7 @@ pub async fn recover(data: &Path, now: Timestamp, action: Action) -> Result<Repo
 
 /// A voter that answers may be part of a majority that still works, or may be recovered separately. Two clusters would then
 /// share one identity, and one would end the other when they meet.
-async fn ensure_no_voter_responds(report: &Report) -> Result<(), CodedError> {
+async fn ensure_no_voter_responds(report: &RecoveryReport) -> Result<(), CodedError> {
     let kept = report.groups.iter().filter_map(|(_, found)| match found {
         GroupOutcome::Recovered(log) => Some(&log.voters),
         GroupOutcome::Lost { .. } => None,
@@ -118,11 +119,11 @@ async fn ensure_no_voter_responds(report: &Report) -> Result<(), CodedError> {
         let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address.as_str())).await;
         matches!(connected, Ok(Ok(_))).then(|| format!("node {node} at {address}"))
     });
-    let answered: Vec<String> = futures::future::join_all(probes).await.into_iter().flatten().collect();
-    if answered.is_empty() {
+    let reachable: Vec<String> = futures::future::join_all(probes).await.into_iter().flatten().collect();
+    if reachable.is_empty() {
         return Ok(());
     }
-    let detail = format!("{} answers: a majority may still be there", answered.join(", "));
+    let detail = format!("{} answers: a majority may still be there", reachable.join(", "));
     Err(CodedError::new(code::OTHERS_ANSWER, detail))
 }
 

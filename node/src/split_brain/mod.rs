@@ -152,8 +152,8 @@ async fn probe(joiner: &JoinClient, peer: &str, cluster: u128) -> Option<Foreign
         Ok(_) => None,
         Err(error) if error == JoinError::from(HandshakeError::Timeout) => None,
         Err(error) => {
-            let answered = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(peer)).await;
-            matches!(answered, Ok(Ok(_))).then(|| ForeignNode::Rejects(error.to_string()))
+            let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(peer)).await;
+            matches!(connected, Ok(Ok(_))).then(|| ForeignNode::Rejects(error.to_string()))
         }
     }
 }

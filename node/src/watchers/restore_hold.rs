@@ -20,14 +20,14 @@ pub(crate) fn watch(context: &NodeContext, mut state: watch::Receiver<State>) {
     context.tasks.spawn_once(TASK, |_| async move {
         loop {
             let Ok(found) =
-                state.wait_for(|state| state.standstill.is_some()).await.map(|state| state.standstill)
+                state.wait_for(|state| state.restore_hold.is_some()).await.map(|state| state.restore_hold)
             else {
                 return Ok(());
             };
             if let Some(found) = found {
                 warn!("{}", restore_hold_detail(found));
             }
-            if state.wait_for(|state| state.standstill.is_none()).await.is_err() {
+            if state.wait_for(|state| state.restore_hold.is_none()).await.is_err() {
                 return Ok(());
             }
             info!("the restored cluster was resumed: it calls its targets");

@@ -7,7 +7,7 @@ use hub_node_workers::control_port::GroupHandles;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Worker};
 use hub_node_workers::worker::breaker_audit::{self, BreakerAuditWriter};
 use hub_node_workers::worker::jobs::{self, JobScheduler};
-use hub_node_workers::worker::projector::{self, Breakers, Projection, Projector, Transactions};
+use hub_node_workers::worker::projector::{self, BreakerRows, Projection, Projector, TransactionRows};
 use hub_node_workers::worker::rescheduler::{self, RetryRescheduler};
 
 use super::cache::Cache;
@@ -56,13 +56,13 @@ pub(super) fn start_projectors(
     cache: &Cache,
 ) {
     if let Some(projections) = &groups.messages.projections {
-        let breakers = Breakers(Arc::clone(&projections.breakers));
+        let breakers = BreakerRows(Arc::clone(&projections.breakers));
         start_projector(context, groups, handles, "breaker_copies", "PostgreSQL", breakers);
-        let transactions = Transactions(Arc::clone(&projections.transactions));
+        let transactions = TransactionRows(Arc::clone(&projections.transactions));
         start_projector(context, groups, handles, "transaction_copies", "PostgreSQL", transactions);
     }
     if let Some(projection) = cache.projection() {
-        start_projector(context, groups, handles, "breaker_copies_redis", "Redis", Breakers(projection));
+        start_projector(context, groups, handles, "breaker_copies_redis", "Redis", BreakerRows(projection));
     }
 }
 

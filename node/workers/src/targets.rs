@@ -79,10 +79,10 @@ impl TargetPolicy {
 
     /// The URLs of all members. Each registration needs them, so they are parsed only after a change.
     fn member_urls(&self) -> Arc<Vec<MemberUrls>> {
-        let known = self.member_urls.get();
+        let cached = self.member_urls.get();
         let state = self.members.borrow();
-        if known.iter().map(|urls| &urls.member).eq(state.members.values()) {
-            return known;
+        if cached.iter().map(|urls| &urls.member).eq(state.members.values()) {
+            return cached;
         }
         self.member_urls.set(state.members.values().map(MemberUrls::parse).collect());
         self.member_urls.get()
@@ -107,7 +107,7 @@ impl TargetPolicy {
     /// services at the same address.
     async fn resolve_members(&self, resolver: &dyn Resolver) {
         let urls: Vec<TargetUrl> = self.member_urls().iter().filter_map(|urls| urls.raft.clone()).collect();
-        let known = &self.resolved.get();
+        let cached = &self.resolved.get();
         let found = urls.into_iter().filter_map(|node_url| match node_url.host {
             Host::Name(name) => Some((name, node_url.port)),
             Host::Ip(_) => None,
@@ -116,7 +116,7 @@ impl TargetPolicy {
             let addresses = match resolver.resolve(&name, port).await {
                 Ok(found) => found.iter().map(SocketAddr::ip).collect(),
                 Err(ResolveError::NotFound) => Vec::new(),
-                Err(ResolveError::Unavailable(_)) => known.get(&name).cloned().unwrap_or_default(),
+                Err(ResolveError::Unavailable(_)) => cached.get(&name).cloned().unwrap_or_default(),
             };
             (name, addresses)
         });

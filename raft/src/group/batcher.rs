@@ -224,9 +224,9 @@ impl<M: StateMachine> Core<M> {
             return self.write(leader, entry, move |result| in_flight.complete(result)).await;
         };
         self.abandon(&submitted);
-        let is_alone = callers.len() == 1;
+        let is_single_caller = callers.len() == 1;
         for (submitted, caller) in split_by_caller(submitted, callers) {
-            if is_alone {
+            if is_single_caller {
                 caller.reject(refusal.clone());
             } else {
                 Box::pin(self.submit(submitted, vec![caller], leader, permit.take())).await;

@@ -308,13 +308,13 @@ impl<M: StateMachine> Core<M> {
         self: &Arc<Self>,
         items: mpsc::UnboundedReceiver<QueueItem<M::Command>>,
         leadership: watch::Sender<Leadership>,
-        answered: BTreeSet<NodeId>,
+        responded: BTreeSet<NodeId>,
         registry: &Registry,
     ) {
         let name = &self.options.name;
         self.tasks.spawn(leadership::watch_leadership(Arc::clone(self), leadership));
         self.tasks.spawn(check_quorum::run(Arc::clone(self)));
-        self.tasks.spawn(log_regression_guard::run(Arc::clone(self), answered));
+        self.tasks.spawn(log_regression_guard::run(Arc::clone(self), responded));
         self.tasks.spawn(fast_failover::run(Arc::clone(self)));
         self.tasks.spawn(Batcher::new(Arc::clone(self), items).run());
         self.tasks.spawn(log_purge::run(Arc::clone(self)));

@@ -97,8 +97,8 @@ impl<M: StateMachine> Core<M> {
         let clock = Arc::clone(&self.clock);
         let contact = Arc::clone(&self.leader_contact);
         move |request| {
-            let known = servers.borrow_watched().vote;
-            if request.vote.is_committed() && request.vote >= known {
+            let current_vote = servers.borrow_watched().vote;
+            if request.vote.is_committed() && request.vote >= current_vote {
                 contact.record(clock.instant());
             }
         }

@@ -44,8 +44,8 @@ pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>) {
 impl<M: StateMachine> Core<M> {
     /// The leader, if its process has died.
     async fn dead_leader(&self) -> Option<NodeId> {
-        let known = self.current_leadership();
-        let leader = known.leader.filter(|leader| *leader != self.transport.node())?;
+        let current = self.current_leadership();
+        let leader = current.leader.filter(|leader| *leader != self.transport.node())?;
         let address = self.transport.inner.address(leader)?;
         for _ in 0..CONNECT_ATTEMPTS {
             if self.transport.inner.connected.is_connected(leader) {
@@ -64,17 +64,17 @@ impl<M: StateMachine> Core<M> {
     async fn campaign_to_replace(&self, old: NodeId) {
         let me = self.transport.node();
         let candidates = self.status().voters.into_iter().filter(|voter| *voter != old);
-        let Some(turn) = candidates.enumerate().find_map(|(turn, voter)| (voter == me).then_some(turn))
+        let Some(rank) = candidates.enumerate().find_map(|(rank, voter)| (voter == me).then_some(rank))
         else {
             return;
         };
         let begin = self.clock.instant();
-        let mut next = begin + CAMPAIGN_STAGGER * u32::try_from(turn).unwrap_or(u32::MAX);
+        let mut next = begin + CAMPAIGN_STAGGER * u32::try_from(rank).unwrap_or(u32::MAX);
         let mut term = self.current_leadership().term;
         loop {
             let now = self.clock.instant();
-            let known = self.current_leadership();
-            let has_new_leader = known.leader.is_some_and(|leader| leader != old);
+            let current = self.current_leadership();
+            let has_new_leader = current.leader.is_some_and(|leader| leader != old);
             if has_new_leader
                 || now >= begin + FAILOVER_TIMEOUT
                 || self.transport.inner.connected.is_connected(old)
@@ -82,9 +82,9 @@ impl<M: StateMachine> Core<M> {
             {
                 return;
             }
-            if known.term != term {
+            if current.term != term {
                 // Another node has begun an election.
-                (term, next) = (known.term, now + ELECTION_TIMEOUT);
+                (term, next) = (current.term, now + ELECTION_TIMEOUT);
             }
             let vote = self.raft.server_metrics().borrow_watched().vote;
             let mut result = self.raft.expire_lease(vote, old.0).await;

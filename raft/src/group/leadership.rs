@@ -150,17 +150,17 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// On a follower: asks the leader whether it still has a majority.
-    fn spawn_leader_probe(self: &Arc<Self>, known: Leadership, limit: Duration) {
+    fn spawn_leader_probe(self: &Arc<Self>, current: Leadership, limit: Duration) {
         // A silent leader need not be asked.
-        let is_heard =
+        let has_contact =
             self.clock.instant().saturating_duration_since(self.leader_contact.last_contact()) < limit;
-        let leader = known.leader.filter(|leader| is_heard && *leader != self.transport.node());
+        let leader = current.leader.filter(|leader| has_contact && *leader != self.transport.node());
         if let Some(leader) = leader
             && let Some(probe) = self.leader_contact.try_begin_probe()
         {
             let core = Arc::clone(self);
             self.tasks.spawn(async move {
-                core.probe_leader(leader, known.term, limit).await;
+                core.probe_leader(leader, current.term, limit).await;
                 drop(probe);
             });
         }
@@ -204,22 +204,22 @@ pub(super) async fn watch_leadership<M: StateMachine>(
     loop {
         // The timer fires about a hundred times a second, which would keep an idle node busy.
         core.raft.allow_ticks(!core.is_sole_member());
-        let known = core.current_leadership();
+        let current = core.current_leadership();
         let instant = core.clock.instant();
-        if (known.term, known.leader) != (seen.term, seen.leader) {
-            (seen, since) = (known, instant);
+        if (current.term, current.leader) != (seen.term, seen.leader) {
+            (seen, since) = (current, instant);
         }
-        let led_not_ready = known.leader == Some(core.transport.node()) && !known.ready;
-        let confirmed_at = core.confirmed_at(known.term).map_or(instant, |at| at.max(since));
+        let is_unready_leader = current.leader == Some(core.transport.node()) && !current.ready;
+        let confirmed_at = core.confirmed_at(current.term).map_or(instant, |at| at.max(since));
         let left = contact_timeout.saturating_sub(instant.saturating_duration_since(confirmed_at));
         let is_lost = left.is_zero();
         core.leader_contact.quorum_lost.store(is_lost, Ordering::Relaxed);
-        let nobody = Leadership { term: known.term, ..Leadership::default() };
-        publish_leadership(&core, &reported, if is_lost { nobody } else { known });
-        core.spawn_leader_probe(known, contact_timeout / 4);
+        let nobody = Leadership { term: current.term, ..Leadership::default() };
+        publish_leadership(&core, &reported, if is_lost { nobody } else { current });
+        core.spawn_leader_probe(current, contact_timeout / 4);
         let alive = tokio::select! {
             changed = servers.changed() => changed.is_ok(),
-            changed = applied.changed(), if led_not_ready => changed.is_ok(),
+            changed = applied.changed(), if is_unready_leader => changed.is_ok(),
             () = core.leader_contact.resigned_changed.notified() => true,
             () = tokio::time::sleep(if is_lost { contact_timeout / 32 } else { left.min(contact_timeout / 4) }) => true,
         };
@@ -240,12 +240,12 @@ fn publish_leadership<M: StateMachine>(
     reported: &watch::Sender<Leadership>,
     now: Leadership,
 ) {
-    let changed = reported.send_if_modified(|known| {
-        let changed = *known != now;
-        if changed && known.leader != now.leader {
+    let changed = reported.send_if_modified(|current| {
+        let changed = *current != now;
+        if changed && current.leader != now.leader {
             core.metrics.leader_changes.inc();
         }
-        *known = now;
+        *current = now;
         changed
     });
     if changed {

@@ -121,13 +121,13 @@ impl<M: StateMachine> Core<M> {
 
     /// Asks all nodes that are not among `asked`, and holds the vote for as long as necessary, even if that cannot be stored.
     /// One answer is not enough: it may come from a node that lags, or from a leader that has been replaced.
-    async fn guard_log_regression(&self, mut asked: BTreeSet<NodeId>) -> Result<(), Fatal<C>> {
+    async fn guard_log_regression(&self, mut queried: BTreeSet<NodeId>) -> Result<(), Fatal<C>> {
         let group = &self.options.name;
         let mut questions = FuturesUnordered::new();
         let mut stored = true;
         let mut was_blocked = false;
         loop {
-            let unasked = self.other_nodes().into_iter().filter(|node| asked.insert(*node));
+            let unasked = self.other_nodes().into_iter().filter(|node| queried.insert(*node));
             questions.extend(unasked.map(|node| self.query_with_retry(node)));
             if self.vote_hold.is_held() {
                 self.vote_hold.release(self.raft.last_log_id().await?);
@@ -168,9 +168,9 @@ impl<M: StateMachine> Core<M> {
 }
 
 /// Runs in the background until all other nodes have answered and the log has caught up. `answered` need not be asked again.
-pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>, answered: BTreeSet<NodeId>) {
+pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>, responded: BTreeSet<NodeId>) {
     // `leadership::watch_leadership` reports a failure of the group.
-    drop(core.guard_log_regression(answered).await);
+    drop(core.guard_log_regression(responded).await);
 }
 
 /// The other nodes whose addresses are known.
@@ -184,14 +184,14 @@ pub(super) async fn query_all(
     group: &str,
 ) -> BTreeMap<NodeId, RequiredPosition> {
     let nodes = known_nodes(transport).into_iter();
-    let asked = nodes.map(|node| async move { Some((node, query(transport, group, node).await?)) });
-    join_all(asked).await.into_iter().flatten().collect()
+    let queried = nodes.map(|node| async move { Some((node, query(transport, group, node).await?)) });
+    join_all(queried).await.into_iter().flatten().collect()
 }
 
 /// `None` if the node does not answer in time, has not opened the group, or is a follower of version 0.2.
 async fn query(transport: &Arc<TransportInner>, group: &str, node: NodeId) -> Option<RequiredPosition> {
     let client = transport.client(node);
-    let asked = async {
+    let queried = async {
         let reply = client.recall(pb::RecallRequest { group: group.to_owned() }).await.ok()?;
         let decode = |id: Option<pb::LogId>| id.as_ref().map(log_id_from_proto);
         match reply.answer {
@@ -203,7 +203,7 @@ async fn query(transport: &Arc<TransportInner>, group: &str, node: NodeId) -> Op
             None => None,
         }
     };
-    tokio::time::timeout(QUERY_TIMEOUT, asked).await.ok()?
+    tokio::time::timeout(QUERY_TIMEOUT, queried).await.ok()?
 }
 
 /// A leader of version 0.2 answers only with what was acknowledged in its term. Its status has the rest.

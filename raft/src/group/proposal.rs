@@ -187,12 +187,12 @@ impl ReadableKinds {
     /// The kinds in an entry that have not been checked yet; usually none, and then nothing is allocated. `None` if the entry
     /// is not a sequence of envelopes.
     fn unchecked(&self, mut entry: Bytes) -> Option<Vec<(Kind, u16)>> {
-        let known = self.0.read();
+        let kinds = self.0.read();
         let mut fresh = Vec::new();
         while !entry.is_empty() {
             let (_, envelope) = Envelope::read(&mut entry).ok()?;
             let kind = (envelope.kind, envelope.version);
-            if !known.contains(&kind) {
+            if !kinds.contains(&kind) {
                 fresh.push(kind);
             }
         }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use hub_core::id::NodeId;
 use hub_core::port::AppliedMark;
-use hub_core::transaction::RECOVERY_TERMS;
+use hub_core::transaction::RECOVERY_TERM_STEP;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
 use raft_log::api::raft_log_writer::RaftLogWriter;
@@ -76,7 +76,8 @@ impl Rebuild {
         let vote = shared.read().log_state().vote().copied().map(Vote::from);
         let term = |id: &LogId| id.committed_leader_id().term;
         let terms = [last.as_ref().map(term), vote.map(|vote| vote.leader_id().term)];
-        let term = (terms.into_iter().flatten().max().unwrap_or(0) / RECOVERY_TERMS + 1) * RECOVERY_TERMS;
+        let term =
+            (terms.into_iter().flatten().max().unwrap_or(0) / RECOVERY_TERM_STEP + 1) * RECOVERY_TERM_STEP;
         let entry = log_id(term, node.0, last.as_ref().map_or(0, |id| id.index() + 1));
         let nodes = BTreeMap::from([(node.0, NodeAddr::default())]);
         let only = Membership::new(vec![BTreeSet::from([node.0])], nodes)

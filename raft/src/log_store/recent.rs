@@ -76,8 +76,8 @@ impl RecentFile {
         let config = &log.config().wal;
         // The log begins a new file as soon as one has reached this size.
         let full = config.chunk_max_size() as u64;
-        let is_known = self.source.as_ref().is_some_and(|(_, start)| end - start < full);
-        if !is_known {
+        let is_current_chunk = self.source.as_ref().is_some_and(|(_, start)| end - start < full);
+        if !is_current_chunk {
             let newest = log.stat().open_chunk.chunk_id;
             // If this fails, the next sync tries again.
             self.source = File::open(config.chunk_path(newest)).ok().map(|file| (file, newest.offset()));
@@ -86,9 +86,9 @@ impl RecentFile {
         let purged = log.log_state().purged().map(|id| id.index);
         let is_purged = std::mem::replace(&mut self.purged, purged) != purged;
         let length = self.unsynced_bytes(end);
-        let has_room =
+        let has_capacity =
             length <= MAX_RECORD_SIZE - HEADER_SIZE && self.write_offset + record_size(length) <= FILE_SIZE;
-        self.syncs_log = !is_known || is_purged || !has_room;
+        self.syncs_log = !is_current_chunk || is_purged || !has_capacity;
         self.syncs_log
     }
 
@@ -166,11 +166,11 @@ impl Tail {
     pub(super) fn restore(&self, config: &Config, chunks: &[ChunkId], end: u64) -> io::Result<bool> {
         let chunk = chunks.iter().rfind(|chunk| chunk.offset() <= self.from);
         // If the log ends before this part, it is damaged. If it begins later, this part was purged.
-        let (Some(chunk), Some(known)) = (chunk, end.checked_sub(self.from)) else { return Ok(false) };
-        let known = usize::try_from(known).unwrap_or(usize::MAX).min(self.bytes.len());
+        let (Some(chunk), Some(overlap)) = (chunk, end.checked_sub(self.from)) else { return Ok(false) };
+        let overlap = usize::try_from(overlap).unwrap_or(usize::MAX).min(self.bytes.len());
         let file = OpenOptions::new().read(true).write(true).open(config.chunk_path(*chunk))?;
         let at = self.from - chunk.offset();
-        let mut there = vec![0; known];
+        let mut there = vec![0; overlap];
         file.read_exact_at(&mut there, at)?;
         if !self.bytes.starts_with(&there) {
             // An earlier version, which does not know this file, has continued the log.
@@ -180,7 +180,7 @@ impl Tail {
         // write them.
         file.write_all_at(&self.bytes, at)?;
         file.sync_all()?;
-        Ok(known < self.bytes.len())
+        Ok(overlap < self.bytes.len())
     }
 }
 

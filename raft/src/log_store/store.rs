@@ -185,8 +185,8 @@ impl RaftLogStorage<C> for LogStore {
             |log| {
                 let state = log.log_state();
                 let newer = state.committed().is_none_or(|old| *old < committed);
-                let known = state.last().is_some_and(|last| committed <= *last);
-                if newer && known { log.commit(committed).map(drop) } else { Ok(()) }
+                let is_in_log = state.last().is_some_and(|last| committed <= *last);
+                if newer && is_in_log { log.commit(committed).map(drop) } else { Ok(()) }
             },
             None,
         );

@@ -79,13 +79,13 @@ impl JoinHandler {
     /// is no leader until they find each other.
     fn record_address(&self, request: &pb::JoinRequest) {
         let node = NodeId(request.node);
-        let known = self
+        let is_member = self
             .view
             .view()
             .members
             .get(&node)
             .is_some_and(|member| member.incarnation == id_from_bytes(&request.incarnation));
-        if known && node != self.control.core.transport.node() {
+        if is_member && node != self.control.core.transport.node() {
             self.control.core.transport.record_verified_address(node, &request.raft_addr);
         }
     }

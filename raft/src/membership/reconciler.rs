@@ -297,12 +297,12 @@ impl<M: StateMachine> MembershipReconciler<M> {
             self.transport.set_address(member.id, &member.raft_addr);
         }
         // A removed node takes part until it has left all groups.
-        let mut known: BTreeSet<NodeId> = state.members.keys().copied().collect();
+        let mut members: BTreeSet<NodeId> = state.members.keys().copied().collect();
         let messages = self.messages.as_ref().map(Group::status);
         for status in std::iter::once(self.control.status()).chain(messages) {
-            known.extend(status.voters.into_iter().chain(status.learners));
+            members.extend(status.voters.into_iter().chain(status.learners));
         }
-        self.transport.inner.set_members(state.last_node, known);
+        self.transport.inner.set_members(state.last_node, members);
     }
 }
 

@@ -63,8 +63,8 @@ impl AddressBook {
     }
 
     /// Forgets all other nodes.
-    pub(super) fn retain(&self, known: impl Fn(NodeId) -> bool) {
-        self.0.write().retain(|node, _| known(*node));
+    pub(super) fn retain(&self, keep: impl Fn(NodeId) -> bool) {
+        self.0.write().retain(|node, _| keep(*node));
     }
 
     fn update(&self, node: NodeId, change: impl FnOnce(&mut NodeAddresses)) -> bool {
@@ -97,9 +97,9 @@ mod tests {
         book.hint(node, "old:1");
         at("newer:1");
         assert_eq!(book.all(), [(node, "newer:1".into())]);
-        book.retain(|known| known == node);
+        book.retain(|keep| keep == node);
         at("newer:1");
-        book.retain(|known| known != node);
+        book.retain(|keep| keep != node);
         assert!(book.all().is_empty());
     }
 }

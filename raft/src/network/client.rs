@@ -53,7 +53,7 @@ pub(crate) struct Network {
 pub(crate) struct PeerClient {
     network: Network,
     target: NodeId,
-    lane: TrafficClass,
+    class: TrafficClass,
 }
 
 impl RaftNetworkFactory<C> for Network {
@@ -76,7 +76,7 @@ impl Network {
     fn peer(&self, target: u64, node: &NodeAddr, class: TrafficClass) -> PeerClient {
         let target = NodeId(target);
         self.transport.hint_address(target, &node.addr);
-        PeerClient { network: self.clone(), target, lane: class }
+        PeerClient { network: self.clone(), target, class }
     }
 }
 
@@ -162,7 +162,7 @@ impl NetStreamAppend<C> for PeerClient {
         S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            if self.lane == TrafficClass::Heartbeat {
+            if self.class == TrafficClass::Heartbeat {
                 return Ok(self.send_sequentially(input, option.hard_ttl()));
             }
             // Take a request before connecting: after a node was unreachable, openraft backs off in this call. If the connection
@@ -173,7 +173,7 @@ impl NetStreamAppend<C> for PeerClient {
             let requests = futures::stream::iter([first]).chain(input);
             let requests = requests.map(move |request| pb::append_request_to_proto(&group, request));
             let (requests, sending) = abortable(requests.boxed());
-            let mut client = self.client(self.lane);
+            let mut client = self.client(self.class);
             let call = client.append(Request::new(requests));
             let replies = self.call_with_timeout(RPCTypes::AppendEntries, OPEN_STREAM_TIMEOUT, call).await?;
             let responses = replies.map(|reply| match reply {

@@ -340,8 +340,10 @@ mod tests {
     #[tokio::test]
     async fn a_key_is_changed_in_two_rounds_of_restarts() {
         let key = |text: &str| ClusterKey::new(text.as_bytes());
-        let rounds =
-            [[key("old"), key("old").or(key("new"))], [key("old").or(key("new")), key("new").or(key("old"))]];
+        let rounds = [
+            [key("old"), key("old").also_accepting(key("new"))],
+            [key("old").also_accepting(key("new")), key("new").also_accepting(key("old"))],
+        ];
         for [before, after] in rounds {
             for (caller, server) in [(&before, &after), (&after, &before), (&after, &after)] {
                 let (mut left, mut right) = tokio::io::duplex(1_024);

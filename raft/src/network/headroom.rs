@@ -28,7 +28,7 @@ impl HeadroomTracker {
 
     /// Sets this node's disk space.
     pub fn set(&self, headroom: DiskHeadroom) {
-        self.own.send_if_modified(|known| std::mem::replace(known, headroom) != headroom);
+        self.own.send_if_modified(|current| std::mem::replace(current, headroom) != headroom);
     }
 
     /// Sets how many bytes this node's disk lacks of the space that should stay free. The groups shorten their logs by as much.
@@ -53,11 +53,11 @@ impl HeadroomTracker {
     }
 
     pub(crate) fn record_peer(&self, node: NodeId, low: bool) {
-        let mut known = self.low.lock();
+        let mut current = self.low.lock();
         if low {
-            known.insert(node);
+            current.insert(node);
         } else {
-            known.remove(&node);
+            current.remove(&node);
         }
     }
 

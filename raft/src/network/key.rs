@@ -50,7 +50,7 @@ impl ClusterKey {
 
     /// Also accepts nodes that prove `other`.
     #[must_use]
-    pub fn or(mut self, other: Self) -> Self {
+    pub fn also_accepting(mut self, other: Self) -> Self {
         self.others.push(other.own);
         self.others.extend(other.trimmed);
         self

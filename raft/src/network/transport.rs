@@ -232,7 +232,7 @@ impl TransportInner {
 
     /// Reports that the cluster has excluded this node.
     fn expel(&self, refusal: Refusal) {
-        self.expelled.send_if_modified(|known| known.is_none() && known.replace(refusal).is_none());
+        self.expelled.send_if_modified(|current| current.is_none() && current.replace(refusal).is_none());
     }
 
     /// Sets the members of the cluster and the highest id ever assigned. Ends the connections of removed nodes.

@@ -121,11 +121,11 @@ impl<M: MemoryMachine> View<M> {
 impl<M: MemoryMachine> MemoryState<M> {
     /// Replaces the state with the result of `change`, before a group runs on it. The next checkpoint stores it.
     pub fn change<T>(&mut self, change: impl FnOnce(M) -> (M, T)) -> T {
-        let (machine, told) = change(std::mem::take(&mut self.machine));
+        let (machine, result) = change(std::mem::take(&mut self.machine));
         self.machine = machine;
         self.saved = Arc::default();
         self.publish();
-        told
+        result
     }
 
     fn publish(&self) {

@@ -73,7 +73,7 @@ pub(crate) struct NodeConfig {
     pub(crate) dir: PathBuf,
     pub(crate) card: JoinRequest,
     pub(crate) toys: fn(&mut GroupOptions),
-    pub(crate) keeper: ReconcilerOptions,
+    pub(crate) reconciler: ReconcilerOptions,
 }
 
 impl NodeConfig {
@@ -89,7 +89,7 @@ impl NodeConfig {
             database: false,
             database_id: None,
         };
-        Self { dir, card, toys: |_| {}, keeper: ReconcilerOptions::default() }
+        Self { dir, card, toys: |_| {}, reconciler: ReconcilerOptions::default() }
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct Node {
     pub(crate) view: View<Machine>,
     pub(crate) toy: View<Toy>,
     pub(crate) registry: Registry,
-    keeper: JoinHandle<()>,
+    reconciler: JoinHandle<()>,
 }
 
 async fn listen(card: &mut JoinRequest) -> TcpListener {
@@ -146,8 +146,10 @@ impl Node {
         let node = Self::open(plan, listener, random()).await;
         node.control.initialize(&node.plan.card.raft_addr).await.unwrap();
         node.toys.initialize(&node.plan.card.raft_addr).await.unwrap();
-        let found =
-            Submitted { request: RequestId(Uuid::nil()), command: Command::Found { cluster: *CLUSTER } };
+        let found = Submitted {
+            request: RequestId(Uuid::nil()),
+            command: Command::InitCluster { cluster: *CLUSTER },
+        };
         for proposal in [found, admit(&node.plan.card)] {
             node.control.propose(proposal, deadline_in(TEST_TIMEOUT)).await.unwrap();
         }
@@ -211,9 +213,9 @@ impl Node {
         (plan.toys)(&mut options);
         let toys = Group::open(options, machine, &transport, None, &registry).await.unwrap();
         let reconciler =
-            plan.keeper.clone().build(&transport, &control, Some(&toys), &view, view.subscribe());
+            plan.reconciler.clone().build(&transport, &control, Some(&toys), &view, view.subscribe());
         let reconciler = spawn(reconciler.run());
-        Self { plan, transport, control, toys, view, toy, registry, keeper: reconciler }
+        Self { plan, transport, control, toys, view, toy, registry, reconciler }
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -226,8 +228,8 @@ impl Node {
 
     /// Stops without notifying the others, like a kill; returns what is needed to start again.
     pub(crate) async fn stop(self) -> NodeConfig {
-        self.keeper.abort();
-        drop(self.keeper.await);
+        self.reconciler.abort();
+        drop(self.reconciler.await);
         self.transport.shutdown().await;
         self.toys.shutdown().await;
         self.control.shutdown().await;

@@ -126,7 +126,7 @@ async fn a_dead_voter_is_removed_once_its_successor_votes() {
         ..ReconcilerOptions::default()
     };
     let plan =
-        |name: &str| NodeConfig { keeper: reconciler.clone(), ..NodeConfig::new(dir.path().join(name)) };
+        |name: &str| NodeConfig { reconciler: reconciler.clone(), ..NodeConfig::new(dir.path().join(name)) };
     let mut nodes = vec![Node::bootstrap(plan("a")).await];
     let peers = [nodes[0].address()];
     for name in ["b", "c"] {

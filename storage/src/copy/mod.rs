@@ -8,7 +8,7 @@
 mod progress;
 mod rows;
 
-pub use progress::{CopyProgress, Origin, Totals};
+pub use progress::{CopyProgress, Origin, SourceTotals};
 pub(crate) use rows::{ArchivedRow, Batch, CumulativeTotals, DeliveryState, StoredKey, StoredMessage};
 
 use crate::postgres::{Import, ImportError};

@@ -32,7 +32,7 @@ pub struct CopyProgress {
 
 /// The size of the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct SourceTotals {
     /// Messages.
     pub messages: u64,
     /// Of these, those still to be delivered.

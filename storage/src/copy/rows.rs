@@ -24,7 +24,7 @@ pub(crate) struct StoredMessage {
     pub(crate) error: Option<Arc<str>>,
     pub(crate) last_request: Option<Uuid>,
     pub(crate) delivery: Option<DeliveryState>,
-    /// Who decides whether it is released. While this is set, the message is not waiting for delivery.
+    /// Who decides when its hold ends. While this is set, the message is not waiting for delivery.
     pub(crate) hold: Option<HoldKind>,
 }
 

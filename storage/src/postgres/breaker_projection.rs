@@ -69,9 +69,9 @@ fn int(number: u32) -> i32 {
 }
 
 /// The fields that have no column of their own.
-fn metadata(copy: &BreakerSnapshot) -> Value {
-    let record = &*copy.record;
-    let config = &copy.config;
+fn metadata(snapshot: &BreakerSnapshot) -> Value {
+    let record = &*snapshot.record;
+    let config = &snapshot.config;
     let (opened_at, votes) = match &record.phase {
         Phase::Closed(closed) => (None, closed.votes.len()),
         Phase::Open { opened_at, .. } | Phase::HalfOpen { opened_at, .. } => (Some(*opened_at), 0),
@@ -110,28 +110,32 @@ fn projection_error(error: impl Into<StoreError>) -> ProjectionError {
 impl BreakerProjection for PgBreakerProjection {
     async fn write(
         &self,
-        copies: Vec<BreakerSnapshot>,
+        snapshots: Vec<BreakerSnapshot>,
         revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError> {
-        if copies.is_empty() {
+        if snapshots.is_empty() {
             return Ok(());
         }
-        let texts = |of: fn(&BreakerSnapshot) -> String| copies.iter().map(of).collect::<Vec<String>>();
-        let ints =
-            |of: fn(&BreakerSnapshot) -> u32| copies.iter().map(|copy| int(of(copy))).collect::<Vec<i32>>();
+        let texts = |of: fn(&BreakerSnapshot) -> String| snapshots.iter().map(of).collect::<Vec<String>>();
+        let ints = |of: fn(&BreakerSnapshot) -> u32| {
+            snapshots.iter().map(|snapshot| int(of(snapshot))).collect::<Vec<i32>>()
+        };
         let times = |of: fn(&BreakerSnapshot) -> Option<Timestamp>| {
-            copies.iter().map(|copy| of(copy).map(Timestamp::as_millis)).collect::<Vec<Option<i64>>>()
+            snapshots
+                .iter()
+                .map(|snapshot| of(snapshot).map(Timestamp::as_millis))
+                .collect::<Vec<Option<i64>>>()
         };
         let query = sqlx::query(UPSERT)
-            .bind(texts(|copy| copy.service.to_string()))
-            .bind(texts(|copy| copy.record.state().as_str().to_owned()))
-            .bind(ints(|copy| copy.record.failure_count))
-            .bind(times(|copy| copy.record.last_failure))
-            .bind(times(|copy| copy.record.last_success))
-            .bind(ints(|copy| copy.config.reset_timeout_s))
-            .bind(ints(|copy| copy.config.failure_threshold))
-            .bind(texts(|copy| metadata(copy).to_string()))
+            .bind(texts(|snapshot| snapshot.service.to_string()))
+            .bind(texts(|snapshot| snapshot.record.state().as_str().to_owned()))
+            .bind(ints(|snapshot| snapshot.record.failure_count))
+            .bind(times(|snapshot| snapshot.record.last_failure))
+            .bind(times(|snapshot| snapshot.record.last_success))
+            .bind(ints(|snapshot| snapshot.config.reset_timeout_s))
+            .bind(ints(|snapshot| snapshot.config.failure_threshold))
+            .bind(texts(|snapshot| metadata(snapshot).to_string()))
             .bind(revision.cast_signed())
             .bind(self.generation);
         self.pool.write("copying breakers", deadline, query).await.map_err(projection_error)?;

@@ -401,9 +401,9 @@ impl Pool {
         let mut state = self.state.lock();
         state.record_response(now);
         state.idle.retain(|pooled| since(pooled.last_used) < IDLE_TIMEOUT);
-        let turn = MAX_LIFETIME / u32::try_from(self.max_connections).unwrap_or(u32::MAX);
+        let retirement_interval = MAX_LIFETIME / u32::try_from(self.max_connections).unwrap_or(u32::MAX);
         if since(pooled.created_at) >= MAX_LIFETIME
-            && state.last_retirement.is_none_or(|at| since(at) >= turn)
+            && state.last_retirement.is_none_or(|at| since(at) >= retirement_interval)
         {
             state.last_retirement = Some(now);
             return;

@@ -70,13 +70,13 @@ pub enum SetupError {
     },
     /// A newer version of the hub migrated the database.
     #[error(
-        "the database was migrated by a newer version: it has migration {found}, this version knows up to {known}"
+        "the database was migrated by a newer version: it has migration {found}, this version knows up to {latest}"
     )]
     SchemaTooNew {
         /// The unknown migration.
         found: i64,
         /// The last known migration.
-        known: i64,
+        latest: i64,
     },
     /// A known migration was applied in a different form, or not completely.
     #[error("the database's tables are not those of this version: {0}")]
@@ -102,7 +102,7 @@ impl SetupError {
 
 /// The state of a database that is ready for use.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Prepared {
+pub struct PreparedDatabase {
     /// Identifies the database.
     pub id: u128,
     /// The server's version, for display.
@@ -137,12 +137,12 @@ pub(super) fn parse(url: &SecretString) -> Result<PgConnectOptions, SetupError> 
 ///
 /// # Errors
 /// See [`SetupError`]. Unless the error [is final](SetupError::is_permanent), the call may be repeated.
-pub async fn prepare(url: &SecretString, deadline: Instant) -> Result<Prepared, SetupError> {
+pub async fn prepare(url: &SecretString, deadline: Instant) -> Result<PreparedDatabase, SetupError> {
     let work = async |mut connection: PgConnection| {
         let prepared = prepare_connection(&mut connection).await?;
         check_no_unfinished_copy(&mut connection).await?;
         let copy = copy_origin(&mut connection).await?;
-        Ok(Prepared { copy, ..prepared })
+        Ok(PreparedDatabase { copy, ..prepared })
     };
     with_connection(&parse(url)?, deadline, work).await
 }
@@ -163,7 +163,9 @@ pub(super) async fn with_connection<T>(
 }
 
 /// Does what [`prepare`] does, on an existing connection.
-pub(super) async fn prepare_connection(connection: &mut PgConnection) -> Result<Prepared, SetupError> {
+pub(super) async fn prepare_connection(
+    connection: &mut PgConnection,
+) -> Result<PreparedDatabase, SetupError> {
     let number: String = sqlx::query_scalar("SELECT current_setting('server_version_num')")
         .fetch_one(&mut *connection)
         .await
@@ -210,7 +212,7 @@ pub(super) async fn prepare_connection(connection: &mut PgConnection) -> Result<
     if outdated {
         tracing::warn!(%server, "PostgreSQL 15 or newer is recommended");
     }
-    Ok(Prepared { id: id.as_u128(), server, outdated, applied_migrations: applied, copy: None })
+    Ok(PreparedDatabase { id: id.as_u128(), server, outdated, applied_migrations: applied, copy: None })
 }
 
 /// Refuses a database that cannot store every character.
@@ -258,8 +260,8 @@ async fn copy_origin(connection: &mut PgConnection) -> Result<Option<Origin>, Se
 async fn migrate(connection: &mut PgConnection) -> Result<usize, SetupError> {
     let missing = pending_migrations(connection).await?;
     if missing > 0 {
-        let known = latest_migration();
-        MIGRATIONS.run_direct(None, connection, false).await.map_err(|error| migrate_error(error, known))?;
+        let latest = latest_migration();
+        MIGRATIONS.run_direct(None, connection, false).await.map_err(|error| migrate_error(error, latest))?;
     }
     Ok(missing)
 }
@@ -272,7 +274,7 @@ fn latest_migration() -> i64 {
 pub(super) async fn pending_migrations(connection: &mut PgConnection) -> Result<usize, SetupError> {
     let before = applied_migrations(connection).await?;
     if let Some(found) = before.iter().copied().find(|version| !MIGRATIONS.version_exists(*version)) {
-        return Err(SetupError::SchemaTooNew { found, known: latest_migration() });
+        return Err(SetupError::SchemaTooNew { found, latest: latest_migration() });
     }
     Ok(MIGRATIONS.iter().filter(|migration| !before.contains(&migration.version)).count())
 }
@@ -311,9 +313,9 @@ pub(super) fn setup_error(error: sqlx::Error) -> SetupError {
     }
 }
 
-fn migrate_error(error: MigrateError, known: i64) -> SetupError {
+fn migrate_error(error: MigrateError, latest: i64) -> SetupError {
     match error {
-        MigrateError::VersionMissing(found) => SetupError::SchemaTooNew { found, known },
+        MigrateError::VersionMissing(found) => SetupError::SchemaTooNew { found, latest },
         MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => setup_error(error),
         other @ (MigrateError::VersionMismatch(_) | MigrateError::Dirty(_)) => {
             SetupError::MigrationMismatch(other.to_string())

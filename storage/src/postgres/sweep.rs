@@ -58,10 +58,10 @@ impl PartitionDropTimer {
 
 /// How far the searches for old messages have come.
 #[derive(Default)]
-pub(super) struct PruneCursor(Mutex<Progress>);
+pub(super) struct PruneCursor(Mutex<SweepProgress>);
 
 #[derive(Default)]
-struct Progress {
+struct SweepProgress {
     /// The next search begins after this message.
     after: Uuid,
     /// When the last search through all old messages reached its end; `None` while one is under way.
@@ -76,7 +76,7 @@ impl PruneCursor {
     fn next(&self, now: Timestamp) -> Uuid {
         let mut progress = self.0.lock();
         if progress.last_full_scan.is_some_and(|at| at > now || now.since(at) >= FULL_SCAN_INTERVAL) {
-            *progress = Progress::default();
+            *progress = SweepProgress::default();
         }
         progress.after
     }

@@ -117,33 +117,36 @@ fn projection_error(error: impl Into<StoreError>) -> ProjectionError {
 }
 
 /// The insert statement, without the revision and generation, which are bound last.
-fn insert(copies: &[Arc<Transaction>]) -> Query<'_, Postgres, PgArguments> {
-    let texts = |of: fn(&Transaction) -> String| copies.iter().map(|copy| of(copy)).collect::<Vec<String>>();
+fn insert(transactions: &[Arc<Transaction>]) -> Query<'_, Postgres, PgArguments> {
+    let texts = |of: fn(&Transaction) -> String| {
+        transactions.iter().map(|record| of(record)).collect::<Vec<String>>()
+    };
     let words = |of: fn(&Decision) -> &'static str| {
-        copies.iter().map(|copy| copy.decision().map(of)).collect::<Vec<Option<&'static str>>>()
+        transactions.iter().map(|record| record.decision().map(of)).collect::<Vec<Option<&'static str>>>()
     };
     let times = |of: fn(&Transaction) -> Option<Timestamp>| {
-        copies.iter().map(|copy| of(copy).map(Timestamp::as_millis)).collect::<Vec<Option<i64>>>()
+        transactions.iter().map(|record| of(record).map(Timestamp::as_millis)).collect::<Vec<Option<i64>>>()
     };
     let numbers = |of: fn(&Transaction) -> Option<u64>| {
-        copies.iter().map(|copy| of(copy).map(u64::cast_signed)).collect::<Vec<Option<i64>>>()
+        transactions.iter().map(|record| of(record).map(u64::cast_signed)).collect::<Vec<Option<i64>>>()
     };
-    let metadata: Vec<&str> = copies.iter().map(|copy| copy.metadata.as_deref().unwrap_or("{}")).collect();
+    let metadata: Vec<&str> =
+        transactions.iter().map(|record| record.metadata.as_deref().unwrap_or("{}")).collect();
     let odd: Vec<bool> = metadata.iter().map(|text| text::may_be_invalid_jsonb(text)).collect();
     sqlx::query(UPSERT)
-        .bind(copies.iter().map(|copy| copy.id.0).collect::<Vec<Uuid>>())
-        .bind(copies.iter().map(|copy| copy.status().as_str()).collect::<Vec<_>>())
-        .bind(texts(|copy| copy.branches.iter().map(participant).collect::<Value>().to_string()))
-        .bind(texts(|copy| json!(copy.messages).to_string()))
+        .bind(transactions.iter().map(|record| record.id.0).collect::<Vec<Uuid>>())
+        .bind(transactions.iter().map(|record| record.status().as_str()).collect::<Vec<_>>())
+        .bind(texts(|record| record.branches.iter().map(participant).collect::<Value>().to_string()))
+        .bind(texts(|record| json!(record.messages).to_string()))
         .bind(words(|decision| decision.outcome.as_str()))
         .bind(words(|decision| decision.reason.as_str()))
-        .bind(times(|copy| Some(copy.created_at)))
+        .bind(times(|record| Some(record.created_at)))
         .bind(times(Transaction::expires_at))
-        .bind(times(|copy| copy.decision().map(|decision| decision.at)))
+        .bind(times(|record| record.decision().map(|decision| decision.at)))
         .bind(times(Transaction::ended_at))
-        .bind(numbers(|copy| Some(copy.version)))
-        .bind(numbers(|copy| Some(copy.epoch)))
-        .bind(numbers(|copy| copy.decision().map(|decision| decision.index)))
+        .bind(numbers(|record| Some(record.version)))
+        .bind(numbers(|record| Some(record.epoch)))
+        .bind(numbers(|record| record.decision().map(|decision| decision.index)))
         .bind(metadata)
         .bind(odd)
 }
@@ -152,12 +155,12 @@ fn insert(copies: &[Arc<Transaction>]) -> Query<'_, Postgres, PgArguments> {
 impl Port for PgTransactionProjection {
     async fn write(
         &self,
-        copies: Vec<Arc<Transaction>>,
+        transactions: Vec<Arc<Transaction>>,
         revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError> {
-        let Some(last) = copies.last() else { return Ok(()) };
-        let query = insert(&copies).bind(revision.cast_signed()).bind(self.generation);
+        let Some(last) = transactions.last() else { return Ok(()) };
+        let query = insert(&transactions).bind(revision.cast_signed()).bind(self.generation);
         self.pool.write("copying transactions", deadline, query).await.map_err(projection_error)?;
         *self.sentinel.lock() = Some((last.id.0, revision.cast_signed()));
         Ok(())

@@ -23,7 +23,7 @@ struct ConsumerChannel {
     channel: Channel,
     shared: bool,
     /// Number of its unacknowledged envelopes.
-    open: u32,
+    unacked_count: u32,
     active: bool,
 }
 
@@ -32,20 +32,20 @@ struct Unacked {
     consumer_id: u64,
     /// Its delivery tag on its channel.
     delivery_tag: u64,
-    /// Messages in it, and how many of them are still needed.
+    /// Messages in it, and how many of them are not acknowledged yet.
     total: u32,
     remaining: u32,
 }
 
-/// See the module.
+/// The consumers of one connection, and their unacknowledged envelopes.
 pub(super) struct ConsumerChannels {
     epoch: u64,
     /// The channel shared by consumers for which the broker allows no channel of their own.
     shared_channel: Arc<Mutex<Channel>>,
     consumers: HashMap<u64, ConsumerChannel>,
-    open: HashMap<u64, Unacked>,
+    unacked: HashMap<u64, Unacked>,
     last_id: u64,
-    acking: FuturesUnordered<BoxFuture<'static, lapin::Result<u32>>>,
+    pending_acks: FuturesUnordered<BoxFuture<'static, lapin::Result<u32>>>,
 }
 
 /// A new consumer.
@@ -62,7 +62,7 @@ pub(super) struct ConsumerEvent {
     pub(super) delivery: Option<lapin::Result<Delivery>>,
 }
 
-/// Everything needed to end a consumer.
+/// Everything needed to cancel a consumer.
 pub(super) struct CancelHandle {
     channel: Channel,
     consumer_tag: String,
@@ -103,8 +103,8 @@ async fn start_consumer(
     prefetch: u16,
 ) -> Result<Consumer, Error> {
     // This applies to consumers created after it on the channel.
-    let set = channel.basic_qos(prefetch, BasicQosOptions::default()).await;
-    set.map_err(|source| Error::with_queue("read from", queue, source))?;
+    let qos = channel.basic_qos(prefetch, BasicQosOptions::default()).await;
+    qos.map_err(|source| Error::with_queue("read from", queue, source))?;
     let tag = consumer_tag(consumer_id).into();
     let options = BasicConsumeOptions::default();
     let started = channel.basic_consume(queue.into(), tag, options, FieldTable::default()).await;
@@ -118,9 +118,9 @@ impl ConsumerChannels {
             epoch,
             shared_channel: Arc::new(Mutex::new(channel(connection).await?)),
             consumers: HashMap::new(),
-            open: HashMap::new(),
+            unacked: HashMap::new(),
             last_id: 0,
-            acking: FuturesUnordered::new(),
+            pending_acks: FuturesUnordered::new(),
         })
     }
 
@@ -142,22 +142,23 @@ impl ConsumerChannels {
         started: StartedConsumer,
     ) -> impl Stream<Item = ConsumerEvent> + Send + 'static {
         let StartedConsumer { channel, shared, consumer } = started;
-        self.consumers.insert(consumer_id, ConsumerChannel { channel, shared, open: 0, active: true });
+        self.consumers
+            .insert(consumer_id, ConsumerChannel { channel, shared, unacked_count: 0, active: true });
         let deliveries = consumer.map(Some).chain(futures::stream::iter([None]));
         deliveries.map(move |delivery| ConsumerEvent { target: target.clone(), consumer_id, delivery })
     }
 
-    /// Everything needed to end this consumer, if it exists.
+    /// Everything needed to cancel this consumer, if it is active.
     pub(super) fn cancel_handle(&self, consumer_id: u64) -> Option<CancelHandle> {
-        let consuming = self.consumers.get(&consumer_id).filter(|consumer_id| consumer_id.active)?;
-        Some(CancelHandle { channel: consuming.channel.clone(), consumer_tag: consumer_tag(consumer_id) })
+        let consumer = self.consumers.get(&consumer_id).filter(|consumer| consumer.active)?;
+        Some(CancelHandle { channel: consumer.channel.clone(), consumer_tag: consumer_tag(consumer_id) })
     }
 
     /// Records that a consumer has ended. Its channel stays open until all its envelopes are acknowledged.
     pub(super) fn on_cancelled(&mut self, consumer_id: u64) {
         if let Some(ended) = self.consumers.get_mut(&consumer_id) {
             ended.active = false;
-            if ended.open == 0 {
+            if ended.unacked_count == 0 {
                 self.consumers.remove(&consumer_id);
             }
         }
@@ -166,16 +167,16 @@ impl ConsumerChannels {
     /// Records that the channel of a consumer has failed. It takes no more acknowledgements, and the broker delivers its
     /// envelopes again. Returns whether other consumers shared the channel.
     pub(super) fn on_channel_failed(&mut self, consumer_id: u64) -> bool {
-        self.consumers.remove(&consumer_id).is_some_and(|consumer_id| consumer_id.shared)
+        self.consumers.remove(&consumer_id).is_some_and(|consumer| consumer.shared)
     }
 
     /// Records the arrival of an envelope with this many messages.
     pub(super) fn track_delivery(&mut self, consumer_id: u64, delivery_tag: u64, count: u32) -> AckTag {
         let number = self.next_id();
-        if let Some(consumer_id) = self.consumers.get_mut(&consumer_id) {
-            consumer_id.open += 1;
+        if let Some(consumer) = self.consumers.get_mut(&consumer_id) {
+            consumer.unacked_count += 1;
         }
-        self.open.insert(number, Unacked { consumer_id, delivery_tag, total: count, remaining: count });
+        self.unacked.insert(number, Unacked { consumer_id, delivery_tag, total: count, remaining: count });
         AckTag { epoch: self.epoch, number }
     }
 
@@ -184,29 +185,28 @@ impl ConsumerChannels {
         if tag.epoch != self.epoch {
             return;
         }
-        let Some(unacked) = self.open.get_mut(&tag.number) else { return };
+        let Some(unacked) = self.unacked.get_mut(&tag.number) else { return };
         unacked.remaining = unacked.remaining.saturating_sub(1);
         if unacked.remaining > 0 {
             return;
         }
-        let Some(Unacked { consumer_id: number, delivery_tag, total, .. }) = self.open.remove(&tag.number)
-        else {
+        let Some(Unacked { consumer_id, delivery_tag, total, .. }) = self.unacked.remove(&tag.number) else {
             return;
         };
-        let Some(consumer_id) = self.consumers.get_mut(&number) else { return };
-        consumer_id.open -= 1;
-        let channel = consumer_id.channel.clone();
-        if consumer_id.open == 0 && !consumer_id.active {
-            self.consumers.remove(&number);
+        let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return };
+        consumer.unacked_count -= 1;
+        let channel = consumer.channel.clone();
+        if consumer.unacked_count == 0 && !consumer.active {
+            self.consumers.remove(&consumer_id);
         }
         let ack =
             async move { channel.basic_ack(delivery_tag, BasicAckOptions::default()).await.map(|()| total) };
-        self.acking.push(ack.boxed());
+        self.pending_acks.push(ack.boxed());
     }
 
     /// Waits until the acknowledgement of an envelope was sent; returns its number of messages.
     pub(super) async fn next_acknowledged(&mut self) -> u32 {
-        match self.acking.next().await {
+        match self.pending_acks.next().await {
             Some(Ok(count)) => count,
             Some(Err(error)) => {
                 tracing::debug!(%error, "a letter could not be acknowledged; it will be delivered again");

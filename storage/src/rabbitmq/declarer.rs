@@ -12,7 +12,7 @@ use super::error::Error;
 use super::options::Options;
 use super::queue_name::QueueKind;
 
-/// The contents of a queue when it was declared.
+/// The depth of a queue when it was declared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueDepth {
     /// Messages ready to be consumed.
@@ -36,7 +36,7 @@ fn arguments(options: &Options, kind: QueueKind) -> FieldTable {
     arguments
 }
 
-/// Declares queues over one connection. Declaring an existing queue returns its contents.
+/// Declares queues over one connection. Declaring an existing queue returns its depth.
 pub(super) struct Declarer {
     connection: Arc<Connection>,
     channel: Option<Channel>,
@@ -47,7 +47,7 @@ impl Declarer {
         Self { connection, channel: None }
     }
 
-    /// Creates the queue if it does not exist; returns its contents.
+    /// Creates the queue if it does not exist; returns its depth.
     ///
     /// # Errors
     /// [`Error::Arguments`] if it exists with different arguments.
@@ -58,10 +58,10 @@ impl Declarer {
         service: &ServiceName,
     ) -> Result<QueueDepth, Error> {
         let declare = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
-        self.call(options, kind, service, "declare", declare).await
+        self.queue_declare(options, kind, service, "declare", declare).await
     }
 
-    /// The contents of the queue; `None` if it does not exist.
+    /// The depth of the queue; `None` if it does not exist.
     pub(super) async fn declare_passive(
         &mut self,
         options: &Options,
@@ -69,35 +69,35 @@ impl Declarer {
         service: &ServiceName,
     ) -> Result<Option<QueueDepth>, Error> {
         let passive = QueueDeclareOptions { passive: true, durable: true, ..QueueDeclareOptions::default() };
-        match self.call(options, kind, service, "look at", passive).await {
+        match self.queue_declare(options, kind, service, "look at", passive).await {
             Ok(depth) => Ok(Some(depth)),
             Err(error) if error.is_missing_queue() => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    async fn call(
+    async fn queue_declare(
         &mut self,
         options: &Options,
         kind: QueueKind,
         service: &ServiceName,
-        during: &'static str,
-        how: QueueDeclareOptions,
+        operation: &'static str,
+        declare_options: QueueDeclareOptions,
     ) -> Result<QueueDepth, Error> {
         let channel = match self.channel.take() {
             Some(channel) => channel,
             None => channel(&self.connection).await?,
         };
         let queue = options.prefix.queue_name(kind, service);
-        let call = channel.queue_declare(queue.as_str().into(), how, arguments(options, kind));
+        let call = channel.queue_declare(queue.as_str().into(), declare_options, arguments(options, kind));
         match tokio::time::timeout(CALL_TIMEOUT, call).await {
-            Ok(Ok(found)) => {
+            Ok(Ok(declared)) => {
                 // Keep the channel only now, because an error would have closed it.
                 self.channel = Some(channel);
-                Ok(QueueDepth { messages: found.message_count(), consumers: found.consumer_count() })
+                Ok(QueueDepth { messages: declared.message_count(), consumers: declared.consumer_count() })
             }
-            Ok(Err(source)) => Err(Error::with_queue(during, &queue, source)),
-            Err(_) => Err(Error::Timeout(during)),
+            Ok(Err(source)) => Err(Error::with_queue(operation, &queue, source)),
+            Err(_) => Err(Error::Timeout(operation)),
         }
     }
 }

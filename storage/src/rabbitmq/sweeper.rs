@@ -51,7 +51,7 @@ pub(super) struct EmptyReports(HashMap<ServiceName, (Instant, Instant)>);
 
 impl EmptyReports {
     /// Whether the reported depth can be trusted.
-    fn is_certain(&mut self, target: &ServiceName, depth: QueueDepth, now: Instant) -> bool {
+    fn is_reliable(&mut self, target: &ServiceName, depth: QueueDepth, now: Instant) -> bool {
         if depth != QueueDepth::default() {
             self.0.remove(target);
             return true;
@@ -157,7 +157,7 @@ impl Sweeper {
     ) -> Result<Option<QueueDepth>, Error> {
         let shared = &self.shared;
         let found = ignore_queue_error(topology.depth(QueueKind::Work, target).await)?;
-        let found = found.filter(|depth| self.empty.is_certain(target, *depth, shared.now()));
+        let found = found.filter(|depth| self.empty.is_reliable(target, *depth, shared.now()));
         if let Some(depth) = found {
             shared.flow_control.set_depth(target, depth.messages);
             if self.registered.contains(target) {
@@ -289,7 +289,7 @@ mod tests {
         let target: ServiceName = "a".parse().unwrap();
         let mut says = |messages, consumers, after: u64| {
             let depth = QueueDepth { messages, consumers };
-            empty.is_certain(&target, depth, start + Duration::from_millis(after))
+            empty.is_reliable(&target, depth, start + Duration::from_millis(after))
         };
         assert!(!says(0, 0, 0), "its leader may just not have answered");
         assert!(!says(0, 0, 500));

@@ -24,15 +24,15 @@ const UNAVAILABLE_RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// A queue.
 type QueueKey = (QueueKind, ServiceName);
 
-type Check = BoxFuture<'static, Result<(), Error>>;
+type TopologyCheck = BoxFuture<'static, Result<(), Error>>;
 
 /// A check in progress. All callers share the result.
-type SharedCheck = futures::future::Shared<Check>;
+type SharedCheck = futures::future::Shared<TopologyCheck>;
 
 /// What is known about a queue.
 enum QueueState {
     /// It is being checked. The check ends with its last caller, because one that nobody polls would keep the declarer locked.
-    Checking(WeakShared<Check>),
+    Checking(WeakShared<TopologyCheck>),
     Usable,
     /// It cannot be used until an operator changes something; with the time of the check.
     Unusable(Instant, Error),
@@ -116,7 +116,7 @@ impl Topology {
     /// Records the result of a check, once for all callers that waited for it, and not if another check has begun.
     fn record_check(&self, key: QueueKey, check: &SharedCheck, found: &Result<(), Error>) {
         let mut states = self.states.lock();
-        let is_it = |one: &WeakShared<Check>| one.upgrade().is_some_and(|one| one.ptr_eq(check));
+        let is_it = |one: &WeakShared<TopologyCheck>| one.upgrade().is_some_and(|one| one.ptr_eq(check));
         if !matches!(states.get(&key), Some(QueueState::Checking(current)) if is_it(current)) {
             return;
         }

@@ -19,10 +19,10 @@ use super::error::ClientError;
 use super::service::Handle;
 use crate::projection_json::{record, transition};
 
-/// Maximum entries in one script, because requests that need the same server must not wait for it.
+/// Maximum entries in one script, because Redis serves no other request while a script runs.
 const MAX_BATCH_SIZE: usize = 100;
 /// The script that writes them.
-const SCRIPT: &str = include_str!("copies.lua");
+const SCRIPT: &str = include_str!("projection.lua");
 
 /// The projection below the key prefix of one cluster.
 pub struct RedisBreakerProjection {
@@ -33,9 +33,9 @@ pub struct RedisBreakerProjection {
     channel: String,
 }
 
-/// The script's answer to `look`.
+/// The script's reply to `inspect`.
 struct ProjectionState {
-    /// Generation and revision of the last state that was copied completely.
+    /// Generation and revision of the last state that was projected completely.
     watermark: Option<(u64, u64)>,
     /// Number of entries.
     count: usize,
@@ -69,9 +69,9 @@ impl RedisBreakerProjection {
         &self.channel
     }
 
-    async fn run(
+    async fn run_script(
         &self,
-        what: &str,
+        operation: &str,
         revision: u64,
         arguments: &[String],
         deadline: Instant,
@@ -79,7 +79,7 @@ impl RedisBreakerProjection {
         let command = |mut connection| {
             let mut invocation = self.script.prepare_invoke();
             invocation.key(&self.hash).key(&self.watermark_key);
-            invocation.arg(what).arg(self.redis.generation()).arg(revision).arg(arguments);
+            invocation.arg(operation).arg(self.redis.generation()).arg(revision).arg(arguments);
             async move { invocation.invoke_async(&mut connection).await }
         };
         self.redis.execute(deadline, command).await.map_err(|error| projection_error(&error))
@@ -91,12 +91,12 @@ impl RedisBreakerProjection {
         revision: u64,
         deadline: Instant,
     ) -> Result<ProjectionState, ProjectionError> {
-        let numbers = self.run("look", revision, services, deadline).await?;
+        let numbers = self.run_script("inspect", revision, services, deadline).await?;
         let number = |number: i64| u64::try_from(number).ok();
         match &*numbers {
-            [generation, marked, count, announced @ ..] if announced.len() == services.len() => {
+            [generation, watermark_revision, count, announced @ ..] if announced.len() == services.len() => {
                 Ok(ProjectionState {
-                    watermark: number(*generation).zip(number(*marked)),
+                    watermark: number(*generation).zip(number(*watermark_revision)),
                     count: usize::try_from(*count).unwrap_or(0),
                     announced: announced.iter().map(|epoch| number(*epoch)).collect(),
                 })
@@ -115,20 +115,20 @@ impl RedisBreakerProjection {
     }
 
     /// The script's arguments for one entry: its value, and the transitions that were not announced yet.
-    fn script_args(&self, copy: &BreakerSnapshot, announced: Option<u64>, revision: u64) -> Vec<String> {
-        let mut value = record(copy);
+    fn script_args(&self, snapshot: &BreakerSnapshot, announced: Option<u64>, revision: u64) -> Vec<String> {
+        let mut value = record(snapshot);
         value.insert("generation".to_owned(), self.redis.generation().into());
         value.insert("revision".to_owned(), revision.into());
-        let mut args = vec![copy.service.to_string(), Value::Object(value).to_string()];
-        let transitions = &copy.record.transitions;
+        let mut args = vec![snapshot.service.to_string(), Value::Object(value).to_string()];
+        let transitions = &snapshot.record.transitions;
         let new: Vec<_> = transitions
             .iter()
-            .filter(|moved| announced.is_some_and(|announced| moved.epoch > announced))
+            .filter(|change| announced.is_some_and(|announced| change.epoch > announced))
             .collect();
         args.push(new.len().to_string());
-        for moved in new {
-            let message = Value::Object(transition(&copy.service, moved));
-            args.extend([moved.epoch.to_string(), message.to_string()]);
+        for change in new {
+            let message = Value::Object(transition(&snapshot.service, change));
+            args.extend([change.epoch.to_string(), message.to_string()]);
         }
         args
     }
@@ -144,11 +144,13 @@ pub(super) async fn check_permissions(
     let watermark = format!("{hash}:mark");
     let channel = format!("{hash}:changes");
     let script = Script::new(SCRIPT);
-    // A transition is announced if it came after the last state that was copied completely.
+    // A transition is announced if it came after the watermark.
     let write = [&channel, "trial", "{}", "1", "3", "{}"];
-    for (what, revision, args) in [("finish", 1, &[][..]), ("write", 2, &write), ("finish", 2, &["trial"])] {
+    for (operation, revision, args) in
+        [("finish", 1, &[][..]), ("write", 2, &write), ("finish", 2, &["trial"])]
+    {
         let mut invocation = script.key(&hash);
-        invocation.key(&watermark).arg(what).arg(0).arg(revision).arg(args);
+        invocation.key(&watermark).arg(operation).arg(0).arg(revision).arg(args);
         let _: () = invocation.invoke_async(connection).await?;
     }
     let _: () = redis::cmd("HKEYS").arg(&hash).query_async(connection).await?;
@@ -168,18 +170,18 @@ fn projection_error(error: &ClientError) -> ProjectionError {
 impl BreakerProjection for RedisBreakerProjection {
     async fn write(
         &self,
-        copies: Vec<BreakerSnapshot>,
+        snapshots: Vec<BreakerSnapshot>,
         revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError> {
-        for chunk in copies.chunks(MAX_BATCH_SIZE) {
-            let services: Vec<String> = chunk.iter().map(|copy| copy.service.to_string()).collect();
+        for chunk in snapshots.chunks(MAX_BATCH_SIZE) {
+            let services: Vec<String> = chunk.iter().map(|snapshot| snapshot.service.to_string()).collect();
             let state = self.inspect(&services, revision, deadline).await?;
             let mut args = vec![self.channel.clone()];
-            for (copy, announced) in chunk.iter().zip(state.announced) {
-                args.extend(self.script_args(copy, announced, revision));
+            for (snapshot, announced) in chunk.iter().zip(state.announced) {
+                args.extend(self.script_args(snapshot, announced, revision));
             }
-            self.run("write", revision, &args, deadline).await?;
+            self.run_script("write", revision, &args, deadline).await?;
         }
         Ok(())
     }
@@ -190,20 +192,20 @@ impl BreakerProjection for RedisBreakerProjection {
         revision: u64,
         deadline: Instant,
     ) -> Result<(), ProjectionError> {
-        let mut gone = Vec::new();
+        let mut stale = Vec::new();
         if let Some(kept) = kept {
             // This also removes a key that is not a hash.
             self.inspect(&[], revision, deadline).await?;
             let kept: HashSet<&str> = kept.iter().map(ServiceName::as_str).collect();
-            gone = self.services(deadline).await?;
-            gone.retain(|service| !kept.contains(service.as_str()));
+            stale = self.services(deadline).await?;
+            stale.retain(|service| !kept.contains(service.as_str()));
         }
-        let mut chunks = gone.chunks(MAX_BATCH_SIZE);
+        let mut chunks = stale.chunks(MAX_BATCH_SIZE);
         let last = chunks.next_back().unwrap_or_default();
         for chunk in chunks {
-            self.run("finish", revision, chunk, deadline).await?;
+            self.run_script("finish", revision, chunk, deadline).await?;
         }
-        self.run("finish", revision, last, deadline).await.map(drop)
+        self.run_script("finish", revision, last, deadline).await.map(drop)
     }
 
     async fn is_intact(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hub_core::id::MessageId;
 use hub_core::limit::{
-    DemandResult, Key, LimitDecision, LimitOutcome, LimitRequest, MAX_PERMITS, PermitDemand, Rate,
+    DemandResult, LimitDecision, LimitKey, LimitOutcome, LimitRequest, MAX_PERMITS, PermitDemand, Rate,
 };
 use hub_core::message::Record;
 use redis::aio::ConnectionManager;
@@ -63,7 +63,7 @@ impl CacheClient {
     /// Does what every request does, with a separate key: only this proves that requests can be answered.
     pub(super) async fn health_check(&self, limit: Duration) -> Result<(), ClientError> {
         let rate = Rate::every(Duration::from_micros(1), MAX_PERMITS);
-        let demand = PermitDemand { key: Key::Caller("".into()), rate, permits: 1 };
+        let demand = PermitDemand { key: LimitKey::Caller("".into()), rate, permits: 1 };
         self.run_limit_script(&LimitRequest { caller: Some(demand), ..LimitRequest::default() }, limit)
             .await
             .map(|_| ())
@@ -175,11 +175,11 @@ fn redirect_address<T>(done: &RedisResult<T>, why: ServerErrorKind) -> Option<&s
 }
 
 /// The key under which a rate is counted.
-fn rate_key(namespace: &str, key: &Key) -> String {
+fn rate_key(namespace: &str, key: &LimitKey) -> String {
     match key {
-        Key::Caller(subject) => format!("{namespace}:rate:caller:{subject}"),
-        Key::Target(name) => format!("{namespace}:rate:target:{name}"),
-        Key::Delivery(name) => format!("{namespace}:rate:delivery:{name}"),
+        LimitKey::Caller(subject) => format!("{namespace}:rate:caller:{subject}"),
+        LimitKey::Target(name) => format!("{namespace}:rate:target:{name}"),
+        LimitKey::Delivery(name) => format!("{namespace}:rate:delivery:{name}"),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hub_core::id::MessageId;
-use hub_core::limit::{Key, LimitRequest, PermitDemand, Rate};
+use hub_core::limit::{LimitKey, LimitRequest, PermitDemand, Rate};
 use hub_test_servers::{Kind, Server};
 use uuid::Uuid;
 
@@ -39,7 +39,7 @@ async fn keys_are_found_while_they_are_moved() {
     options.timeout = TIMEOUT;
     let client = CacheClient::new(&options).unwrap();
     let caller = PermitDemand {
-        key: Key::Caller("a".into()),
+        key: LimitKey::Caller("a".into()),
         rate: Rate::every(Duration::from_secs(24 * 3600), 4),
         permits: 1,
     };

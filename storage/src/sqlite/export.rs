@@ -28,7 +28,7 @@ use super::table::idempotency::{self, KeyRow};
 use super::table::messages::{self, read_message, readable_id};
 use super::table::{self, archive, attempts, held};
 use crate::copy::{
-    ArchivedRow, Batch, CopyProgress, CumulativeTotals, DeliveryState, StoredKey, StoredMessage, Totals,
+    ArchivedRow, Batch, CopyProgress, CumulativeTotals, DeliveryState, SourceTotals, StoredKey, StoredMessage,
 };
 
 /// Maximum number of messages, and approximate maximum of bytes, in one batch. A batch always has room for one
@@ -100,7 +100,7 @@ pub struct Export {
     connection: SqliteConnection,
     mark: AppliedMark,
     clock: Timestamp,
-    totals: Totals,
+    totals: SourceTotals,
     damaged: DamagedMessages,
 }
 
@@ -115,7 +115,7 @@ impl Export {
         let (mark, machine) = table::machine::read_mark(&mut connection).await?;
         let during = "counting messages";
         let row = sqlx::query(TOTALS).fetch_one(&mut connection).await.map_err(DbError::sql(during))?;
-        let totals = Totals {
+        let totals = SourceTotals {
             messages: column::unsigned(&row, "messages")?,
             open: column::unsigned(&row, "open")?,
             dead_letters: column::unsigned(&row, "dead_letters")?,
@@ -138,7 +138,7 @@ impl Export {
 
     /// The size of the database.
     #[must_use]
-    pub const fn totals(&self) -> Totals {
+    pub const fn totals(&self) -> SourceTotals {
         self.totals
     }
 
@@ -161,12 +161,12 @@ impl Export {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn intact_totals(&mut self, progress: CopyProgress) -> Result<Totals, DbError> {
-        let Totals { messages, open, dead_letters, keys } = self.totals;
+    pub async fn intact_totals(&mut self, progress: CopyProgress) -> Result<SourceTotals, DbError> {
+        let SourceTotals { messages, open, dead_letters, keys } = self.totals;
         if (progress.messages, progress.open, progress.dead_letters) == (messages, open, dead_letters) {
             return Ok(self.totals);
         }
-        let mut intact = Totals { keys, ..Totals::default() };
+        let mut intact = SourceTotals { keys, ..SourceTotals::default() };
         let mut batch = self.messages(0).await?;
         while let Some(last) = batch.messages.last() {
             let after = last.seq;

@@ -223,7 +223,7 @@ async fn a_claim_ends_only_so_many_that_are_past_their_end() {
         let command = Command::Claim(ClaimDue {
             owner: NodeId(1),
             term: 1,
-            wants: vec![want],
+            free_slots: vec![want],
             aging_interval: Duration::ZERO,
         });
         let commands = vec![Submitted { request: RequestId(Uuid::from_u128(9)), command }];

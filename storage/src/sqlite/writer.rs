@@ -53,7 +53,7 @@ const NEXT_EXPIRY: &str = "SELECT min(d.lease_end) FROM deliveries d INDEXED BY 
 #[derive(Clone)]
 pub(super) struct Writer {
     state: Arc<Mutex<State>>,
-    progress: Arc<Progress>,
+    progress: Arc<BatchCounters>,
     /// Writes and commits run as tasks, because a reader that gives up must not leave one half done.
     steps: TaskTracker,
 }
@@ -69,7 +69,7 @@ enum Step {
 
 /// Counts the batches of entries.
 #[derive(Default)]
-struct Progress {
+struct BatchCounters {
     applied: AtomicU64,
     /// Those that are committed, so that readers see them.
     visible: AtomicU64,
@@ -77,7 +77,7 @@ struct Progress {
     shrunk: AtomicU64,
 }
 
-impl Progress {
+impl BatchCounters {
     fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
@@ -103,7 +103,7 @@ pub(super) struct State {
     transaction: Option<OpenTransaction>,
     checkpointer: WalCheckpointer,
     vacuum: Vacuum,
-    progress: Arc<Progress>,
+    progress: Arc<BatchCounters>,
     /// Set during each step. If it stays set, the step has failed or was cancelled, and the state in memory may differ from the
     /// stored one.
     poisoned: bool,
@@ -131,7 +131,7 @@ impl Writer {
         recount(&mut connection, &mut machine).await?;
         let vacuum = Vacuum::new(free_bytes);
         vacuum.measure(&mut connection).await?;
-        let progress = Arc::<Progress>::default();
+        let progress = Arc::<BatchCounters>::default();
         let state = State {
             connection,
             mark,

@@ -21,26 +21,26 @@ fn record(harness: &Harness, number: u64, actor: &str, action: &str, target: &st
 type Matcher = fn(usize) -> bool;
 
 impl Harness {
-    async fn write(&self, records: &[Record]) -> CaseResult {
+    async fn write_audit(&self, records: &[Record]) -> CaseResult {
         Ok(self.audit.write(records.to_vec(), self.deadline()).await?)
     }
 
-    async fn audits(&self, filter: &Filter, after: Option<Uuid>, limit: u32) -> Result<Page, Failure> {
+    async fn audit_page(&self, filter: &Filter, after: Option<Uuid>, limit: u32) -> Result<Page, Failure> {
         Ok(self.audit.page(filter, after, limit).await?)
     }
 }
 
 pub(super) async fn writes_each_record_once(harness: &Harness) -> CaseResult {
-    harness.write(&[]).await?;
-    ensure_eq!(harness.audits(&Filter::default(), None, 10).await?, Page::default(), "nothing");
+    harness.write_audit(&[]).await?;
+    ensure_eq!(harness.audit_page(&Filter::default(), None, 10).await?, Page::default(), "nothing");
     let one = record(harness, 1, "a", "x.y", "s");
     let two = record(harness, 2, "b", "x.y", "t");
-    harness.write(&[one.clone(), two.clone()]).await?;
+    harness.write_audit(&[one.clone(), two.clone()]).await?;
     // The same records again, with others, and with a different text under the same id: the first version stays.
     let changed = Record { reason: Some("another".into()), ..one.clone() };
     let three = record(harness, 3, "c", "z", "s");
-    harness.write(&[changed, three.clone(), three.clone(), two.clone()]).await?;
-    let all = harness.audits(&Filter::default(), None, 10).await?;
+    harness.write_audit(&[changed, three.clone(), three.clone(), two.clone()]).await?;
+    let all = harness.audit_page(&Filter::default(), None, 10).await?;
     ensure_eq!(all, Page { items: vec![three, two, one], next: None }, "newest first, each once");
     Ok(())
 }
@@ -53,12 +53,12 @@ pub(super) async fn pages_and_filters(harness: &Harness) -> CaseResult {
             record(harness, number, actor, action, &format!("s{}", number % 2))
         })
         .collect();
-    harness.write(&all).await?;
+    harness.write_audit(&all).await?;
     let newest: Vec<Record> = all.iter().rev().cloned().collect();
     let mut found = Vec::new();
     let mut after = None;
     loop {
-        let page = harness.audits(&Filter::default(), after, 3).await?;
+        let page = harness.audit_page(&Filter::default(), after, 3).await?;
         found.extend(page.items);
         after = page.next;
         if after.is_none() {
@@ -79,34 +79,34 @@ pub(super) async fn pages_and_filters(harness: &Harness) -> CaseResult {
         }),
         (Filter { actor: Some("nobody".into()), ..Filter::default() }, |_| false),
     ];
-    for (filter, fits) in filters {
-        let wanted: Vec<Record> = all
+    for (filter, is_match) in filters {
+        let expected: Vec<Record> = all
             .iter()
             .enumerate()
-            .filter(|(number, _)| fits(*number))
+            .filter(|(number, _)| is_match(*number))
             .map(|(_, one)| one.clone())
             .rev()
             .collect();
-        ensure_eq!(harness.audits(&filter, None, 10).await?.items, wanted, "a filter");
+        ensure_eq!(harness.audit_page(&filter, None, 10).await?.items, expected, "a filter");
     }
     Ok(())
 }
 
-pub(super) async fn forgets_what_is_old(harness: &Harness) -> CaseResult {
+pub(super) async fn prunes_old_records(harness: &Harness) -> CaseResult {
     const RETENTION: Duration = Duration::from_secs(3_600);
-    let forget = async |limit| harness.audit.prune(RETENTION, limit, harness.deadline()).await;
-    ensure_eq!(forget(10).await?, false, "nothing to forget");
+    let prune = async |limit| harness.audit.prune(RETENTION, limit, harness.deadline()).await;
+    ensure_eq!(prune(10).await?, false, "nothing to forget");
     let old: Vec<Record> = (0..5).map(|number| record(harness, number, "a", "x.y", "s")).collect();
-    harness.write(&old).await?;
-    ensure_eq!(forget(10).await?, false, "nothing is old");
+    harness.write_audit(&old).await?;
+    ensure_eq!(prune(10).await?, false, "nothing is old");
     harness.advance(RETENTION + Duration::from_secs(60)).await?;
     let new = record(harness, 6, "a", "x.y", "s");
-    harness.write(std::slice::from_ref(&new)).await?;
-    ensure_eq!(forget(2).await?, true, "there are more");
-    let left = harness.audits(&Filter::default(), None, 10).await?.items;
+    harness.write_audit(std::slice::from_ref(&new)).await?;
+    ensure_eq!(prune(2).await?, true, "there are more");
+    let left = harness.audit_page(&Filter::default(), None, 10).await?.items;
     ensure_eq!(left, [new.clone(), old[4].clone(), old[3].clone(), old[2].clone()], "the oldest go first");
-    while forget(2).await? {}
-    let left = harness.audits(&Filter::default(), None, 10).await?.items;
+    while prune(2).await? {}
+    let left = harness.audit_page(&Filter::default(), None, 10).await?.items;
     ensure_eq!(left, [new], "what is not old stays");
     Ok(())
 }

@@ -188,7 +188,7 @@ pub fn cases() -> Vec<Case> {
         list::shows_each_its_own,
         audit::writes_each_record_once,
         audit::pages_and_filters,
-        audit::forgets_what_is_old,
+        audit::prunes_old_records,
         held::travels_when_it_is_released,
         held::never_travels_when_it_is_dropped,
         held::nobody_else_moves_a_held_one,

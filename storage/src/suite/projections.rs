@@ -13,7 +13,7 @@ use hub_core::time::Timestamp;
 
 use super::{CaseResult, Failure, ManualClock, ensure, ensure_eq};
 
-/// A projection as read by another program.
+/// A projected breaker, as read by another program.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProjectedBreaker {
     /// The service's name.
@@ -66,13 +66,13 @@ pub fn cases() -> Vec<Case> {
     }
     list![
         shows_what_was_written,
-        keeps_what_is_newer,
-        mends_what_was_changed,
+        ignores_stale_writes,
+        repairs_corrupted_rows,
         removes_what_is_gone,
-        knows_that_all_is_there,
-        knows_that_all_was_lost,
-        counts_by_generation_first,
-        takes_a_thousand,
+        reports_intact_rows,
+        detects_lost_rows,
+        orders_by_generation_first,
+        writes_a_thousand_rows,
     ]
 }
 
@@ -82,22 +82,22 @@ const EVENT_TIME: i64 = 1_800_000_000_123;
 
 /// A breaker with a single state transition, at its epoch.
 #[must_use]
-pub fn projection(service: ServiceName, epoch: u64, open: bool) -> BreakerSnapshot {
+pub fn breaker_snapshot(service: ServiceName, epoch: u64, open: bool) -> BreakerSnapshot {
     let at = Timestamp::from_millis(EVENT_TIME);
     let phase = if open {
-        Phase::Open { opened_at: at, retry_at: at, asked_until: None }
+        Phase::Open { opened_at: at, retry_at: at, retry_after_until: None }
     } else {
         Record::default().phase
     };
     let mode = if open { Mode::ForcedOpen } else { Mode::Auto };
-    let who = Initiator::Operator { actor: "ops".into(), reason: Some(REASON.into()) };
-    let moved = Transition {
+    let initiator = Initiator::Operator { actor: "ops".into(), reason: Some(REASON.into()) };
+    let transition = Transition {
         at,
         epoch,
         from: State::Closed,
         to: State::Open,
-        why: TransitionReason::ModeSet { mode },
-        who,
+        reason: TransitionReason::ModeSet { mode },
+        initiator,
     };
     let record = Record {
         epoch,
@@ -106,7 +106,7 @@ pub fn projection(service: ServiceName, epoch: u64, open: bool) -> BreakerSnapsh
         reason: open.then(|| REASON.into()),
         failure_count: 7,
         last_failure: Some(at),
-        transitions: [moved].into_iter().collect(),
+        transitions: [transition].into_iter().collect(),
         ..Record::default()
     };
     BreakerSnapshot { service, record: Arc::new(record), config: Config::default() }
@@ -121,10 +121,10 @@ fn deadline() -> std::time::Instant {
 }
 
 impl ProjectionHarness {
-    async fn write(&self, copies: &[(&str, u64, bool)], revision: u64) -> CaseResult {
+    async fn write(&self, rows: &[(&str, u64, bool)], revision: u64) -> CaseResult {
         let mut all = Vec::new();
-        for (service, epoch, open) in copies {
-            all.push(projection(service_name(service)?, *epoch, *open));
+        for (service, epoch, open) in rows {
+            all.push(breaker_snapshot(service_name(service)?, *epoch, *open));
         }
         Ok(self.projections.write(all, revision, deadline()).await?)
     }
@@ -134,12 +134,12 @@ impl ProjectionHarness {
         Ok(self.projections.finish(kept, revision, deadline()).await?)
     }
 
-    async fn intact(&self, count: usize, revision: u64) -> Result<bool, Failure> {
+    async fn is_intact(&self, count: usize, revision: u64) -> Result<bool, Failure> {
         Ok(self.projections.is_intact(count, revision, deadline()).await?)
     }
 
-    async fn assert_projected(&self, copies: &[(&str, u64, bool)], what: &str) -> CaseResult {
-        let wanted: Vec<ProjectedBreaker> = copies
+    async fn assert_projected(&self, rows: &[(&str, u64, bool)], what: &str) -> CaseResult {
+        let expected: Vec<ProjectedBreaker> = rows
             .iter()
             .map(|(service, epoch, open)| ProjectedBreaker {
                 service: (*service).to_owned(),
@@ -149,7 +149,7 @@ impl ProjectionHarness {
                 last_failure: Timestamp::from_millis(EVENT_TIME),
             })
             .collect();
-        ensure_eq!((self.read_all)().await?, wanted, what);
+        ensure_eq!((self.read_all)().await?, expected, what);
         Ok(())
     }
 }
@@ -164,7 +164,7 @@ async fn shows_what_was_written(harness: &ProjectionHarness) -> CaseResult {
     harness.assert_projected(&[("a", 11, false), ("b", 4, false)], "written over").await
 }
 
-async fn keeps_what_is_newer(harness: &ProjectionHarness) -> CaseResult {
+async fn ignores_stale_writes(harness: &ProjectionHarness) -> CaseResult {
     harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
     harness.finish(Some(&["a", "b"]), 10).await?;
     // Writes by a former leader, and repeated writes, change nothing.
@@ -182,13 +182,10 @@ async fn keeps_what_is_newer(harness: &ProjectionHarness) -> CaseResult {
         .await
 }
 
-async fn mends_what_was_changed(harness: &ProjectionHarness) -> CaseResult {
+async fn repairs_corrupted_rows(harness: &ProjectionHarness) -> CaseResult {
     harness.write(&[("a", 3, true), ("b", 4, true)], 10).await?;
     (harness.corrupt)().await?;
-    ensure!(
-        (harness.read_all)().await?.iter().all(|copy| copy.state != "open"),
-        "it was not changed by hand"
-    );
+    ensure!((harness.read_all)().await?.iter().all(|row| row.state != "open"), "it was not changed by hand");
     harness.write(&[("a", 3, true), ("b", 4, true)], 10).await?;
     harness.assert_projected(&[("a", 3, true), ("b", 4, true)], "mended at the same state").await
 }
@@ -203,37 +200,40 @@ async fn removes_what_is_gone(harness: &ProjectionHarness) -> CaseResult {
     harness.assert_projected(&[], "all are gone").await
 }
 
-async fn knows_that_all_is_there(harness: &ProjectionHarness) -> CaseResult {
+async fn reports_intact_rows(harness: &ProjectionHarness) -> CaseResult {
     harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
     harness.finish(Some(&["a", "b"]), 10).await?;
-    ensure!(harness.intact(2, 10).await?, "all is there");
+    ensure!(harness.is_intact(2, 10).await?, "all is there");
     harness.write(&[("a", 11, true)], 12).await?;
     harness.finish(None, 12).await?;
-    ensure!(harness.intact(2, 12).await?, "all is there, written over");
-    ensure!(harness.intact(7, 10).await?, "what a later leader wrote is no loss");
+    ensure!(harness.is_intact(2, 12).await?, "all is there, written over");
+    ensure!(harness.is_intact(7, 10).await?, "what a later leader wrote is no loss");
     Ok(())
 }
 
-async fn knows_that_all_was_lost(harness: &ProjectionHarness) -> CaseResult {
+async fn detects_lost_rows(harness: &ProjectionHarness) -> CaseResult {
     harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
     harness.finish(Some(&["a", "b"]), 10).await?;
     (harness.wipe)().await?;
-    ensure!(!harness.intact(2, 10).await?, "nothing is there");
+    ensure!(!harness.is_intact(2, 10).await?, "nothing is there");
     harness.write(&[("a", 3, true), ("b", 4, false)], 10).await?;
     harness.finish(Some(&["a", "b"]), 10).await?;
-    ensure!(harness.intact(2, 10).await?, "it was written again");
+    ensure!(harness.is_intact(2, 10).await?, "it was written again");
     harness.finish(Some(&["a"]), 11).await?;
-    ensure!(harness.intact(1, 11).await?, "what was removed is no loss");
-    ensure!(!harness.intact(2, 11).await?, "one is missing");
+    ensure!(harness.is_intact(1, 11).await?, "what was removed is no loss");
+    ensure!(!harness.is_intact(2, 11).await?, "one is missing");
     Ok(())
 }
 
 /// Log indexes restart or go back when a cluster is recovered.
-async fn counts_by_generation_first(harness: &ProjectionHarness) -> CaseResult {
+async fn orders_by_generation_first(harness: &ProjectionHarness) -> CaseResult {
     harness.write(&[("a", 50, true), ("b", 50, true)], 100).await?;
     harness.finish(Some(&["a", "b"]), 100).await?;
     ensure!(!harness.after_recovery.is_intact(1, 60, deadline()).await?, "it wrote nothing yet");
-    harness.after_recovery.write(vec![projection(service_name("a")?, 40, false)], 60, deadline()).await?;
+    harness
+        .after_recovery
+        .write(vec![breaker_snapshot(service_name("a")?, 40, false)], 60, deadline())
+        .await?;
     harness.after_recovery.finish(Some(vec![service_name("a")?]), 60, deadline()).await?;
     ensure!(harness.after_recovery.is_intact(1, 60, deadline()).await?, "it wrote all");
     harness.assert_projected(&[("a", 40, false)], "written over, and removed").await?;
@@ -243,11 +243,11 @@ async fn counts_by_generation_first(harness: &ProjectionHarness) -> CaseResult {
     harness.assert_projected(&[("a", 40, false)], "the recovered cluster's copies stay").await
 }
 
-async fn takes_a_thousand(harness: &ProjectionHarness) -> CaseResult {
+async fn writes_a_thousand_rows(harness: &ProjectionHarness) -> CaseResult {
     let names: Vec<String> = (0..1_000).map(|number| format!("service-{number:04}")).collect();
-    let copies: Vec<(&str, u64, bool)> = names.iter().map(|name| (name.as_str(), 5, true)).collect();
-    harness.write(&copies, 10).await?;
-    harness.assert_projected(&copies, "a thousand").await?;
+    let rows: Vec<(&str, u64, bool)> = names.iter().map(|name| (name.as_str(), 5, true)).collect();
+    harness.write(&rows, 10).await?;
+    harness.assert_projected(&rows, "a thousand").await?;
     harness.finish(Some(&[&names[7]]), 11).await?;
-    harness.assert_projected(&copies[7..8], "all but one are gone").await
+    harness.assert_projected(&rows[7..8], "all but one are gone").await
 }

@@ -11,7 +11,8 @@ use futures::future::join_all;
 use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
 use hub_core::limit::{
-    DemandResult, Gcra, Key, LimitDecision as Limits, LimitOutcome, LimitRequest, PermitDemand, Rate, decide,
+    DemandResult, Gcra, LimitDecision as Limits, LimitKey, LimitOutcome, LimitRequest, PermitDemand, Rate,
+    decide,
 };
 use hub_core::message::{Attempt, Message, Priority, Record, Status};
 use hub_core::port::{CacheError, SharedCache};
@@ -77,11 +78,11 @@ fn non_refilling(burst: u32) -> Rate {
 }
 
 fn caller(name: &str, rate: Rate, permits: u32) -> PermitDemand {
-    PermitDemand { key: Key::Caller(name.into()), rate, permits }
+    PermitDemand { key: LimitKey::Caller(name.into()), rate, permits }
 }
 
 fn target(name: &str, rate: Rate, permits: u32) -> Result<PermitDemand, Failure> {
-    Ok(PermitDemand { key: Key::Target(service(name)?), rate, permits })
+    Ok(PermitDemand { key: LimitKey::Target(service(name)?), rate, permits })
 }
 
 fn caller_request(demand: PermitDemand) -> LimitRequest {
@@ -153,7 +154,8 @@ async fn keeps_keys_apart(nodes: &Nodes) -> CaseResult {
         [LimitOutcome::Granted, LimitOutcome::Granted],
         "targets named as callers"
     );
-    let delivery = PermitDemand { key: Key::Delivery(service("a")?), ..target("a", non_refilling(1), 1)? };
+    let delivery =
+        PermitDemand { key: LimitKey::Delivery(service("a")?), ..target("a", non_refilling(1), 1)? };
     let ask = LimitRequest { targets: vec![delivery], ..LimitRequest::default() };
     ensure_eq!(
         outcomes(&cache.take_permits(&ask).await?),

@@ -154,7 +154,8 @@ fn commands() -> Vec<(&'static str, Command)> {
     let insert = Insert::new(items, true, limits);
     let want = FreeSlots { target: "world".parse().unwrap(), count: 50, lease: Duration::from_secs(20) };
     let claim_one = ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease };
-    let claim = ClaimDue { owner: NodeId(300), term: 7, wants: vec![want], aging_interval: Duration::ZERO };
+    let claim =
+        ClaimDue { owner: NodeId(300), term: 7, free_slots: vec![want], aging_interval: Duration::ZERO };
     let sweep = Sweep {
         limit: 1_000,
         retention: Duration::from_secs(30 * 24 * 3_600),

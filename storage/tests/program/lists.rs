@@ -25,13 +25,13 @@ struct Seed {
     target: u8,
     kind: u8,
     correlation: Option<u8>,
-    fate: Status,
+    status: Status,
     /// Whether it was a dead letter before, and was replayed.
     replayed: bool,
 }
 
 fn seed() -> impl Strategy<Value = Seed> {
-    let fate = prop::sample::select(vec![
+    let status = prop::sample::select(vec![
         Status::Pending,
         Status::Delivering,
         Status::Retrying,
@@ -42,14 +42,14 @@ fn seed() -> impl Strategy<Value = Seed> {
         Status::Discarded,
     ]);
     let correlation = prop::option::weighted(0.3, 0_u8..2);
-    (0..SPAN, 0_u8..3, 0_u8..3, 0_u8..2, correlation, fate, prop::bool::weighted(0.1)).prop_map(
-        |(at, sender, target, kind, correlation, fate, replayed)| Seed {
+    (0..SPAN, 0_u8..3, 0_u8..3, 0_u8..2, correlation, status, prop::bool::weighted(0.1)).prop_map(
+        |(at, sender, target, kind, correlation, status, replayed)| Seed {
             at,
             sender,
             target,
             kind,
             correlation,
-            fate,
+            status,
             replayed,
         },
     )
@@ -136,10 +136,10 @@ fn commands(message: &NewMessage, seed: &Seed) -> Vec<Command> {
     };
     let claimed = insert(Some(claim.clone()));
     let dead = settle(SettleOutcome::Dead(DeadReason::Gone));
-    match seed.fate {
+    match seed.status {
         Status::Pending | Status::Cancelled if seed.replayed => {
             let mut all = vec![claimed, dead, Command::Replay(id)];
-            all.extend((seed.fate == Status::Cancelled).then_some(Command::Cancel(id)));
+            all.extend((seed.status == Status::Cancelled).then_some(Command::Cancel(id)));
             all
         }
         Status::Cancelled => vec![insert(None), Command::Cancel(id)],
@@ -227,8 +227,9 @@ async fn pages(
 }
 
 fn expected(messages: &[NewMessage], seeds: &[Seed], filter: &Filter) -> Vec<(MessageId, Status)> {
-    let all = messages.iter().zip(seeds).filter(|(message, seed)| matches_filter(filter, message, seed.fate));
-    let mut all: Vec<_> = all.map(|(message, seed)| (message.id, seed.fate)).collect();
+    let all =
+        messages.iter().zip(seeds).filter(|(message, seed)| matches_filter(filter, message, seed.status));
+    let mut all: Vec<_> = all.map(|(message, seed)| (message.id, seed.status)).collect();
     all.sort_unstable_by(|one, other| other.cmp(one));
     all
 }
@@ -264,7 +265,7 @@ async fn a_page_that_finds_nothing_for_long_comes_back_with_a_cursor() {
             target: 1,
             kind: u8::from(number == rare),
             correlation: None,
-            fate: Status::Pending,
+            status: Status::Pending,
             replayed: false,
         })
         .collect();

@@ -259,7 +259,7 @@ async fn check_database(folder: &Path) {
         Command::Claim(ClaimDue {
             owner: NodeId(300),
             term: 8,
-            wants: vec![want],
+            free_slots: vec![want],
             aging_interval: Duration::ZERO,
         }),
     ];

@@ -121,9 +121,9 @@ impl Settings<'_> {
             "parentbased_always_off" => below(Sampler::AlwaysOff),
             "parentbased_traceidratio" => below(Sampler::TraceIdRatioBased(self.sample_ratio()?)),
             _ => {
-                let known = "must be one of parentbased_always_on, parentbased_always_off, parentbased_traceidratio, \
+                let message = "must be one of parentbased_always_on, parentbased_always_off, parentbased_traceidratio, \
                              always_on, always_off, traceidratio";
-                return Err(("sampler", known.to_owned()));
+                return Err(("sampler", message.to_owned()));
             }
         })
     }

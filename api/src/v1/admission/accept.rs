@@ -21,7 +21,7 @@ const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 const CONCURRENT_READS: usize = 8;
 
 /// The outcome for one message.
-pub(crate) type Outcome = Result<Accepted, Problem>;
+pub(crate) type AcceptOutcome = Result<Accepted, Problem>;
 
 /// Stores the messages, and returns the outcome of each, in order.
 pub(crate) async fn accept(
@@ -29,14 +29,14 @@ pub(crate) async fn accept(
     messages: Vec<NewMessage>,
     mode: AcceptMode,
     deadline: Instant,
-) -> Result<Vec<Outcome>, StoreError> {
+) -> Result<Vec<AcceptOutcome>, StoreError> {
     let sender_decides = messages.iter().any(|message| matches!(message.hold, Some(HoldKind::Sender { .. })));
     let results = hub.accept(messages, mode, deadline).await?;
     let repeated = results.iter().flatten().filter(|accepted| accepted.replayed);
     let statuses = statuses(hub, repeated.map(|accepted| accepted.id).collect(), deadline).await;
     // Other messages of the request may be stored, so this is no rejection.
-    let unread = |error| StoreError::Unknown(format!("a repeated message could not be read: {error}"));
-    let mut statuses = statuses.map_err(unread)?.into_iter();
+    let read_error = |error| StoreError::Unknown(format!("a repeated message could not be read: {error}"));
+    let mut statuses = statuses.map_err(read_error)?.into_iter();
     let outcomes = results.into_iter().map(|result| {
         let accepted = result?;
         if !accepted.replayed {

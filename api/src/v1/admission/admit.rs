@@ -135,7 +135,7 @@ impl Admission<'_> {
         let options = self.hub.options.get();
         let entry = (self.hub.ids.message_id(self.now), self.now, options.max_age);
         let (mut message, expired) = draft
-            .check_repeatable(&options.limits, entry, self.caller.0.service.as_ref())
+            .check_allowing_expired(&options.limits, entry, self.caller.0.service.as_ref())
             .map_err(Problem::fields)?;
         self.caller.require_sender(&message.sender)?;
 

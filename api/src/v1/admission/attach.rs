@@ -11,7 +11,7 @@ use hub_core::message::{HoldKind, IdempotencyKey, NewMessage};
 use hub_core::port::{AcceptMode, Accepted, Consistency, HoldResolution, StoreError};
 use hub_core::transaction::{Refused, RequestedPhase, TransactionId};
 
-use super::accept::{Outcome, accept};
+use super::accept::{AcceptOutcome, accept};
 use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::submit;
@@ -73,8 +73,11 @@ pub(crate) async fn attach(
     deadline: Instant,
 ) -> Result<FoundTransaction, Problem> {
     let messages: Vec<MessageId> = accepted.iter().map(|message| message.id).collect();
-    let command =
-        Command::Transaction(TransactionCommand::Attach { id, messages: messages.clone(), asked: next_step });
+    let command = Command::Transaction(TransactionCommand::Attach {
+        id,
+        messages: messages.clone(),
+        requested_phase: next_step,
+    });
     let refusal = match submit(hub, hub.ids.request_id(), command, deadline).await? {
         Ok(changed) => return FoundTransaction::from_change(changed),
         // The transaction has ended, and only the archive still has it.
@@ -109,7 +112,7 @@ async fn drop_unattached(hub: &Hub, messages: Vec<MessageId>) {
 pub(crate) async fn attach_accepted(
     hub: &Hub,
     transactions: &[Option<TransactionId>],
-    outcomes: &mut [Outcome],
+    outcomes: &mut [AcceptOutcome],
     deadline: Instant,
 ) {
     let mut joining: BTreeMap<TransactionId, Vec<Accepted>> = BTreeMap::new();

@@ -10,7 +10,7 @@ mod admit;
 mod attach;
 mod rate_limit;
 
-pub(super) use accept::{Outcome, accept, mark_replayed};
+pub(super) use accept::{AcceptOutcome, accept, mark_replayed};
 pub(super) use admit::{Admission, AdmissionResult, CommitScope, LookupCache};
 pub(super) use attach::{accept_and_attach, attach, attach_accepted};
 pub(super) use rate_limit::{RateLimitDecision, check_rate_limits};

@@ -9,7 +9,7 @@ use axum::response::Response;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::limit::{
-    DemandResult, Key, LimitDecision, LimitOutcome, LimitRequest, MAX_PERMITS, PermitDemand, Rate,
+    DemandResult, LimitDecision, LimitKey, LimitOutcome, LimitRequest, MAX_PERMITS, PermitDemand, Rate,
 };
 
 use crate::extract::Caller;
@@ -50,11 +50,11 @@ pub(crate) async fn check_rate_limits<'a>(
         *counted.entry(target).or_default() += 1;
     }
     let total: u32 = counted.values().sum();
-    let key = || Key::Caller(caller.0.subject.as_str().into());
+    let key = || LimitKey::Caller(caller.0.subject.as_str().into());
     let request = LimitRequest {
         caller: rates.caller.filter(|_| total > 0).map(|rate| demand(key(), rate, total)),
         targets: rates.target.map_or_else(Vec::new, |rate| {
-            let each = counted.iter().map(|(name, permits)| (Key::Target((*name).clone()), *permits));
+            let each = counted.iter().map(|(name, permits)| (LimitKey::Target((*name).clone()), *permits));
             each.map(|(key, permits)| demand(key, rate, permits)).collect()
         }),
         atomic,
@@ -72,7 +72,7 @@ pub(crate) async fn check_rate_limits<'a>(
     }
 }
 
-fn demand(key: Key, rate: Rate, permits: u32) -> PermitDemand {
+fn demand(key: LimitKey, rate: Rate, permits: u32) -> PermitDemand {
     PermitDemand { key, rate, permits: permits.min(MAX_PERMITS) }
 }
 
@@ -87,7 +87,7 @@ fn decide(hub: &Hub, request: &LimitRequest, decision: &LimitDecision) -> Result
     }
     let mut limited_targets = BTreeMap::new();
     for (demand, result) in request.targets.iter().zip(&decision.targets) {
-        if let Key::Target(name) = &demand.key
+        if let LimitKey::Target(name) = &demand.key
             && result.outcome == LimitOutcome::Rejected
         {
             hub.metrics.rate_limited(TARGET, demand.permits);

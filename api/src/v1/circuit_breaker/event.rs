@@ -110,8 +110,8 @@ fn reason_view(why: TransitionReason) -> (EventWhy, Option<Mode>, Option<(u32, u
 
 impl From<&Transition> for BreakerEvent {
     fn from(transition: &Transition) -> Self {
-        let (why, mode, votes) = reason_view(transition.why);
-        let (by, node_id, actor, reason) = match &transition.who {
+        let (why, mode, votes) = reason_view(transition.reason);
+        let (by, node_id, actor, reason) = match &transition.initiator {
             Initiator::Cluster => (EventSource::Cluster, None, None, None),
             Initiator::Node { node } => (EventSource::Node, Some(node.0), None, None),
             Initiator::Operator { actor, reason } => {

@@ -59,7 +59,7 @@ pub(super) async fn propose(
     what: BreakerChange,
 ) -> Result<Response, Problem> {
     change.set_resource(&service);
-    let command = BreakerCommand::Order { service: service.clone(), order: request, change: what };
+    let command = BreakerCommand::Override { service: service.clone(), request, change: what };
     let changed = change.propose(hub, Command::Breaker(command), hub.deadline()).await?;
     let record: Arc<Record> = match changed.reply {
         Reply::Breaker(record) => record,
@@ -98,7 +98,7 @@ pub(crate) async fn end_cooldowns(
         if_epoch: Some(record.epoch),
     };
     let command =
-        BreakerCommand::Order { service: service.clone(), order: request, change: BreakerChange::Reset };
+        BreakerCommand::Override { service: service.clone(), request, change: BreakerChange::Reset };
     submit(hub, hub.ids.request_id(), Command::Breaker(command), hub.deadline()).await??;
     Ok(())
 }

@@ -390,7 +390,7 @@ pub struct VoteView {
 
 impl VoteView {
     fn new(node: NodeId, vote: &Vote) -> Self {
-        let (stand, cause, since) = match vote.stand {
+        let (stand, cause, since) = match vote.verdict {
             BreakerVote::Unhealthy { cause, since } => {
                 (StandView::Unhealthy, Some(cause.into()), Some(since))
             }

@@ -178,7 +178,7 @@ pub(super) async fn resume(
     let deadline = hub.deadline();
     let state = hub.read_control(true, deadline).await?;
     // A cluster that needs no resuming may have nodes of an earlier version, which cannot read the command.
-    let resumed = state.standstill.is_some();
+    let resumed = state.restore_hold.is_some();
     if resumed {
         let work = change.propose(&hub, Command::Resume, deadline);
         change.audited(&hub, "cluster.resume", "cluster", work).await?;

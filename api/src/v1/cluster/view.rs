@@ -147,7 +147,7 @@ impl From<ClusterStatus> for ClusterView {
                 messages: status.messages.map(GroupView::from),
             },
             nodes: status.nodes.into_iter().map(NodeView::from).collect(),
-            standstill: status.standstill.map(|found| StandstillView { backup_at: found.backup_at }),
+            standstill: status.restore_hold.map(|found| StandstillView { backup_at: found.backup_at }),
         }
     }
 }

@@ -55,7 +55,7 @@ impl JobKind {
     }
 
     const fn includes(self, job: &Job) -> bool {
-        self.allows(job.order.action)
+        self.allows(job.spec.action)
     }
 }
 

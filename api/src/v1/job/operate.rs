@@ -133,7 +133,7 @@ const fn audit_action(action: Action) -> &'static str {
 
 /// The target of the action in the audit log.
 fn audit_target(spec: &JobSpec) -> String {
-    spec.choice.target.as_ref().map_or_else(|| "all services".to_owned(), ToString::to_string)
+    spec.selector.target.as_ref().map_or_else(|| "all services".to_owned(), ToString::to_string)
 }
 
 fn job_from_reply(changed: ChangeResult) -> Result<Arc<Job>, Problem> {

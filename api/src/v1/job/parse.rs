@@ -30,28 +30,28 @@ pub(super) fn job_spec(body: &[u8], kind: JobKind, requester: Requester) -> Resu
     let mut reader = json::read_object(body, &mut errors)?;
     let is_object = reader.has_no_errors();
     let action = action(&mut reader, kind);
-    let choice = reader.object("filter", |mut reader| {
-        let choice = selection(&mut reader, kind);
+    let selector = reader.object("filter", |mut reader| {
+        let selector = selection(&mut reader, kind);
         reader.finish();
-        choice
+        selector
     });
-    if choice.is_none() && is_object {
+    if selector.is_none() && is_object {
         reader.invalid("filter", "is required: say which messages");
     }
     let rate = reader.number("rate_per_second", 1, MAX_PER_SECOND.into());
     let reason = reader.text("reason").map(Arc::from).or(requester.reason);
     let is_dry = reader.typed("dry_run", "true or false").unwrap_or(false);
     reader.finish();
-    let (Some(action), Some(choice), true) = (action, choice, errors.is_empty()) else {
+    let (Some(action), Some(selector), true) = (action, selector, errors.is_empty()) else {
         return Err(Problem::fields(errors));
     };
     let spec = JobSpec {
         action,
-        choice,
+        selector,
         per_second: rate.and_then(|rate| rate.try_into().ok()).unwrap_or(DEFAULT_RATE),
         by: requester.by,
         reason,
-        given_at: requester.requested_at,
+        started_at: requester.requested_at,
     };
     spec.check().map_err(|error| Problem::fields(vec![error]))?;
     Ok((spec, is_dry))

@@ -90,22 +90,22 @@ pub struct JobFilter {
 
 impl From<&JobSpec> for JobFilter {
     fn from(spec: &JobSpec) -> Self {
-        let Selector { after, before, .. } = spec.choice;
-        let choice = spec.choice.clone();
+        let Selector { after, before, .. } = spec.selector;
+        let selector = spec.selector.clone();
         let is_dead = spec.action.is_for_dead_letters();
         Self {
-            service: choice.target.map(|name| name.to_string()),
-            sender: choice.sender.map(|name| name.to_string()),
-            message_type: choice.message_type,
-            status: choice.status.map(|status| status.as_str()),
-            reason: choice.reason,
-            error_contains: choice.error_contains,
-            http_status: choice.http_status,
+            service: selector.target.map(|name| name.to_string()),
+            sender: selector.sender.map(|name| name.to_string()),
+            message_type: selector.message_type,
+            status: selector.status.map(|status| status.as_str()),
+            reason: selector.reason,
+            error_contains: selector.error_contains,
+            http_status: selector.http_status,
             died_after: after.filter(|_| is_dead),
             died_before: before.filter(|_| is_dead),
             created_after: after.filter(|_| !is_dead),
             created_before: before.filter(|_| !is_dead),
-            ids: choice.ids,
+            ids: selector.ids,
         }
     }
 }
@@ -175,19 +175,19 @@ impl From<&Job> for JobView {
     fn from(job: &Job) -> Self {
         Self {
             id: job.id.0,
-            action: job.order.action.as_str(),
-            filter: JobFilter::from(&job.order),
-            rate_per_second: job.order.per_second,
+            action: job.spec.action.as_str(),
+            filter: JobFilter::from(&job.spec),
+            rate_per_second: job.spec.per_second,
             status: job.status().as_str(),
             waiting_for: job.waits_for.as_ref().map(ToString::to_string),
             matched: job.matched,
-            done: job.tally.done,
-            skipped: job.tally.skipped,
-            failed: job.tally.failed,
+            done: job.counts.done,
+            skipped: job.counts.skipped,
+            failed: job.counts.failed,
             remaining: job.remaining(),
-            started_by: Arc::clone(&job.order.by),
-            started_at: job.order.given_at,
-            reason: job.order.reason.clone(),
+            started_by: Arc::clone(&job.spec.by),
+            started_at: job.spec.started_at,
+            reason: job.spec.reason.clone(),
             stopped_by: job.stopped_by.clone(),
             ended_at: job.ended_at,
         }

@@ -25,7 +25,7 @@ use crate::json;
 use crate::load::ShedClass;
 use crate::problem::{self, Problem};
 use crate::v1::admission::{
-    Admission, CommitScope, Outcome, RateLimitDecision, accept, attach_accepted, check_rate_limits,
+    AcceptOutcome, Admission, CommitScope, RateLimitDecision, accept, attach_accepted, check_rate_limits,
     mark_replayed,
 };
 
@@ -161,7 +161,7 @@ async fn accept_each(
     hub: &Hub,
     admitted: Vec<Result<NewMessage, Problem>>,
     deadline: Instant,
-) -> Result<Vec<Outcome>, Problem> {
+) -> Result<Vec<AcceptOutcome>, Problem> {
     let ids: Vec<Option<String>> =
         admitted.iter().map(|item| item.as_ref().ok().map(|message| message.id.to_string())).collect();
     let mut slots = Vec::with_capacity(admitted.len());
@@ -179,7 +179,7 @@ async fn accept_each(
 
 /// The problem for an atomic batch with an invalid message.
 fn invalid_atomic_batch(hub: &Hub, admitted: Vec<Result<NewMessage, Problem>>) -> Problem {
-    let outcomes: Vec<Outcome> =
+    let outcomes: Vec<AcceptOutcome> =
         admitted.into_iter().map(|item| item.and_then(|_| Err(batch_aborted()))).collect();
     rejected_batch(hub, &outcomes)
 }
@@ -189,7 +189,7 @@ async fn accept_all(
     hub: &Hub,
     admitted: Vec<Result<NewMessage, Problem>>,
     deadline: Instant,
-) -> Result<Vec<Outcome>, Problem> {
+) -> Result<Vec<AcceptOutcome>, Problem> {
     let messages: Vec<NewMessage> = admitted.into_iter().flatten().collect();
     if messages.is_empty() {
         return Ok(Vec::new());
@@ -211,7 +211,7 @@ async fn store_messages(
     mode: AcceptMode,
     deadline: Instant,
     ids: Vec<Option<String>>,
-) -> Result<Vec<Outcome>, Problem> {
+) -> Result<Vec<AcceptOutcome>, Problem> {
     let count = messages.len();
     let transactions: Vec<_> = messages.iter().map(NewMessage::transaction).collect();
     let written = accept(hub, messages, mode, deadline).await;
@@ -234,7 +234,7 @@ fn batch_aborted() -> Problem {
 }
 
 /// The problem of an atomic batch, with the problem of each message.
-fn rejected_batch(hub: &Hub, outcomes: &[Outcome]) -> Problem {
+fn rejected_batch(hub: &Hub, outcomes: &[AcceptOutcome]) -> Problem {
     hub.metrics.refused.inc_by(outcomes.len() as u64);
     let bodies: Vec<_> = outcomes
         .iter()
@@ -269,7 +269,7 @@ pub struct BatchView<'a> {
     pub results: Vec<BatchItem<'a>>,
 }
 
-fn batch_response(hub: &Hub, outcomes: &[Outcome]) -> Response {
+fn batch_response(hub: &Hub, outcomes: &[AcceptOutcome]) -> Response {
     let replayed =
         outcomes.iter().filter(|outcome| matches!(outcome, Ok(accepted) if accepted.replayed)).count();
     let accepted = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
@@ -288,7 +288,7 @@ fn batch_response(hub: &Hub, outcomes: &[Outcome]) -> Response {
     response
 }
 
-fn batch_item(outcome: &Outcome) -> BatchItem<'_> {
+fn batch_item(outcome: &AcceptOutcome) -> BatchItem<'_> {
     match outcome {
         Ok(accepted) => BatchItem::Accepted(accepted.clone().into()),
         Err(problem) => BatchItem::Refused(Box::new(problem.body(None, None))),

@@ -43,7 +43,7 @@ pub(super) async fn confirm(
     let confirmation = HoldDecision {
         action: "message.confirm",
         end: HoldResolution::Release,
-        what: "confirmed",
+        description: "confirmed",
         is_applied: |status| !matches!(status, Status::Held | Status::Cancelled | Status::Expired),
     };
     apply_decision(&hub, &change, &id, params, body, confirmation).await
@@ -71,7 +71,7 @@ pub(super) async fn discard(
     let discard = HoldDecision {
         action: "message.discard",
         end: HoldResolution::Drop { reason: "discarded" },
-        what: "discarded",
+        description: "discarded",
         is_applied: |status| status == Status::Cancelled,
     };
     apply_decision(&hub, &change, &id, params, body, discard).await
@@ -83,7 +83,7 @@ struct HoldDecision {
     action: &'static str,
     end: HoldResolution,
     /// What happens to the message, for the refusal.
-    what: &'static str,
+    description: &'static str,
     /// Whether a message in this state has followed the decision.
     is_applied: fn(Status) -> bool,
 }
@@ -104,11 +104,15 @@ async fn apply_decision(
     let record = find(hub, caller, id, Consistency::Linearizable, hub.deadline()).await?;
     caller.require_sender(&record.message.sender)?;
     let is_own = caller.0.is_service(&record.message.sender);
-    let HoldDecision { action, end, what, is_applied } = decision;
+    let HoldDecision { action, end, description, is_applied } = decision;
     let work = async {
         let status =
             if record.status == Status::Held { end_hold(hub, caller, id, end).await? } else { record.status };
-        if is_applied(status) { Ok(Json(HeldView { id, status })) } else { Err(conflict(id, status, what)) }
+        if is_applied(status) {
+            Ok(Json(HeldView { id, status }))
+        } else {
+            Err(conflict(id, status, description))
+        }
     };
     audited_unless_sender(hub, change, action, (id, is_own), work).await
 }

@@ -132,7 +132,7 @@ pub(super) fn dead_lettered(record: &Record) -> WaitingFor {
 /// The condition that must change before the service gets any message, whatever its breaker says.
 pub(crate) fn service_blocker(name: &ServiceName, state: &State, now: Timestamp) -> Option<WaitingFor> {
     let service = state.services.get(name).map(AsRef::as_ref);
-    match may_call(state.standstill.as_ref(), service, None, now) {
+    match may_call(state.restore_hold.as_ref(), service, None, now) {
         Admission::RestoreHold => Some(
             WaitingFor::new(
                 "cluster_resume",

@@ -143,11 +143,11 @@ pub(super) fn find(inputs: &Inputs<'_>) -> Vec<Finding> {
     found.extend(pause_finding(inputs.state));
     found.extend(stuck_transactions_finding(inputs.state));
     // A restored cluster delivers nothing to anybody, which is one finding.
-    let standstill = inputs.state.standstill.is_some();
+    let restore_hold = inputs.state.restore_hold.is_some();
     let unregistered = inputs.backlogs.keys().filter(|name| !inputs.state.services.contains_key(*name));
     for name in inputs.state.services.keys().chain(unregistered) {
         let backlog = inputs.backlogs.get(name).copied().unwrap_or_default();
-        if !standstill {
+        if !restore_hold {
             found.extend(service_finding(inputs, name, &backlog));
         }
         found.extend(dead_letters_finding(name, &backlog));
@@ -176,7 +176,7 @@ fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
         let finding = if !node.live {
             let finding =
                 Finding::new("node_away", Severity::Critical, format!("node {id} does not answer"), status);
-            Finding { since: node.silence.map(|time| inputs.now.minus(time)), ..finding }
+            Finding { since: node.last_seen_ago.map(|time| inputs.now.minus(time)), ..finding }
         } else if node.draining {
             let undrain = format!("cluster undrain {id}");
             Finding::new("node_draining", Severity::Notice, format!("node {id} takes no new work"), &undrain)
@@ -191,11 +191,11 @@ fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
         let troubles = if node.id == inputs.cluster.node_id { &own } else { &node.troubles };
         found.extend(troubles.iter().filter_map(|trouble| check_finding(node, trouble)));
     }
-    if let Some(standstill) = &inputs.state.standstill {
+    if let Some(restore_hold) = &inputs.state.restore_hold {
         let explanation = "the cluster was restored from a backup and delivers nothing yet";
         let finding = Finding::new("cluster_resume", Severity::Critical, explanation, "cluster resume");
         let messages = inputs.backlogs.values().map(|backlog| backlog.depth).sum();
-        found.push(Finding { messages, since: Some(standstill.backup_at), ..finding });
+        found.push(Finding { messages, since: Some(restore_hold.backup_at), ..finding });
     }
     found
 }
@@ -254,7 +254,7 @@ fn check_finding(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
 }
 
 fn pause_finding(state: &State) -> Option<Finding> {
-    let resume = if state.standstill.is_some() { "cluster resume" } else { "transactions resume" };
+    let resume = if state.restore_hold.is_some() { "cluster resume" } else { "transactions resume" };
     let explanation = "all transactions are paused";
     let finding = || Finding::new("transactions_paused", Severity::Warning, explanation, resume);
     state.transactions.pause.is_some().then(finding)
@@ -390,7 +390,7 @@ mod tests {
             version: String::new(),
             role: Role::Voter,
             live: true,
-            silence: None,
+            last_seen_ago: None,
             draining: false,
             applied: BTreeMap::new(),
             tls: None,
@@ -406,7 +406,7 @@ mod tests {
             messages: None,
             nodes: voters.iter().map(node).collect(),
             formats: Formats::default(),
-            standstill: None,
+            restore_hold: None,
         }
     }
 
@@ -481,7 +481,7 @@ mod tests {
     fn a_node_that_does_not_answer_has_the_time_of_its_last_answer() {
         let mut cluster = cluster(&[1, 2, 3]);
         if let Some(node) = cluster.nodes.last_mut() {
-            (node.live, node.silence) = (false, Some(Duration::from_secs(20)));
+            (node.live, node.last_seen_ago) = (false, Some(Duration::from_secs(20)));
         }
         let found = found(&with_stock(CheckKind::None, Vec::new()), &cluster, false, 0);
         let away = found.iter().find(|finding| finding.node == Some(3));
@@ -512,7 +512,7 @@ mod tests {
         let passes = health(Health::Passing);
         let state = with_stock(CheckKind::Http, vec![(5, fails), (20, passes)]);
         let severity = |failed: i64, idle: bool| {
-            let phase = Phase::Open { opened_at: at(1), retry_at: at(30), asked_until: None };
+            let phase = Phase::Open { opened_at: at(1), retry_at: at(30), retry_after_until: None };
             let record = Record { phase, last_failure: Some(at(failed)), ..Record::default() };
             let found = breaker_finding(&state.services[&name], &record, idle.then(|| at(60)));
             found.map(|finding| finding.severity)

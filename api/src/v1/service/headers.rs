@@ -40,8 +40,8 @@ pub(super) fn restore(
     errors: &mut Vec<FieldError>,
 ) {
     for (name, value) in headers.iter_mut().filter(|(_, value)| &**value == HIDDEN) {
-        match registered.iter().find(|(known, _)| known == name) {
-            Some((_, known)) => *value = Arc::clone(known),
+        match registered.iter().find(|(existing, _)| existing == name) {
+            Some((_, existing)) => *value = Arc::clone(existing),
             None => {
                 let pointer = format!("{pointer}{}", json::pointer(name));
                 let detail =

@@ -49,8 +49,8 @@ pub(super) async fn heartbeat(
     change.require_path_only(&hub, params, body).await?;
     let instance: InstanceId = id.parse().map_err(|_| no_instance(&service, &id))?;
     let deadline = hub.deadline();
-    let heard = hub.with_deadline(deadline, hub.heartbeats.record(&service, &instance, deadline)).await;
-    match heard.unwrap_or(Err(HeartbeatError::NoLeader)) {
+    let recorded = hub.with_deadline(deadline, hub.heartbeats.record(&service, &instance, deadline)).await;
+    match recorded.unwrap_or(Err(HeartbeatError::NoLeader)) {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(HeartbeatError::Unknown) => Err(no_instance(&service, &id)),
         Err(HeartbeatError::NotExpected) => Err(Problem::new(
@@ -68,8 +68,8 @@ pub(super) async fn count_as_heartbeat(hub: &Hub, service: &ServiceName, instanc
     let beats = instances
         .into_iter()
         .map(|instance| async move { hub.heartbeats.record(service, &instance, deadline).await });
-    let heard = hub.with_deadline(deadline, join_all(beats)).await;
-    if let Some(error) = heard.into_iter().flatten().find_map(Result::err) {
+    let recorded = hub.with_deadline(deadline, join_all(beats)).await;
+    if let Some(error) = recorded.into_iter().flatten().find_map(Result::err) {
         tracing::debug!(%service, %error, "a registration did not count as a heartbeat");
     }
 }

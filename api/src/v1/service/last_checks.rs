@@ -29,8 +29,8 @@ impl LastChecks {
             (node, hub.peer_breakers.last_checks(node, service, PEER_TIMEOUT).await)
         });
         let mut unreported = BTreeMap::new();
-        for (node, answer) in join_all(queries).await {
-            match answer {
+        for (node, response) in join_all(queries).await {
+            match response {
                 Ok(mut results) => {
                     let its = reports.iter_mut().filter(|(_, report)| report.checked_by == Some(node));
                     its.for_each(|(instance, report)| report.last = results.remove(instance));

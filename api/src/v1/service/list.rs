@@ -254,9 +254,9 @@ pub(super) async fn backlog(
     params.finish()?;
     let deadline = hub.deadline();
     let backlog = hub.store_call(deadline, hub.store.backlog(&name)).await.map_err(read_problem)?;
-    let known =
+    let is_registered =
         backlog.accepted_total > 0 || backlog.depth > 0 || hub.view.current().services.contains_key(&name);
-    if !known && !hub.read_control(true, deadline).await?.services.contains_key(&name) {
+    if !is_registered && !hub.read_control(true, deadline).await?.services.contains_key(&name) {
         return Err(Problem::new(
             code::NO_SERVICE,
             format!("no service {name} is registered, and nothing waits for it"),

@@ -152,7 +152,7 @@ fn blocker(name: &ServiceName, state: &control::State, now: Timestamp) -> Option
     let pause = service.and_then(|service| service.pause.as_ref());
     let may_try = pause.is_some_and(|pause| pause.cause == PauseCause::Gone)
         && service.is_some_and(|service| service.deliverable().next().is_some())
-        && state.standstill.is_none();
+        && state.restore_hold.is_none();
     (!may_try).then_some(found.explanation)
 }
 

@@ -116,7 +116,7 @@ pub(super) async fn begin(
     let targets = messages.iter().map(|message| &message.target);
     let rate_limits = check_rate_limits(&hub, &change.caller, targets, true).await?;
     let begin = Begin {
-        asked: next_step.filter(|_| messages.is_empty()),
+        requested_phase: next_step.filter(|_| messages.is_empty()),
         key,
         ..begin_command(&hub, &change, request)
     };
@@ -157,8 +157,8 @@ async fn find_by_idempotency_key(
         revision: state.revision,
         consistency: Consistency::Linearizable,
     };
-    if let Some(known) = state.transactions.get_by_key(owner, key) {
-        return Ok(Some(found(Arc::clone(known), false)));
+    if let Some(existing) = state.transactions.get_by_key(owner, key) {
+        return Ok(Some(found(Arc::clone(existing), false)));
     }
     // A transaction that `before` had already forgotten was in the archive when it was read. One that began later is in `state`,
     // unless a minute has passed between the two: then it may have been archived after the read.
@@ -195,7 +195,7 @@ fn begin_command(hub: &Hub, change: &ChangeRequest, request: TransactionRequest<
         participants: request.participants.into_iter().map(|(_, who)| who).collect(),
         timeout_s: request.timeout_s.unwrap_or(timeout),
         metadata: request.metadata,
-        asked: None,
+        requested_phase: None,
         limit: hub.options.get().max_transactions,
     }
 }
@@ -238,12 +238,12 @@ async fn respond(
     let id = found.transaction.id;
     if let (Some(next_step), Status::Active) = (next_step, found.transaction.status()) {
         // An earlier request asked for this after a recovery, when the cluster kept no request to commit.
-        let command = TransactionCommand::Ask { id, asked: next_step, if_version: None };
+        let command = TransactionCommand::RequestPhase { id, requested_phase: next_step, if_version: None };
         found = propose(hub, id, command, hub.deadline()).await?;
     }
     let mut response = match next_step {
         Some(_) => await_commit(hub, found).await?,
-        None => begun_response(hub, &found),
+        None => begin_response(hub, &found),
     };
     if is_repeat {
         mark_replayed(&mut response);
@@ -278,7 +278,7 @@ async fn roll_back_after_rejection(
     })
 }
 
-fn begun_response(hub: &Hub, found: &FoundTransaction) -> Response {
+fn begin_response(hub: &Hub, found: &FoundTransaction) -> Response {
     let view = Json(BegunView::from(&*found.transaction));
     let mut response = found.respond(hub, (StatusCode::CREATED, view));
     set_etag(response.headers_mut(), found.transaction.version);

@@ -163,7 +163,8 @@ pub(super) async fn prepare(
     body: Body,
 ) -> Result<Response, Problem> {
     let (id, if_version) = parse_request(&hub, &change, &id, params, body).await?;
-    let command = TransactionCommand::Ask { id, asked: RequestedPhase::Prepare, if_version };
+    let command =
+        TransactionCommand::RequestPhase { id, requested_phase: RequestedPhase::Prepare, if_version };
     let mut found = propose_as_owner(&hub, &change, id, "transaction.prepare", command).await?;
     found.transaction = wait(&hub, &found.transaction, WaitUntil::Voted, hub.long_deadline()).await;
     if !WaitUntil::Voted.is_reached(&found.transaction) {
@@ -202,7 +203,8 @@ pub(super) async fn commit(
     body: Body,
 ) -> Result<Response, Problem> {
     let (id, if_version) = parse_request(&hub, &change, &id, params, body).await?;
-    let command = TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version };
+    let command =
+        TransactionCommand::RequestPhase { id, requested_phase: RequestedPhase::Commit, if_version };
     let found = propose_as_owner(&hub, &change, id, "transaction.commit", command).await?;
     await_commit(&hub, found).await
 }

@@ -10,7 +10,9 @@ use axum::{Extension, Json};
 use hub_core::control::TransactionCommand;
 use hub_core::error::FieldError;
 use hub_core::port::Consistency;
-use hub_core::transaction::{MAX_BRANCHES, MAX_OWN_METADATA_BYTES, Participant, Transaction, TransactionId};
+use hub_core::transaction::{
+    MAX_BRANCHES, MAX_PARTICIPANT_METADATA_BYTES, Participant, Transaction, TransactionId,
+};
 
 use super::decide::{propose, propose_as_owner};
 use super::input::{AttachInput, EnlistInput, RenewInput};
@@ -33,7 +35,7 @@ use crate::v1::transaction_lookup::{
 /// Most bytes of a body that says little.
 const MAX_BODY: usize = 256 << 10;
 /// Most bytes of one that names participants.
-const MAX_PARTICIPANTS_BODY: usize = MAX_BODY + MAX_BRANCHES * MAX_OWN_METADATA_BYTES;
+const MAX_PARTICIPANTS_BODY: usize = MAX_BODY + MAX_BRANCHES * MAX_PARTICIPANT_METADATA_BYTES;
 
 /// The transaction of a path, if the call has the right scope and no query.
 fn path_transaction(change: &ChangeRequest, id: &str, params: Params) -> Result<TransactionId, Problem> {

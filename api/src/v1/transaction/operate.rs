@@ -187,7 +187,7 @@ async fn set_paused(
 /// Refuses to resume transactions before the restored cluster itself is resumed: `cluster resume` would then call their
 /// participants at once, before anyone has asked them how the transactions ended.
 async fn reject_during_restore_hold(hub: &Hub, deadline: Instant) -> Result<(), Problem> {
-    if hub.read_control(true, deadline).await?.standstill.is_none() {
+    if hub.read_control(true, deadline).await?.restore_hold.is_none() {
         return Ok(());
     }
     let detail = "the cluster was restored from a backup and calls no participant yet: run `message-hub cluster \

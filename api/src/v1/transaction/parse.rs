@@ -11,7 +11,7 @@ use hub_core::json::{RootKind, scan};
 use hub_core::message::NewMessage;
 use hub_core::registry::is_path;
 use hub_core::transaction::{
-    MAX_BRANCHES, MAX_CALL_TIMEOUT_MS, MAX_MESSAGES, MAX_METADATA_BYTES, MAX_OWN_METADATA_BYTES,
+    MAX_BRANCHES, MAX_CALL_TIMEOUT_MS, MAX_MESSAGES, MAX_METADATA_BYTES, MAX_PARTICIPANT_METADATA_BYTES,
     MAX_TIMEOUT_S, MIN_CALL_TIMEOUT_MS, Participant,
 };
 use serde_json::value::RawValue;
@@ -117,7 +117,7 @@ fn participant(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) 
     }
     let timeout = reader.number("timeout_ms", MIN_CALL_TIMEOUT_MS.into(), MAX_CALL_TIMEOUT_MS.into());
     let read_only = reader.typed("read_only", "true or false").unwrap_or(false);
-    let metadata = metadata(&mut reader, MAX_OWN_METADATA_BYTES);
+    let metadata = metadata(&mut reader, MAX_PARTICIPANT_METADATA_BYTES);
     let service = service.and_then(|name| name.map_err(|error| reader.invalid("service", error)).ok());
     let id = id.map(|id| id.map_err(|error| reader.invalid("id", error)).ok());
     reader.finish();

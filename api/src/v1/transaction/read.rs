@@ -95,7 +95,7 @@ pub(super) async fn outcome(
     mut params: Params,
 ) -> Result<Response, Problem> {
     caller.require_any(&SCOPES)?;
-    let patience = params.number("wait", 0, MAX_WAIT).unwrap_or(0);
+    let wait_seconds = params.number("wait", 0, MAX_WAIT).unwrap_or(0);
     params.finish()?;
     let id = transaction_id(&id)?;
     let mut found = find(&hub, id, Consistency::Stale, hub.deadline()).await?;
@@ -103,9 +103,9 @@ pub(super) async fn outcome(
     if found.transaction.decision().is_none() {
         found = find(&hub, id, Consistency::Linearizable, hub.deadline()).await?;
     }
-    if found.transaction.decision().is_none() && patience > 0 {
+    if found.transaction.decision().is_none() && wait_seconds > 0 {
         let _place = hub.acquire_watch_slot()?;
-        let until = hub.clock.instant() + Duration::from_secs(patience.into());
+        let until = hub.clock.instant() + Duration::from_secs(wait_seconds.into());
         let shutdown = hub.shutdown().announced();
         tokio::select! {
             newest = wait(&hub, &found.transaction, WaitUntil::Decided, until) => found.transaction = newest,

@@ -16,7 +16,7 @@ pub(super) fn waiting_for(
     retry_at: Option<Timestamp>,
 ) -> WaitingFor {
     let name = &branch.participant.service;
-    if state.standstill.is_some() {
+    if state.restore_hold.is_some() {
         let explanation = "the cluster was restored from a backup and calls no participant yet";
         return WaitingFor::new("cluster_resume", explanation).action("cluster resume".to_owned());
     }

@@ -64,7 +64,7 @@ fn every_promise_is_kept_on_all_three_servers() -> anyhow::Result<()> {
             redis::killed(&mut harness).await?;
             hubs::killed(&mut harness, round).await?;
             // In a short run, only the other tests cover these faults.
-            if sizes.every_illness {
+            if sizes.all_fault_kinds {
                 postgres::restarted(&mut harness).await?;
                 postgres::paused(&mut harness).await?;
                 hubs::majority_killed(&mut harness, round).await?;

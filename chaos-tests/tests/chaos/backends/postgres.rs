@@ -49,14 +49,14 @@ async fn assert_restarted(harness: &mut Harness, how: &str, before: &str) -> any
 pub(crate) async fn paused(harness: &mut Harness) -> anyhow::Result<()> {
     harness.wait_for_accepted(sizes::current().between).await?;
     let logged_before = count_logged_problems(harness)?;
-    let standstill = sizes::current().freeze_duration;
+    let freeze_duration = sizes::current().freeze_duration;
     harness.servers.postgres.pause().await?;
     let probes = async {
         nothing_is_accepted(harness).await?;
         // By now, everything that was committed before the pause has been answered.
         Ok(harness.ledger.accepted())
     };
-    let (before, ()) = tokio::join!(probes, tokio::time::sleep(standstill));
+    let (before, ()) = tokio::join!(probes, tokio::time::sleep(freeze_duration));
     let before: anyhow::Result<usize> = before;
     let after = harness.ledger.accepted();
     let answered = harness.servers.postgres.is_ready().await;
@@ -67,8 +67,9 @@ pub(crate) async fn paused(harness: &mut Harness) -> anyhow::Result<()> {
     harness.works().await?;
     let lines = count_logged_problems(harness)? - logged_before;
     anyhow::ensure!(lines <= MAX_LOG_LINES * harness.cluster.nodes.len(), "{lines} warnings about one pause");
-    harness
-        .record_fault(format!("PostgreSQL was frozen for {standstill:?}: each hub refused, none accepted"));
+    harness.record_fault(format!(
+        "PostgreSQL was frozen for {freeze_duration:?}: each hub refused, none accepted"
+    ));
     Ok(())
 }
 

@@ -15,7 +15,7 @@ const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 struct WriteBlocker<'a> {
     begin: &'a str,
     end: &'a str,
-    says: &'a str,
+    expected_text: &'a str,
 }
 
 /// Locks the tables for as long as its session lives.
@@ -24,14 +24,14 @@ const LOCK: WriteBlocker<'_> = WriteBlocker {
             -c 'SELECT pg_sleep(3600)' >/dev/null 2>&1 &",
     end: "psql -U message_hub -d message_hub -c \"SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
           WHERE application_name = 'report'\"",
-    says: "(report)",
+    expected_text: "(report)",
 };
 const STANDBY: WriteBlocker<'_> = WriteBlocker {
     begin: "psql -U message_hub -d message_hub -c \"ALTER SYSTEM SET synchronous_standby_names = 'gone'\" \
             -c 'SELECT pg_reload_conf()'",
     end: "psql -U message_hub -d message_hub -c 'ALTER SYSTEM RESET synchronous_standby_names' \
           -c 'SELECT pg_reload_conf()'",
-    says: "synchronous_standby_names",
+    expected_text: "synchronous_standby_names",
 };
 
 #[test]
@@ -40,15 +40,15 @@ fn a_database_that_cannot_write_is_told_with_the_cause() -> anyhow::Result<()> {
         let server = Server::launch(Kind::Postgres).await?;
         let environment = [("DATABASE_URL", server.url())];
         let (node, hub) = SingleHub::start(folder, &environment).await?;
-        for WriteBlocker { begin, end, says } in [LOCK, STANDBY] {
+        for WriteBlocker { begin, end, expected_text } in [LOCK, STANDBY] {
             server.exec(&["sh", "-c", begin]).await?;
             // The hub notices even if nobody sends anything.
-            is_not_ready(&node, says).await?;
+            is_not_ready(&node, expected_text).await?;
             let refused = tokio::time::timeout(REJECT_TIMEOUT, hub.send("target")).await??;
             anyhow::ensure!(refused.status == 503, "{refused:?}");
             let found = doctor::run_doctor(&node.data(), &environment).await?;
             let one = find_problem(&found, "postgres")?;
-            anyhow::ensure!(one.status == "failing" && one.found.contains(says), "{one:#?}");
+            anyhow::ensure!(one.status == "failing" && one.found.contains(expected_text), "{one:#?}");
             server.exec(&["sh", "-c", end]).await?;
             is_ready(&node).await?;
             wait::until("messages are taken again", STARTUP_TIMEOUT, async || {

@@ -33,28 +33,28 @@ async fn bad_messages(dir: &TestDir, store: Store) -> anyhow::Result<()> {
 
 /// A service with default settings.
 struct Service<'a> {
-    arena: &'a Harness,
+    harness: &'a Harness,
     name: &'static str,
     receiver: Receiver,
 }
 
 impl<'a> Service<'a> {
     async fn start(harness: &'a Harness, name: &'static str) -> anyhow::Result<Self> {
-        let service = Self { arena: harness, name, receiver: Receiver::start(Duration::ZERO).await? };
+        let service = Self { harness, name, receiver: Receiver::start(Duration::ZERO).await? };
         service.register().await?;
         Ok(service)
     }
 
     async fn register(&self) -> anyhow::Result<()> {
         let body = json!({ "name": self.name, "url": self.receiver.url() });
-        self.arena.call(0, Method::POST, "services/register", Some(&body)).await?.success().map(drop)
+        self.harness.call(0, Method::POST, "services/register", Some(&body)).await?.success().map(drop)
     }
 
     /// Sends bad messages in one batch, and returns their ids.
     async fn send_bad(&self, count: usize) -> anyhow::Result<Vec<String>> {
         let message = json!({ "target_service": self.name, "message_type": POISON, "content": 1 });
         let body = json!({ "messages": vec![message; count] });
-        let response = self.arena.call(0, Method::POST, "messages/batch", Some(&body)).await?.success()?;
+        let response = self.harness.call(0, Method::POST, "messages/batch", Some(&body)).await?.success()?;
         let results = response.body["results"].as_array().into_iter().flatten();
         let ids: Vec<String> = results.filter_map(|result| Some(result["id"].as_str()?.to_owned())).collect();
         anyhow::ensure!(ids.len() == count, "{response:?}");
@@ -67,12 +67,12 @@ impl<'a> Service<'a> {
     }
 
     async fn deliver_good(&self) -> anyhow::Result<()> {
-        let id = self.arena.post(0, self.name).await?;
-        self.arena.wait_for_accepted(&self.receiver, &[id]).await
+        let id = self.harness.post(0, self.name).await?;
+        self.harness.wait_for_accepted(&self.receiver, &[id]).await
     }
 
     async fn has_never_opened(&self) -> anyhow::Result<()> {
-        let events = self.arena.events(0, self.name).await?;
+        let events = self.harness.events(0, self.name).await?;
         anyhow::ensure!(events.items.is_empty(), "the breaker of {} has moved: {events:?}", self.name);
         Ok(())
     }

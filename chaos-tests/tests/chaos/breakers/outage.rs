@@ -43,7 +43,7 @@ fn a_sick_target_is_left_alone_where_every_node_delivers() -> anyhow::Result<()>
 /// All failure modes in a long run, otherwise only these.
 fn failure_modes(short: &'static [FailureMode]) -> &'static [FailureMode] {
     let all = &[HANGS, FailureMode::Away, ERRS, FLAPS];
-    if sizes::current().every_illness { all } else { short }
+    if sizes::current().all_fault_kinds { all } else { short }
 }
 
 /// `busy` is the status with which the target throttles.

@@ -42,7 +42,7 @@ impl FileSystem {
         )]
         let magic = (stat.f_type as u64) & 0xffff_ffff;
         if magic == TMPFS || magic == RAMFS {
-            return Err(Error::InMemory { path, kind: found.kind });
+            return Err(Error::InMemoryFileSystem { path, kind: found.kind });
         }
         Ok(found)
     }
@@ -142,7 +142,10 @@ mod tests {
         if Path::new("/dev/shm").is_dir()
             && std::fs::read_to_string("/proc/self/mountinfo").unwrap().contains(" /dev/shm ")
         {
-            assert!(matches!(TempDataDir::new(Some(Path::new("/dev/shm"))), Err(Error::InMemory { .. })));
+            assert!(matches!(
+                TempDataDir::new(Some(Path::new("/dev/shm"))),
+                Err(Error::InMemoryFileSystem { .. })
+            ));
         }
     }
 }

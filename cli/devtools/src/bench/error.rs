@@ -27,7 +27,7 @@ pub enum Error {
          with --data",
         path.display()
     )]
-    InMemory {
+    InMemoryFileSystem {
         /// The folder.
         path: PathBuf,
         /// The file system.

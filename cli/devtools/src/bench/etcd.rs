@@ -11,7 +11,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use super::{Error, Load, RequestFn, TempDataDir};
+use super::{Error, Load, LoadClient, TempDataDir};
 
 const MEMBERS: usize = 3;
 /// The size of a value in bytes: as for messages.
@@ -38,7 +38,7 @@ struct Client {
     number: usize,
 }
 
-impl RequestFn for Client {
+impl LoadClient for Client {
     async fn send(&mut self) -> Result<u64, String> {
         self.grpc.ready().await.map_err(|error| error.to_string())?;
         let put =

@@ -11,7 +11,7 @@ use super::Error;
 use super::histogram::{Latencies, Quantiles};
 
 /// How one client sends a request.
-pub trait RequestFn {
+pub trait LoadClient {
     /// Sends one request. `Ok` holds the number of units of work done, `Err` the reason why there were none.
     fn send(&mut self) -> impl Future<Output = Result<u64, String>>;
 }
@@ -27,7 +27,7 @@ pub struct Load {
 
 /// The result of a load.
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
+pub struct LoadResult {
     /// Answers with 2xx.
     pub responses: u64,
     /// Units of work in them.
@@ -41,13 +41,13 @@ pub struct Outcome {
 }
 
 /// What all clients share.
-struct State {
+struct SharedLoad {
     next: u64,
     latencies: Latencies,
-    outcome: Outcome,
+    outcome: LoadResult,
 }
 
-impl State {
+impl SharedLoad {
     fn record(&mut self, result: Result<u64, String>, took: Duration) {
         match result {
             Ok(units) => {
@@ -65,24 +65,24 @@ impl Load {
     ///
     /// # Errors
     /// When latencies cannot be counted.
-    pub async fn run<S: RequestFn>(&self, requests: &mut [S]) -> Result<Outcome, Error> {
+    pub async fn run<S: LoadClient>(&self, requests: &mut [S]) -> Result<LoadResult, Error> {
         let start = source::instant();
         let end = start + self.duration;
-        let state = State { next: 0, latencies: Latencies::new()?, outcome: Outcome::default() };
+        let state = SharedLoad { next: 0, latencies: Latencies::new()?, outcome: LoadResult::default() };
         let state = std::cell::RefCell::new(state);
         let clients: FuturesUnordered<_> =
             requests.iter_mut().map(|request| self.run_client(request, &state, start, end)).collect();
         clients.collect::<()>().await;
-        let State { latencies, mut outcome, .. } = state.into_inner();
+        let SharedLoad { latencies, mut outcome, .. } = state.into_inner();
         outcome.latency = latencies.quantiles();
         outcome.elapsed = start.elapsed();
         Ok(outcome)
     }
 
-    async fn run_client<S: RequestFn>(
+    async fn run_client<S: LoadClient>(
         &self,
         request: &mut S,
-        state: &std::cell::RefCell<State>,
+        state: &std::cell::RefCell<SharedLoad>,
         start: Instant,
         end: Instant,
     ) {
@@ -127,7 +127,7 @@ mod tests {
 
     struct FakeRequest(Result<u64, String>);
 
-    impl RequestFn for FakeRequest {
+    impl LoadClient for FakeRequest {
         async fn send(&mut self) -> Result<u64, String> {
             tokio::task::yield_now().await;
             self.0.clone()

@@ -30,7 +30,7 @@ pub use harness::{Harness, HarnessOptions};
 pub use histogram::Quantiles;
 pub use isolation::{IsolationOptions, IsolationReport, run as run_isolation};
 pub use ledger::{Ledger, SharedLedger, Totals};
-pub use load::{Load, Outcome, RequestFn};
+pub use load::{Load, LoadClient, LoadResult};
 pub use receiver::Receiver;
 pub use report::{NodeUsage, Report};
 pub use steady::{Operation, SteadyOptions, run};

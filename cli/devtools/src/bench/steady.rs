@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::connection::HttpResponse;
 use super::harness::SENDER;
 use super::usage::Usage;
-use super::{Connection, Error, Harness, Load, Outcome, Report, RequestFn, SharedLedger, verify};
+use super::{Connection, Error, Harness, Load, LoadClient, LoadResult, Report, SharedLedger, verify};
 
 /// How long to wait for an answer.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -144,7 +144,7 @@ async fn add_totals(
     Ok(())
 }
 
-fn report(harness: &Harness, options: &SteadyOptions, outcome: &Outcome, delivered: u64) -> Report {
+fn report(harness: &Harness, options: &SteadyOptions, outcome: &LoadResult, delivered: u64) -> Report {
     let seconds = outcome.elapsed.as_secs_f64().max(f64::EPSILON);
     let messages = options.operation.has_messages();
     Report {
@@ -279,7 +279,7 @@ impl Client {
     }
 }
 
-impl RequestFn for Client {
+impl LoadClient for Client {
     async fn send(&mut self) -> Result<u64, String> {
         self.sent += 1;
         let body = Bytes::from(self.body());

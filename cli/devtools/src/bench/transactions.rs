@@ -18,7 +18,7 @@ use super::connection::HttpResponse;
 use super::histogram::{Latencies, Quantiles};
 use super::report::{format_load, format_quantiles};
 use super::steady::{REQUEST_TIMEOUT, failure_reason};
-use super::{Connection, Error, FileSystem, Harness, Load, NodeUsage, RequestFn};
+use super::{Connection, Error, FileSystem, Harness, Load, LoadClient, NodeUsage};
 
 /// The group whose log holds the transactions.
 const GROUP: &str = "control";
@@ -50,7 +50,7 @@ pub struct TransactionsReport {
     /// Number of concurrent clients.
     pub clients: usize,
     /// Participants of each transaction.
-    pub branches: usize,
+    pub branch_count: usize,
     /// The requested rate a second; as fast as possible if absent.
     pub rate: Option<f64>,
     /// Duration of the measurement, in seconds.
@@ -89,7 +89,7 @@ impl TransactionsReport {
     pub fn lines(&self) -> Vec<(String, String)> {
         let mut lines = Vec::new();
         let mut line = |name: &str, value: String| lines.push((name.to_owned(), value));
-        line("subject", format!("{} of {} branches", self.subject, self.branches));
+        line("subject", format!("{} of {} branches", self.subject, self.branch_count));
         line("load", format_load(self.nodes, self.clients, self.rate, self.seconds));
         line("committed/s", format!("{:.0}", self.committed_per_s));
         line("call p50/p95/p99/max", format_quantiles(&self.call));
@@ -145,41 +145,41 @@ pub async fn run(
     let outcome = Load { duration: options.duration, rate: options.rate }.run(&mut clients).await?;
     let seconds = outcome.elapsed.as_secs_f64().max(f64::EPSILON);
     progress("waiting for the last participants");
-    let agreement = harness.branches().wait_settled(branches(harness), options.idle_timeout).await;
+    let agreement = harness.branches().wait_settled(branch_count(harness), options.idle_timeout).await;
     let entries =
         entries_before.zip(last_log_index(harness).await?).map(|(before, now)| now.saturating_sub(before));
     let node_usage = harness.used_since(&before).await;
     let written: u64 = node_usage.iter().map(|usage| usage.written_bytes).sum();
-    let each = |sum: u64| (outcome.units > 0).then(|| sum as f64 / outcome.units as f64);
+    let per_transaction = |sum: u64| (outcome.units > 0).then(|| sum as f64 / outcome.units as f64);
     let overhead = overhead.lock().quantiles();
     Ok(TransactionsReport {
         subject: "transactions",
         nodes: harness.nodes(),
         clients: options.clients,
-        branches: harness.targets.len(),
+        branch_count: harness.targets.len(),
         rate: options.rate,
         seconds,
         committed_per_s: outcome.units as f64 / seconds,
         call: outcome.latency,
         overhead,
-        entries_per_transaction: entries.and_then(each),
+        entries_per_transaction: entries.and_then(per_transaction),
         committed: agreement.committed,
         lost: agreement.lost,
         half_done: agreement.half_done,
         unanswered: agreement.unanswered,
         failures: outcome.failures,
-        written_bytes_per_transaction: each(written).filter(|_| harness.cluster.is_some()),
+        written_bytes_per_transaction: per_transaction(written).filter(|_| harness.cluster.is_some()),
         node_usage,
         file_system: harness.file_system.clone(),
         processors: std::thread::available_parallelism().map_or(1, usize::from),
     })
 }
 
-fn branches(harness: &Harness) -> u32 {
+fn branch_count(harness: &Harness) -> u32 {
     u32::try_from(harness.targets.len()).unwrap_or(u32::MAX)
 }
 
-/// The last entry in the log of the control group.
+/// The index of the last entry in the log of the control group.
 async fn last_log_index(harness: &Harness) -> Result<Option<u64>, Error> {
     Ok(harness.view().await?.groups.get(GROUP).and_then(|group| group.last_log_index))
 }
@@ -197,7 +197,7 @@ fn clients(
         connection,
         path: path.clone(),
         body: body.clone(),
-        branches: Arc::clone(harness.branches()),
+        branch_count: Arc::clone(harness.branches()),
         overhead: Arc::clone(overhead),
     };
     Ok(harness.connections(options.clients)?.into_iter().map(client).collect())
@@ -207,7 +207,7 @@ struct Client {
     connection: Connection,
     path: Uri,
     body: Bytes,
-    branches: Arc<BranchLedger>,
+    branch_count: Arc<BranchLedger>,
     overhead: Arc<Mutex<Latencies>>,
 }
 
@@ -217,14 +217,14 @@ struct Decision {
     outcome: Outcome,
 }
 
-impl RequestFn for Client {
+impl LoadClient for Client {
     async fn send(&mut self) -> Result<u64, String> {
         let began = source::instant();
         let body = self.body.clone();
         let reply = self.connection.request(Method::POST, &self.path, None, body, REQUEST_TIMEOUT).await?;
         let took = began.elapsed();
         let decided = parse_decision(&reply)?;
-        let slowest = self.branches.record_outcome(decided.id.as_u128(), decided.outcome);
+        let slowest = self.branch_count.record_outcome(decided.id.as_u128(), decided.outcome);
         let overhead = took.saturating_sub(slowest);
         self.overhead.lock().record(overhead);
         Ok(1)

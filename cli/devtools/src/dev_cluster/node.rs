@@ -90,7 +90,7 @@ impl Node {
         let watch = FolderWatcher::new(&self.spec.folder).map_err(Error::folder(&self.spec.folder))?;
         let Some(child) = self.child.as_mut() else { return Ok(()) };
         let pid = child.id().unwrap_or(0);
-        let heard = async {
+        let read_endpoints = async {
             loop {
                 if let Some(endpoints) = Endpoints::read(&self.spec.folder, pid) {
                     return Ok(endpoints);
@@ -106,7 +106,7 @@ impl Node {
                 }
             }
         };
-        let endpoints = tokio::time::timeout(within, heard).await.unwrap_or_else(|_| {
+        let endpoints = tokio::time::timeout(within, read_endpoints).await.unwrap_or_else(|_| {
             let last = format!("node {} does not listen", self.spec.number);
             Err(Error::Timeout { within, last, data: self.spec.folder.clone() })
         })?;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use hub_core::delivery::TransportError;
 use hub_core::time::Moment;
 use hub_core::transaction::{
-    BranchEnd, BranchState, Call, CallResult, Decision, Outcome, Participant, Phase, Phase2Result, Prepared,
-    Reason, Transaction, Vote,
+    BranchEnd, BranchState, Call, CallResult, Decision, Outcome, Participant, Phase, Phase2Result,
+    PrepareResult, Reason, Transaction, Vote,
 };
 use hub_outbound::participant::{Callback, parse_response, unsampled_context};
 use message_hub_client::source;
@@ -216,7 +216,7 @@ impl Expected {
 /// Whether the hub accepts the answer as a yes vote, or as the end of the branch.
 fn is_yes(response: &CallResult, call: Call) -> bool {
     match call {
-        Call::Prepare => response.to_prepare() == Prepared::Voted(Vote::Prepared),
+        Call::Prepare => response.to_prepare() == PrepareResult::Voted(Vote::Prepared),
         Call::Commit | Call::Abort => response.to_decision(call) == Phase2Result::Ended(BranchEnd::Done),
     }
 }

@@ -151,7 +151,7 @@ impl Coordinator {
             participants: vec![participant.clone()],
             timeout_s: 60,
             metadata: self.metadata.clone(),
-            asked: None,
+            requested_phase: None,
             limit: 1,
         };
         let cx = Context { clock: now(), index: 1, term: 1 };

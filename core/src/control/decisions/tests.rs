@@ -78,9 +78,10 @@ impl Cluster {
         self.apply(Command::OwnDeregister { service: name(), force: false, revision: None })
     }
 
-    fn order(&mut self, change: BreakerChange) -> Arc<Record> {
-        let order = BreakerOverride { actor: "ops".into(), reason: Some("incident".into()), if_epoch: None };
-        match self.apply(Command::Breaker(BreakerCommand::Order { service: name(), order, change })) {
+    fn override_breaker(&mut self, change: BreakerChange) -> Arc<Record> {
+        let request =
+            BreakerOverride { actor: "ops".into(), reason: Some("incident".into()), if_epoch: None };
+        match self.apply(Command::Breaker(BreakerCommand::Override { service: name(), request, change })) {
             Reply::Breaker(record) => record,
             other => panic!("{other:?}"),
         }
@@ -150,7 +151,7 @@ fn decisions_apply_again_when_a_service_registers_anew() {
     let settings = BreakerChange::Configure(Some(Config::default()));
     for order in [mode(Mode::ForcedOpen), mode(Mode::ForcedClosed), mode(Mode::Observe), settings] {
         let mut cluster = Cluster::new(Formats::V0_3);
-        let record = cluster.order(order);
+        let record = cluster.override_breaker(order);
         cluster.operator(pause());
         cluster.operator(maintenance(true));
         let pause = cluster.service().pause.clone();
@@ -163,7 +164,7 @@ fn decisions_apply_again_when_a_service_registers_anew() {
         assert_eq!(cluster.service().pause, pause);
 
         cluster.operator(RESUME);
-        let reset = cluster.order(BreakerChange::Reset);
+        let reset = cluster.override_breaker(BreakerChange::Reset);
         cluster.register();
         assert!(!cluster.service().paused, "a decision that has ended does not return");
         assert_eq!(cluster.0.state().breakers.get(&name()), Some(&reset));

@@ -82,7 +82,7 @@ frozen!(struct BreakerOverrideV1 of BreakerOverride { actor: Arc<str>, reason: O
 frozen!(struct ReportV1 of Report {
     service: ServiceName,
     epoch: u64,
-    stand: BreakerVoteV1<u64>,
+    verdict: BreakerVoteV1<u64>,
     counts: CountsV1,
     success_age_ms: Option<u64>,
     failure_age_ms: Option<u64>,
@@ -96,8 +96,8 @@ pub(super) enum BreakerVoteV1<T> {
 }
 
 impl<T> From<BreakerVote<T>> for BreakerVoteV1<T> {
-    fn from(stand: BreakerVote<T>) -> Self {
-        match stand {
+    fn from(verdict: BreakerVote<T>) -> Self {
+        match verdict {
             BreakerVote::Unhealthy { cause, since } => Self::Unhealthy { cause: cause.into(), since },
             BreakerVote::Healthy { success } => Self::Healthy { success },
         }
@@ -105,8 +105,8 @@ impl<T> From<BreakerVote<T>> for BreakerVoteV1<T> {
 }
 
 impl<T> From<BreakerVoteV1<T>> for BreakerVote<T> {
-    fn from(stand: BreakerVoteV1<T>) -> Self {
-        match stand {
+    fn from(verdict: BreakerVoteV1<T>) -> Self {
+        match verdict {
             BreakerVoteV1::Unhealthy { cause, since } => Self::Unhealthy { cause: cause.into(), since },
             BreakerVoteV1::Healthy { success } => Self::Healthy { success },
         }

@@ -49,7 +49,7 @@ enum ChangeV1 {
 #[derive(Serialize, Deserialize)]
 struct OverrideCommandV1 {
     service: ServiceName,
-    order: BreakerOverrideV1,
+    request: BreakerOverrideV1,
     change: ChangeV1,
 }
 
@@ -82,7 +82,7 @@ pub(super) fn encode(command: &BreakerCommand) -> Envelope {
         BreakerCommand::Advance(due) => {
             Envelope::required(KIND_BREAKER_ADVANCE, 1, &AdvanceV1 { due: due.clone() })
         }
-        BreakerCommand::AskProbe { service, node, epoch } => {
+        BreakerCommand::RequestProbe { service, node, epoch } => {
             let body = RequestProbeV1 { service: service.clone(), node: *node, epoch: *epoch };
             Envelope::required(KIND_BREAKER_REQUEST_PROBE, 1, &body)
         }
@@ -92,10 +92,10 @@ pub(super) fn encode(command: &BreakerCommand) -> Envelope {
             let body = ProbeDoneV1 { service, node: *node, epoch: *epoch, outcome };
             Envelope::required(KIND_BREAKER_PROBE_DONE, 1, &body)
         }
-        BreakerCommand::Order { service, order, change } => {
-            let order = order.clone().into();
+        BreakerCommand::Override { service, request, change } => {
+            let request = request.clone().into();
             let change = change.into();
-            let body = OverrideCommandV1 { service: service.clone(), order, change };
+            let body = OverrideCommandV1 { service: service.clone(), request, change };
             Envelope::required(KIND_BREAKER_OVERRIDE, 1, &body)
         }
         BreakerCommand::Defaults(config) => {
@@ -117,15 +117,15 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<BreakerCommand>, 
         }
         KIND_BREAKER_REQUEST_PROBE => {
             let RequestProbeV1 { service, node, epoch } = decode_body(body)?;
-            BreakerCommand::AskProbe { service, node, epoch }
+            BreakerCommand::RequestProbe { service, node, epoch }
         }
         KIND_BREAKER_PROBE_DONE => {
             let ProbeDoneV1 { service, node, epoch, outcome } = decode_body(body)?;
             BreakerCommand::ProbeDone { service, node, epoch, outcome: outcome.into() }
         }
         KIND_BREAKER_OVERRIDE => {
-            let OverrideCommandV1 { service, order, change } = decode_body(body)?;
-            BreakerCommand::Order { service, order: order.into(), change: change.into() }
+            let OverrideCommandV1 { service, request, change } = decode_body(body)?;
+            BreakerCommand::Override { service, request: request.into(), change: change.into() }
         }
         KIND_BREAKER_DEFAULTS => BreakerCommand::Defaults(decode_body::<ConfigV1>(body)?.into()),
         _ => return Ok(None),
@@ -136,7 +136,7 @@ pub(super) const fn size_hint(command: &BreakerCommand) -> usize {
     match command {
         BreakerCommand::Reports { reports, .. } => 64 + reports.len() * 256,
         BreakerCommand::Advance(due) => 64 + due.len() * 112,
-        BreakerCommand::Order { .. } => 1_024,
+        BreakerCommand::Override { .. } => 1_024,
         _ => 256,
     }
 }

@@ -306,7 +306,7 @@ fn gone_for_message(gone: &Gone, message: MessageId) -> Envelope {
 impl codec::Command for Command {
     fn encode(&self) -> Envelope {
         match self {
-            Self::Found { cluster } => {
+            Self::InitCluster { cluster } => {
                 Envelope::required(KIND_INIT_CLUSTER, 1, &InitClusterV1 { cluster: *cluster })
             }
             Self::Admit { node, incarnation, raft_addr, rest_url, version } => {
@@ -383,7 +383,7 @@ impl codec::Command for Command {
         Ok(Decoded::Value(match envelope.kind {
             KIND_INIT_CLUSTER => {
                 let InitClusterV1 { cluster } = decode_body(body)?;
-                Self::Found { cluster }
+                Self::InitCluster { cluster }
             }
             KIND_ADMIT => {
                 let AdmitV1 { node, incarnation, raft_addr, rest_url, version } = decode_body(body)?;

@@ -32,11 +32,11 @@ struct SelectorV1 {
 
 frozen!(struct JobSpecV1 of JobSpec {
     action: ActionV1,
-    choice: SelectorV1,
+    selector: SelectorV1,
     per_second: u32,
     by: Arc<str>,
     reason: Option<Arc<str>>,
-    given_at: Timestamp,
+    started_at: Timestamp,
 });
 
 frozen!(struct JobCountsV1 of JobCounts { done: u64, skipped: u64, failed: u64 });
@@ -46,12 +46,12 @@ frozen!(struct JobCursorV1 of JobCursor { list: u8, after: Option<MessageId> });
 #[derive(Serialize, Deserialize)]
 pub(super) struct JobV1 {
     id: u64,
-    order: JobSpecV1,
-    turn: u64,
+    spec: JobSpecV1,
+    sequence: u64,
     matched: Option<u64>,
-    tally: JobCountsV1,
+    counts: JobCountsV1,
     page: Vec<ItemV1>,
-    place: Option<JobCursorV1>,
+    cursor: Option<JobCursorV1>,
     waits_for: Option<ServiceName>,
     stopped_by: Option<Arc<str>>,
     ended_at: Option<Timestamp>,
@@ -60,13 +60,13 @@ pub(super) struct JobV1 {
 #[derive(Serialize, Deserialize)]
 struct JobProgressV1 {
     job: u64,
-    turn: u64,
+    sequence: u64,
     at: Timestamp,
     matched: Option<u64>,
-    tally: JobCountsV1,
-    left: Vec<ItemV1>,
+    counts: JobCountsV1,
+    unfinished: Vec<ItemV1>,
     next: Vec<ItemV1>,
-    place: Option<JobCursorV1>,
+    cursor: Option<JobCursorV1>,
     waits_for: Option<ServiceName>,
 }
 
@@ -103,7 +103,7 @@ struct StopV1 {
 }
 
 impl From<Selector> for SelectorV1 {
-    fn from(choice: Selector) -> Self {
+    fn from(selector: Selector) -> Self {
         let Selector {
             target,
             sender,
@@ -115,14 +115,14 @@ impl From<Selector> for SelectorV1 {
             after,
             before,
             ids,
-        } = choice;
+        } = selector;
         let status = status.map(|status| status.as_str().into());
         Self { target, sender, message_type, status, reason, error_contains, http_status, after, before, ids }
     }
 }
 
 impl From<SelectorV1> for Selector {
-    fn from(choice: SelectorV1) -> Self {
+    fn from(selector: SelectorV1) -> Self {
         let SelectorV1 {
             target,
             sender,
@@ -134,7 +134,7 @@ impl From<SelectorV1> for Selector {
             after,
             before,
             ids,
-        } = choice;
+        } = selector;
         // Only valid names are written, so this finds each state.
         let status = status.and_then(|status| status.parse().ok());
         Self { target, sender, message_type, status, reason, error_contains, http_status, after, before, ids }
@@ -146,41 +146,42 @@ impl From<Job> for JobV1 {
     fn from(job: Job) -> Self {
         let Job {
             id,
-            order,
-            turn,
+            spec,
+            sequence,
             matched,
-            tally,
+            counts,
             page,
-            place,
+            cursor,
             deferred: _,
             waits_for,
             stopped_by,
             ended_at,
         } = job;
-        let order = order.into();
-        let tally = tally.into();
-        let place = place.map(JobCursorV1::from);
+        let spec = spec.into();
+        let counts = counts.into();
+        let cursor = cursor.map(JobCursorV1::from);
         let page = convert_all(page.iter().copied());
-        Self { id: id.0, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at }
+        Self { id: id.0, spec, sequence, matched, counts, page, cursor, waits_for, stopped_by, ended_at }
     }
 }
 
 impl From<JobV1> for Job {
     fn from(job: JobV1) -> Self {
-        let JobV1 { id, order, turn, matched, tally, page, place, waits_for, stopped_by, ended_at } = job;
-        let order = order.into();
-        let tally = tally.into();
-        let place = place.map(JobCursor::from);
+        let JobV1 { id, spec, sequence, matched, counts, page, cursor, waits_for, stopped_by, ended_at } =
+            job;
+        let spec = spec.into();
+        let counts = counts.into();
+        let cursor = cursor.map(JobCursor::from);
         let page = convert_all::<_, JobItem>(page).into();
         let deferred = DeferredTargets::new();
         Self {
             id: JobId(id),
-            order,
-            turn,
+            spec,
+            sequence,
             matched,
-            tally,
+            counts,
             page,
-            place,
+            cursor,
             deferred,
             waits_for,
             stopped_by,
@@ -190,31 +191,43 @@ impl From<JobV1> for Job {
 }
 
 impl From<JobProgress> for JobProgressV1 {
-    fn from(turn: JobProgress) -> Self {
-        let JobProgress { job, turn, at, matched, tally, left, next, place, deferred: _, waits_for } = turn;
-        let left = convert_all(left);
+    fn from(sequence: JobProgress) -> Self {
+        let JobProgress {
+            job,
+            sequence,
+            at,
+            matched,
+            counts,
+            unfinished,
+            next,
+            cursor,
+            deferred: _,
+            waits_for,
+        } = sequence;
+        let unfinished = convert_all(unfinished);
         let next = convert_all(next);
-        let place = place.map(JobCursorV1::from);
-        Self { job: job.0, turn, at, matched, tally: tally.into(), left, next, place, waits_for }
+        let cursor = cursor.map(JobCursorV1::from);
+        Self { job: job.0, sequence, at, matched, counts: counts.into(), unfinished, next, cursor, waits_for }
     }
 }
 
 impl From<JobProgressV1> for JobProgress {
-    fn from(turn: JobProgressV1) -> Self {
-        let JobProgressV1 { job, turn, at, matched, tally, left, next, place, waits_for } = turn;
-        let left = convert_all(left);
+    fn from(sequence: JobProgressV1) -> Self {
+        let JobProgressV1 { job, sequence, at, matched, counts, unfinished, next, cursor, waits_for } =
+            sequence;
+        let unfinished = convert_all(unfinished);
         let next = convert_all(next);
-        let place = place.map(JobCursor::from);
+        let cursor = cursor.map(JobCursor::from);
         let deferred = DeferredTargets::new();
         Self {
             job: JobId(job),
-            turn,
+            sequence,
             at,
             matched,
-            tally: tally.into(),
-            left,
+            counts: counts.into(),
+            unfinished,
             next,
-            place,
+            cursor,
             deferred,
             waits_for,
         }
@@ -223,10 +236,10 @@ impl From<JobProgressV1> for JobProgress {
 
 pub(super) fn encode(command: &JobCommand) -> Envelope {
     match command.clone() {
-        JobCommand::Begin(order) => Envelope::required(KIND_JOB_BEGIN, 1, &JobSpecV1::from(*order)),
-        JobCommand::Turn(mut turn) => {
-            let deferred = std::mem::take(&mut turn.deferred);
-            WithDeferredV2::envelope(KIND_JOB_PROGRESS, JobProgressV1::from(*turn), &deferred)
+        JobCommand::Begin(spec) => Envelope::required(KIND_JOB_BEGIN, 1, &JobSpecV1::from(*spec)),
+        JobCommand::Progress(mut progress) => {
+            let deferred = std::mem::take(&mut progress.deferred);
+            WithDeferredV2::envelope(KIND_JOB_PROGRESS, JobProgressV1::from(*progress), &deferred)
         }
         JobCommand::Stop { job, by, at } => {
             Envelope::required(KIND_JOB_STOP, 1, &StopV1 { job: job.0, by, at })
@@ -238,7 +251,7 @@ pub(super) fn encode(command: &JobCommand) -> Envelope {
 pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<JobCommand>, CodecError> {
     Ok(Some(match kind {
         KIND_JOB_BEGIN => JobCommand::Begin(Box::new(decode_body::<JobSpecV1>(body)?.into())),
-        KIND_JOB_PROGRESS => JobCommand::Turn(Box::new(decode_body::<JobProgressV1>(body)?.into())),
+        KIND_JOB_PROGRESS => JobCommand::Progress(Box::new(decode_body::<JobProgressV1>(body)?.into())),
         KIND_JOB_STOP => {
             let StopV1 { job, by, at } = decode_body(body)?;
             JobCommand::Stop { job: JobId(job), by, at }
@@ -250,7 +263,7 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<JobCommand>, Code
 /// Reads the second version of a progress report.
 pub(super) fn decode_progress_v2(body: &[u8]) -> Result<JobCommand, CodecError> {
     let (first, deferred) = decode_body::<WithDeferredV2<JobProgressV1>>(body)?.split();
-    Ok(JobCommand::Turn(Box::new(JobProgress { deferred, ..first.into() })))
+    Ok(JobCommand::Progress(Box::new(JobProgress { deferred, ..first.into() })))
 }
 
 /// Reads the second version of a job in a snapshot.
@@ -267,10 +280,11 @@ pub(super) fn snapshot_part(job: &Job) -> Envelope {
 pub(super) fn size_hint(command: &JobCommand) -> usize {
     const ITEM_BYTES: usize = 32;
     match command {
-        JobCommand::Begin(order) => 2_048 + order.choice.ids.len() * ITEM_BYTES,
-        JobCommand::Turn(turn) => {
-            let deferred: usize = turn.deferred.keys().map(|target| target.as_str().len() + ITEM_BYTES).sum();
-            512 + (turn.left.len() + turn.next.len()) * ITEM_BYTES + deferred
+        JobCommand::Begin(spec) => 2_048 + spec.selector.ids.len() * ITEM_BYTES,
+        JobCommand::Progress(progress) => {
+            let deferred: usize =
+                progress.deferred.keys().map(|target| target.as_str().len() + ITEM_BYTES).sum();
+            512 + (progress.unfinished.len() + progress.next.len()) * ITEM_BYTES + deferred
         }
         JobCommand::Stop { .. } => 512,
     }

@@ -15,15 +15,15 @@ use crate::time::Timestamp;
 struct VoteV1 {
     node: NodeId,
     at: Timestamp,
-    stand: BreakerVoteV1<Timestamp>,
+    verdict: BreakerVoteV1<Timestamp>,
     counts: CountsV1,
-    asked_until: Option<Timestamp>,
+    retry_after_until: Option<Timestamp>,
 }
 
 #[derive(Serialize, Deserialize)]
 enum PhaseV1 {
     Closed { votes: Vec<VoteV1>, decide_at: Option<Timestamp>, healthy_since: Option<Timestamp> },
-    Open { opened_at: Timestamp, retry_at: Timestamp, asked_until: Option<Timestamp> },
+    Open { opened_at: Timestamp, retry_at: Timestamp, retry_after_until: Option<Timestamp> },
     HalfOpen { opened_at: Timestamp, probe: ProbeV1 },
 }
 
@@ -33,8 +33,8 @@ struct TransitionV1 {
     epoch: u64,
     from: StateV1,
     to: StateV1,
-    why: TransitionReasonV1,
-    who: InitiatorV1,
+    reason: TransitionReasonV1,
+    initiator: InitiatorV1,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -60,9 +60,9 @@ impl From<&Phase> for PhaseV1 {
         let vote = |(node, vote): (&NodeId, &Vote)| VoteV1 {
             node: *node,
             at: vote.at,
-            stand: vote.stand.into(),
+            verdict: vote.verdict.into(),
             counts: vote.counts.into(),
-            asked_until: vote.asked_until,
+            retry_after_until: vote.retry_after_until,
         };
         match phase {
             Phase::Closed(closed) => Self::Closed {
@@ -70,9 +70,11 @@ impl From<&Phase> for PhaseV1 {
                 decide_at: closed.decide_at,
                 healthy_since: closed.healthy_since,
             },
-            Phase::Open { opened_at, retry_at, asked_until } => {
-                Self::Open { opened_at: *opened_at, retry_at: *retry_at, asked_until: *asked_until }
-            }
+            Phase::Open { opened_at, retry_at, retry_after_until } => Self::Open {
+                opened_at: *opened_at,
+                retry_at: *retry_at,
+                retry_after_until: *retry_after_until,
+            },
             Phase::HalfOpen { opened_at, probe } => {
                 Self::HalfOpen { opened_at: *opened_at, probe: (*probe).into() }
             }
@@ -84,8 +86,9 @@ impl From<PhaseV1> for Phase {
     fn from(phase: PhaseV1) -> Self {
         let vote = |vote: VoteV1| {
             let at = vote.at;
-            let asked_until = vote.asked_until;
-            let held = Vote { at, stand: vote.stand.into(), counts: vote.counts.into(), asked_until };
+            let retry_after_until = vote.retry_after_until;
+            let held =
+                Vote { at, verdict: vote.verdict.into(), counts: vote.counts.into(), retry_after_until };
             (vote.node, held)
         };
         match phase {
@@ -93,8 +96,8 @@ impl From<PhaseV1> for Phase {
                 let votes = votes.into_iter().map(vote).collect();
                 Self::Closed(Closed { votes, decide_at, healthy_since })
             }
-            PhaseV1::Open { opened_at, retry_at, asked_until } => {
-                Self::Open { opened_at, retry_at, asked_until }
+            PhaseV1::Open { opened_at, retry_at, retry_after_until } => {
+                Self::Open { opened_at, retry_at, retry_after_until }
             }
             PhaseV1::HalfOpen { opened_at, probe } => Self::HalfOpen { opened_at, probe: probe.into() },
         }
@@ -108,8 +111,8 @@ impl From<&Transition> for TransitionV1 {
             epoch: transition.epoch,
             from: transition.from.into(),
             to: transition.to.into(),
-            why: transition.why.into(),
-            who: transition.who.clone().into(),
+            reason: transition.reason.into(),
+            initiator: transition.initiator.clone().into(),
         }
     }
 }
@@ -121,8 +124,8 @@ impl From<TransitionV1> for Transition {
             epoch: transition.epoch,
             from: transition.from.into(),
             to: transition.to.into(),
-            why: transition.why.into(),
-            who: transition.who.into(),
+            reason: transition.reason.into(),
+            initiator: transition.initiator.into(),
         }
     }
 }

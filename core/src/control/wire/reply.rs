@@ -94,13 +94,13 @@ enum ReplyV1 {
     LimitedService { service: Box<ServiceV3>, created: bool, secret: Option<Arc<str>> },
     TransactingService { service: Box<ServiceV4>, created: bool, secret: Option<Arc<str>> },
     Transaction(Box<TransactionV1>),
-    WishingService { service: Box<ServiceV5>, created: bool, secret: Option<Arc<str>> },
+    ServiceWithOptions { service: Box<ServiceV5>, created: bool, secret: Option<Arc<str>> },
     Job(Box<JobV1>),
 }
 
 fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> ReplyV1 {
-    if let Some(wishing) = ServiceV5::if_needed(service) {
-        return ReplyV1::WishingService { service: Box::new(wishing), created, secret };
+    if let Some(with_options) = ServiceV5::if_needed(service) {
+        return ReplyV1::ServiceWithOptions { service: Box::new(with_options), created, secret };
     }
     if let Some(transacting) = ServiceV4::if_needed(service) {
         return ReplyV1::TransactingService { service: Box::new(transacting), created, secret };
@@ -151,7 +151,7 @@ impl From<ReplyV1> for Reply {
             ReplyV1::TransactingService { service, created, secret } => {
                 Self::Service { service: Arc::new((*service).into()), created, secret }
             }
-            ReplyV1::WishingService { service, created, secret } => {
+            ReplyV1::ServiceWithOptions { service, created, secret } => {
                 Self::Service { service: Arc::new((*service).into()), created, secret }
             }
             ReplyV1::Changed(count) => Self::Changed(count),

@@ -218,7 +218,7 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
     if let Some(pause) = &state.transactions.pause {
         Envelope::required(KIND_SNAPSHOT_PAUSE, 1, &PauseV1::from(pause.clone())).write(nil, &mut out);
     }
-    if let Some(RestoreHold { backup_at }) = state.standstill {
+    if let Some(RestoreHold { backup_at }) = state.restore_hold {
         Envelope::required(KIND_SNAPSHOT_RESTORE_HOLD, 1, &RestoreHoldV1 { backup_at }).write(nil, &mut out);
     }
     if state.formats > Formats::default() {
@@ -287,7 +287,7 @@ pub(in crate::control) fn decode_snapshot(mut bytes: Bytes) -> Result<(State, Re
         (state.breakers.len(), breakers),
         (state.transactions.all().len(), transactions),
     ];
-    if counts.iter().all(|(found, said)| *found as u64 == *said) {
+    if counts.iter().all(|(found, expected)| *found as u64 == *expected) {
         Ok((state, requests))
     } else {
         Err(CodecError::Truncated)
@@ -314,7 +314,7 @@ fn decode_part(
         }
         (KIND_SNAPSHOT_RESTORE_HOLD, 1) => {
             let RestoreHoldV1 { backup_at } = decode_body(&envelope.body)?;
-            state.standstill = Some(RestoreHold { backup_at });
+            state.restore_hold = Some(RestoreHold { backup_at });
         }
         (KIND_SNAPSHOT_FORMATS, version @ 1..=2) => {
             let number = if version == 1 {

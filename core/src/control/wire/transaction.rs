@@ -92,7 +92,7 @@ frozen!(struct DecisionV1 of Decision { outcome: OutcomeV1, reason: ReasonV1, at
 
 frozen!(enum PhaseV1 of Phase {
     Active { until: Timestamp },
-    Preparing { asked: RequestedPhaseV1, until: Timestamp },
+    Preparing { requested_phase: RequestedPhaseV1, until: Timestamp },
     Prepared { until: Timestamp },
     Decided { decision: DecisionV1, settled: bool, ended_at: Option<Timestamp> },
 });

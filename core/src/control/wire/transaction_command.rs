@@ -23,7 +23,7 @@ struct BeginV1 {
     participants: Vec<ParticipantV1>,
     timeout_s: u32,
     metadata: Option<Arc<str>>,
-    asked: Option<RequestedPhaseV1>,
+    requested_phase: Option<RequestedPhaseV1>,
     limit: u64,
 }
 
@@ -51,7 +51,7 @@ struct EnlistV2 {
 struct AttachV1 {
     id: TransactionId,
     messages: Vec<MessageId>,
-    asked: Option<RequestedPhaseV1>,
+    requested_phase: Option<RequestedPhaseV1>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,7 +63,7 @@ struct RenewV1 {
 #[derive(Serialize, Deserialize)]
 struct RequestPhaseV1 {
     id: TransactionId,
-    asked: RequestedPhaseV1,
+    requested_phase: RequestedPhaseV1,
     if_version: Option<u64>,
 }
 
@@ -137,19 +137,19 @@ impl From<StepV1> for DriverStep {
 
 impl From<&Begin> for BeginV1 {
     fn from(begin: &Begin) -> Self {
-        let Begin { owner, key, participants, timeout_s, metadata, asked, limit } = begin.clone();
+        let Begin { owner, key, participants, timeout_s, metadata, requested_phase, limit } = begin.clone();
         let participants = convert_all(participants);
-        let asked = asked.map(RequestedPhaseV1::from);
-        Self { owner, key, participants, timeout_s, metadata, asked, limit }
+        let requested_phase = requested_phase.map(RequestedPhaseV1::from);
+        Self { owner, key, participants, timeout_s, metadata, requested_phase, limit }
     }
 }
 
 impl From<BeginV1> for Begin {
     fn from(begin: BeginV1) -> Self {
-        let BeginV1 { owner, key, participants, timeout_s, metadata, asked, limit } = begin;
+        let BeginV1 { owner, key, participants, timeout_s, metadata, requested_phase, limit } = begin;
         let participants = convert_all(participants);
-        let asked = asked.map(RequestedPhase::from);
-        Self { owner, key, participants, timeout_s, metadata, asked, limit }
+        let requested_phase = requested_phase.map(RequestedPhase::from);
+        Self { owner, key, participants, timeout_s, metadata, requested_phase, limit }
     }
 }
 
@@ -177,15 +177,16 @@ pub(super) fn encode(command: &TransactionCommand) -> Envelope {
     match command.clone() {
         C::Begin(command) => begin(&command),
         C::Enlist { id, participants } => enlist(id, participants),
-        C::Attach { id, messages, asked } => {
-            let body = AttachV1 { id, messages, asked: asked.map(RequestedPhaseV1::from) };
+        C::Attach { id, messages, requested_phase } => {
+            let body =
+                AttachV1 { id, messages, requested_phase: requested_phase.map(RequestedPhaseV1::from) };
             Envelope::required(KIND_TRANSACTION_ATTACH, 1, &body)
         }
         C::Renew { id, timeout_s } => {
             Envelope::required(KIND_TRANSACTION_RENEW, 1, &RenewV1 { id, timeout_s })
         }
-        C::Ask { id, asked, if_version } => {
-            let body = RequestPhaseV1 { id, asked: asked.into(), if_version };
+        C::RequestPhase { id, requested_phase, if_version } => {
+            let body = RequestPhaseV1 { id, requested_phase: requested_phase.into(), if_version };
             Envelope::required(KIND_TRANSACTION_REQUEST, 1, &body)
         }
         C::RollBack { id, by } => Envelope::required(KIND_TRANSACTION_ROLL_BACK, 1, &RollBackV1 { id, by }),
@@ -231,16 +232,16 @@ pub(super) fn decode(kind: Kind, body: &[u8]) -> Result<Option<TransactionComman
             C::Enlist { id, participants: convert_all(participants) }
         }
         KIND_TRANSACTION_ATTACH => {
-            let AttachV1 { id, messages, asked } = decode_body(body)?;
-            C::Attach { id, messages, asked: asked.map(RequestedPhase::from) }
+            let AttachV1 { id, messages, requested_phase } = decode_body(body)?;
+            C::Attach { id, messages, requested_phase: requested_phase.map(RequestedPhase::from) }
         }
         KIND_TRANSACTION_RENEW => {
             let RenewV1 { id, timeout_s } = decode_body(body)?;
             C::Renew { id, timeout_s }
         }
         KIND_TRANSACTION_REQUEST => {
-            let RequestPhaseV1 { id, asked, if_version } = decode_body(body)?;
-            C::Ask { id, asked: asked.into(), if_version }
+            let RequestPhaseV1 { id, requested_phase, if_version } = decode_body(body)?;
+            C::RequestPhase { id, requested_phase: requested_phase.into(), if_version }
         }
         KIND_TRANSACTION_ROLL_BACK => {
             let RollBackV1 { id, by } = decode_body(body)?;

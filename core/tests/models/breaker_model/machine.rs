@@ -23,7 +23,7 @@ pub(crate) enum Bug {
     CountsTwice,
     OwnClock,
     IgnoresEpoch,
-    DeafToObjections,
+    IgnoresObjections,
     FreshensObjections,
 }
 
@@ -32,7 +32,7 @@ pub(crate) enum Bug {
 pub(crate) enum Command {
     Report(NodeId, Report),
     Advance(u64),
-    Ask(NodeId, u64),
+    RequestProbe(NodeId, u64),
     Done(NodeId, u64, ProbeOutcome),
     /// An operator's order: forced open until this time, or with `None` mode auto again.
     Hold(Option<i64>),
@@ -44,7 +44,7 @@ impl Command {
     pub(crate) const fn epoch(&self) -> Option<u64> {
         match self {
             Self::Report(_, report) => Some(report.epoch),
-            Self::Advance(epoch) | Self::Ask(_, epoch) | Self::Done(_, epoch, _) => Some(*epoch),
+            Self::Advance(epoch) | Self::RequestProbe(_, epoch) | Self::Done(_, epoch, _) => Some(*epoch),
             Self::Hold(_) | Self::Reset => None,
         }
     }
@@ -52,7 +52,7 @@ impl Command {
     fn set_epoch(&mut self, now: u64) {
         match self {
             Self::Report(_, report) => report.epoch = now,
-            Self::Advance(epoch) | Self::Ask(_, epoch) | Self::Done(_, epoch, _) => *epoch = now,
+            Self::Advance(epoch) | Self::RequestProbe(_, epoch) | Self::Done(_, epoch, _) => *epoch = now,
             Self::Hold(_) | Self::Reset => {}
         }
     }
@@ -138,9 +138,9 @@ impl Replica {
         if !self.record.transitions.is_empty() {
             self.record.transitions.clear();
             let closed = State::Closed;
-            let why = TransitionReason::Reset;
-            let who = Initiator::Cluster;
-            let moved = Transition { at: at(0), epoch: 0, from: closed, to: closed, why, who };
+            let reason = TransitionReason::Reset;
+            let initiator = Initiator::Cluster;
+            let moved = Transition { at: at(0), epoch: 0, from: closed, to: closed, reason, initiator };
             self.record.transitions.push_back(moved);
         }
     }
@@ -150,7 +150,7 @@ impl Replica {
         match command {
             Command::Report(node, report) => drop(record.report(cx, *node, report)),
             Command::Advance(epoch) => drop(record.advance(cx, *epoch)),
-            Command::Ask(node, epoch) => drop(record.request_probe(cx, *node, *epoch)),
+            Command::RequestProbe(node, epoch) => drop(record.request_probe(cx, *node, *epoch)),
             Command::Done(node, epoch, outcome) => drop(record.complete_probe(cx, *node, *epoch, *outcome)),
             Command::Hold(until) => force_open(record, cx, *until),
             Command::Reset => record.reset(cx, &breaker_override()).unwrap(),
@@ -162,9 +162,11 @@ impl Replica {
         match bug {
             Bug::IgnoresEpoch => command.set_epoch(record.epoch),
             Bug::SecondLease => {
-                if let (Command::Ask(..), Phase::HalfOpen { opened_at, .. }) = (&*command, &record.phase) {
+                if let (Command::RequestProbe(..), Phase::HalfOpen { opened_at, .. }) =
+                    (&*command, &record.phase)
+                {
                     let opened_at = *opened_at;
-                    record.phase = Phase::Open { opened_at, retry_at: cx.clock, asked_until: None };
+                    record.phase = Phase::Open { opened_at, retry_at: cx.clock, retry_after_until: None };
                     command.set_epoch(record.epoch);
                 }
             }
@@ -176,13 +178,15 @@ impl Replica {
                 command.set_epoch(record.epoch);
             }
             Bug::FreshensObjections => {
-                if let Command::Report(_, Report { stand: BreakerVote::Healthy { success: Some(age) }, .. }) =
-                    command
+                if let Command::Report(
+                    _,
+                    Report { verdict: BreakerVote::Healthy { success: Some(age) }, .. },
+                ) = command
                 {
                     *age = 0;
                 }
             }
-            Bug::DeafToObjections => {
+            Bug::IgnoresObjections => {
                 if let (Command::Advance(_), Phase::Closed(closed)) = (&*command, &mut record.phase) {
                     closed.votes.retain(|_, vote| vote.is_unhealthy());
                 }

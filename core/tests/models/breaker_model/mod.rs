@@ -111,7 +111,7 @@ fn a_stale_vote_is_caught() {
 
 #[test]
 fn a_cluster_that_does_not_hear_objections_is_caught() {
-    assert_violates(votes::Votes::new(Bug::DeafToObjections), votes::ONE_BAD_NETWORK);
+    assert_violates(votes::Votes::new(Bug::IgnoresObjections), votes::ONE_BAD_NETWORK);
 }
 
 #[test]

@@ -78,7 +78,8 @@ impl Probes {
     fn append(&self, world: &mut World, command: Command) {
         let ahead = if world.leader == 1 { 2_000 } else { 0 };
         let before = world.replicas[world.leader].record.epoch;
-        let asks = (0..NODES).find(|node| matches!(command, Command::Ask(from, _) if from == id(*node)));
+        let asks =
+            (0..NODES).find(|node| matches!(command, Command::RequestProbe(from, _) if from == id(*node)));
         world.log.push(Entry { now: world.second * 1_000 + ahead, command });
         world.entries += 1;
         self.catch_up(world, world.leader);
@@ -131,7 +132,7 @@ fn holds(record: &Record, node: usize) -> bool {
 fn open() -> Record {
     Record {
         epoch: 3,
-        phase: Phase::Open { opened_at: at(-2_000), retry_at: at(0), asked_until: None },
+        phase: Phase::Open { opened_at: at(-2_000), retry_at: at(0), retry_after_until: None },
         trip_count: 1,
         ..Record::default()
     }
@@ -326,7 +327,7 @@ impl Probes {
             }
             Gate::RequestProbe { epoch } => {
                 world.locals[node].on_probe_requested(epoch, now);
-                world.flight.push((Command::Ask(id(node), epoch), false));
+                world.flight.push((Command::RequestProbe(id(node), epoch), false));
             }
             _ => {}
         }

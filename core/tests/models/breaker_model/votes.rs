@@ -41,7 +41,7 @@ pub(crate) enum Step {
     Commit(usize),
     Lose(usize),
     Apply(usize),
-    Accuse,
+    ReportFailure,
     TakeBack,
     Object,
     Timer,
@@ -78,12 +78,12 @@ impl Votes {
         }
     }
 
-    fn report(world: &World, node: usize, stand: BreakerVote<u64>, counts: Counts) -> Command {
+    fn report(world: &World, node: usize, verdict: BreakerVote<u64>, counts: Counts) -> Command {
         let epoch = world.replicas[node].record.epoch;
         let report = Report {
             service: "s0".parse().unwrap(),
             epoch,
-            stand,
+            verdict,
             counts,
             success_age_ms: None,
             failure_age_ms: None,
@@ -98,18 +98,18 @@ fn id(node: usize) -> NodeId {
 }
 
 const fn is_objection(command: &Command) -> bool {
-    matches!(command, Command::Report(_, Report { stand: BreakerVote::Healthy { success: Some(_) }, .. }))
+    matches!(command, Command::Report(_, Report { verdict: BreakerVote::Healthy { success: Some(_) }, .. }))
 }
 
 /// Whether the votes are being gathered, and whether this node has answered the newest failure report.
 fn gathering(record: &Record, node: usize) -> (bool, bool) {
     let Phase::Closed(closed) = &record.phase else { return (false, false) };
-    let newest = closed.votes.values().filter_map(|vote| match vote.stand {
+    let newest = closed.votes.values().filter_map(|vote| match vote.verdict {
         BreakerVote::Unhealthy { since, .. } => Some(since),
         BreakerVote::Healthy { .. } => None,
     });
     let newest = newest.max();
-    let said = closed.votes.get(&id(node)).is_some_and(|vote| match vote.stand {
+    let said = closed.votes.get(&id(node)).is_some_and(|vote| match vote.verdict {
         BreakerVote::Unhealthy { .. } => true,
         BreakerVote::Healthy { success } => success >= newest,
     });
@@ -171,7 +171,7 @@ impl Model for Votes {
         }
         if world.flight.len() < MAX_IN_FLIGHT {
             if world.replicas[BAD].record.state() == State::Closed {
-                steps.push(Step::Accuse);
+                steps.push(Step::ReportFailure);
                 steps.extend((!self.outage).then_some(Step::TakeBack));
             }
             let old = self.outage && !world.flight.iter().any(is_objection);
@@ -198,7 +198,7 @@ impl Model for Votes {
             }
             Step::Lose(at) => drop(world.flight.remove(at)),
             Step::Apply(node) => self.catch_up(&mut world, node),
-            Step::Accuse => {
+            Step::ReportFailure => {
                 let counts = Counts { calls: 3, failures: 3, slow: 0, consecutive: 3 };
                 let stand = BreakerVote::Unhealthy { cause: Cause::Consecutive, since: 50 };
                 let command = Self::report(&world, BAD, stand, counts);

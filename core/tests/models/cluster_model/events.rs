@@ -158,7 +158,7 @@ struct FaultBudget {
     /// acknowledged, so the cluster rightly stops.
     awaited: bool,
     /// Whether all nodes are well.
-    well: bool,
+    all_healthy: bool,
     /// Whether the cluster knows the node at its present address: an empty folder elsewhere rightly founds a new cluster.
     known: bool,
     /// Whether it has a folder.
@@ -169,7 +169,7 @@ impl FaultBudget {
     fn new(world: &World, at: usize, nodes: usize) -> Self {
         let mut unwell: BTreeSet<usize> =
             (0..nodes).filter(|at| !is_healthy(world, *at) || world.machines[*at].off != 0).collect();
-        let well = unwell.is_empty();
+        let all_healthy = unwell.is_empty();
         unwell.insert(at);
         let votes = |at: usize| {
             let folder = world.machines[at].folder.as_ref();
@@ -190,7 +190,7 @@ impl FaultBudget {
             whole: (0..nodes).all(votes),
             witnessed,
             awaited,
-            well,
+            all_healthy,
             known,
             full,
         }
@@ -199,7 +199,7 @@ impl FaultBudget {
 
 /// Lets an event happen to the machine `at`. Returns `false` if it is not allowed now.
 pub(crate) fn apply_event(world: &mut World, event: Event, at: usize, other: usize) -> bool {
-    let FaultBudget { few, whole, witnessed, awaited, well, known, full } =
+    let FaultBudget { few, whole, witnessed, awaited, all_healthy, known, full } =
         FaultBudget::new(world, at, world.machines.len());
     let machine = &mut world.machines[at];
     match event {
@@ -228,7 +228,7 @@ pub(crate) fn apply_event(world: &mut World, event: Event, at: usize, other: usi
             world.machines[at].address = format!("a{}:1", world.next_id());
             world.restart(at);
         }
-        Event::Swap if at != other && well => {
+        Event::Swap if at != other && all_healthy => {
             let address = std::mem::take(&mut world.machines[other].address);
             world.machines[other].address = std::mem::replace(&mut world.machines[at].address, address);
             world.restart(other);

@@ -22,7 +22,7 @@ impl World {
         let (Some(folder), Some(process)) = (self.folder(at), self.process(at)) else { return };
         let id = folder.id;
         let (nodes, ..) = folder.group();
-        let known: BTreeSet<u64> = nodes.keys().chain(process.said.keys()).copied().collect();
+        let known: BTreeSet<u64> = nodes.keys().chain(process.announced.keys()).copied().collect();
         let answers: Vec<(u64, LogEnd)> = known
             .difference(&process.answered)
             .filter_map(|other| Some((*other, self.required_position(self.reach(at, *other)?, id)?)))

@@ -55,7 +55,7 @@ pub(crate) struct Process {
     pub(crate) leads: bool,
     heard: u64,
     /// Addresses that other nodes have announced.
-    pub(crate) said: BTreeMap<u64, String>,
+    pub(crate) announced: BTreeMap<u64, String>,
     /// On the leader: what followers have acknowledged, since when nodes have been silent, and which have caught up.
     pub(crate) acknowledged: BTreeMap<u64, LogEnd>,
     silent: BTreeMap<u64, u64>,
@@ -142,7 +142,7 @@ impl World {
                 )
             });
             let process =
-                machine.process.as_ref().map(|process| (process.leads, process.closed, &process.said));
+                machine.process.as_ref().map(|process| (process.leads, process.closed, &process.announced));
             format!("\n{at} at {}: {folder:?} {process:?}", machine.address)
         };
         self.machines.iter().enumerate().map(one).collect()
@@ -188,7 +188,7 @@ impl World {
 
     /// Where a node believes another node to be.
     fn address_of(&self, from: usize, id: u64) -> Option<String> {
-        let said = self.process(from)?.said.get(&id).cloned();
+        let said = self.process(from)?.announced.get(&id).cloned();
         let folder = self.folder(from)?;
         let member = || folder.members().get(&id).map(|(_, address)| address.clone());
         said.or_else(member).or_else(|| folder.group().0.get(&id).cloned())
@@ -340,10 +340,10 @@ impl World {
                 continue;
             };
             if let Some(process) = self.machines[other].process.as_mut() {
-                process.said.insert(id, address.clone());
+                process.announced.insert(id, address.clone());
             }
             if let Some(process) = self.machines[at].process.as_mut() {
-                process.said.insert(theirs, there);
+                process.announced.insert(theirs, there);
             }
         }
     }
@@ -398,13 +398,21 @@ impl World {
         }
         if let Some(process) = self.machines[at].process.as_mut() {
             let heard = self.tick;
-            let said = std::mem::take(&mut process.said);
+            let announced = std::mem::take(&mut process.announced);
             let closed = process.closed;
             let clock = process.clock.take();
             let settled = process.settled;
             let answered = std::mem::take(&mut process.answered);
-            *process =
-                Process { leads: true, heard, said, answered, closed, clock, settled, ..Process::default() };
+            *process = Process {
+                leads: true,
+                heard,
+                announced,
+                answered,
+                closed,
+                clock,
+                settled,
+                ..Process::default()
+            };
         }
         self.init_clock(at);
         if !self.is_complete(at) {
@@ -528,7 +536,8 @@ impl World {
             .copied()
             .collect();
         let moved = members.iter().find_map(|(id, (incarnation, known))| {
-            let address = if *id == me { Some(&self.machines[at].address) } else { process.said.get(id) };
+            let address =
+                if *id == me { Some(&self.machines[at].address) } else { process.announced.get(id) };
             let address = address.filter(|address| *address != known)?.clone();
             self.reach(at, *id).or_else(|| (*id == me).then_some(at))?;
             Some(Payload::Admit { id: *id, incarnation: *incarnation, address })

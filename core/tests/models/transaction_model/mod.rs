@@ -57,7 +57,7 @@ impl Model for TransactionModel {
             }),
             Property::always(ALL_AGREED, |_, world: &World| {
                 let agreed = |one: &participant::Participant| {
-                    one.mind == Intent::Reads
+                    one.intent == Intent::Reads
                         || one.is(BranchState::Prepared)
                         || one.is(BranchState::Committed)
                 };
@@ -174,8 +174,8 @@ fn an_abort_that_does_not_reach_the_silent_is_caught() {
 
 #[test]
 fn a_commit_that_is_told_before_its_entry_is_caught() {
-    assert_violates(Bug::TellsTooSoon, FROM_THE_LOG);
-    assert_violates(Bug::TellsTooSoon, ATOMIC);
+    assert_violates(Bug::CommitsTooSoon, FROM_THE_LOG);
+    assert_violates(Bug::CommitsTooSoon, ATOMIC);
 }
 
 #[test]
@@ -185,8 +185,8 @@ fn silence_that_is_taken_for_a_yes_is_caught() {
 
 #[test]
 fn a_no_that_is_taken_for_a_yes_is_caught() {
-    assert_violates(Bug::DeafToNo, ATOMIC);
-    assert_violates(Bug::DeafToNo, FOLLOWED);
+    assert_violates(Bug::IgnoresNoVote, ATOMIC);
+    assert_violates(Bug::IgnoresNoVote, FOLLOWED);
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub(crate) struct Row {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Participant {
-    pub(crate) mind: Intent,
+    pub(crate) intent: Intent,
     pub(crate) row: Option<Row>,
 }
 
@@ -35,8 +35,8 @@ fn stale() -> CallResult {
 }
 
 impl Participant {
-    pub(crate) const fn new(mind: Intent) -> Self {
-        Self { mind, row: None }
+    pub(crate) const fn new(intent: Intent) -> Self {
+        Self { intent, row: None }
     }
 
     pub(crate) fn is(&self, state: BranchState) -> bool {
@@ -59,7 +59,7 @@ impl Participant {
         if bug == Bug::PreparesAnew && self.is(BranchState::Aborted) {
             self.row = None;
         }
-        let state = match (self.row, self.mind) {
+        let state = match (self.row, self.intent) {
             (Some(row), _) if row.state == BranchState::Aborted => return response(409, Some(row.state)),
             (Some(row), _) if epoch < row.epoch => return stale(),
             (Some(row), _) => row.state,

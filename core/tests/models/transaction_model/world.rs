@@ -8,7 +8,7 @@ use hub_core::id::BranchId;
 use hub_core::invariant;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
-    Begin, Branch, BranchEnd, Call, Context, Decision, Outcome, Phase, Phase2Result, Prepared, Reason,
+    Begin, Branch, BranchEnd, Call, Context, Decision, Outcome, Phase, Phase2Result, PrepareResult, Reason,
     RequestedPhase, Status, Transaction, TransactionId, Vote,
 };
 
@@ -23,7 +23,7 @@ pub(crate) enum Bug {
     /// A participant that has aborted prepares again when it is asked late.
     PreparesAnew,
     /// The leader sends commits before the entry with the decision is committed.
-    TellsTooSoon,
+    CommitsTooSoon,
     /// The leader takes silence for a yes.
     SilenceAgrees,
     /// Only participants that have voted are told to abort.
@@ -33,7 +33,7 @@ pub(crate) enum Bug {
     /// A new leader rolls back what it finds undecided.
     ElectionAborts,
     /// The leader takes a no for a yes.
-    DeafToNo,
+    IgnoresNoVote,
 }
 
 /// A call on its way. A set of them has no order.
@@ -70,7 +70,7 @@ pub(crate) struct World {
     pub(crate) participants: Vec<Participant>,
     /// The leader's term, and what it has heard in it.
     pub(crate) term: u8,
-    heard: Vec<Option<Vote>>,
+    received_votes: Vec<Option<Vote>>,
     /// Votes that it has proposed, in an entry that is not committed.
     proposed: Option<Vec<(BranchId, Vote)>>,
     pub(crate) sent: BTreeSet<InFlightCall>,
@@ -97,7 +97,7 @@ pub(crate) enum NetworkOutcome {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    Ask(RequestedPhase),
+    RequestPhase(RequestedPhase),
     RollBack,
     Expire,
     Send(usize),
@@ -134,7 +134,7 @@ impl World {
             participants: (0..minds.len()).map(participant).collect(),
             timeout_s: 60,
             metadata: None,
-            asked: None,
+            requested_phase: None,
             limit: 1,
         };
         let id = TransactionId::issue(1, 1, 1);
@@ -143,7 +143,7 @@ impl World {
             record: Transaction::begin(id, &begin, cx).unwrap(),
             participants: minds.iter().copied().map(Participant::new).collect(),
             term: 1,
-            heard: vec![None; minds.len()],
+            received_votes: vec![None; minds.len()],
             proposed: None,
             sent: BTreeSet::new(),
             repeats,
@@ -185,7 +185,7 @@ impl World {
         }
         if self.record.status() != Status::Preparing {
             // Votes no longer matter: forget them, so that worlds that differ only in them count as one.
-            self.heard.fill(None);
+            self.received_votes.fill(None);
             self.proposed = None;
         }
     }
@@ -195,7 +195,7 @@ impl World {
         let branch = &self.record.branches[to];
         match self.record.decision().map(|decision| decision.outcome) {
             None if self.record.status() == Status::Preparing => {
-                self.heard[to].is_none().then_some(Call::Prepare)
+                self.received_votes[to].is_none().then_some(Call::Prepare)
             }
             None => None,
             Some(Outcome::Committed) => branch.is_open().then_some(Call::Commit),
@@ -208,17 +208,17 @@ impl World {
         if self.record.status() != Status::Preparing || self.proposed.is_some() {
             return None;
         }
-        let heard = self.heard.iter().enumerate();
+        let heard = self.received_votes.iter().enumerate();
         let mut votes: Vec<_> =
             heard.filter_map(|(number, vote)| Some((branch(number), vote.clone()?))).collect();
         let no = votes.iter().any(|(_, vote)| matches!(vote, Vote::No { .. }));
         if bug == Bug::SilenceAgrees && !votes.is_empty() && !no {
-            votes = (0..self.heard.len()).map(|number| (branch(number), Vote::Prepared)).collect();
+            votes = (0..self.received_votes.len()).map(|number| (branch(number), Vote::Prepared)).collect();
         }
-        if bug == Bug::DeafToNo && votes.len() == self.heard.len() {
+        if bug == Bug::IgnoresNoVote && votes.len() == self.received_votes.len() {
             votes.iter_mut().for_each(|(_, vote)| *vote = Vote::Prepared);
         }
-        (no || votes.len() == self.heard.len()).then_some(votes)
+        (no || votes.len() == self.received_votes.len()).then_some(votes)
     }
 
     pub(crate) fn steps(&self, bug: Bug, last_term: u8, steps: &mut Vec<Step>) {
@@ -226,13 +226,13 @@ impl World {
         match status {
             Status::Active => {
                 steps.extend([
-                    Step::Ask(RequestedPhase::Prepare),
-                    Step::Ask(RequestedPhase::Commit),
+                    Step::RequestPhase(RequestedPhase::Prepare),
+                    Step::RequestPhase(RequestedPhase::Commit),
                     Step::RollBack,
                 ]);
             }
             Status::Preparing => steps.push(Step::Expire),
-            Status::Prepared => steps.extend([Step::Ask(RequestedPhase::Commit), Step::RollBack]),
+            Status::Prepared => steps.extend([Step::RequestPhase(RequestedPhase::Commit), Step::RollBack]),
             Status::Committing if bug == Bug::DecidesAgain => steps.push(Step::RollBack),
             _ => {}
         }
@@ -261,7 +261,7 @@ impl World {
 
     pub(crate) fn take(&mut self, step: Step, bug: Bug) {
         match step {
-            Step::Ask(asked) => {
+            Step::RequestPhase(asked) => {
                 self.apply(bug, |record, cx| record.request_phase(asked, None, cx).unwrap());
             }
             Step::RollBack => {
@@ -280,7 +280,7 @@ impl World {
             Step::Arrive(call, outcome) => self.arrive(call, outcome, bug),
             Step::Propose => {
                 self.proposed = self.counted(bug);
-                if bug == Bug::TellsTooSoon {
+                if bug == Bug::CommitsTooSoon {
                     let all = 0..self.participants.len();
                     self.sent.extend(all.map(|to| InFlightCall::new(self.term, to, Call::Commit)));
                 }
@@ -309,8 +309,8 @@ impl World {
             return;
         }
         if call.call() == Call::Prepare {
-            if let Prepared::Voted(vote) = answer.to_prepare() {
-                self.heard[call.to] = Some(vote);
+            if let PrepareResult::Voted(vote) = answer.to_prepare() {
+                self.received_votes[call.to] = Some(vote);
             }
             return;
         }
@@ -335,7 +335,7 @@ impl World {
             self.apply(bug, |record, cx| record.vote(&votes, cx));
         }
         self.term += 1;
-        self.heard.fill(None);
+        self.received_votes.fill(None);
         if bug == Bug::ElectionAborts && self.record.decision().is_none() {
             self.apply(bug, |record, cx| record.roll_back(&"leader".into(), cx));
         }
@@ -345,7 +345,7 @@ impl World {
     pub(crate) fn has_cause(&self) -> bool {
         match self.record.decision().map(|decision| &decision.reason) {
             Some(Reason::RolledBack { .. } | Reason::TimedOut { .. }) => self.may_abort,
-            Some(Reason::VotedNo { .. }) => self.participants.iter().any(|one| one.mind == Intent::Refuses),
+            Some(Reason::VotedNo { .. }) => self.participants.iter().any(|one| one.intent == Intent::Refuses),
             Some(Reason::AllAgreed) | None => true,
         }
     }

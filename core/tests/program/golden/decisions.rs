@@ -23,7 +23,7 @@ pub(super) fn replies() -> Vec<(&'static str, Reply)> {
 
 fn snapshot() -> Vec<u8> {
     let mut machine = Machine::decode(golden("snapshot", snapshot_bytes)).unwrap();
-    let order = BreakerOverride { actor: "ops".into(), reason: Some("incident".into()), if_epoch: None };
+    let request = BreakerOverride { actor: "ops".into(), reason: Some("incident".into()), if_epoch: None };
     let change = BreakerChange::Mode { mode: Mode::ForcedOpen, until: None };
     let commands = [
         // The only node runs the first version.
@@ -31,7 +31,7 @@ fn snapshot() -> Vec<u8> {
         Command::FinishUpgrade(Formats::V0_3),
         Command::Pause { service: name(), by: "ops".into(), comment: None },
         Command::SetMaintenance { service: name(), instance: instance_id(1), maintenance: true },
-        Command::Breaker(BreakerCommand::Order { service: name(), order, change }),
+        Command::Breaker(BreakerCommand::Override { service: name(), request, change }),
         Command::OwnDeregister { service: name(), force: false, revision: None },
     ];
     for (index, command) in (7..).zip(commands) {

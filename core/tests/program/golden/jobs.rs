@@ -21,7 +21,7 @@ fn id(number: u128) -> MessageId {
 fn spec() -> JobSpec {
     JobSpec {
         action: Action::Resend,
-        choice: Selector {
+        selector: Selector {
             target: Some(name()),
             sender: Some("shop".parse().unwrap()),
             message_type: Some("a".into()),
@@ -36,7 +36,7 @@ fn spec() -> JobSpec {
         per_second: 300,
         by: "ops".into(),
         reason: Some("Wartung".into()),
-        given_at: at(3),
+        started_at: at(3),
     }
 }
 
@@ -51,13 +51,13 @@ fn cursor() -> JobCursor {
 fn progress() -> JobProgress {
     JobProgress {
         job: JobId(1),
-        turn: 0,
+        sequence: 0,
         at: at(5),
         matched: Some(70_000),
-        tally: JobCounts::default(),
-        left: Vec::new(),
+        counts: JobCounts::default(),
+        unfinished: Vec::new(),
         next: vec![item(1), item(2)],
-        place: Some(cursor()),
+        cursor: Some(cursor()),
         deferred: DeferredTargets::new(),
         waits_for: Some(name()),
     }
@@ -68,28 +68,28 @@ fn deferred() -> DeferredTargets {
 }
 
 fn deferring() -> JobCommand {
-    JobCommand::Turn(Box::new(JobProgress { deferred: deferred(), ..progress() }))
+    JobCommand::Progress(Box::new(JobProgress { deferred: deferred(), ..progress() }))
 }
 
 pub(super) fn commands() -> Vec<(&'static str, Command)> {
     let later = JobProgress {
-        turn: 300,
+        sequence: 300,
         matched: None,
-        tally: JobCounts { done: 300, skipped: 200, failed: 1 },
-        left: vec![item(3)],
-        place: None,
+        counts: JobCounts { done: 300, skipped: 200, failed: 1 },
+        unfinished: vec![item(3)],
+        cursor: None,
         waits_for: None,
         ..progress()
     };
-    let plain = |action| JobSpec { action, choice: Selector::default(), reason: None, ..spec() };
+    let plain = |action| JobSpec { action, selector: Selector::default(), reason: None, ..spec() };
     let begin = |order| JobCommand::Begin(Box::new(order));
     let commands = vec![
         ("job_begin", begin(spec())),
         ("job_begin_replay", begin(plain(Action::Replay))),
         ("job_begin_discard", begin(plain(Action::Discard))),
         ("job_begin_cancel", begin(plain(Action::Cancel))),
-        ("job_turn", JobCommand::Turn(Box::new(progress()))),
-        ("job_turn_later", JobCommand::Turn(Box::new(later))),
+        ("job_turn", JobCommand::Progress(Box::new(progress()))),
+        ("job_turn_later", JobCommand::Progress(Box::new(later))),
         ("job_turn_deferred", deferring()),
         ("job_stop", JobCommand::Stop { job: JobId(300), by: "ops".into(), at: at(6) }),
     ];
@@ -99,10 +99,10 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
 /// The job after its first report.
 fn job() -> Job {
     Job {
-        turn: 1,
+        sequence: 1,
         matched: Some(70_000),
         page: vec![item(1), item(2)].into(),
-        place: Some(cursor()),
+        cursor: Some(cursor()),
         waits_for: Some(name()),
         ..Job::new(JobId(1), spec())
     }
@@ -136,7 +136,7 @@ fn reported(formats: Formats, report: JobCommand) -> (Machine, Vec<Reply>) {
 }
 
 fn snapshot() -> Vec<u8> {
-    reported(Formats::V0_2, JobCommand::Turn(Box::new(progress()))).0.encode()
+    reported(Formats::V0_2, JobCommand::Progress(Box::new(progress()))).0.encode()
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn snapshots_with_deferred_targets_are_read() {
 fn no_target_is_deferred_before_the_upgrade_is_finished() {
     let (machine, replies) = reported(Formats::V0_2, deferring());
     assert!(matches!(replies[..], [Reply::Refused(Refusal::Invalid { .. })]), "{replies:?}");
-    assert_eq!(machine.state().jobs.get(JobId(1)).unwrap().turn, 0);
+    assert_eq!(machine.state().jobs.get(JobId(1)).unwrap().sequence, 0);
 }
 
 #[test]

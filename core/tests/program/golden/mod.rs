@@ -113,10 +113,10 @@ fn breaker_override() -> BreakerOverride {
 fn breaker_commands() -> Vec<(&'static str, Command)> {
     let service = name();
     let counts = Counts { calls: 300, failures: 200, slow: 7, consecutive: 5 };
-    let report = |stand, age: Option<u64>| Report {
+    let report = |verdict, age: Option<u64>| Report {
         service: name(),
         epoch: 70_000,
-        stand,
+        verdict,
         counts,
         success_age_ms: age,
         failure_age_ms: age.map(|age| age + 1),
@@ -132,13 +132,16 @@ fn breaker_commands() -> Vec<(&'static str, Command)> {
     ];
     let probe_done =
         |outcome| BreakerCommand::ProbeDone { service: name(), node: NodeId(300), epoch: 70_000, outcome };
-    let ordered = |change| BreakerCommand::Order { service: name(), order: breaker_override(), change };
+    let ordered = |change| BreakerCommand::Override { service: name(), request: breaker_override(), change };
     let mode = |mode, until| ordered(BreakerChange::Mode { mode, until });
     let bare = BreakerOverride { actor: "ops".into(), reason: None, if_epoch: None };
     let commands = vec![
         ("breaker_reports", BreakerCommand::Reports { node: NodeId(300), reports }),
         ("breaker_advance", BreakerCommand::Advance(vec![(name(), 70_000)])),
-        ("breaker_ask_probe", BreakerCommand::AskProbe { service: name(), node: NodeId(300), epoch: 70_000 }),
+        (
+            "breaker_ask_probe",
+            BreakerCommand::RequestProbe { service: name(), node: NodeId(300), epoch: 70_000 },
+        ),
         ("breaker_probe_succeeded", probe_done(ProbeOutcome::Succeeded)),
         ("breaker_probe_failed", probe_done(ProbeOutcome::Failed { retry_after_ms: Some(70_000) })),
         ("breaker_probe_throttled", probe_done(ProbeOutcome::Throttled { retry_after_ms: None })),
@@ -149,7 +152,7 @@ fn breaker_commands() -> Vec<(&'static str, Command)> {
         ("breaker_mode_observe", mode(Mode::Observe, None)),
         ("breaker_configure", ordered(BreakerChange::Configure(Some(breaker_config())))),
         ("breaker_unconfigure", ordered(BreakerChange::Configure(None))),
-        ("breaker_reset", BreakerCommand::Order { service, order: bare, change: BreakerChange::Reset }),
+        ("breaker_reset", BreakerCommand::Override { service, request: bare, change: BreakerChange::Reset }),
         ("breaker_defaults", BreakerCommand::Defaults(breaker_config())),
     ];
     commands.into_iter().map(|(name, command)| (name, Command::Breaker(command))).collect()
@@ -175,13 +178,13 @@ fn breaker_record(phase: Phase) -> Record {
         1 => Initiator::Node { node: NodeId(300) },
         _ => Initiator::Operator { actor: "ops".into(), reason: Some("Wartung".into()) },
     };
-    let transition = |(number, why): (u64, TransitionReason)| Transition {
+    let transition = |(number, reason): (u64, TransitionReason)| Transition {
         at: at(3),
         epoch: number,
         from: BreakerState::HalfOpen,
         to: if number == 0 { BreakerState::Open } else { BreakerState::Closed },
-        why,
-        who: who(number),
+        reason,
+        initiator: who(number),
     };
     Record {
         epoch: 70_000,
@@ -202,18 +205,18 @@ fn breaker_record(phase: Phase) -> Record {
 }
 
 fn breaker_replies() -> Vec<(&'static str, Reply)> {
-    let vote = |stand| Vote {
+    let vote = |verdict| Vote {
         at: at(3),
-        stand,
+        verdict,
         counts: Counts { calls: 300, failures: 200, slow: 7, consecutive: 5 },
-        asked_until: Some(at(70_000)),
+        retry_after_until: Some(at(70_000)),
     };
     let votes = [
         (NodeId(1), vote(BreakerVote::Unhealthy { cause: Cause::FailureRate, since: at(1) })),
         (NodeId(300), vote(BreakerVote::Healthy { success: Some(at(2)) })),
     ];
     let closed = Closed { votes: votes.into(), decide_at: Some(at(250)), healthy_since: Some(at(2)) };
-    let open = Phase::Open { opened_at: at(1), retry_at: at(60_000), asked_until: Some(at(50_000)) };
+    let open = Phase::Open { opened_at: at(1), retry_at: at(60_000), retry_after_until: Some(at(50_000)) };
     let probe = Probe { node: NodeId(300), granted_at: at(2), begin_before: at(5), lease_until: at(9) };
     let half_open = Phase::HalfOpen { opened_at: at(1), probe };
     let record = |phase| Reply::Breaker(Arc::new(breaker_record(phase)));
@@ -250,7 +253,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         version: "0.1.0".into(),
     };
     let mut all = vec![
-        ("found", Command::Found { cluster: CLUSTER }),
+        ("found", Command::InitCluster { cluster: CLUSTER }),
         ("admit_new", admit(None)),
         ("admit_known", admit(Some(NodeId(70_000)))),
         ("remove", Command::Remove { node: NodeId(300) }),
@@ -529,11 +532,11 @@ fn snapshots_of_every_release_are_read() {
 /// [`history`], then new defaults for breakers, and a breaker that is forced open.
 fn snapshot_with_breakers() -> Vec<u8> {
     let mut machine = Machine::decode(golden("snapshot", snapshot_bytes)).unwrap();
-    let order = BreakerOverride { if_epoch: None, ..breaker_override() };
+    let request = BreakerOverride { if_epoch: None, ..breaker_override() };
     let change = BreakerChange::Mode { mode: Mode::ForcedOpen, until: Some(at(60_000)) };
     let commands = [
         BreakerCommand::Defaults(breaker_config()),
-        BreakerCommand::Order { service: name(), order, change },
+        BreakerCommand::Override { service: name(), request, change },
     ];
     for (index, command) in (7..).zip(commands) {
         let commands = vec![submitted(u128::from(index), Command::Breaker(command))];
@@ -547,7 +550,7 @@ fn snapshots_with_breakers_are_read() {
     let machine = Machine::decode(golden("snapshot_v2", snapshot_with_breakers)).unwrap();
     let record = Record {
         epoch: 1,
-        phase: Phase::Open { opened_at: at(8), retry_at: at(60_000), asked_until: None },
+        phase: Phase::Open { opened_at: at(8), retry_at: at(60_000), retry_after_until: None },
         mode: Mode::ForcedOpen,
         mode_until: Some(at(60_000)),
         actor: Some("ops".into()),
@@ -557,8 +560,8 @@ fn snapshots_with_breakers_are_read() {
             epoch: 1,
             from: BreakerState::Closed,
             to: BreakerState::Open,
-            why: TransitionReason::ModeSet { mode: Mode::ForcedOpen },
-            who: Initiator::Operator { actor: "ops".into(), reason: Some("Wartung".into()) },
+            reason: TransitionReason::ModeSet { mode: Mode::ForcedOpen },
+            initiator: Initiator::Operator { actor: "ops".into(), reason: Some("Wartung".into()) },
         })
         .collect(),
         ..Record::default()

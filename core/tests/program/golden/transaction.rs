@@ -81,7 +81,7 @@ fn begin() -> Begin {
         participants: participants(),
         timeout_s: 3_600,
         metadata: Some("{\"order\":1}".into()),
-        asked: Some(RequestedPhase::Commit),
+        requested_phase: Some(RequestedPhase::Commit),
         limit: 70_000,
     }
 }
@@ -104,7 +104,7 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
         key: None,
         participants: Vec::new(),
         metadata: None,
-        asked: Some(RequestedPhase::Prepare),
+        requested_phase: Some(RequestedPhase::Prepare),
         ..begin()
     };
     let commands = vec![
@@ -116,9 +116,15 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
         ),
         ("transaction_enlist", C::Enlist { id, participants: participants() }),
         ("transaction_enlist_alone", C::Enlist { id, participants: participants_with_own_metadata() }),
-        ("transaction_attach", C::Attach { id, messages: vec![message(1), message(2)], asked: None }),
+        (
+            "transaction_attach",
+            C::Attach { id, messages: vec![message(1), message(2)], requested_phase: None },
+        ),
         ("transaction_renew", C::Renew { id, timeout_s: Some(70_000) }),
-        ("transaction_ask", C::Ask { id, asked: RequestedPhase::Prepare, if_version: Some(300) }),
+        (
+            "transaction_ask",
+            C::RequestPhase { id, requested_phase: RequestedPhase::Prepare, if_version: Some(300) },
+        ),
         ("transaction_roll_back", C::RollBack { id, by: by() }),
         ("transaction_resolve", C::Resolve { id, branch: branch(1), by: by(), note: "by hand".into() }),
         ("transaction_drive", C::Drive { term: 300, steps: steps() }),
@@ -188,10 +194,13 @@ pub(super) fn replies() -> Vec<(&'static str, Reply)> {
         ("reply_transacting_service", taking_part(service())),
         ("reply_transacting_limited_service", taking_part(limited(service()))),
         ("reply_transaction_active", shown(Phase::Active { until })),
-        ("reply_transaction_preparing", shown(Phase::Preparing { asked: RequestedPhase::Prepare, until })),
+        (
+            "reply_transaction_preparing",
+            shown(Phase::Preparing { requested_phase: RequestedPhase::Prepare, until }),
+        ),
         (
             "reply_transaction_committing_soon",
-            shown(Phase::Preparing { asked: RequestedPhase::Commit, until }),
+            shown(Phase::Preparing { requested_phase: RequestedPhase::Commit, until }),
         ),
         ("reply_transaction_prepared", shown(Phase::Prepared { until })),
         ("reply_transaction_committing", decided(committed, Reason::AllAgreed, None)),
@@ -312,7 +321,7 @@ fn snapshots_with_transactions_are_read() {
         prepared_at: None,
         branches: participants().into_iter().map(Branch::new).collect(),
         messages: Vec::new(),
-        ..record(Phase::Preparing { asked: RequestedPhase::Commit, until: at(10_009) })
+        ..record(Phase::Preparing { requested_phase: RequestedPhase::Commit, until: at(10_009) })
     };
     assert_eq!(*open, expected);
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);

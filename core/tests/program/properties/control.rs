@@ -19,7 +19,7 @@ const DAY: i64 = 86_400_000;
 /// A command in small numbers.
 #[derive(Clone, Debug, PartialEq)]
 enum Cmd {
-    Found(u128),
+    InitCluster(u128),
     Admit { node: Option<u64>, incarnation: u128, port: u16 },
     Remove(u64),
     Drain(u64, bool),
@@ -44,7 +44,7 @@ impl Cmd {
 
     fn real(&self) -> Command {
         match self.clone() {
-            Self::Found(cluster) => Command::Found { cluster },
+            Self::InitCluster(cluster) => Command::InitCluster { cluster },
             Self::Admit { node, incarnation, port } => Command::Admit {
                 node: node.map(NodeId),
                 incarnation,
@@ -285,7 +285,7 @@ impl Model {
     fn execute(&mut self, index: u64, command: &Cmd) -> Result<CachedReply, ModelReply> {
         let plain = &mut self.plain;
         match command {
-            Cmd::Found(cluster) => {
+            Cmd::InitCluster(cluster) => {
                 Ok(CachedReply::ModelReply(ModelReply::Cluster(*plain.cluster.get_or_insert(*cluster))))
             }
             Cmd::Admit { node, incarnation, port } => admit(plain, index, *node, *incarnation, *port),
@@ -479,7 +479,7 @@ fn command() -> impl Strategy<Value = Cmd> {
     let instances = prop::collection::btree_map(0_u8..3, (1_u8..3, weight), 0..3);
     let at = prop_oneof![3 => Just(None), 1 => (0_u64..30).prop_map(Some)];
     prop_oneof![
-        1 => (1_u128..4).prop_map(Cmd::Found),
+        1 => (1_u128..4).prop_map(Cmd::InitCluster),
         4 => (prop::option::of(node()), 1_u128..4, 0_u16..6)
             .prop_map(|(node, incarnation, port)| Cmd::Admit { node, incarnation, port }),
         1 => node().prop_map(Cmd::Remove),

@@ -96,8 +96,9 @@ fn a_time_in_the_past_means_now() {
 
 #[test]
 fn a_message_that_has_expired_is_read_for_a_repeat() {
-    let check =
-        |more: &str| Draft::parse(&with(more)).unwrap().check_repeatable(&Limits::default(), entry(), None);
+    let check = |more: &str| {
+        Draft::parse(&with(more)).unwrap().check_allowing_expired(&Limits::default(), entry(), None)
+    };
     let (message, expired) = check(r#","expires_at":"2027-01-15T08:00:00Z""#).unwrap();
     assert_eq!(message.expires_at, Some(now()));
     assert_eq!(expired.unwrap().pointer, "/expires_at");

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 fn commands() -> impl Strategy<Value = Vec<Submitted<Command>>> {
     let command = prop_oneof![
-        any::<u128>().prop_map(|cluster| Command::Found { cluster }),
+        any::<u128>().prop_map(|cluster| Command::InitCluster { cluster }),
         (any::<u64>(), any::<bool>())
             .prop_map(|(node, draining)| Command::SetDraining { node: NodeId(node), draining }),
         ("[a-z]{1,9}", ".{0,40}").prop_map(|(name, secret)| Command::RotateSecret {

@@ -16,7 +16,7 @@ const JOB: JobId = JobId(1);
 #[derive(Clone, Copy, Debug)]
 enum Event {
     /// The leader works on the page, leaves `left` messages for later, and notes up to `more` new ones.
-    Turn {
+    Progress {
         left: usize,
         more: usize,
     },
@@ -29,7 +29,7 @@ enum Event {
 
 fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        8 => (0..3_usize, 0..5_usize).prop_map(|(left, more)| Event::Turn { left, more }),
+        8 => (0..3_usize, 0..5_usize).prop_map(|(left, more)| Event::Progress { left, more }),
         2 => Just(Event::Repeat),
         2 => Just(Event::Restart),
         1 => Just(Event::Stop),
@@ -53,11 +53,11 @@ impl Harness {
         harness.apply(Command::FinishUpgrade(Formats::V0_2));
         let order = JobSpec {
             action: Action::Replay,
-            choice: Selector::default(),
+            selector: Selector::default(),
             per_second: 1,
             by: "ops".into(),
             reason: None,
-            given_at: Timestamp::EPOCH,
+            started_at: Timestamp::EPOCH,
         };
         assert!(matches!(harness.apply(Command::Job(JobCommand::Begin(Box::new(order)))), Reply::Job(_)));
         harness.report(JobProgress { matched: Some(count as u64), ..harness.blank() });
@@ -79,13 +79,13 @@ impl Harness {
         let job = self.job();
         JobProgress {
             job: JOB,
-            turn: job.turn,
+            sequence: job.sequence,
             at: self.machine.state().clock,
             matched: None,
-            tally: JobCounts::default(),
-            left: Vec::new(),
+            counts: JobCounts::default(),
+            unfinished: Vec::new(),
             next: Vec::new(),
-            place: job.place,
+            cursor: job.cursor,
             deferred: job.deferred.clone(),
             waits_for: None,
         }
@@ -93,21 +93,26 @@ impl Harness {
 
     fn report(&mut self, turn: JobProgress) -> bool {
         self.last = Some(turn.clone());
-        self.apply(Command::Job(JobCommand::Turn(Box::new(turn)))) == Reply::Changed(1)
+        self.apply(Command::Job(JobCommand::Progress(Box::new(turn)))) == Reply::Changed(1)
     }
 
-    fn turn(&mut self, left: usize, more: usize) {
+    fn report_progress(&mut self, left: usize, more: usize) {
         let job = self.job();
         let (left, worked) = job.page.split_at(left.min(job.page.len()));
-        let tally = JobCounts { done: worked.len() as u64, ..JobCounts::default() };
+        let counts = JobCounts { done: worked.len() as u64, ..JobCounts::default() };
         let more = if left.is_empty() { more.min(self.waiting.len()) } else { 0 };
         let next = self.waiting.split_off(self.waiting.len() - more);
         let is_over = left.is_empty() && next.is_empty() && self.waiting.is_empty();
         let blank = self.blank();
-        let place = blank.place.filter(|_| !is_over);
+        let cursor = blank.cursor.filter(|_| !is_over);
         let has_stopped = job.status() == Status::Stopping;
-        let is_taken =
-            self.report(JobProgress { tally, left: left.to_vec(), next: next.clone(), place, ..blank });
+        let is_taken = self.report(JobProgress {
+            counts,
+            unfinished: left.to_vec(),
+            next: next.clone(),
+            cursor,
+            ..blank
+        });
         assert_eq!(is_taken, job.ended_at.is_none());
         if has_stopped || !is_taken {
             self.waiting.extend(next);
@@ -118,7 +123,7 @@ impl Harness {
         let job = self.job();
         let untouched = (self.waiting.len() + job.page.len()) as u64;
         assert_eq!((job.matched, job.remaining()), (Some(count), Some(untouched)), "{job:?}");
-        assert_eq!(job.tally.total() + untouched, count, "{job:?}");
+        assert_eq!(job.counts.total() + untouched, count, "{job:?}");
         assert!(job.ended_at.is_none() || job.page.is_empty());
     }
 }
@@ -130,7 +135,7 @@ proptest! {
         for event in events {
             let before = harness.job();
             match event {
-                Event::Turn { left, more } => harness.turn(left, more),
+                Event::Progress { left, more } => harness.report_progress(left, more),
                 Event::Repeat => {
                     let last = harness.last.clone().unwrap();
                     prop_assert!(!harness.report(last));

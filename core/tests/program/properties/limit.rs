@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
-use hub_core::limit::{DemandResult, Gcra, Key, LimitOutcome, LimitRequest, PermitDemand, Rate, decide};
+use hub_core::limit::{DemandResult, Gcra, LimitKey, LimitOutcome, LimitRequest, PermitDemand, Rate, decide};
 use proptest::prelude::*;
 
 /// A token bucket: it fills by one drop a nanosecond, and `interval` drops make a token.
@@ -59,9 +59,9 @@ fn rate() -> impl Strategy<Value = (u64, u32)> {
     (1_u64..5_000, 1_u32..20)
 }
 
-fn key(number: usize) -> Key {
+fn key(number: usize) -> LimitKey {
     let name: ServiceName = format!("target-{number}").parse().unwrap();
-    if number == 0 { Key::Caller("caller".into()) } else { Key::Target(name) }
+    if number == 0 { LimitKey::Caller("caller".into()) } else { LimitKey::Target(name) }
 }
 
 fn demand(number: usize, rates: &[(u64, u32)], permits: u32) -> PermitDemand {

@@ -42,7 +42,7 @@ enum Step {
     /// An instance gets no calls for this long.
     Cooldown(usize, i64),
     /// Its health check begins to pass or to fail.
-    Turn(usize),
+    ToggleHealth(usize),
     /// It moves to another address.
     Move(usize),
     /// The breaker has closed after an outage.
@@ -223,7 +223,7 @@ impl Harness {
                 self.real.cool_down(&instance, cooldown);
                 self.plain[*which].rests = self.plain[*which].rests.max(until);
             }
-            Step::Turn(which) => self.change(*which, |instance| {
+            Step::ToggleHealth(which) => self.change(*which, |instance| {
                 let passes = instance.health != Health::Critical;
                 instance.health = if passes { Health::Critical } else { Health::Passing };
                 instance.health_since = clock;
@@ -289,7 +289,7 @@ impl Harness {
         }
         for which in 0..COUNT {
             if !self.passes(which) {
-                self.step(&Step::Turn(which));
+                self.step(&Step::ToggleHealth(which));
             }
         }
         for _ in 0..2 {
@@ -319,7 +319,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => (0_usize..60).prop_map(Step::GiveBack),
         6 => wait.prop_map(Step::Wait),
         1 => (which(), 0_i64..20_000).prop_map(|(which, millis)| Step::Cooldown(which, millis)),
-        2 => which().prop_map(Step::Turn),
+        2 => which().prop_map(Step::ToggleHealth),
         1 => which().prop_map(Step::Move),
         1 => Just(Step::Close),
     ];

@@ -26,7 +26,7 @@ async fn closing_server(lives: bool) -> (Uri, Arc<AtomicUsize>, JoinSet<()>) {
         seen.store(2, Ordering::SeqCst);
         let Some(listener) = listener else { return };
         let (second, _) = listener.accept().await.unwrap();
-        serve(second, Behavior::Answer(ok(b"")), seen).await;
+        serve(second, Behavior::Respond(ok(b"")), seen).await;
     });
     (uri, requests, tasks)
 }
@@ -67,7 +67,7 @@ pub(super) const LONG_LIFETIMES: Lifetimes = Lifetimes { max_age: LONG_TIMEOUT, 
 #[tokio::test]
 async fn a_connection_that_is_too_old_gets_no_more_requests() {
     for (max_age, connections) in [(Duration::ZERO, 3), (Duration::from_secs(60), 1)] {
-        let receiver = Receiver::start(Behavior::Answer(ok(b""))).await;
+        let receiver = Receiver::start(Behavior::Respond(ok(b""))).await;
         let client = Options::default()
             .build_with_lifetimes(
                 Lifetimes { max_age, ..LONG_LIFETIMES },

@@ -2,7 +2,7 @@
 
 use hub_core::delivery::{AttemptResult, RetryPolicy, TargetResponse};
 use hub_core::time::Timestamp;
-use hub_core::transaction::{BranchState, CallResult as Word, Prepared, Vote};
+use hub_core::transaction::{BranchState, CallResult as Word, PrepareResult, Vote};
 use hyper::header::HeaderValue;
 
 use super::certificates::SelfSigned;
@@ -69,9 +69,9 @@ impl Caller {
             Self::Participant => {
                 let call = Call { body_limit: MAX_DRAINED_BODY, ..call };
                 match participant::parse_response(&client.call_with_body(call).await).to_prepare() {
-                    Prepared::Voted(Vote::Prepared | Vote::ReadOnly) => "yes",
-                    Prepared::Voted(Vote::No { .. }) => "no",
-                    Prepared::Working | Prepared::Unknown => "ask again",
+                    PrepareResult::Voted(Vote::Prepared | Vote::ReadOnly) => "yes",
+                    PrepareResult::Voted(Vote::No { .. }) => "no",
+                    PrepareResult::Working | PrepareResult::Unknown => "ask again",
                 }
             }
             Self::HeldMessage => {

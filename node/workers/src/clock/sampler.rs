@@ -112,18 +112,18 @@ impl ClockSampler {
 }
 
 /// Logs once when a clock becomes wrong, and once when it is correct again.
-fn log_changes(known: &mut Vec<NodeId>, found: &[SkewedClock]) {
-    for off in found.iter().filter(|off| !known.contains(&off.node)) {
+fn log_changes(previous: &mut Vec<NodeId>, found: &[SkewedClock]) {
+    for off in found.iter().filter(|off| !previous.contains(&off.node)) {
         warn!(
             node = off.node.0,
             millis = off.millis,
             "[HUB-2011] a node's clock is off and is ignored; correct it (NTP)"
         );
     }
-    for node in known.iter().filter(|node| !found.iter().any(|off| off.node == **node)) {
+    for node in previous.iter().filter(|node| !found.iter().any(|off| off.node == **node)) {
         info!(node = node.0, "the node's clock is correct again");
     }
-    *known = found.iter().map(|off| off.node).collect();
+    *previous = found.iter().map(|off| off.node).collect();
 }
 
 /// Waits until `node` begins to lead one of the groups.

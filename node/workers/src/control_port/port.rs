@@ -162,7 +162,7 @@ impl ControlPort {
             version: member.version.to_string(),
             role: if control.voters.contains(&member.id) { Role::Voter } else { Role::Learner },
             live: member.id == self.parts.node || live.contains(&member.id),
-            silence: self.parts.peers.last_contact(member.id),
+            last_seen_ago: self.parts.peers.last_contact(member.id),
             draining: member.draining,
             applied: if member.id == self.parts.node {
                 here.clone()
@@ -180,7 +180,7 @@ impl ControlPort {
             messages,
             control,
             formats: state.formats,
-            standstill: state.standstill,
+            restore_hold: state.restore_hold,
         }
     }
 
@@ -233,7 +233,7 @@ impl ControlPort {
 
 /// Whether the node leads a group, or may still become the leader of one whose leader is unknown.
 fn may_lead(status: &ClusterStatus, node: NodeId) -> bool {
-    let live = |id: NodeId| status.nodes.iter().any(|known| known.id == id && known.live);
+    let live = |id: NodeId| status.nodes.iter().any(|member| member.id == id && member.live);
     status.groups().any(|(_, group)| leads(group, node, live) != Some(false))
 }
 
@@ -258,7 +258,7 @@ impl ClusterControl for ControlPort {
             claimed: self.parts.claimed.borrow().as_deref().map(str::to_owned),
             draining: self.draining(&state),
             clock_offset: self.parts.clock.wall_offset(),
-            restore_hold: state.standstill,
+            restore_hold: state.restore_hold,
         })
     }
 
@@ -320,7 +320,7 @@ impl ClusterControl for ControlPort {
         if !check.safe {
             return Err(ClusterError::Unsafe(check.reason));
         }
-        if may_lead(&status, node) && status.nodes.iter().any(|known| known.id == node && known.live) {
+        if may_lead(&status, node) && status.nodes.iter().any(|member| member.id == node && member.live) {
             self.drain(node, deadline).await?;
         }
         self.change(Command::Remove { node }, deadline).await

@@ -95,7 +95,7 @@ mod tests {
             version: String::new(),
             role: if voters.contains(id) { Role::Voter } else { Role::Learner },
             live: live.contains(id),
-            silence: None,
+            last_seen_ago: None,
             draining: false,
             applied: std::collections::BTreeMap::new(),
             tls: None,
@@ -109,7 +109,7 @@ mod tests {
             messages: Some(group),
             nodes: voters.iter().chain(learners).map(node).collect(),
             formats: Formats::default(),
-            standstill: None,
+            restore_hold: None,
         }
     }
 

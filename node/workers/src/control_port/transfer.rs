@@ -65,8 +65,8 @@ pub async fn transfer_leadership(
         }
         let now = clock.instant();
         if now >= deadline {
-            let known = leads.is_some();
-            warn!(group = name, leader_is_known = known, "leadership was not handed over in time");
+            let has_leader = leads.is_some();
+            warn!(group = name, leader_is_known = has_leader, "leadership was not handed over in time");
             return false;
         }
         if leads.is_none() {

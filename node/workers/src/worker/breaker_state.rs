@@ -170,7 +170,7 @@ mod tests {
         let at = Timestamp::from_millis(1_000);
         record.epoch = epoch;
         record.phase = match to {
-            Standing::Open => Phase::Open { opened_at: at, retry_at: at, asked_until: None },
+            Standing::Open => Phase::Open { opened_at: at, retry_at: at, retry_after_until: None },
             _ => Record::default().phase,
         };
         record.transitions.push_back(Transition {
@@ -178,8 +178,8 @@ mod tests {
             epoch,
             from,
             to,
-            why: TransitionReason::Reset,
-            who: Initiator::Cluster,
+            reason: TransitionReason::Reset,
+            initiator: Initiator::Cluster,
         });
         state.breakers.insert(service, Arc::new(record));
     }

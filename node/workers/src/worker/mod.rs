@@ -30,5 +30,5 @@ pub type Registry = watch::Receiver<State>;
 /// breakers.
 #[must_use]
 pub fn services_changed(before: &State, now: &State) -> bool {
-    !before.services.ptr_eq(&now.services) || before.standstill != now.standstill
+    !before.services.ptr_eq(&now.services) || before.restore_hold != now.restore_hold
 }

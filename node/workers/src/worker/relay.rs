@@ -33,7 +33,7 @@ impl Worker for StateRelay {
                 let before = std::mem::replace(held, now);
                 !before.members.ptr_eq(&held.members)
                     || before.formats != held.formats
-                    || before.standstill != held.standstill
+                    || before.restore_hold != held.restore_hold
             });
         }
     }
@@ -64,7 +64,7 @@ mod tests {
         };
         assert!(!wakes(|state| state.revision += 1));
         assert!(wakes(|state| state.formats = Formats::NEWEST));
-        assert!(wakes(|state| state.standstill = Some(RestoreHold { backup_at: Timestamp::EPOCH })));
+        assert!(wakes(|state| state.restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH })));
         assert!(wakes(|state| drop(state.members.insert(NodeId(2), member()))));
         assert!(!wakes(|state| state.revision += 1));
     }

@@ -43,7 +43,7 @@ fn insert_query(rows: &[&PendingRow], ports: &Ports, shard: i64) -> PgQuery {
         .bind(array(rows, |row| row.lease.map(row::millis)))
         .bind(array(rows, |row| row.publish_grace.map(row::millis)))
         .bind(array(rows, |row| row.head_start.map(row::millis)))
-        .bind(array(&message_rows, MessageRow::has_risky_metadata));
+        .bind(array(&message_rows, MessageRow::may_have_invalid_jsonb));
     let query = messages::bind(query, &message_rows);
     held::bind(query, &hold_rows)
 }

@@ -69,7 +69,7 @@ pub(super) fn insert_messages(rows: &[StoredMessage], offset: ClockOffset) -> Pg
         .bind(array(rows, |row| row.error.as_deref().map(text::sanitize)))
         .bind(array(rows, |row| row.dead_reason.as_deref()))
         .bind(array(rows, |row| row.last_request))
-        .bind(array(&message_rows, MessageRow::has_risky_metadata));
+        .bind(array(&message_rows, MessageRow::may_have_invalid_jsonb));
     messages::bind(query, &message_rows)
 }
 

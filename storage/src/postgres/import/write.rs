@@ -9,7 +9,9 @@ use sqlx::Row;
 use uuid::Uuid;
 
 use super::{BATCH_TIMEOUT, Import, ImportError, LONG_OPERATION_TIMEOUT, statements};
-use crate::copy::{ArchivedRow, Batch, CopyProgress, CumulativeTotals, StoredKey, StoredMessage, Totals};
+use crate::copy::{
+    ArchivedRow, Batch, CopyProgress, CumulativeTotals, SourceTotals, StoredKey, StoredMessage,
+};
 use crate::postgres::error::{PgError, execute_command, with_deadline};
 use crate::postgres::text::Charset;
 use crate::postgres::{archive, audit};
@@ -114,10 +116,10 @@ impl Import {
     pub(crate) async fn complete(
         &mut self,
         cumulative: &[CumulativeTotals],
-        totals: &Totals,
+        totals: &SourceTotals,
     ) -> Result<(), ImportError> {
         let done = self.progress;
-        let copied = Totals {
+        let copied = SourceTotals {
             messages: done.messages,
             open: done.open,
             dead_letters: done.dead_letters,

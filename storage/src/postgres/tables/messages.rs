@@ -55,7 +55,7 @@ pub(in crate::postgres) struct MessageRow<'a> {
 
 impl MessageRow<'_> {
     /// Whether `jsonb` may reject the metadata. The statement then converts it with `hub_jsonb`, which is slower.
-    pub(in crate::postgres) fn has_risky_metadata(&self) -> bool {
+    pub(in crate::postgres) fn may_have_invalid_jsonb(&self) -> bool {
         self.metadata_text.is_some_and(text::may_be_invalid_jsonb)
     }
 }

@@ -68,7 +68,7 @@ impl Applier<'_> {
             self.flush().await?;
         }
         let mut wants: BTreeMap<ServiceName, (u32, Duration)> = BTreeMap::new();
-        for want in &claim.wants {
+        for want in &claim.free_slots {
             let entry = wants.entry(want.target.clone()).or_insert((0, want.lease));
             entry.0 = entry.0.saturating_add(want.count);
         }

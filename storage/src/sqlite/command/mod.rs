@@ -161,7 +161,7 @@ pub struct ClaimDue {
     /// The term of the requesting leader.
     pub term: u64,
     /// How many messages to claim for which targets.
-    pub wants: Vec<FreeSlots>,
+    pub free_slots: Vec<FreeSlots>,
     /// The waiting time that raises a message by one priority; zero disables this, as in version 0.1.
     pub aging_interval: Duration,
 }
@@ -261,7 +261,7 @@ impl codec::Command for Command {
         match self {
             Self::Insert(insert) => insert.items.iter().map(|item| item.message.size_hint() + 128).sum(),
             Self::Settle(all) => all.iter().map(settlement_size).sum(),
-            Self::Claim(claim) => 64 + 64 * claim.wants.len(),
+            Self::Claim(claim) => 64 + 64 * claim.free_slots.len(),
             Self::Sweep(sweep) => 64 + 64 * sweep.unregistered.len(),
             Self::Audit(all) => all.iter().map(audit_size).sum(),
             Self::EndHold(hold_ends) => 64 + 40 * hold_ends.len(),

@@ -71,7 +71,7 @@ enum ReplyV1 {
     Settled(Vec<bool>),
     Swept(SweptV1),
     Audited,
-    Given(Vec<Option<StatusV1>>),
+    HoldsEnded(Vec<Option<StatusV1>>),
     Archived,
 }
 
@@ -81,7 +81,7 @@ enum InsertedV1 {
     KeyReused,
     BacklogFull { target: String },
     BatchRefused,
-    BacklogHeavy { target: String },
+    BacklogTooLarge { target: String },
     BacklogOld { target: String },
 }
 
@@ -111,7 +111,7 @@ struct GrantedV1 {
 #[derive(Serialize, Deserialize)]
 struct SweptV1 {
     expired: u64,
-    buried: u64,
+    dead_lettered: u64,
     pruned: u64,
     more: bool,
     next: Option<i64>,
@@ -173,7 +173,7 @@ impl InsertedV1 {
                 let target = target.to_string();
                 match bound {
                     BacklogBound::Count => Self::BacklogFull { target },
-                    BacklogBound::Bytes => Self::BacklogHeavy { target },
+                    BacklogBound::Bytes => Self::BacklogTooLarge { target },
                     BacklogBound::Age => Self::BacklogOld { target },
                 }
             }
@@ -193,7 +193,7 @@ impl InsertedV1 {
             }),
             Self::KeyReused => Err(AcceptRefusal::KeyReused),
             Self::BacklogFull { target } => Err(backlog_full(&target, BacklogBound::Count)?),
-            Self::BacklogHeavy { target } => Err(backlog_full(&target, BacklogBound::Bytes)?),
+            Self::BacklogTooLarge { target } => Err(backlog_full(&target, BacklogBound::Bytes)?),
             Self::BacklogOld { target } => Err(backlog_full(&target, BacklogBound::Age)?),
             Self::BatchRefused => Err(AcceptRefusal::BatchRefused),
         })
@@ -225,14 +225,14 @@ impl ReplyV1 {
             Reply::Settled(results) => Self::Settled(results.clone()),
             Reply::Swept(report) => Self::Swept(SweptV1 {
                 expired: report.expired,
-                buried: report.dead_lettered,
+                dead_lettered: report.dead_lettered,
                 pruned: report.pruned,
                 more: report.more,
                 next: report.next.map(Timestamp::as_millis),
             }),
             Reply::Audited => Self::Audited,
             Reply::HoldsEnded(all) => {
-                Self::Given(all.iter().map(|status| status.map(StatusV1::of)).collect())
+                Self::HoldsEnded(all.iter().map(|status| status.map(StatusV1::of)).collect())
             }
             Reply::Archived => Self::Archived,
         }
@@ -261,14 +261,14 @@ impl ReplyV1 {
             Self::Settled(results) => Reply::Settled(results),
             Self::Swept(report) => Reply::Swept(SweepReport {
                 expired: report.expired,
-                dead_lettered: report.buried,
+                dead_lettered: report.dead_lettered,
                 dead: Vec::new(),
                 pruned: report.pruned,
                 more: report.more,
                 next: report.next.map(Timestamp::from_millis),
             }),
             Self::Audited => Reply::Audited,
-            Self::Given(all) => {
+            Self::HoldsEnded(all) => {
                 Reply::HoldsEnded(all.into_iter().map(|status| status.map(StatusV1::into_status)).collect())
             }
             Self::Archived => Reply::Archived,

@@ -79,7 +79,7 @@ struct ClaimV1 {
 pub(super) struct ClaimDueV1<S> {
     owner: u64,
     term: u64,
-    wants: Vec<WantV1<S>>,
+    free_slots: Vec<FreeSlotsV1<S>>,
 }
 
 /// The version that added the aging interval: the time after which a waiting message rises by one priority.
@@ -90,7 +90,7 @@ pub(super) struct ClaimDueV2<S> {
 }
 
 #[derive(Serialize, Deserialize)]
-struct WantV1<S> {
+struct FreeSlotsV1<S> {
     target: S,
     count: u32,
     lease_ms: u64,
@@ -155,7 +155,7 @@ enum AttemptOutcomeV1 {
 pub(super) struct SweepV1<S> {
     limit: u32,
     retention_ms: u64,
-    gone: Vec<S>,
+    unregistered: Vec<S>,
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -293,26 +293,30 @@ impl ClaimV1 {
 
 impl<'a> ClaimDueV1<&'a str> {
     pub(super) fn of(claim: &'a ClaimDue) -> Self {
-        let want = |want: &'a FreeSlots| WantV1 {
+        let want = |want: &'a FreeSlots| FreeSlotsV1 {
             target: want.target.as_str(),
             count: want.count,
             lease_ms: millis(want.lease),
         };
-        Self { owner: claim.owner.0, term: claim.term, wants: claim.wants.iter().map(want).collect() }
+        Self {
+            owner: claim.owner.0,
+            term: claim.term,
+            free_slots: claim.free_slots.iter().map(want).collect(),
+        }
     }
 }
 
 impl ClaimDueV1<Text> {
     fn into_claim(self, aging_interval: Duration) -> Result<ClaimDue, CodecError> {
-        let want = |want: WantV1<Text>| {
+        let want = |want: FreeSlotsV1<Text>| {
             Ok(FreeSlots {
                 target: service(&want.target)?,
                 count: want.count,
                 lease: Duration::from_millis(want.lease_ms),
             })
         };
-        let wants = self.wants.into_iter().map(want).collect::<Result<_, CodecError>>()?;
-        Ok(ClaimDue { owner: NodeId(self.owner), term: self.term, wants, aging_interval })
+        let free_slots = self.free_slots.into_iter().map(want).collect::<Result<_, CodecError>>()?;
+        Ok(ClaimDue { owner: NodeId(self.owner), term: self.term, free_slots, aging_interval })
     }
 }
 
@@ -446,7 +450,7 @@ impl<'a> SweepV1<&'a str> {
         Self {
             limit: sweep.limit,
             retention_ms: millis(sweep.retention),
-            gone: sweep.unregistered.iter().map(ServiceName::as_str).collect(),
+            unregistered: sweep.unregistered.iter().map(ServiceName::as_str).collect(),
         }
     }
 }
@@ -486,7 +490,7 @@ pub(super) fn decode_settle(bytes: &[u8]) -> Result<Vec<Settlement>, CodecError>
 
 pub(super) fn decode_sweep(bytes: &[u8]) -> Result<Sweep, CodecError> {
     let wire: SweepV1<Text> = decode_body(bytes)?;
-    let unregistered = wire.gone.iter().map(service).collect::<Result<_, _>>()?;
+    let unregistered = wire.unregistered.iter().map(service).collect::<Result<_, _>>()?;
     Ok(Sweep { limit: wire.limit, retention: Duration::from_millis(wire.retention_ms), unregistered })
 }
 
@@ -631,24 +635,28 @@ pub(super) fn decode_prune_archive(bytes: &[u8]) -> Result<PruneArchive, CodecEr
 #[derive(Serialize, Deserialize)]
 pub(super) struct InsertV4<S> {
     insert: InsertV3<S>,
-    extra_room: bool,
+    extra_headroom: bool,
     /// The virtual times, each with the index of its message.
-    turns: Vec<(u32, i64)>,
+    virtual_times: Vec<(u32, i64)>,
 }
 
 impl<'a> InsertV4<&'a str> {
     pub(super) fn of(insert: &'a Insert) -> Self {
         let items = (0..).zip(&insert.items);
-        let turns = items.filter_map(|(index, item)| Some((index, item.virtual_time?.as_millis())));
-        Self { insert: InsertV3::of(insert), extra_room: insert.extra_headroom, turns: turns.collect() }
+        let virtual_times = items.filter_map(|(index, item)| Some((index, item.virtual_time?.as_millis())));
+        Self {
+            insert: InsertV3::of(insert),
+            extra_headroom: insert.extra_headroom,
+            virtual_times: virtual_times.collect(),
+        }
     }
 }
 
 pub(super) fn decode_insert_v4(bytes: &[u8]) -> Result<Insert, CodecError> {
     let wire: InsertV4<Text> = decode_body(bytes)?;
     let mut insert = wire.insert.into_insert()?;
-    insert.extra_headroom = wire.extra_room;
-    for (index, virtual_time) in wire.turns {
+    insert.extra_headroom = wire.extra_headroom;
+    for (index, virtual_time) in wire.virtual_times {
         insert.item_mut(index)?.virtual_time = Some(Timestamp::from_millis(virtual_time));
     }
     Ok(insert)

@@ -288,7 +288,7 @@ enum Step {
     /// This node leads again in a new term, with its existing log.
     Win,
     /// The dispatcher takes its signals.
-    Look,
+    Poll,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -299,7 +299,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Abandon),
         1 => Just(Step::Lose),
         2 => Just(Step::Win),
-        2 => Just(Step::Look),
+        2 => Just(Step::Poll),
     ]
 }
 
@@ -315,14 +315,14 @@ struct Simulation {
     used: Vec<(MessageId, u64)>,
     unused: Vec<(MessageId, u64)>,
     /// An injected bug: the feed does not learn of abandoned proposals.
-    deaf: bool,
+    ignores_abandoned: bool,
 }
 
 impl Simulation {
-    fn new(deaf: bool) -> Self {
+    fn new(ignores_abandoned: bool) -> Self {
         let (feed, slots) = leader_feed(1);
         let (log, written, used, unused) = Default::default();
-        Self { feed, slots, term: 1, leads: true, log, written, used, unused, deaf }
+        Self { feed, slots, term: 1, leads: true, log, written, used, unused, ignores_abandoned }
     }
 
     fn poll_signals(&mut self) {
@@ -370,7 +370,7 @@ impl Simulation {
             }
             Step::Abandon => {
                 if let Some(last) = self.log.pop()
-                    && !self.deaf
+                    && !self.ignores_abandoned
                 {
                     self.feed.abandoned(&last);
                 }
@@ -387,7 +387,7 @@ impl Simulation {
                 self.feed.leadership_started(self.term);
                 self.leads = true;
             }
-            Step::Look => self.poll_signals(),
+            Step::Poll => self.poll_signals(),
         }
     }
 
@@ -406,7 +406,7 @@ fn run(steps: &[Step], deaf: bool) -> Result<(), String> {
         world.step(*step);
         let free = world.slots.free(&target());
         let under_way = world.log.iter().filter(|entry| item_of(entry).claim.is_some()).count();
-        let lost = world.leads && matches!(step, Step::Look) && free as usize + under_way < SLOTS as usize;
+        let lost = world.leads && matches!(step, Step::Poll) && free as usize + under_way < SLOTS as usize;
         if free > SLOTS || lost {
             return Err(format!("{free} slots are free and {under_way} proposals under way after {step:?}"));
         }
@@ -437,7 +437,7 @@ proptest! {
 
 #[test]
 fn a_slot_that_is_not_given_back_is_noticed() {
-    let steps = [Step::Propose(1), Step::Abandon, Step::Look];
+    let steps = [Step::Propose(1), Step::Abandon, Step::Poll];
     assert_eq!(run(&steps, false), Ok(()));
     assert!(run(&steps, true).is_err());
 }

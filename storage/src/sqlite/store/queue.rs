@@ -57,12 +57,12 @@ impl Store {
         let mut last_errors = pending.last_errors();
         let mut claimed = Vec::with_capacity(granted.len());
         let mut damaged = Vec::new();
-        for one in granted {
-            let claim = one.claim(owner, term);
-            match messages.remove(&one.message) {
+        for grant in granted {
+            let claim = grant.claim(owner, term);
+            match messages.remove(&grant.message) {
                 Some(message) => {
-                    let last_error = last_errors.remove(&one.message);
-                    claimed.push(Claimed { claim, message, retry_count: one.retry_count, last_error });
+                    let last_error = last_errors.remove(&grant.message);
+                    claimed.push(Claimed { claim, message, retry_count: grant.retry_count, last_error });
                 }
                 None => damaged.push(self.postpone(claim)),
             }
@@ -103,10 +103,10 @@ impl DeliveryQueue for Store {
         self.inner.ports.feed.next().await
     }
 
-    async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
+    async fn claim(&self, free_slots: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
         let aging_interval = if self.inner.supports(Formats::V0_2) { AGING_INTERVAL } else { Duration::ZERO };
         self.propose_claim(
-            |owner, term| Command::Claim(ClaimDue { owner, term, wants, aging_interval }),
+            |owner, term| Command::Claim(ClaimDue { owner, term, free_slots, aging_interval }),
             deadline,
         )
         .await

@@ -7,7 +7,9 @@ use hub_core::port::{BreakerProjection, Clock};
 use hub_core::time::Timestamp;
 use hub_storage::postgres::PgBreakerProjection;
 use hub_storage::suite::ManualClock;
-use hub_storage::suite::projections::{ExternalOp, ProjectedBreaker, ProjectionHarness, cases, projection};
+use hub_storage::suite::projections::{
+    ExternalOp, ProjectedBreaker, ProjectionHarness, breaker_snapshot, cases,
+};
 use sqlx::{Connection, Executor, PgConnection, Row};
 
 use super::harness::TestDatabase;
@@ -72,7 +74,7 @@ async fn whoever_locks_the_table_holds_up_the_copies_only_for_a_moment() {
     let db = TestDatabase::with_manual_clock().await;
     let copies = PgBreakerProjection::new(&db.secret(), 1, Arc::new(ManualClock::default())).unwrap();
     let deadline = || ManualClock::default().instant() + Duration::from_secs(60);
-    let one = || vec![projection("a".parse().unwrap(), 5, true)];
+    let one = || vec![breaker_snapshot("a".parse().unwrap(), 5, true)];
     let mut outsider = db.connect().await;
     outsider.execute("BEGIN; LOCK TABLE circuit_breaker_state").await.unwrap();
     let error = copies.write(one(), 10, deadline()).await.unwrap_err().to_string();
@@ -89,9 +91,9 @@ async fn a_database_that_was_restored_is_found_out() {
     let db = TestDatabase::with_manual_clock().await;
     let copies = PgBreakerProjection::new(&db.secret(), 1, Arc::new(ManualClock::default())).unwrap();
     let deadline = || ManualClock::default().instant() + Duration::from_secs(60);
-    copies.write(vec![projection("a".parse().unwrap(), 5, true)], 10, deadline()).await.unwrap();
+    copies.write(vec![breaker_snapshot("a".parse().unwrap(), 5, true)], 10, deadline()).await.unwrap();
     db.sql("CREATE TABLE backup AS TABLE circuit_breaker_state").await;
-    copies.write(vec![projection("a".parse().unwrap(), 6, false)], 11, deadline()).await.unwrap();
+    copies.write(vec![breaker_snapshot("a".parse().unwrap(), 6, false)], 11, deadline()).await.unwrap();
     copies.finish(None, 11, deadline()).await.unwrap();
     assert!(copies.is_intact(1, 11, deadline()).await.unwrap());
     db.sql("TRUNCATE circuit_breaker_state; INSERT INTO circuit_breaker_state TABLE backup").await;

@@ -8,7 +8,7 @@ use hub_core::breaker::{Initiator, Transition, TransitionReason};
 use hub_core::port::{BreakerProjection, BreakerSnapshot, Clock};
 use hub_storage::redis::RedisBreakerProjection;
 use hub_storage::suite::ManualClock;
-use hub_storage::suite::projections::{Case, ProjectedBreaker, ProjectionHarness, cases, projection};
+use hub_storage::suite::projections::{Case, ProjectedBreaker, ProjectionHarness, breaker_snapshot, cases};
 use hub_test_servers::{Kind, Namespace, Server};
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{AsyncCommands, AsyncConnectionConfig};
@@ -106,15 +106,15 @@ async fn copies_in_redis_pass_every_case() {
 
 /// A breaker with state transitions at these epochs.
 fn with_transitions(service: &str, epochs: &[u64]) -> BreakerSnapshot {
-    let mut made = projection(service.parse().unwrap(), *epochs.last().unwrap(), true);
+    let mut made = breaker_snapshot(service.parse().unwrap(), *epochs.last().unwrap(), true);
     let record = Arc::make_mut(&mut made.record);
     let template = record.transitions.pop_back().unwrap();
     for epoch in epochs {
-        let why = TransitionReason::Votes { unhealthy: 2, objections: 1 };
+        let reason = TransitionReason::Votes { unhealthy: 2, objections: 1 };
         record.transitions.push_back(Transition {
             epoch: *epoch,
-            why,
-            who: Initiator::Cluster,
+            reason,
+            initiator: Initiator::Cluster,
             ..template.clone()
         });
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use hub_core::limit::{DemandResult, Key, LimitOutcome, LimitRequest, PermitDemand, Rate};
+use hub_core::limit::{DemandResult, LimitKey, LimitOutcome, LimitRequest, PermitDemand, Rate};
 use hub_core::port::SharedCache;
 use hub_storage::memory::LocalCache;
 use hub_storage::redis::{CacheMode, Endpoint, Handle, Options, Ports};
@@ -95,7 +95,7 @@ pub(crate) fn no_refill_rate(burst: u32) -> Rate {
 
 /// The result of a demand of the caller `name`.
 pub(crate) async fn take(node: &Handle, name: &str, rate: Rate, permits: u32) -> DemandResult {
-    let demand = PermitDemand { key: Key::Caller(name.into()), rate, permits };
+    let demand = PermitDemand { key: LimitKey::Caller(name.into()), rate, permits };
     let verdict = node.take_permits(&LimitRequest { caller: Some(demand), ..LimitRequest::default() }).await;
     verdict.unwrap().caller.unwrap()
 }

@@ -102,18 +102,18 @@ impl<D: BenchDatabase> Comparison<D> {
         let mut found: Vec<Rounds> = self.trials.iter().map(|_| empty()).collect();
         for round in 1..=*rounds {
             for (trial, found) in self.trials.iter().zip(&mut found) {
-                let tell = |program: &Path| {
+                let report_progress = |program: &Path| {
                     progress(&format!("round {round} of {rounds}: {}, {}", trial.name, program.display()));
                 };
                 // Whoever goes first follows another kind of load, so the programs take turns.
                 let mut turns: Vec<_> = programs.iter().zip(&mut found.programs).collect();
                 turns.rotate_left((round - 1).checked_rem(programs.len()).unwrap_or(0));
                 for (program, results) in turns {
-                    tell(program);
+                    report_progress(program);
                     results.push(self.measure(program, trial).await?);
                 }
                 if let (Some(program), Some(clients)) = (&self.options.etcd, trial.etcd_clients) {
-                    tell(program);
+                    report_progress(program);
                     self.sync_disk()?;
                     found.puts.push(etcd::put_rate(program, data.as_deref(), clients, *duration).await?);
                 }

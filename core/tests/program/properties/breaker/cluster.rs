@@ -31,7 +31,7 @@ struct Setup {
 enum Proposal {
     Report(Report),
     Advance(u64),
-    Ask(u64),
+    RequestProbe(u64),
     Done(u64, ProbeOutcome),
 }
 
@@ -150,7 +150,7 @@ impl World {
             match proposal {
                 Proposal::Report(report) => drop(self.record.report(&cx, node, &report)),
                 Proposal::Advance(epoch) => drop(self.record.advance(&cx, epoch)),
-                Proposal::Ask(epoch) => {
+                Proposal::RequestProbe(epoch) => {
                     if let Err(refused) = self.record.request_probe(&cx, node, epoch) {
                         self.nodes[from].local.on_probe_rejected(&refused);
                     }
@@ -197,7 +197,7 @@ impl World {
             }
             Gate::RequestProbe { epoch } => {
                 node.local.on_probe_requested(epoch, clock);
-                self.log.push((self.now + node.latency, at, Proposal::Ask(epoch)));
+                self.log.push((self.now + node.latency, at, Proposal::RequestProbe(epoch)));
             }
             Gate::BlockedUntil(_) => node.next_call = self.now + period,
         }

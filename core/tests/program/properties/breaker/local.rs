@@ -67,9 +67,9 @@ fn with_failure_reports(votes: &[(u64, i64, i64)], decide_at: Option<i64>) -> Re
     let counts = Counts { calls: 3, failures: 3, slow: 0, consecutive: 3 };
     let vote = |said: i64, since: i64| Vote {
         at: at(said),
-        stand: BreakerVote::Unhealthy { cause: Cause::Consecutive, since: at(since) },
+        verdict: BreakerVote::Unhealthy { cause: Cause::Consecutive, since: at(since) },
         counts,
-        asked_until: None,
+        retry_after_until: None,
     };
     let votes = votes.iter().map(|(node, said, since)| (NodeId(*node), vote(*said, *since))).collect();
     let closed = Closed { votes, decide_at: decide_at.map(at), healthy_since: None };
@@ -212,7 +212,7 @@ fn an_objection_rests_on_a_success_of_the_window() {
         Report {
             service: service(),
             epoch: 9,
-            stand: BreakerVote::Healthy { success: Some(40_100) },
+            verdict: BreakerVote::Healthy { success: Some(40_100) },
             counts: Counts { calls: 3, ..Counts::default() },
             success_age_ms: Some(40_100),
             failure_age_ms: None,
@@ -243,7 +243,7 @@ fn a_clock_that_is_off_does_not_silence_an_objection() {
 #[test]
 fn a_probe_ends_before_a_clock_that_is_ahead_can_end_its_lease() {
     let service = service();
-    let phase = Phase::Open { opened_at: at(-1), retry_at: at(0), asked_until: None };
+    let phase = Phase::Open { opened_at: at(-1), retry_at: at(0), retry_after_until: None };
     let mut record = Record { epoch: 4, phase, ..Record::default() };
     record.request_probe(&cx(&service, &CONFIG, 0), ME, 4).unwrap();
     let Phase::HalfOpen { probe: Probe { begin_before, lease_until, .. }, .. } = record.phase else {
@@ -335,7 +335,7 @@ fn a_lease_runs_out_by_itself_if_the_target_may_be_busy_with_its_probe() {
 
 #[test]
 fn a_node_that_was_refused_the_probe_waits_before_it_asks_again() {
-    let phase = Phase::Open { opened_at: at(0), retry_at: at(1_000), asked_until: None };
+    let phase = Phase::Open { opened_at: at(0), retry_at: at(1_000), retry_after_until: None };
     let record = Record { epoch: 4, phase, ..Record::default() };
     let mut local = LocalBreaker::default();
     assert_eq!(gate(&local, &record, true, 1_000), Gate::RequestProbe { epoch: 4 });
@@ -352,7 +352,7 @@ fn a_node_that_was_refused_the_probe_waits_before_it_asks_again() {
 
 #[test]
 fn without_quorum_a_trial_that_went_well_does_not_open_the_way() {
-    let phase = Phase::Open { opened_at: at(0), retry_at: at(0), asked_until: None };
+    let phase = Phase::Open { opened_at: at(0), retry_at: at(0), retry_after_until: None };
     let record = Record { epoch: 4, phase, ..Record::default() };
     let mut local = unhealthy();
     assert_eq!(gate(&local, &record, false, 10_000), Gate::Allow(CallPermit::Trial));
@@ -419,7 +419,7 @@ fn words_of_operators_have_no_control_characters() {
 fn the_checks_catch_a_stolen_probe_a_closing_without_deliveries_and_a_breaker_that_stays_open() {
     let service = service();
     let cx = cx(&service, &CONFIG, 0);
-    let phase = Phase::Open { opened_at: at(-1), retry_at: at(0), asked_until: None };
+    let phase = Phase::Open { opened_at: at(-1), retry_at: at(0), retry_after_until: None };
     let open = Record { epoch: 4, phase, ..Record::default() };
     let mut leased = open.clone();
     leased.request_probe(&cx, ME, 4).unwrap();
@@ -433,11 +433,11 @@ fn the_checks_catch_a_stolen_probe_a_closing_without_deliveries_and_a_breaker_th
     closed.complete_probe(&cx, ME, leased.epoch + 1, ProbeOutcome::Succeeded).unwrap();
     assert_eq!(invariant::breaker_step(&leased, &closed, at(1)), Ok(()));
     if let Some(last) = closed.transitions.back_mut() {
-        last.why = TransitionReason::LeaseEnded;
+        last.reason = TransitionReason::LeaseEnded;
     }
     assert!(invariant::breaker_step(&leased, &closed, at(1)).is_err());
     let retry_at = at(0).plus(Duration::from_secs(2 * 86_400));
-    let phase = Phase::Open { opened_at: at(0), retry_at, asked_until: None };
+    let phase = Phase::Open { opened_at: at(0), retry_at, retry_after_until: None };
     assert!(invariant::breaker(&Record { phase, ..open }, at(0)).is_err());
 }
 

@@ -33,9 +33,9 @@ pub(crate) type ModelReport = (Opinion, Numbers, (Option<i64>, Option<i64>), Opt
 pub(crate) struct Vote {
     pub(crate) at: i64,
     /// As reported, but with a time instead of the age.
-    pub(crate) say: Opinion,
+    pub(crate) opinion: Opinion,
     pub(crate) numbers: Numbers,
-    pub(crate) asked: Option<i64>,
+    pub(crate) retry_after_until: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -49,7 +49,7 @@ pub(crate) enum ModelPhase {
     Open {
         opened: i64,
         retry: (i64, i64),
-        asked: Option<i64>,
+        retry_after_until: Option<i64>,
     },
     Half {
         opened: i64,
@@ -128,15 +128,17 @@ impl Model {
         }
     }
 
-    fn open(&mut self, set: Settings, now: i64, asked: Option<i64>) {
+    fn open(&mut self, set: Settings, now: i64, retry_after_until: Option<i64>) {
         let mut time = set.reset;
         for _ in 1..self.trips {
             time = (time * 2).min(set.max_open);
         }
-        let asked = asked.map(|asked| asked.min(now + set.max_open));
-        let at_least = |moment: i64| asked.map_or(moment, |asked| asked.max(moment));
+        let retry_after_until =
+            retry_after_until.map(|retry_after_until| retry_after_until.min(now + set.max_open));
+        let at_least =
+            |moment: i64| retry_after_until.map_or(moment, |retry_after_until| retry_after_until.max(moment));
         let retry = (at_least(now + time), at_least(now + time + time / 5));
-        self.transition_to(ModelPhase::Open { opened: self.opened(now), retry, asked });
+        self.transition_to(ModelPhase::Open { opened: self.opened(now), retry, retry_after_until });
     }
 
     /// Applies what depends on time alone.
@@ -144,7 +146,7 @@ impl Model {
         let set = self.own.unwrap_or(defaults);
         if let ModelPhase::Closed { votes, decide, healthy } = &mut self.is {
             let bad =
-                votes.values().filter(|vote| matches!(vote.say, Opinion::Bad { .. })).map(|vote| vote.at);
+                votes.values().filter(|vote| matches!(vote.opinion, Opinion::Bad { .. })).map(|vote| vote.at);
             // If no failure report counts any more, the last one lapsed one window after it was made.
             let over = bad.max().map(|at| at + set.window).filter(|over| *over < now);
             *healthy = healthy.or(over);
@@ -165,7 +167,7 @@ impl Model {
         if let ModelPhase::Half { opened, until, .. } = self.is
             && until <= now
         {
-            self.transition_to(ModelPhase::Open { opened, retry: (until, until), asked: None });
+            self.transition_to(ModelPhase::Open { opened, retry: (until, until), retry_after_until: None });
         }
     }
 
@@ -184,7 +186,7 @@ impl Model {
         (defaults, now, nodes): (Settings, i64, usize),
         node: u64,
         epoch: u64,
-        (say, numbers, ages, wait): ModelReport,
+        (opinion, numbers, ages, wait): ModelReport,
     ) -> bool {
         if !self.accepts_epoch((defaults, now), Some(epoch)) || matches!(self.mode, Mode::Open | Mode::Closed)
         {
@@ -192,22 +194,22 @@ impl Model {
         }
         let set = self.own.unwrap_or(defaults);
         let ModelPhase::Closed { votes, decide, healthy } = &mut self.is else { return false };
-        let asked = wait.map(|wait| now + wait);
+        let retry_after_until = wait.map(|wait| now + wait);
         let before = votes.get(&node).copied();
-        let accused = before.is_some_and(|vote| matches!(vote.say, Opinion::Bad { .. }));
-        match say {
+        let accused = before.is_some_and(|vote| matches!(vote.opinion, Opinion::Bad { .. }));
+        match opinion {
             Opinion::Bad { by_rate, since } => {
                 if verdict(numbers, set) != Some(by_rate) || accused {
                     return false;
                 }
-                let say = Opinion::Bad { by_rate, since: now - since };
-                votes.insert(node, Vote { at: now, say, numbers, asked });
+                let opinion = Opinion::Bad { by_rate, since: now - since };
+                votes.insert(node, Vote { at: now, opinion, numbers, retry_after_until });
                 *decide = Some(match *decide {
                     None => now + 250,
                     // Half a second after the first failure report at the latest.
                     Some(before) => {
                         let gathered = votes.values().filter(|vote| {
-                            matches!(vote.say, Opinion::Bad { .. }) && vote.at + 500 >= before
+                            matches!(vote.opinion, Opinion::Bad { .. }) && vote.at + 500 >= before
                         });
                         let first = gathered.map(|vote| vote.at).min().unwrap();
                         before.max((now + 250).min(first + 500))
@@ -218,10 +220,10 @@ impl Model {
                 if accused {
                     votes.remove(&node);
                 }
-                let say = Opinion::Good(success.map(|age| now - age));
-                let vote = Vote { at: now, say, numbers, asked };
+                let opinion = Opinion::Good(success.map(|age| now - age));
+                let vote = Vote { at: now, opinion, numbers, retry_after_until };
                 let objects = decide.is_some() && contradicts(&vote, votes, set);
-                if objects && before.is_none_or(|before| before.say != say) {
+                if objects && before.is_none_or(|before| before.opinion != opinion) {
                     votes.insert(node, vote);
                 } else if !accused {
                     return false;
@@ -229,7 +231,7 @@ impl Model {
             }
         }
         sync_timers(votes, decide, healthy, now);
-        let bad = votes.values().filter(|vote| matches!(vote.say, Opinion::Bad { .. })).count();
+        let bad = votes.values().filter(|vote| matches!(vote.opinion, Opinion::Bad { .. })).count();
         let later = |held: Option<i64>, age: Option<i64>| held.max(age.map(|age| now - age));
         self.seen = (later(self.seen.0, ages.0), later(self.seen.1, ages.1));
         let is_enough = if only_ambiguous(votes) { bad == nodes } else { 2 * bad > nodes };
@@ -243,7 +245,7 @@ impl Model {
         let ModelPhase::Closed { votes, decide, .. } = &mut self.is else { return };
         *decide = None;
         let bad: Vec<Vote> =
-            votes.values().copied().filter(|vote| matches!(vote.say, Opinion::Bad { .. })).collect();
+            votes.values().copied().filter(|vote| matches!(vote.opinion, Opinion::Bad { .. })).collect();
         let objections = votes.values().filter(|vote| contradicts(vote, votes, set)).count();
         if bad.len() <= objections || (objections > 0 && only_ambiguous(votes)) {
             return;
@@ -256,7 +258,7 @@ impl Model {
         }
         self.trips += 1;
         self.successes = 0;
-        let asked = bad.iter().filter_map(|vote| vote.asked).max();
+        let asked = bad.iter().filter_map(|vote| vote.retry_after_until).max();
         self.open(set, now, asked);
     }
 
@@ -346,7 +348,7 @@ impl Model {
         if holder != node {
             return false;
         }
-        self.transition_to(ModelPhase::Open { opened, retry: (now, now), asked: None });
+        self.transition_to(ModelPhase::Open { opened, retry: (now, now), retry_after_until: None });
         true
     }
 
@@ -382,23 +384,23 @@ impl Model {
             }
             Mode::Closed | Mode::Observe => self.close(now),
             Mode::Open => {
-                let asked = match self.is {
+                let retry_after_until = match self.is {
                     ModelPhase::Closed { .. } => None,
-                    ModelPhase::Open { asked, .. } => asked,
+                    ModelPhase::Open { retry_after_until, .. } => retry_after_until,
                     ModelPhase::Half { until, .. } => Some(until),
                 };
-                let retry = until.max(asked.unwrap_or(until));
+                let retry = until.max(retry_after_until.unwrap_or(until));
                 self.transition_to(ModelPhase::Open {
                     opened: self.opened(now),
                     retry: (retry, retry),
-                    asked,
+                    retry_after_until,
                 });
             }
             Mode::Auto => {
                 let is = match self.is.clone().without_votes(now) {
-                    ModelPhase::Open { opened, asked, .. } if held => {
-                        let retry = now.max(asked.unwrap_or(now));
-                        ModelPhase::Open { opened, retry: (retry, retry), asked }
+                    ModelPhase::Open { opened, retry_after_until, .. } if held => {
+                        let retry = now.max(retry_after_until.unwrap_or(now));
+                        ModelPhase::Open { opened, retry: (retry, retry), retry_after_until }
                     }
                     other => other,
                 };
@@ -427,11 +429,13 @@ impl Model {
 
     /// The last transition was at `moved`: five seconds lie between two probes.
     pub(crate) fn expedite_probe(&mut self, now: i64, moved: i64) {
-        if let ModelPhase::Open { retry, asked, .. } = &mut self.is
+        if let ModelPhase::Open { retry, retry_after_until, .. } = &mut self.is
             && self.mode == Mode::Auto
             && retry.0 > now
         {
-            let soonest = asked.map_or(now, |asked| asked.max(now)).max(moved + 5_000);
+            let soonest = retry_after_until
+                .map_or(now, |retry_after_until| retry_after_until.max(now))
+                .max(moved + 5_000);
             *retry = (retry.0.min(soonest), retry.0.min(soonest));
         }
     }
@@ -460,12 +464,12 @@ impl ModelPhase {
 fn only_ambiguous(votes: &BTreeMap<u64, Vote>) -> bool {
     !votes
         .values()
-        .any(|vote| matches!(vote.say, Opinion::Bad { by_rate, .. } if by_rate || vote.numbers.1 > 0))
+        .any(|vote| matches!(vote.opinion, Opinion::Bad { by_rate, .. } if by_rate || vote.numbers.1 > 0))
 }
 
 /// Without failure reports there is nothing to decide, and the target is healthy.
 fn sync_timers(votes: &BTreeMap<u64, Vote>, decide: &mut Option<i64>, healthy: &mut Option<i64>, now: i64) {
-    if votes.values().any(|vote| matches!(vote.say, Opinion::Bad { .. })) {
+    if votes.values().any(|vote| matches!(vote.opinion, Opinion::Bad { .. })) {
         *healthy = None;
     } else {
         *decide = None;
@@ -484,10 +488,10 @@ pub(crate) fn verdict((calls, failures, row): Numbers, set: Settings) -> Option<
 
 /// Whether the vote objects to every failure report.
 fn contradicts(vote: &Vote, votes: &BTreeMap<u64, Vote>, set: Settings) -> bool {
-    let Opinion::Good(Some(success)) = vote.say else { return false };
+    let Opinion::Good(Some(success)) = vote.opinion else { return false };
     let mut accusations = 0;
     for other in votes.values() {
-        let Opinion::Bad { by_rate, since } = other.say else { continue };
+        let Opinion::Bad { by_rate, since } = other.opinion else { continue };
         accusations += 1;
         let (calls, failures, _) = vote.numbers;
         let speaks =

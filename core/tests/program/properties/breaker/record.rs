@@ -34,19 +34,19 @@ enum Step {
     Report {
         node: u64,
         epoch: Epoch,
-        say: Opinion,
+        opinion: Opinion,
         fit: bool,
         numbers: Numbers,
         failure: Option<i64>,
         wait: Option<i64>,
     },
     Advance(Epoch),
-    Ask(u64, Epoch),
+    RequestProbe(u64, Epoch),
     Done {
         node: u64,
         holder: bool,
         epoch: Epoch,
-        well: bool,
+        succeeded: bool,
         throttled: bool,
         wait: Option<i64>,
     },
@@ -56,7 +56,7 @@ enum Step {
     Defaults(u8),
     /// Removes the service and registers it again.
     Again,
-    Order {
+    Override {
         epoch: Option<Epoch>,
         mode: Option<PlainMode>,
         lasts: Option<i64>,
@@ -102,7 +102,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let epoch = || prop_oneof![12 => Just(Epoch::Now), 1 => Just(Epoch::Old), 1 => Just(Epoch::New)];
     let wait = || prop_oneof![4 => Just(None), 1 => (0_i64..100_000).prop_map(Some)];
     let age = || prop_oneof![0_i64..400, 0_i64..40_000];
-    let say = prop_oneof![
+    let opinion = prop_oneof![
         3 => (any::<bool>(), age()).prop_map(|(by_rate, since)| Opinion::Bad { by_rate, since }),
         2 => prop::option::weighted(0.8, age()).prop_map(Opinion::Good),
     ];
@@ -115,24 +115,24 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         Just(PlainMode::Observe),
     ];
     let report =
-        (1_u64..5, epoch(), say, prop::bool::weighted(0.8), numbers, prop::option::of(age()), wait());
+        (1_u64..5, epoch(), opinion, prop::bool::weighted(0.8), numbers, prop::option::of(age()), wait());
     let ordered =
         (prop::option::of(epoch()), prop::option::weighted(0.8, mode), prop::option::of(-5_i64..60_000));
     let step = prop_oneof![
         4 => prop_oneof![0_i64..300, 0_i64..20_000, 0_i64..200_000].prop_map(Step::Wait),
         3 => Just(Step::WaitDue),
-        12 => report.prop_map(|(node, epoch, say, fit, numbers, failure, wait)| {
-            Step::Report { node, epoch, say, fit, numbers, failure, wait }
+        12 => report.prop_map(|(node, epoch, opinion, fit, numbers, failure, wait)| {
+            Step::Report { node, epoch, opinion, fit, numbers, failure, wait }
         }),
         4 => epoch().prop_map(Step::Advance),
-        5 => (1_u64..5, epoch()).prop_map(|(node, epoch)| Step::Ask(node, epoch)),
+        5 => (1_u64..5, epoch()).prop_map(|(node, epoch)| Step::RequestProbe(node, epoch)),
         6 => (1_u64..4, prop::bool::weighted(0.8), epoch(), prop::bool::weighted(0.7), any::<bool>(), wait()).prop_map(
-            |(node, holder, epoch, well, throttled, wait)| Step::Done { node, holder, epoch, well, throttled, wait }
+            |(node, holder, epoch, succeeded, throttled, wait)| Step::Done { node, holder, epoch, succeeded, throttled, wait }
         ),
         2 => (1_u64..4, epoch()).prop_map(|(node, epoch)| Step::Unused(node, epoch)),
         1 => (0_u8..3).prop_map(Step::Defaults),
         1 => Just(Step::Again),
-        2 => ordered.prop_map(|(epoch, mode, lasts)| Step::Order { epoch, mode, lasts }),
+        2 => ordered.prop_map(|(epoch, mode, lasts)| Step::Override { epoch, mode, lasts }),
         1 => (prop::option::of(epoch()), prop::option::of(0_u8..3)).prop_map(|(epoch, kind)| Step::Configure(epoch, kind)),
         1 => Just(Step::Green),
         1 => Just(Step::Snapshot),
@@ -243,23 +243,23 @@ impl Harness {
             Step::Wait(millis) => self.now += millis,
             Step::WaitDue => self.now = self.due().unwrap_or(self.now),
             Step::Snapshot => self.machine = Machine::decode(self.machine.encode().into()).unwrap(),
-            Step::Report { node, epoch, say, fit, numbers, failure, wait } => {
-                return self.report(node, epoch, say, fit, numbers, failure, wait);
+            Step::Report { node, epoch, opinion, fit, numbers, failure, wait } => {
+                return self.report(node, epoch, opinion, fit, numbers, failure, wait);
             }
             Step::Advance(epoch) => {
                 let (epoch, plain) = self.epoch(epoch);
                 let reply = self.breaker(BreakerCommand::Advance(vec![(service(), epoch)]));
                 return (reply == Reply::Changed(1), self.plain.advance(defaults, now, plain));
             }
-            Step::Ask(node, epoch) => {
+            Step::RequestProbe(node, epoch) => {
                 let (epoch, plain) = self.epoch(epoch);
-                let ask = BreakerCommand::AskProbe { service: service(), node: NodeId(node), epoch };
+                let ask = BreakerCommand::RequestProbe { service: service(), node: NodeId(node), epoch };
                 let granted = matches!(self.breaker(ask), Reply::Breaker(_));
                 let member = self.members.contains(&node);
                 return (granted, member && self.plain.request_probe(defaults, now, node, plain));
             }
-            Step::Done { node, holder, epoch, well, throttled, wait } => {
-                return self.complete_probe(node, holder, epoch, (well, throttled), wait);
+            Step::Done { node, holder, epoch, succeeded, throttled, wait } => {
+                return self.complete_probe(node, holder, epoch, (succeeded, throttled), wait);
             }
             Step::Unused(node, epoch) => {
                 let (epoch, plain) = self.epoch(epoch);
@@ -269,7 +269,7 @@ impl Harness {
                 let took = matches!(self.breaker(done), Reply::Breaker(_));
                 return (took, self.plain.return_lease((defaults, now), node, plain));
             }
-            Step::Order { epoch, mode, lasts } => {
+            Step::Override { epoch, mode, lasts } => {
                 let (epoch, plain) = epoch.map(|epoch| self.epoch(epoch)).unzip();
                 let until = lasts.map(|lasts| Timestamp::from_millis(now + lasts));
                 let change = mode.map_or(BreakerChange::Reset, |mode| BreakerChange::Mode {
@@ -345,8 +345,11 @@ impl Harness {
     }
 
     fn apply_override(&mut self, if_epoch: Option<u64>, change: BreakerChange) -> bool {
-        let order = BreakerOverride { actor: "ops".into(), reason: Some("test".into()), if_epoch };
-        matches!(self.breaker(BreakerCommand::Order { service: service(), order, change }), Reply::Breaker(_))
+        let request = BreakerOverride { actor: "ops".into(), reason: Some("test".into()), if_epoch };
+        matches!(
+            self.breaker(BreakerCommand::Override { service: service(), request, change }),
+            Reply::Breaker(_)
+        )
     }
 
     #[expect(clippy::too_many_arguments, reason = "the fields of one step")]
@@ -380,7 +383,7 @@ impl Harness {
         let report = Report {
             service: service(),
             epoch,
-            stand,
+            verdict: stand,
             counts: Counts { calls, failures, slow: 0, consecutive },
             success_age_ms: success.map(age),
             failure_age_ms: failure.map(age),
@@ -448,19 +451,19 @@ fn plain(record: &Record, base: u64) -> Model {
                 .map(|(node, vote)| {
                     let numbers = (vote.counts.calls, vote.counts.failures, vote.counts.consecutive);
                     let at = vote.at.as_millis();
-                    let asked = millis(vote.asked_until);
-                    (node.0, Vote { at, say: say(vote.stand), numbers, asked })
+                    let retry_after_until = millis(vote.retry_after_until);
+                    (node.0, Vote { at, opinion: say(vote.verdict), numbers, retry_after_until })
                 })
                 .collect(),
             decide: millis(closed.decide_at),
             healthy: millis(closed.healthy_since),
         },
-        Phase::Open { opened_at, retry_at, asked_until } => {
+        Phase::Open { opened_at, retry_at, retry_after_until: asked_until } => {
             let retry = retry_at.as_millis();
             ModelPhase::Open {
                 opened: opened_at.as_millis(),
                 retry: (retry, retry),
-                asked: millis(*asked_until),
+                retry_after_until: millis(*asked_until),
             }
         }
         Phase::HalfOpen { opened_at, probe } => ModelPhase::Half {
@@ -526,18 +529,24 @@ proptest! {
 }
 
 fn fails(node: u64) -> Step {
-    let say = Opinion::Bad { by_rate: false, since: 100 };
+    let opinion = Opinion::Bad { by_rate: false, since: 100 };
     let numbers = (3, 3, 3);
-    Step::Report { node, epoch: Epoch::Now, say, fit: true, numbers, failure: Some(0), wait: None }
+    Step::Report { node, epoch: Epoch::Now, opinion, fit: true, numbers, failure: Some(0), wait: None }
 }
 
 #[test]
 fn an_outage_runs_through_every_state() {
-    let done =
-        |well| Step::Done { node: 1, holder: true, epoch: Epoch::Now, well, throttled: false, wait: None };
+    let done = |succeeded| Step::Done {
+        node: 1,
+        holder: true,
+        epoch: Epoch::Now,
+        succeeded,
+        throttled: false,
+        wait: None,
+    };
     let mut harness = Harness::new(|_, _| {});
     let mut states = Vec::new();
-    let half = || [Step::WaitDue, Step::Ask(2, Epoch::Now)];
+    let half = || [Step::WaitDue, Step::RequestProbe(2, Epoch::Now)];
     let steps = [fails(1), Step::WaitDue, Step::Advance(Epoch::Now)]
         .into_iter()
         .chain(half())
@@ -563,7 +572,7 @@ fn the_model_catches_a_machine_that_ignores_epochs() {
     let stale = Step::Report {
         node: 1,
         epoch: Epoch::Old,
-        say: Opinion::Bad { by_rate: false, since: 100 },
+        opinion: Opinion::Bad { by_rate: false, since: 100 },
         fit: true,
         numbers: (3, 3, 3),
         failure: None,
@@ -581,9 +590,15 @@ fn the_model_catches_a_machine_that_ignores_epochs() {
 
 #[test]
 fn the_model_catches_a_machine_that_trusts_any_reporter_of_a_probe() {
-    let stranger =
-        Step::Done { node: 3, holder: false, epoch: Epoch::Now, well: true, throttled: false, wait: None };
-    let steps = [fails(1), fails(2), Step::WaitDue, Step::Ask(1, Epoch::Now), stranger];
+    let stranger = Step::Done {
+        node: 3,
+        holder: false,
+        epoch: Epoch::Now,
+        succeeded: true,
+        throttled: false,
+        wait: None,
+    };
+    let steps = [fails(1), fails(2), Step::WaitDue, Step::RequestProbe(1, Epoch::Now), stranger];
     assert_eq!(run(&steps, |_, _| {}), Ok(()));
     let trusts = |command: &mut BreakerCommand, record: &Record| {
         if let (BreakerCommand::ProbeDone { node, .. }, Phase::HalfOpen { probe, .. }) =

@@ -18,7 +18,7 @@ use super::model::{
 
 pub(super) const CLUSTER: u128 = 7;
 
-fn asked(commit: bool) -> RequestedPhase {
+fn requested_phase(commit: bool) -> RequestedPhase {
     if commit { RequestedPhase::Commit } else { RequestedPhase::Prepare }
 }
 
@@ -77,22 +77,24 @@ pub(super) fn command(command: &Cmd, ids: &[TransactionId]) -> Command {
     use TransactionCommand as C;
     let id = |id: &Id| ids.get(*id).copied().unwrap_or_else(|| TransactionId::issue(CLUSTER, 1 << 40, 0));
     Command::Transaction(match command {
-        Cmd::Begin { owner, key, parts, lasts, ask, limit } => C::Begin(Box::new(Begin {
+        Cmd::Begin { owner, key, parts, lasts, requested_phase: ask, limit } => C::Begin(Box::new(Begin {
             owner: text(*owner),
             key: key.map(|(key, print)| (text(key), print.into())),
             participants: participants(parts),
             timeout_s: *lasts,
             metadata: None,
-            asked: ask.map(asked),
+            requested_phase: ask.map(requested_phase),
             limit: *limit,
         })),
         Cmd::Enlist(one, parts) => C::Enlist { id: id(one), participants: participants(parts) },
         Cmd::Attach(one, messages, ask) => {
             let messages = messages.iter().map(|number| MessageId(Uuid::from_u128(u128::from(*number))));
-            C::Attach { id: id(one), messages: messages.collect(), asked: ask.map(asked) }
+            C::Attach { id: id(one), messages: messages.collect(), requested_phase: ask.map(requested_phase) }
         }
         Cmd::Renew(one, lasts) => C::Renew { id: id(one), timeout_s: *lasts },
-        Cmd::Ask(one, commit, version) => C::Ask { id: id(one), asked: asked(*commit), if_version: *version },
+        Cmd::RequestPhase(one, commit, version) => {
+            C::RequestPhase { id: id(one), requested_phase: requested_phase(*commit), if_version: *version }
+        }
         Cmd::RollBack(one) => C::RollBack { id: id(one), by: "o9".into() },
         Cmd::Resolve(one, number, note) => {
             C::Resolve { id: id(one), branch: branch(*number), by: "o9".into(), note: text(*note) }
@@ -164,7 +166,7 @@ fn model_branch(branch: &transaction::Branch) -> Branch {
         Vote::ReadOnly => ModelVote::Reads,
         Vote::No { reason } => ModelVote::No(number(reason)),
     });
-    let fate = match &branch.end {
+    let end = match &branch.end {
         BranchEnd::Open => ModelEnd::Waits,
         BranchEnd::Stuck { reason } => ModelEnd::Stuck(number(reason)),
         BranchEnd::Done => ModelEnd::Done,
@@ -172,15 +174,15 @@ fn model_branch(branch: &transaction::Branch) -> Branch {
         BranchEnd::Resolved { note, .. } => ModelEnd::ByHand(number(note)),
     };
     let part = Part { id: number(id.as_str()), service: number(service.as_str()), reads: *read_only };
-    Branch { part, said, fate }
+    Branch { part, vote: said, end }
 }
 
 pub(super) fn model_transaction(one: &Transaction) -> Tx {
     let millis = |moment: Option<Timestamp>| moment.map(Timestamp::as_millis);
     let is = match &one.phase {
         Phase::Active { until } => TxState::Active { until: until.as_millis() },
-        Phase::Preparing { asked, until } => {
-            TxState::Voting { commit: *asked == RequestedPhase::Commit, until: until.as_millis() }
+        Phase::Preparing { requested_phase, until } => {
+            TxState::Voting { commit: *requested_phase == RequestedPhase::Commit, until: until.as_millis() }
         }
         Phase::Prepared { until } => TxState::Ready { until: until.as_millis() },
         Phase::Decided { decision, settled, ended_at } => {

@@ -48,11 +48,18 @@ pub(super) enum ReportSpec {
 
 #[derive(Clone, Debug)]
 pub(super) enum Op {
-    Begin { owner: u8, key: Option<(u8, u8)>, parts: Vec<Part>, lasts: u32, ask: Option<bool>, limit: u64 },
+    Begin {
+        owner: u8,
+        key: Option<(u8, u8)>,
+        parts: Vec<Part>,
+        lasts: u32,
+        requested_phase: Option<bool>,
+        limit: u64,
+    },
     Enlist(Index, Vec<Part>),
     Attach(Index, Vec<u8>, Option<bool>),
     Renew(Index, Option<u32>),
-    Ask(Index, bool, Option<Epoch>),
+    RequestPhase(Index, bool, Option<Epoch>),
     RollBack(Index),
     Resolve(Index, u8, u8),
     Drive(Epoch, Vec<(Index, ReportSpec)>),
@@ -98,7 +105,7 @@ impl Harness {
             at: EntryContext { index: 0, term: 1, now: T },
             tamper,
         };
-        let found = Command::Found { cluster: CLUSTER };
+        let found = Command::InitCluster { cluster: CLUSTER };
         pair.commit(vec![(0, found), (0, Command::FinishUpgrade(Formats::NEWEST))]);
         let come: Vec<(u64, Cmd)> = (0..3).map(|service| (0, Cmd::Come(service))).collect();
         pair.apply(&come).unwrap();
@@ -160,16 +167,18 @@ impl Harness {
     /// The command with the current versions and terms.
     fn fitted(&self, command: &Op) -> Cmd {
         match command.clone() {
-            Op::Begin { owner, key, parts, lasts, ask, limit } => {
-                Cmd::Begin { owner, key, parts, lasts, ask, limit }
+            Op::Begin { owner, key, parts, lasts, requested_phase, limit } => {
+                Cmd::Begin { owner, key, parts, lasts, requested_phase, limit }
             }
             Op::Enlist(which, parts) => Cmd::Enlist(self.chosen(&which), parts),
-            Op::Attach(which, messages, ask) => Cmd::Attach(self.chosen(&which), messages, ask),
+            Op::Attach(which, messages, requested_phase) => {
+                Cmd::Attach(self.chosen(&which), messages, requested_phase)
+            }
             Op::Renew(which, lasts) => Cmd::Renew(self.chosen(&which), lasts),
-            Op::Ask(which, commit, version) => {
+            Op::RequestPhase(which, commit, version) => {
                 let id = self.chosen(&which);
                 let now = self.plain.all.get(&id).map_or(0, |one| one.version);
-                Cmd::Ask(id, commit, version.map(|version| version.at(now)))
+                Cmd::RequestPhase(id, commit, version.map(|version| version.at(now)))
             }
             Op::RollBack(which) => Cmd::RollBack(self.chosen(&which)),
             Op::Resolve(which, branch, note) => Cmd::Resolve(self.chosen(&which), branch, note),

@@ -54,20 +54,27 @@ fn epoch() -> impl Strategy<Value = Epoch> {
 
 fn command() -> impl Strategy<Value = Op> {
     let which = any::<Index>;
-    let ask = || prop::option::weighted(0.3, any::<bool>());
+    let requested_phase = || prop::option::weighted(0.3, any::<bool>());
     let lasts = || 1_u32..90;
-    let begin = (0_u8..2, prop::option::weighted(0.4, (0_u8..2, 0_u8..2)), parts(), lasts(), ask(), 3_u64..6);
+    let begin = (
+        0_u8..2,
+        prop::option::weighted(0.4, (0_u8..2, 0_u8..2)),
+        parts(),
+        lasts(),
+        requested_phase(),
+        3_u64..6,
+    );
     let tells = prop::collection::vec((which(), report()), 1..4);
     prop_oneof![
-        6 => begin.prop_map(|(owner, key, parts, lasts, ask, limit)| {
-            Op::Begin { owner, key, parts, lasts, ask, limit }
+        6 => begin.prop_map(|(owner, key, parts, lasts, requested_phase, limit)| {
+            Op::Begin { owner, key, parts, lasts, requested_phase, limit }
         }),
         3 => (which(), parts()).prop_map(|(which, parts)| Op::Enlist(which, parts)),
-        4 => (which(), prop::collection::vec(0_u8..4, 0..3), ask())
-            .prop_map(|(which, messages, ask)| Op::Attach(which, messages, ask)),
+        4 => (which(), prop::collection::vec(0_u8..4, 0..3), requested_phase())
+            .prop_map(|(which, messages, requested_phase)| Op::Attach(which, messages, requested_phase)),
         2 => (which(), prop::option::of(lasts())).prop_map(|(which, lasts)| Op::Renew(which, lasts)),
         8 => (which(), any::<bool>(), prop::option::weighted(0.3, epoch()))
-            .prop_map(|(which, commit, version)| Op::Ask(which, commit, version)),
+            .prop_map(|(which, commit, version)| Op::RequestPhase(which, commit, version)),
         2 => which().prop_map(Op::RollBack),
         2 => (which(), 0_u8..4, 0_u8..2).prop_map(|(which, branch, note)| Op::Resolve(which, branch, note)),
         16 => (epoch(), tells).prop_map(|(term, tells)| Op::Drive(term, tells)),
@@ -133,10 +140,10 @@ fn apply(command: Op) -> Step {
     Step::Apply(vec![(true, command)])
 }
 
-fn begin(ask: Option<bool>) -> Step {
+fn begin(requested_phase: Option<bool>) -> Step {
     let part = |id| Part { id, service: id, reads: false };
     let parts = vec![part(0), part(1)];
-    apply(Op::Begin { owner: 0, key: Some((0, 0)), parts, lasts: 60, ask, limit: 9 })
+    apply(Op::Begin { owner: 0, key: Some((0, 0)), parts, lasts: 60, requested_phase, limit: 9 })
 }
 
 fn drive(term: Epoch, tell: ReportSpec) -> Step {
@@ -153,10 +160,10 @@ fn a_transaction_runs_through_every_state() {
     let steps = [
         (begin(None), "active"),
         (apply(Op::Attach(only(), vec![1], None)), "active"),
-        (apply(Op::Ask(only(), false, Some(Epoch::Now))), "preparing"),
+        (apply(Op::RequestPhase(only(), false, Some(Epoch::Now))), "preparing"),
         (Step::Elect, "preparing"),
         (drive(Epoch::Now, votes(ModelVote::Yes)), "prepared"),
-        (apply(Op::Ask(only(), true, None)), "committing"),
+        (apply(Op::RequestPhase(only(), true, None)), "committing"),
         (drive(Epoch::Now, ends()), "committing"),
         (drive(Epoch::Now, ReportSpec::Settled), "committed"),
         (apply(Op::RollBack(only())), "committed"),
@@ -216,10 +223,10 @@ fn the_model_catches_a_machine_that_forgets_the_key_of_a_beginning() {
 
 #[test]
 fn the_model_catches_a_machine_that_freezes_another_version() {
-    let steps = [begin(None), apply(Op::Ask(only(), true, Some(Epoch::New)))];
+    let steps = [begin(None), apply(Op::RequestPhase(only(), true, Some(Epoch::New)))];
     assert_eq!(run(&steps, |_, _| {}), Ok(()));
     let ignores = |command: &mut Command, _| {
-        if let Command::Transaction(TransactionCommand::Ask { if_version, .. }) = command {
+        if let Command::Transaction(TransactionCommand::RequestPhase { if_version, .. }) = command {
             *if_version = None;
         }
     };

@@ -39,8 +39,8 @@ pub(super) enum ModelEnd {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Branch {
     pub(super) part: Part,
-    pub(super) said: Option<ModelVote>,
-    pub(super) fate: ModelEnd,
+    pub(super) vote: Option<ModelVote>,
+    pub(super) end: ModelEnd,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -91,14 +91,14 @@ pub(super) enum Cmd {
         key: Option<(u8, u8)>,
         parts: Vec<Part>,
         lasts: u32,
-        ask: Option<bool>,
+        requested_phase: Option<bool>,
         limit: u64,
     },
     Enlist(Id, Vec<Part>),
     Attach(Id, Vec<u8>, Option<bool>),
     Renew(Id, Option<u32>),
     /// Asks to commit, or only to prepare, and at this version only if one is given.
-    Ask(Id, bool, Option<u64>),
+    RequestPhase(Id, bool, Option<u64>),
     RollBack(Id),
     Resolve(Id, u8, u8),
     Drive(u64, Vec<ModelReport>),
@@ -189,7 +189,7 @@ impl Tx {
     }
 
     fn waits_for(branch: &Branch) -> bool {
-        branch.said != Some(ModelVote::Reads) && matches!(branch.fate, ModelEnd::Waits | ModelEnd::Stuck(_))
+        branch.vote != Some(ModelVote::Reads) && matches!(branch.end, ModelEnd::Waits | ModelEnd::Stuck(_))
     }
 
     fn decide(&mut self, at: EntryContext, commits: bool, why: ModelReason) {
@@ -209,7 +209,7 @@ impl Tx {
         }
     }
 
-    fn ask(&mut self, at: EntryContext, commit: bool) {
+    fn request_phase(&mut self, at: EntryContext, commit: bool) {
         match self.is {
             TxState::Active { .. } => {
                 (self.is, self.frozen) = (TxState::Voting { commit, until: at.now + PREPARE }, Some(at.now));
@@ -251,7 +251,7 @@ impl Tx {
         if refuses.is_none() && heard.contains(&None) {
             return false;
         }
-        self.branches.iter_mut().zip(heard).for_each(|(branch, say)| branch.said = say);
+        self.branches.iter_mut().zip(heard).for_each(|(branch, say)| branch.vote = say);
         match refuses {
             Some(place) => self.decide(at, false, ModelReason::No(self.branches[place].part.id)),
             None => self.agreed(at, commit),
@@ -264,10 +264,10 @@ impl Tx {
             return false;
         }
         let branch = self.branches.iter_mut().find(|branch| branch.part.id == id);
-        let Some(branch) = branch.filter(|branch| Self::waits_for(branch) && branch.fate != fate) else {
+        let Some(branch) = branch.filter(|branch| Self::waits_for(branch) && branch.end != fate) else {
             return false;
         };
-        branch.fate = fate;
+        branch.end = fate;
         self.changed(at);
         true
     }
@@ -332,7 +332,7 @@ impl Model {
             Cmd::Enlist(id, parts) => return self.enlist(at, *id, parts),
             Cmd::Attach(id, ..)
             | Cmd::Renew(id, _)
-            | Cmd::Ask(id, ..)
+            | Cmd::RequestPhase(id, ..)
             | Cmd::RollBack(id)
             | Cmd::Resolve(id, ..) => {
                 let one = self.all.get_mut(id).ok_or(MISSING)?;
@@ -344,7 +344,7 @@ impl Model {
     }
 
     fn begin(&mut self, at: EntryContext, command: &Cmd) -> Result<CachedReply, ModelReply> {
-        let Cmd::Begin { owner, key, parts, lasts, ask, limit } = command else {
+        let Cmd::Begin { owner, key, parts, lasts, requested_phase, limit } = command else {
             return Err(rejected("begin"));
         };
         let same = |one: &Tx| one.owner == *owner && one.key.map(|key| key.0) == key.map(|key| key.0);
@@ -362,7 +362,7 @@ impl Model {
         if ids.len() < parts.len() {
             return Err(rejected("taken"));
         }
-        let branch = |part: &Part| Branch { part: *part, said: None, fate: ModelEnd::Waits };
+        let branch = |part: &Part| Branch { part: *part, vote: None, end: ModelEnd::Waits };
         let mut one = Tx {
             owner: *owner,
             key: *key,
@@ -376,8 +376,8 @@ impl Model {
             branches: parts.iter().map(branch).collect(),
             messages: Vec::new(),
         };
-        if let Some(commit) = ask {
-            one.ask(at, *commit);
+        if let Some(commit) = requested_phase {
+            one.request_phase(at, *commit);
         }
         self.all.insert(self.begun, one);
         self.begun += 1;
@@ -406,7 +406,7 @@ impl Model {
             match branches.iter().find(|branch| branch.part.id == part.id) {
                 Some(branch) if branch.part != *part => return Err(rejected("taken")),
                 Some(_) => {}
-                None => branches.push(Branch { part: *part, said: None, fate: ModelEnd::Waits }),
+                None => branches.push(Branch { part: *part, vote: None, end: ModelEnd::Waits }),
             }
         }
         (one.branches, one.version, one.epoch) = (branches, one.version + 1, at.term);
@@ -481,7 +481,7 @@ fn change(one: &mut Tx, at: EntryContext, command: &Cmd) -> Result<(), ModelRepl
                 (one.version, one.epoch) = (one.version + 1, at.term);
             }
             if let Some(commit) = ask {
-                one.ask(at, *commit);
+                one.request_phase(at, *commit);
             }
         }
         Cmd::Renew(_, lasts) => {
@@ -492,12 +492,12 @@ fn change(one: &mut Tx, at: EntryContext, command: &Cmd) -> Result<(), ModelRepl
             one.is = TxState::Active { until: at.now + i64::from(one.lasts) * SECOND };
             one.epoch = at.term;
         }
-        Cmd::Ask(_, commit, version) => {
+        Cmd::RequestPhase(_, commit, version) => {
             let over = matches!(one.is, TxState::Over { .. });
             if version.is_some_and(|version| version != one.version) && !over {
                 return Err(ModelReply::No("version", one.version));
             }
-            one.ask(at, *commit);
+            one.request_phase(at, *commit);
         }
         Cmd::RollBack(_) if !matches!(one.is, TxState::Over { .. }) => {
             one.decide(at, false, ModelReason::CalledOff)
@@ -505,13 +505,13 @@ fn change(one: &mut Tx, at: EntryContext, command: &Cmd) -> Result<(), ModelRepl
         Cmd::Resolve(_, id, note) => {
             let branch = one.branches.iter().find(|branch| branch.part.id == *id).ok_or(NO_BRANCH)?;
             let fate = ModelEnd::ByHand(*note);
-            if matches!(branch.fate, ModelEnd::Otherwise(_)) {
+            if matches!(branch.end, ModelEnd::Otherwise(_)) {
                 let place = one.branches.iter().position(|branch| branch.part.id == *id).unwrap();
-                one.branches[place].fate = fate;
+                one.branches[place].end = fate;
                 one.epoch = at.term;
                 return Ok(());
             }
-            if branch.fate != fate && !one.ends(at, *id, fate) {
+            if branch.end != fate && !one.ends(at, *id, fate) {
                 return Err(rejected("not open"));
             }
         }

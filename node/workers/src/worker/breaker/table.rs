@@ -255,9 +255,9 @@ impl Handle {
         failed: Option<&InstanceId>,
         retries: u32,
         load: impl Fn(&InstanceId) -> InstanceLoad,
-        below: impl Fn(u64) -> u64,
+        random_below: impl Fn(u64) -> u64,
     ) -> Option<&'a Instance> {
-        let Some(guard) = guard else { return random_instance(service, below) };
+        let Some(guard) = guard else { return random_instance(service, random_below) };
         self.0.with(service, |_, target, context| {
             let options = PickOptions {
                 failed,
@@ -266,7 +266,7 @@ impl Handle {
                     || target.local.window().consecutive() >= context.config.failure_threshold,
                 now: context.now,
             };
-            let instance = target.outliers.choose(service, &options, load, below)?;
+            let instance = target.outliers.choose(service, &options, load, random_below)?;
             guard.set_instance(|| target.outliers.begin(service, instance, context.now));
             Some(instance)
         })
@@ -430,14 +430,19 @@ impl Shared {
             return None;
         }
         target.sync(context.record, registered, context.now);
-        let Completion { any_works, load_signal, transition } =
+        let DeliveryEffects { has_healthy_instance, load_signal, transition } =
             finish_at_instance(target, registered.zip(instance_call), call, &context);
         // While another instance works, the service does not wait for the one that asked for a cooldown.
-        let call = &CallSample { retry_after: call.retry_after.filter(|_| !any_works), ..*call };
+        let call = &CallSample { retry_after: call.retry_after.filter(|_| !has_healthy_instance), ..*call };
         target.concurrency.finish(in_flight.mark, target.in_flight, load_signal);
         target.in_flight = target.in_flight.saturating_sub(1);
-        let finished =
-            target.local.finish_among(in_flight.started, call, &context.config, context.now, any_works);
+        let finished = target.local.finish_among(
+            in_flight.started,
+            call,
+            &context.config,
+            context.now,
+            has_healthy_instance,
+        );
         match finished.verdict_change {
             Some(true) => target.vote_changed_at = Some(self.clock.instant()),
             Some(false) => target.vote_changed_at = None,
@@ -575,9 +580,9 @@ impl PendingReports {
 }
 
 /// The consequences of a finished delivery.
-struct Completion {
+struct DeliveryEffects {
     /// Another instance works, so a failure does not count against the service.
-    any_works: bool,
+    has_healthy_instance: bool,
     /// What it says about the load that the service can handle.
     load_signal: LoadSignal,
     /// The instance began to fail, or works again.
@@ -590,21 +595,21 @@ fn finish_at_instance(
     called: Option<(&Service, (&InstanceCall, Evidence))>,
     call: &CallSample,
     context: &TargetContext<'_>,
-) -> Completion {
+) -> DeliveryEffects {
     let slow = context.config.is_slow(call.took);
     let load_signal = LoadSignal::from_evidence(call.evidence, slow);
     let Some((service, (instance_call, at_instance))) = called else {
-        return Completion { any_works: false, load_signal, transition: None };
+        return DeliveryEffects { has_healthy_instance: false, load_signal, transition: None };
     };
     let instance_sample = CallSample { evidence: at_instance, ..*call };
     let transition =
         target.outliers.finish(service, instance_call, &instance_sample, &context.config, context.now);
-    let any_works = target.outliers.any_healthy(service, &context.config);
+    let has_healthy_instance = target.outliers.any_healthy(service, &context.config);
     // The repeated failure of one instance says nothing about the load of the others.
     let has_failed = call.evidence.at_instance() == Evidence::Failure;
-    let is_its_own = any_works && has_failed && target.outliers.is_failing(instance_call);
-    Completion {
-        any_works,
+    let is_its_own = has_healthy_instance && has_failed && target.outliers.is_failing(instance_call);
+    DeliveryEffects {
+        has_healthy_instance,
         load_signal: if is_its_own { LoadSignal::Unknown } else { load_signal },
         transition,
     }

@@ -74,7 +74,7 @@ fn a_message_that_fails_again_and_again_goes_to_an_instance_that_works() {
 }
 
 /// The pause that this node reports to the cluster with its accusation, in milliseconds.
-pub(crate) fn reported_pause(breakers: &Handle, state: &State) -> Option<u64> {
+pub(crate) fn reported_retry_after(breakers: &Handle, state: &State) -> Option<u64> {
     let tell = breakers.shared().collect_reports(state, true);
     assert_eq!(tell.reports.len(), 1, "it accuses one service");
     tell.reports[0].retry_after_ms
@@ -104,7 +104,7 @@ fn the_service_waits_for_an_instance_that_asked_for_a_pause_only_if_no_other_wor
             failures += 1;
             assert!(failures < 100, "the verdict turns");
         }
-        assert_eq!(reported_pause(&handle, &state).is_some(), waits, "{instances} instances");
+        assert_eq!(reported_retry_after(&handle, &state).is_some(), waits, "{instances} instances");
     }
 }
 

@@ -1,5 +1,5 @@
-//! The loop: reports to the cluster what this node observes, asks for probes, and runs the timer while it leads. It sleeps
-//! until something happens or is due.
+//! The loop: reports to the cluster what this node observes, asks for probes, and advances due breakers while it
+//! leads. It sleeps until something happens or is due.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use super::options::Ports;
 use super::table::{PendingReports, Shared};
 use crate::lifecycle::{ShutdownTokens, Worker};
 
-/// Time limit for a report to the cluster: later, it would be outdated.
+/// Time limit for a proposal: later, it would be outdated.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The backoff after a failed report.
+/// The delay after a proposal that failed or had no effect.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// The delay before the same outcome of a probe is reported again.
 const OUTCOME_RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long there must be no leader before this node decides on its own: an election is shorter.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The wait when nothing is due.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// Maximum breakers in one command of the timer.
+const IDLE_SLEEP: Duration = Duration::from_secs(3_600);
+/// Maximum breakers in one `Advance` command.
 const MAX_BATCH_SIZE: usize = 1_000;
 
 type ProposalResult = Result<Committed<Reply>, ProposeError>;
@@ -49,20 +49,22 @@ pub struct BreakerWorker {
     defaults: watch::Receiver<Config>,
     ports: Ports,
     shared: Arc<Shared>,
-    calls: FuturesUnordered<BoxFuture<'static, Completion>>,
-    /// Reports are on their way: the next ones include what gathers meanwhile.
+    pending_proposals: FuturesUnordered<BoxFuture<'static, Completion>>,
+    /// Reports are in flight: the next ones include what gathers meanwhile.
     reporting: bool,
     probes_requested: HashSet<ServiceName>,
     /// Since when no leader is known.
     leaderless_since: Option<Instant>,
     /// Outcomes of probes that were reported, and when they may be reported again.
     reported_outcomes: HashMap<(ServiceName, u64), Instant>,
-    /// The timer's last command is on its way, or was applied at this index and is not visible here yet.
+    /// An `Advance` command is in flight.
     advancing: bool,
-    advanced: u64,
-    /// The defaults are on their way, or these were set in this term.
+    /// The log index of the last one, which must be visible here before the next is proposed.
+    last_advance_index: u64,
+    /// A `Defaults` command is in flight.
     setting_defaults: bool,
-    defaults_set_in: Option<(u64, Config)>,
+    /// The term and the defaults of the last one that was applied or refused.
+    applied_defaults: Option<(u64, Config)>,
 }
 
 impl BreakerWorker {
@@ -71,19 +73,19 @@ impl BreakerWorker {
             defaults,
             ports,
             shared,
-            calls: FuturesUnordered::new(),
+            pending_proposals: FuturesUnordered::new(),
             reporting: false,
             probes_requested: HashSet::new(),
             leaderless_since: None,
             reported_outcomes: HashMap::new(),
             advancing: false,
-            advanced: 0,
+            last_advance_index: 0,
             setting_defaults: false,
-            defaults_set_in: None,
+            applied_defaults: None,
         }
     }
 
-    /// Starts the calls that are needed. Returns how long to sleep if nothing happens, and the state that it has seen.
+    /// Starts the proposals that are needed. Returns how long to sleep if nothing happens, and the state that it has seen.
     fn start_due_work(&mut self) -> (Duration, State) {
         let next_quorum_check = self.check_quorum();
         let state = self.ports.registry.borrow().clone();
@@ -95,21 +97,21 @@ impl BreakerWorker {
         self.reported_outcomes.retain(|(service, epoch), _| {
             outcomes.iter().any(|(name, at, _)| (name, at) == (service, epoch))
         });
-        let mut again = None;
+        let mut resend = None;
         for (service, epoch, outcome) in outcomes {
             let at = self.report_outcome(service, epoch, outcome);
-            again = Some(again.map_or(at, |first: Instant| first.min(at)));
+            resend = Some(resend.map_or(at, |first: Instant| first.min(at)));
         }
         for (service, epoch) in self.shared.take_probe_requests() {
             self.request_probe(service, epoch);
         }
-        let due = self.lead(&state);
+        let due = self.run_leader_duties(&state);
         let now = self.ports.clock.now();
         let until =
-            |at: Option<Timestamp>| at.map_or(IDLE_TIMEOUT, |at| at.since(now).max(Duration::from_millis(1)));
+            |at: Option<Timestamp>| at.map_or(IDLE_SLEEP, |at| at.since(now).max(Duration::from_millis(1)));
         let instant = self.ports.clock.instant();
-        let again = again.map_or(IDLE_TIMEOUT, |at| at.saturating_duration_since(instant));
-        (until(next_check).min(until(due)).min(again).min(next_quorum_check), state)
+        let resend = resend.map_or(IDLE_SLEEP, |at| at.saturating_duration_since(instant));
+        (until(next_check).min(until(due)).min(resend).min(next_quorum_check), state)
     }
 
     /// Notes whether proposals can succeed. Returns when to check again.
@@ -117,20 +119,20 @@ impl BreakerWorker {
         if self.ports.control.leadership().leader.is_some() {
             self.leaderless_since = None;
             self.shared.set_quorum(true);
-            return IDLE_TIMEOUT;
+            return IDLE_SLEEP;
         }
         let now = self.ports.clock.instant();
         let since = *self.leaderless_since.get_or_insert(now);
         let left = LEADERLESS_TIMEOUT.saturating_sub(now.saturating_duration_since(since));
         if left.is_zero() {
             self.shared.set_quorum(false);
-            return IDLE_TIMEOUT;
+            return IDLE_SLEEP;
         }
         left
     }
 
     /// Does the leader's part. Returns when the next breaker is due.
-    fn lead(&mut self, state: &State) -> Option<Timestamp> {
+    fn run_leader_duties(&mut self, state: &State) -> Option<Timestamp> {
         let leadership = self.ports.control.leadership();
         if !leadership.ready {
             return None;
@@ -140,7 +142,7 @@ impl BreakerWorker {
         if state.breaker_defaults != defaults
             && state.cluster.is_some()
             && !self.setting_defaults
-            && self.defaults_set_in != Some(wanted)
+            && self.applied_defaults != Some(wanted)
         {
             self.setting_defaults = true;
             let command = BreakerCommand::Defaults(defaults);
@@ -149,7 +151,7 @@ impl BreakerWorker {
             });
         }
         let (due, next) = due_breakers(state, self.ports.clock.now().max(state.clock));
-        if !due.is_empty() && !self.advancing && state.revision >= self.advanced {
+        if !due.is_empty() && !self.advancing && state.revision >= self.last_advance_index {
             self.advancing = true;
             self.propose(
                 BreakerCommand::Advance(due),
@@ -169,7 +171,8 @@ impl BreakerWorker {
 
     fn request_probe(&mut self, service: ServiceName, epoch: u64) {
         if self.probes_requested.insert(service.clone()) {
-            let command = BreakerCommand::AskProbe { service: service.clone(), node: self.ports.node, epoch };
+            let command =
+                BreakerCommand::RequestProbe { service: service.clone(), node: self.ports.node, epoch };
             self.propose(command, None, "ask_probe", move |result| {
                 Completion::ProbeRequested(service, result)
             });
@@ -180,8 +183,8 @@ impl BreakerWorker {
     fn report_outcome(&mut self, service: ServiceName, epoch: u64, outcome: ProbeOutcome) -> Instant {
         let now = self.ports.clock.instant();
         let key = (service.clone(), epoch);
-        if let Some(again) = self.reported_outcomes.get(&key).filter(|again| **again > now) {
-            return *again;
+        if let Some(resend) = self.reported_outcomes.get(&key).filter(|resend| **resend > now) {
+            return *resend;
         }
         self.reported_outcomes.insert(key, now + OUTCOME_RESEND_INTERVAL);
         let command = BreakerCommand::ProbeDone { service, node: self.ports.node, epoch, outcome };
@@ -225,7 +228,7 @@ impl BreakerWorker {
             }
             done(result)
         };
-        self.calls.push(call.boxed());
+        self.pending_proposals.push(call.boxed());
     }
 
     fn on_completion(&mut self, done: Completion) {
@@ -246,17 +249,17 @@ impl BreakerWorker {
             }
             Completion::Advanced(result) => {
                 self.advancing = false;
-                self.advanced = result.map_or(self.advanced, |committed| committed.index);
+                self.last_advance_index = result.map_or(self.last_advance_index, |committed| committed.index);
             }
             Completion::DefaultsSet(wanted, result) => {
                 self.setting_defaults = false;
                 match result {
                     Ok(Committed { reply: Reply::Refused(refusal), .. }) => {
-                        self.defaults_set_in = Some(wanted);
+                        self.applied_defaults = Some(wanted);
                         tracing::warn!(%refusal, "the defaults of circuit breakers were refused");
                     }
                     Ok(_) => {
-                        self.defaults_set_in = Some(wanted);
+                        self.applied_defaults = Some(wanted);
                         tracing::info!("the cluster's breakers now have this node's defaults");
                     }
                     Err(_) => {}
@@ -272,25 +275,26 @@ impl Worker for BreakerWorker {
     async fn run(mut self, _: ShutdownTokens) {
         let control = Arc::clone(&self.ports.control);
         let first = control.leadership();
-        let leaders = stream::unfold((control, first), |(control, seen)| async move {
+        let leadership_changes = stream::unfold((control, first), |(control, seen)| async move {
             let now = control.leadership_changed(seen).await;
             Some(((), (control, now)))
         });
-        let mut leaders = std::pin::pin!(leaders);
+        let mut leadership_changes = std::pin::pin!(leadership_changes);
         let mut registry = self.ports.registry.clone();
         let mut defaults = self.defaults.clone();
         let shared = Arc::clone(&self.shared);
         loop {
             let (wait, seen) = self.start_due_work();
-            let advanced = self.advanced;
-            let is_over =
-                async { registry.wait_for(|now| needs_processing(&seen, now, advanced)).await.is_err() };
+            let last_advance_index = self.last_advance_index;
+            let registry_closed = async {
+                registry.wait_for(|now| needs_processing(&seen, now, last_advance_index)).await.is_err()
+            };
             tokio::select! {
-                Some(done) = self.calls.next(), if !self.calls.is_empty() => self.on_completion(done),
-                Some(()) = leaders.next() => {}
+                Some(done) = self.pending_proposals.next(), if !self.pending_proposals.is_empty() => self.on_completion(done),
+                Some(()) = leadership_changes.next() => {}
                 () = shared.wake_worker.notified() => {}
                 Ok(()) = defaults.changed() => {}
-                is_over = is_over => if is_over {
+                registry_closed = registry_closed => if registry_closed {
                     return;
                 },
                 () = tokio::time::sleep(wait) => {}
@@ -300,15 +304,15 @@ impl Worker for BreakerWorker {
 }
 
 /// Whether the worker has to process the state `now` after it has processed `seen`. The more services there are, the longer this
-/// takes and holds up deliveries, but most changes concern only transactions. `advanced`: the index of the timer's last command,
+/// takes and holds up deliveries, but most changes concern only transactions. `advanced`: the index of the last `Advance`,
 /// whose effect has to be visible before the next one.
-pub(super) fn needs_processing(seen: &State, now: &State, advanced: u64) -> bool {
+pub(super) fn needs_processing(seen: &State, now: &State, last_advance_index: u64) -> bool {
     let is_same = seen.breakers.ptr_eq(&now.breakers)
         && seen.services.ptr_eq(&now.services)
         && seen.breaker_defaults == now.breaker_defaults
         && seen.formats == now.formats
         && seen.cluster == now.cluster;
-    !is_same || (seen.revision < advanced && advanced <= now.revision)
+    !is_same || (seen.revision < last_advance_index && last_advance_index <= now.revision)
 }
 
 /// The breakers that are due, each at its epoch, and when the next one will be.

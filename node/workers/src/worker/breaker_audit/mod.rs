@@ -105,10 +105,10 @@ fn new_records(before: Option<&State>, now: &State) -> Vec<audit::Record> {
     if before.is_some_and(|before| before.breakers.ptr_eq(&now.breakers)) {
         return Vec::new();
     }
-    let known = |service: &ServiceName| before.and_then(|before| before.breakers.get(service));
+    let previous_record = |service: &ServiceName| before.and_then(|before| before.breakers.get(service));
     let mut records = Vec::new();
     for (service, record) in &now.breakers {
-        let old = known(service);
+        let old = previous_record(service);
         if old.is_none_or(|old| !Arc::ptr_eq(old, record)) {
             records.extend(records_for(service, old, record));
         }

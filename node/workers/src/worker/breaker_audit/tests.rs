@@ -15,7 +15,7 @@ use crate::clock::HubClock;
 
 /// Keeps the written records, after a set number of refusals.
 struct FakeAuditLog {
-    told: mpsc::UnboundedSender<Vec<String>>,
+    calls: mpsc::UnboundedSender<Vec<String>>,
     refusals: parking_lot::Mutex<u32>,
 }
 
@@ -30,7 +30,7 @@ impl AuditLog for FakeAuditLog {
             }
         }
         let told = records.iter().map(|record| format!("{} {}", record.action, record.target)).collect();
-        self.told.send(told).unwrap();
+        self.calls.send(told).unwrap();
         Ok(())
     }
 
@@ -53,11 +53,11 @@ struct Harness {
 
 impl Harness {
     fn start(refusals: u32) -> Self {
-        let (told, written) = mpsc::unbounded_channel();
+        let (calls, written) = mpsc::unbounded_channel();
         let (leadership, seen) =
             watch::channel(LeaderView { leadership: Leadership::default(), leaderless_since: None });
         let (state, view) = watch::channel(State::default());
-        let log = Arc::new(FakeAuditLog { told, refusals: refusals.into() });
+        let log = Arc::new(FakeAuditLog { calls, refusals: refusals.into() });
         let clock = Arc::new(HubClock::default());
         let writer = BreakerAuditWriter::new(Ports { state: view, leadership: seen, log, clock });
         let soft = CancellationToken::new();
@@ -76,17 +76,17 @@ impl Harness {
         self.state.send_modify(|state| {
             let service: ServiceName = service.parse().unwrap();
             let mut record = state.breakers.get(&service).map_or_else(Record::default, |old| (**old).clone());
-            let moved = |epoch, why, who| Transition {
+            let moved = |epoch, reason, initiator| Transition {
                 at: Timestamp::from_millis(1_000),
                 epoch,
                 from: Standing::Closed,
                 to: Standing::Closed,
-                why,
-                who,
+                reason,
+                initiator,
             };
             record.transitions.push_back(moved(epoch, TransitionReason::LeaseEnded, Initiator::Cluster));
-            let who = Initiator::Operator { actor: "ops".into(), reason: None };
-            record.transitions.push_back(moved(epoch + 1, TransitionReason::Reset, who));
+            let initiator = Initiator::Operator { actor: "ops".into(), reason: None };
+            record.transitions.push_back(moved(epoch + 1, TransitionReason::Reset, initiator));
             record.epoch = epoch + 1;
             state.breakers.insert(service, Arc::new(record));
         });

@@ -136,11 +136,11 @@ impl AttemptRunner {
         let load = |id: &InstanceId| {
             target.map_or_else(InstanceLoad::default, |target| target.instances.load(id, now))
         };
-        let below = |bound| self.ids.random_below(bound);
+        let random_below = |bound| self.ids.random_below(bound);
         let retries = claimed.retry_count;
         self.shared
             .breakers
-            .choose_instance(service, Some(guard), failed.as_ref(), retries, load, below)
+            .choose_instance(service, Some(guard), failed.as_ref(), retries, load, random_below)
             .cloned()
     }
 
@@ -228,7 +228,7 @@ impl AttemptRunner {
             now: self.shared.clock.moment(),
             context: context.as_deref().or(claimed.message.traceparent.as_deref()),
         };
-        delivery.call(prepared.timeout)
+        delivery.to_call(prepared.timeout)
     }
 
     /// Stops calling the instance for a while if its response asks for that, or after a fault of the hub itself.
@@ -257,12 +257,19 @@ impl AttemptRunner {
         let max_retries = claimed.message.max_retries.or(policy.max_retries);
         let max_retries = u32::from(max_retries.unwrap_or_else(|| *self.max_retries.get()));
         let retries_done = claimed.retry_count;
-        let below = |bound| self.ids.random_below(bound);
+        let random_below = |bound| self.ids.random_below(bound);
         match result {
             Ok(response) if response.deferred => {
-                AttemptResult::from_deferral(policy, retries_done, max_retries, now, below)
+                AttemptResult::from_deferral(policy, retries_done, max_retries, now, random_below)
             }
-            _ => AttemptResult::from_response(target_response, policy, retries_done, max_retries, now, below),
+            _ => AttemptResult::from_response(
+                target_response,
+                policy,
+                retries_done,
+                max_retries,
+                now,
+                random_below,
+            ),
         }
     }
 
@@ -374,9 +381,12 @@ impl AttemptRunner {
                 let for_all = classified.cooldown.is_none()
                     || self.shared.breakers.cooldown(&prepared.service).is_some();
                 honours_retry_after = for_all && requested_delay.is_some();
-                let below = |bound| self.ids.random_below(bound);
-                let at =
-                    if for_all { at } else { now.plus(policy.backoff(claimed.retry_count, None, below)) };
+                let random_below = |bound| self.ids.random_below(bound);
+                let at = if for_all {
+                    at
+                } else {
+                    now.plus(policy.backoff(claimed.retry_count, None, random_below))
+                };
                 let has_called = classified.attempt != AttemptOutcome::HubFault;
                 let in_budget =
                     has_called.then(|| now.plus(self.shared.breakers.reserve_retry(&prepared.service)));

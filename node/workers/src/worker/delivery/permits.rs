@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hub_core::control::State;
 use hub_core::id::ServiceName;
-use hub_core::limit::{DemandResult, Key, LimitOutcome, LimitRequest, PermitDemand};
+use hub_core::limit::{DemandResult, LimitKey, LimitOutcome, LimitRequest, PermitDemand};
 use hub_core::port::{CacheError, SharedCache};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
@@ -96,7 +96,7 @@ impl RateLimiter {
         }
         cached.is_fetching = true;
         let permits = count.clamp(1, rate.burst());
-        let demand = PermitDemand { key: Key::Delivery(service.name.clone()), rate, permits };
+        let demand = PermitDemand { key: LimitKey::Delivery(service.name.clone()), rate, permits };
         PermitDecision::Fetch(LimitRequest { caller: None, targets: vec![demand], atomic: true })
     }
 
@@ -180,7 +180,7 @@ mod tests {
         })
     }
 
-    fn asked(pay: PermitDecision) -> u32 {
+    fn requested_permits(pay: PermitDecision) -> u32 {
         let PermitDecision::Fetch(request) = pay else { panic!("{pay:?}") };
         request.targets[0].permits
     }
@@ -199,17 +199,17 @@ mod tests {
         let limiter = RateLimiter::default();
         let target = limited(50);
         assert!(!limiter.try_acquire_one(&target, at(0)), "nothing was fetched yet");
-        assert_eq!(asked(limiter.acquire(&target, 40, at(0))), 5, "a tenth of a second's worth");
+        assert_eq!(requested_permits(limiter.acquire(&target, 40, at(0))), 5, "a tenth of a second's worth");
         assert_eq!(limiter.acquire(&target, 40, at(0)), PermitDecision::Pending);
         limiter.on_fetched(&target.name, 5, result(LimitOutcome::Granted, 0), at(1));
         assert_eq!(limiter.acquire(&target, 3, at(2)), PermitDecision::Granted(3));
         assert!(limiter.try_acquire_one(&target, at(2)));
         limiter.release(&target.name, 1);
         assert_eq!(limiter.acquire(&target, 40, at(3)), PermitDecision::Granted(2));
-        assert_eq!(asked(limiter.acquire(&target, 2, at(4))), 2, "no more than are needed");
+        assert_eq!(requested_permits(limiter.acquire(&target, 2, at(4))), 2, "no more than are needed");
         limiter.on_fetched(&target.name, 2, result(LimitOutcome::Rejected, 30), at(5));
         assert_eq!(limiter.acquire(&target, 2, at(6)), PermitDecision::NotBefore(at(35)));
-        assert_eq!(asked(limiter.acquire(&target, 2, at(35))), 2);
+        assert_eq!(requested_permits(limiter.acquire(&target, 2, at(35))), 2);
         limiter.on_fetched(&target.name, 2, result(LimitOutcome::Granted, 0), at(36));
         assert!(!limiter.try_acquire_one(&target, at(1_036)), "they were valid for a second");
         limiter.on_fetched(&target.name, 2, Err(CacheError("gone".to_owned())), at(1_040));
@@ -223,7 +223,7 @@ mod tests {
         limiter.acquire(&target, 5, at(0));
         limiter.on_fetched(&target.name, 5, result(LimitOutcome::Granted, 0), at(0));
         assert!(!limiter.try_acquire_one(&limited(1), at(1)), "fetched at another rate");
-        assert_eq!(asked(limiter.acquire(&limited(1), 9, at(1))), 1);
+        assert_eq!(requested_permits(limiter.acquire(&limited(1), 9, at(1))), 1);
         limiter.retain_limited(&State::default());
         assert!(limiter.caches.lock().is_empty());
     }

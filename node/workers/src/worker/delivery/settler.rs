@@ -57,20 +57,20 @@ impl Drop for RetryGuard<'_> {
 impl Settler {
     pub(super) async fn run(self, mut settlements: UnboundedReceiver<Settlement>) {
         let batch = self.max_batch_size.max(1);
-        let mut writing = FuturesUnordered::new();
+        let mut writes_in_flight = FuturesUnordered::new();
         let mut gathered = Vec::new();
         let mut next = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             // A few large writes have a higher throughput than many small ones.
-            let is_awaited = writing.is_empty() && self.queue.waits_for_results();
-            let is_time = next.is_elapsed() || gathered.len() * 2 >= batch || is_awaited;
-            if is_time && !gathered.is_empty() && writing.len() < self.max_in_flight.max(1) {
-                writing.push(self.settle(std::mem::take(&mut gathered)));
+            let queue_is_waiting = writes_in_flight.is_empty() && self.queue.waits_for_results();
+            let should_flush = next.is_elapsed() || gathered.len() * 2 >= batch || queue_is_waiting;
+            if should_flush && !gathered.is_empty() && writes_in_flight.len() < self.max_in_flight.max(1) {
+                writes_in_flight.push(self.settle(std::mem::take(&mut gathered)));
                 next.set(tokio::time::sleep(self.interval));
             }
             let capacity = batch - gathered.len();
             tokio::select! {
-                Some(()) = writing.next(), if !writing.is_empty() => {}
+                Some(()) = writes_in_flight.next(), if !writes_in_flight.is_empty() => {}
                 count = settlements.recv_many(&mut gathered, capacity), if capacity > 0 => if count == 0 {
                     break;
                 },
@@ -78,9 +78,9 @@ impl Settler {
             }
         }
         if !gathered.is_empty() {
-            writing.push(self.settle(gathered));
+            writes_in_flight.push(self.settle(gathered));
         }
-        while writing.next().await.is_some() {}
+        while writes_in_flight.next().await.is_some() {}
     }
 
     async fn settle(&self, batch: Vec<Settlement>) {

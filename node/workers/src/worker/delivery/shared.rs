@@ -138,7 +138,7 @@ impl Shared {
     pub(super) fn may_call(&self, service: &Service) -> Admission {
         let cooldown_end = self.breakers.cooldown(service).map(|cooldown| cooldown.until);
         let now = self.clock.now();
-        may_call(self.registry.borrow().standstill.as_ref(), Some(service), cooldown_end, now)
+        may_call(self.registry.borrow().restore_hold.as_ref(), Some(service), cooldown_end, now)
     }
 
     /// How long a claim for this service must last.

@@ -19,7 +19,7 @@ use hub_outbound::Outbound;
 use prometheus::{Histogram, HistogramOpts, IntCounterVec, IntGauge, Opts};
 use tokio::task::JoinSet;
 
-use super::handle::{Handle, Key};
+use super::handle::{Handle, InstanceKey};
 use super::opinion::{Opinion, second_opinion};
 use super::probe::{ProbeOutcome, probe};
 use super::protection::Protection;
@@ -149,8 +149,8 @@ enum ReportError {
 }
 
 type ReportFuture = BoxFuture<'static, Result<Vec<HealthChange>, ReportError>>;
-type FinishedCheck = (Key, u64, ProbeOutcome, Duration);
-type FinishedOpinion = (Key, u64, Opinion);
+type FinishedCheck = (InstanceKey, u64, ProbeOutcome, Duration);
+type FinishedOpinion = (InstanceKey, u64, Opinion);
 
 /// Checks instances until told to stop.
 pub struct HealthChecker {
@@ -179,8 +179,8 @@ impl HealthChecker {
         let me = self.ports.cluster.node_id();
         let mut state = self.ports.registry.borrow().clone();
         let services = state.services.clone();
-        self.assigned = State { services, standstill: state.standstill, ..State::default() };
-        if state.standstill.is_some() {
+        self.assigned = State { services, restore_hold: state.restore_hold, ..State::default() };
+        if state.restore_hold.is_some() {
             state.services.clear();
         }
         self.protection.update(&state);

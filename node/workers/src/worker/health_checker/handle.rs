@@ -12,7 +12,7 @@ use crate::worker::Registry;
 use crate::worker::leases;
 
 /// One checked instance.
-pub(super) type Key = (ServiceName, InstanceId);
+pub(super) type InstanceKey = (ServiceName, InstanceId);
 
 /// Shows which node checks what, and the last results of this node's checks. Cheap to clone.
 #[derive(Clone)]
@@ -21,13 +21,13 @@ pub struct Handle(Arc<Shared>);
 struct Shared {
     registry: Registry,
     leases: leases::Handle,
-    latest: Mutex<Latest>,
+    latest: Mutex<LatestResults>,
 }
 
 #[derive(Default)]
-struct Latest {
+struct LatestResults {
     live: BTreeSet<NodeId>,
-    results: HashMap<Key, CheckResult>,
+    results: HashMap<InstanceKey, CheckResult>,
 }
 
 impl Handle {
@@ -35,12 +35,12 @@ impl Handle {
         Self(Arc::new(Shared { registry, leases, latest: Mutex::default() }))
     }
 
-    pub(super) fn record(&self, key: Key, result: CheckResult) {
+    pub(super) fn record(&self, key: InstanceKey, result: CheckResult) {
         self.0.latest.lock().results.insert(key, result);
     }
 
     /// Sets which nodes share the checks, and which checks are this node's. Other results are forgotten.
-    pub(super) fn set_assignment(&self, live: &BTreeSet<NodeId>, is_mine: impl Fn(&Key) -> bool) {
+    pub(super) fn set_assignment(&self, live: &BTreeSet<NodeId>, is_mine: impl Fn(&InstanceKey) -> bool) {
         let mut latest = self.0.latest.lock();
         if latest.live != *live {
             latest.live.clone_from(live);

@@ -98,11 +98,11 @@ impl HealthResponder for LocalHealthResponder {
 
     async fn check(&self, service: &ServiceName, instance: &InstanceId, url: &str) -> Option<Health> {
         let found = self.registry.borrow().services.get(service).cloned()?;
-        let known = found.instances.get(instance).filter(|known| *known.url == *url)?;
+        let registered = found.instances.get(instance).filter(|registered| *registered.url == *url)?;
         if !found.health_check.is_active() {
             return None;
         }
         let _permit = self.permits.acquire().await.ok()?;
-        probe(&self.outbound, &known.url, &found.effective_check()).await.health
+        probe(&self.outbound, &registered.url, &found.effective_check()).await.health
     }
 }

@@ -9,7 +9,7 @@ use hub_core::control::{HealthChange, State};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::registry::{Health, HealthCheck, HealthTracker, checker_of};
 
-use super::handle::Key;
+use super::handle::InstanceKey;
 
 /// One instance under check.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ enum SecondOpinion {
 /// An instance that seems critical, and needs a second opinion.
 #[derive(Debug)]
 pub(super) struct Suspect {
-    pub(super) key: Key,
+    pub(super) key: InstanceKey,
     pub(super) url: Arc<str>,
     pub(super) timeout_s: u32,
     pub(super) round: u64,
@@ -50,14 +50,14 @@ pub(super) struct Suspect {
 /// A check to make now.
 #[derive(Debug)]
 pub(super) struct DueCheck {
-    pub(super) key: Key,
+    pub(super) key: InstanceKey,
     pub(super) url: Arc<str>,
     pub(super) check: HealthCheck,
     pub(super) round: u64,
 }
 
 /// When a check is due, and its round.
-type QueueEntry = (Instant, Key, u64);
+type QueueEntry = (Instant, InstanceKey, u64);
 
 /// The checks of one service that are under way, and due ones that wait for them.
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ struct ServiceQueue {
 /// The checks of this node.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    tasks: HashMap<Key, Task>,
+    tasks: HashMap<InstanceKey, Task>,
     due: BinaryHeap<Reverse<QueueEntry>>,
     queues: HashMap<ServiceName, ServiceQueue>,
     rounds: u64,
@@ -127,7 +127,7 @@ impl Schedule {
     }
 
     /// Whether this instance is checked here.
-    pub(super) fn is_mine(&self, key: &Key) -> bool {
+    pub(super) fn is_mine(&self, key: &InstanceKey) -> bool {
         self.tasks.contains_key(key)
     }
 
@@ -184,7 +184,7 @@ impl Schedule {
     /// node, since the check began.
     pub(super) fn record_result(
         &mut self,
-        key: &Key,
+        key: &InstanceKey,
         round: u64,
         observed: Option<Health>,
         now: Instant,
@@ -209,7 +209,7 @@ impl Schedule {
             task.wanted == Some(Health::Critical) && task.second_opinion == SecondOpinion::Needed
         };
         let suspects = self.tasks.iter_mut().filter(|(_, task)| suspected(task)).take(limit);
-        let suspect = |(key, task): (&Key, &mut Task)| {
+        let suspect = |(key, task): (&InstanceKey, &mut Task)| {
             task.second_opinion = SecondOpinion::Requested;
             Suspect {
                 key: key.clone(),
@@ -222,7 +222,7 @@ impl Schedule {
     }
 
     /// Records the opinion of another node. If it does not agree, nothing changes, and the next failed check asks again.
-    pub(super) fn record_opinion(&mut self, key: &Key, round: u64, agrees: bool) {
+    pub(super) fn record_opinion(&mut self, key: &InstanceKey, round: u64, agrees: bool) {
         let Some(task) = self.tasks.get_mut(key).filter(|task| task.round == round) else { return };
         if task.wanted != Some(Health::Critical) || task.second_opinion != SecondOpinion::Requested {
             return;

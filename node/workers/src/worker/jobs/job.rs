@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::Ports;
 use super::next_page::{NextPage, PageReader};
-use super::page::{Pacer, Page};
+use super::page::{Pacer, PageRunner};
 
 /// How long after a page was noted its messages may be worked on. Most pages take a second.
 const PAGE_LEASE: Duration = Duration::from_secs(3);
@@ -45,7 +45,7 @@ struct PageLease {
 
 impl<'a> JobRunner<'a> {
     pub(super) fn new(ports: &'a Ports, term: u64, job: &Job) -> Self {
-        Self { ports, term, id: job.id, per_second: job.order.per_second }
+        Self { ports, term, id: job.id, per_second: job.spec.per_second }
     }
 
     pub(super) async fn run(&self) {
@@ -64,7 +64,7 @@ impl<'a> JobRunner<'a> {
         while let Some(job) = self.job() {
             match self.step(&job, lease, &mut pacer, &mut reader).await {
                 Ok(Some(progress)) => {
-                    let is_indeterminate = !progress.left.is_empty();
+                    let is_indeterminate = !progress.unfinished.is_empty();
                     // A page that was only taken over has not failed.
                     let has_failed = is_indeterminate && lease.at.is_some();
                     lease = PageLease { at: Some(self.ports.clock.instant()), is_indeterminate };
@@ -81,8 +81,8 @@ impl<'a> JobRunner<'a> {
             }
         }
         if let Some(job) = self.ports.state.borrow().jobs.get(self.id) {
-            let JobCounts { done, skipped, failed } = job.tally;
-            let action = job.order.action.as_str();
+            let JobCounts { done, skipped, failed } = job.counts;
+            let action = job.spec.action.as_str();
             let status = job.status().as_str();
             tracing::info!(job = %self.id, action, status, done, skipped, failed, "a job has ended");
         }
@@ -104,13 +104,13 @@ impl<'a> JobRunner<'a> {
     ) -> Result<Option<JobProgress>, StoreError> {
         let blank = JobProgress {
             job: job.id,
-            turn: job.turn,
+            sequence: job.sequence,
             at: self.ports.clock.now(),
             matched: None,
-            tally: JobCounts::default(),
-            left: Vec::new(),
+            counts: JobCounts::default(),
+            unfinished: Vec::new(),
             next: Vec::new(),
-            place: job.place,
+            cursor: job.cursor,
             deferred: job.deferred.clone(),
             waits_for: job.waits_for.clone(),
         };
@@ -119,29 +119,29 @@ impl<'a> JobRunner<'a> {
                 return Ok(Some(JobProgress { matched: Some(self.count(job).await?), ..blank }));
             }
             let NextPage { items: next, cursor, deferred, waits_for } = reader.read(job).await?;
-            let progress = JobProgress { next, place: cursor, deferred, waits_for, ..blank.clone() };
+            let progress = JobProgress { next, cursor, deferred, waits_for, ..blank.clone() };
             return Ok((progress != blank).then_some(progress));
         }
         let Some(at) = lease.at else {
             // Noting it again proves that this node still leads.
-            return Ok(Some(JobProgress { left: job.page.to_vec(), ..blank }));
+            return Ok(Some(JobProgress { unfinished: job.page.to_vec(), ..blank }));
         };
-        let page = Page {
+        let page = PageRunner {
             ports: self.ports,
             job,
             is_indeterminate: lease.is_indeterminate,
             deadline: at + PAGE_LEASE,
         };
-        let (tally, left) = page.process(pacer).await;
+        let (counts, unfinished) = page.process(pacer).await;
         let at = self.ports.clock.now();
-        let worked = JobProgress { at, tally, left, ..blank };
-        if !worked.left.is_empty() {
+        let worked = JobProgress { at, counts, unfinished, ..blank };
+        if !worked.unfinished.is_empty() {
             return Ok(Some(worked));
         }
         // If the next page cannot be read now, the result of this one is still reported.
         Ok(Some(match reader.read(job).await {
             Ok(NextPage { items: next, cursor, deferred, waits_for }) => {
-                JobProgress { next, place: cursor, deferred, waits_for, ..worked }
+                JobProgress { next, cursor, deferred, waits_for, ..worked }
             }
             Err(_) => worked,
         }))
@@ -160,7 +160,7 @@ impl<'a> JobRunner<'a> {
         let mut cursor = Some(JobCursor::default());
         while let Some(at) = cursor.filter(|_| self.job().is_some()) {
             let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
-            let found = scan(&*self.ports.store, &job.order, at, MAX_PAGE_SIZE, deadline).await?;
+            let found = scan(&*self.ports.store, &job.spec, at, MAX_PAGE_SIZE, deadline).await?;
             matched = matched.saturating_add(found.records.len() as u64);
             cursor = found.next;
         }
@@ -169,8 +169,8 @@ impl<'a> JobRunner<'a> {
 
     /// Reports to the cluster until the report has arrived. A repeated report has no effect.
     async fn report(&self, progress: JobProgress) {
-        let number = progress.turn;
-        let command = Command::Job(JobCommand::Turn(Box::new(progress)));
+        let number = progress.sequence;
+        let command = Command::Job(JobCommand::Progress(Box::new(progress)));
         loop {
             let proposal = Submitted { request: RequestId(Uuid::nil()), command: command.clone() };
             let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
@@ -183,7 +183,7 @@ impl<'a> JobRunner<'a> {
             }
         }
         let mut state = self.ports.state.clone();
-        let is_known = |job: &Arc<Job>| job.turn > number || job.ended_at.is_some();
+        let is_known = |job: &Arc<Job>| job.sequence > number || job.ended_at.is_some();
         // The state channel closes only when the node ends.
         let _closed = state.wait_for(|state| state.jobs.get(self.id).is_none_or(is_known)).await.is_err();
     }

@@ -85,7 +85,7 @@ impl JobScheduler {
         loop {
             let now = state.borrow_and_update().clone();
             // Restored messages stay unchanged until an operator has checked them.
-            for job in now.jobs.running().filter(|_| now.standstill.is_none()) {
+            for job in now.jobs.running().filter(|_| now.restore_hold.is_none()) {
                 let id = job.id;
                 if busy.insert(id) {
                     let runner = JobRunner::new(&self.ports, term, job);

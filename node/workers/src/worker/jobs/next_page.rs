@@ -66,11 +66,11 @@ impl<'a> PageReader<'a> {
         self.scheduled.retain(|_, (_, until)| *until > now);
         let mut builder = PageBuilder {
             job,
-            capacity: job.order.per_second.min(MAX_PAGE_SIZE) as usize,
+            capacity: job.spec.per_second.min(MAX_PAGE_SIZE) as usize,
             items: Vec::new(),
             deferred: job.deferred.clone(),
             budgets: HashMap::new(),
-            waits: if job.order.action == Action::Resend {
+            waits: if job.spec.action == Action::Resend {
                 self.ports.store.head_wait_times().await?
             } else {
                 Vec::new()
@@ -80,11 +80,12 @@ impl<'a> PageReader<'a> {
         };
         // A cursor that has reached its end is not read again: messages that the job sent again may still match the spec.
         let own = job.deferred.iter().filter_map(|(target, cursor)| Some((Some(target), (*cursor)?)));
-        let mut cursors: Vec<_> = own.chain(job.place.map(|cursor| (None, cursor))).collect();
+        let mut cursors: Vec<_> = own.chain(job.cursor.map(|cursor| (None, cursor))).collect();
         // Each cursor in turn fills the page first.
-        let first = job.turn.checked_rem(cursors.len() as u64).and_then(|first| usize::try_from(first).ok());
+        let first =
+            job.sequence.checked_rem(cursors.len() as u64).and_then(|first| usize::try_from(first).ok());
         cursors.rotate_left(first.unwrap_or(0));
-        let mut common = job.place;
+        let mut common = job.cursor;
         for (target, cursor) in cursors {
             if builder.items.len() >= builder.capacity {
                 break;
@@ -112,9 +113,9 @@ impl<'a> PageReader<'a> {
         target: Option<&ServiceName>,
         builder: &mut PageBuilder<'_>,
     ) -> Result<Option<JobCursor>, StoreError> {
-        let mut spec = builder.job.order.clone();
-        spec.choice.target = target.cloned().or(spec.choice.target);
-        let may_defer = spec.choice.target.is_none() && self.ports.state.borrow().formats >= Formats::V0_3;
+        let mut spec = builder.job.spec.clone();
+        spec.selector.target = target.cloned().or(spec.selector.target);
+        let may_defer = spec.selector.target.is_none() && self.ports.state.borrow().formats >= Formats::V0_3;
         let limit = spec.per_second.clamp(MIN_READ_SIZE, MAX_PAGE_SIZE);
         let items_before = builder.items.len();
         for _ in 0..MAX_EMPTY_READS {
@@ -154,7 +155,7 @@ impl<'a> PageReader<'a> {
         message: &Message,
         builder: &mut PageBuilder<'_>,
     ) -> Result<bool, StoreError> {
-        let action = builder.job.order.action;
+        let action = builder.job.spec.action;
         if !action.fills_backlog() {
             return Ok(true);
         }

@@ -34,7 +34,7 @@ impl Pacer {
 }
 
 /// A page, and how to work on it.
-pub(super) struct Page<'a> {
+pub(super) struct PageRunner<'a> {
     pub(super) ports: &'a Ports,
     pub(super) job: &'a Job,
     /// Whether some of its messages may have been dealt with before.
@@ -43,7 +43,7 @@ pub(super) struct Page<'a> {
     pub(super) deadline: Instant,
 }
 
-impl Page<'_> {
+impl PageRunner<'_> {
     /// Works on all messages. Returns how they ended, and those that have to be tried again.
     pub(super) async fn process(&self, pacer: &mut Pacer) -> (JobCounts, Vec<JobItem>) {
         let now = self.ports.clock.instant();
@@ -87,7 +87,7 @@ impl Page<'_> {
 
     async fn apply_action(&self, item: JobItem) -> Result<ItemOutcome, StoreError> {
         let store = &self.ports.store;
-        let action = self.job.order.action;
+        let action = self.job.spec.action;
         let until = self.deadline;
         if self.is_indeterminate {
             let now = store.get(item.id, Consistency::Linearizable, until).await?;

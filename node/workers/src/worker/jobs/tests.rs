@@ -230,11 +230,11 @@ impl Harness {
         control.apply(Command::FinishUpgrade(formats));
         let order = JobSpec {
             action,
-            choice: Selector { sender: Some("shop".parse().unwrap()), ..Selector::default() },
+            selector: Selector { sender: Some("shop".parse().unwrap()), ..Selector::default() },
             per_second: 5,
             by: "ops".into(),
             reason: None,
-            given_at: clock.now(),
+            started_at: clock.now(),
         };
         let permit = control.apply(Command::Job(JobCommand::Begin(Box::new(order)))).reply;
         assert!(matches!(permit, Reply::Job(_)), "{permit:?}");
@@ -302,7 +302,7 @@ async fn dies_at(fatal: u32) {
     assert_eq!(sent.len(), DEAD_LETTERS as usize, "at step {fatal}");
     assert!(sent.values().all(|times| *times == 1), "at step {fatal}: {sent:?}");
     let done = JobCounts { done: u64::from(DEAD_LETTERS), ..JobCounts::default() };
-    assert_eq!((job.tally, job.matched), (done, Some(u64::from(DEAD_LETTERS))), "at step {fatal}");
+    assert_eq!((job.counts, job.matched), (done, Some(u64::from(DEAD_LETTERS))), "at step {fatal}");
 }
 
 #[tokio::test]
@@ -324,13 +324,13 @@ async fn a_job_waits_while_the_backlog_is_half_full() {
     harness.store.depth.store(6, Ordering::SeqCst);
     let told = async {
         let job = harness.reaches(JobStatus::Waiting).await;
-        assert_eq!((job.waits_for.clone(), job.tally.total()), (Some("stock".parse().unwrap()), 0));
+        assert_eq!((job.waits_for.clone(), job.counts.total()), (Some("stock".parse().unwrap()), 0));
         harness.store.depth.store(0, Ordering::SeqCst);
         harness.reaches(JobStatus::Finished).await
     };
     tokio::select! {
         () = harness.lead() => panic!("ended by itself"),
-        job = told => assert_eq!(job.tally.done, u64::from(DEAD_LETTERS)),
+        job = told => assert_eq!(job.counts.done, u64::from(DEAD_LETTERS)),
     }
 }
 
@@ -339,8 +339,9 @@ async fn a_job_that_is_stopped_leaves_the_rest() {
     let harness = Harness::new(0);
     let told = async {
         let mut state = harness.control.state.subscribe();
-        let has_begun =
-            |state: &hub_core::control::State| state.jobs.get(JobId(1)).is_some_and(|job| job.tally.done > 0);
+        let has_begun = |state: &hub_core::control::State| {
+            state.jobs.get(JobId(1)).is_some_and(|job| job.counts.done > 0)
+        };
         drop(state.wait_for(has_begun).await.unwrap());
         let by = "ops".into();
         let at = harness.clock.now();
@@ -351,7 +352,7 @@ async fn a_job_that_is_stopped_leaves_the_rest() {
         () = harness.lead() => panic!("ended by itself"),
         job = told => {
             let sent = harness.store.sent.lock().len() as u64;
-            assert_eq!((job.tally.done, job.remaining()), (sent, Some(u64::from(DEAD_LETTERS) - sent)));
+            assert_eq!((job.counts.done, job.remaining()), (sent, Some(u64::from(DEAD_LETTERS) - sent)));
             assert!(sent < u64::from(DEAD_LETTERS), "all were sent");
         }
     }
@@ -362,14 +363,14 @@ async fn a_target_without_room_holds_up_no_other_and_the_next_leader_returns_to_
     let harness = Harness::of(Action::Replay, Formats::V0_3, 0).with_billing();
     harness.store.depth.store(6, Ordering::SeqCst);
     let job = harness.lead_until(JobStatus::Waiting).await;
-    assert_eq!((job.waits_for.clone(), job.tally.done, job.remaining()), (Some(stock()), 4, Some(8)));
+    assert_eq!((job.waits_for.clone(), job.counts.done, job.remaining()), (Some(stock()), 4, Some(8)));
     let sent: Vec<u128> = harness.store.sent.lock().keys().map(|id| id.0.as_u128()).collect();
     assert_eq!(sent, [1, 4, 7, 10], "those of billing");
 
     harness.control.leadership.send_modify(|leadership| leadership.term += 1);
     harness.store.depth.store(0, Ordering::SeqCst);
     let job = harness.lead_until(JobStatus::Finished).await;
-    assert_eq!(job.tally, JobCounts { done: u64::from(DEAD_LETTERS), ..JobCounts::default() });
+    assert_eq!(job.counts, JobCounts { done: u64::from(DEAD_LETTERS), ..JobCounts::default() });
     let sent = harness.store.sent.lock().clone();
     assert!(sent.len() == DEAD_LETTERS as usize && sent.values().all(|times| *times == 1), "{sent:?}");
 }
@@ -379,7 +380,7 @@ async fn before_the_upgrade_is_finished_a_job_waits_for_all_targets() {
     let harness = Harness::new(0).with_billing();
     harness.store.depth.store(6, Ordering::SeqCst);
     let job = harness.lead_until(JobStatus::Waiting).await;
-    assert_eq!((job.tally.done, job.deferred.len()), (0, 0));
+    assert_eq!((job.counts.done, job.deferred.len()), (0, 0));
 }
 
 #[tokio::test]
@@ -387,7 +388,7 @@ async fn scheduled_messages_do_not_block_a_replay() {
     let harness = Harness::new(0);
     harness.store.depth.store(6, Ordering::SeqCst);
     harness.store.scheduled.store(6, Ordering::SeqCst);
-    assert_eq!(harness.lead_until(JobStatus::Finished).await.tally.done, u64::from(DEAD_LETTERS));
+    assert_eq!(harness.lead_until(JobStatus::Finished).await.counts.done, u64::from(DEAD_LETTERS));
 }
 
 /// Chooses pages for the harness's job without working on them, so that all its messages still match. `before_page` gets the
@@ -398,13 +399,13 @@ async fn pages(harness: &Harness, before_page: impl Fn(u64)) -> Vec<Vec<u128>> {
     let mut reader = PageReader::new(&ports);
     let mut job = Job::clone(harness.control.state.borrow().jobs.get(JobId(1)).unwrap());
     let mut pages = Vec::new();
-    while job.waits_for.is_none() && (job.place.is_some() || job.deferred.values().any(Option::is_some)) {
-        before_page(job.turn);
+    while job.waits_for.is_none() && (job.cursor.is_some() || job.deferred.values().any(Option::is_some)) {
+        before_page(job.sequence);
         let next = reader.read(&job).await.unwrap();
         pages.push(next.items.iter().map(|item| item.id.0.as_u128()).collect());
         job = Job {
-            turn: job.turn + 1,
-            place: next.cursor,
+            sequence: job.sequence + 1,
+            cursor: next.cursor,
             deferred: next.deferred,
             waits_for: next.waits_for,
             ..job

@@ -75,13 +75,13 @@ impl Handle {
         let table = table.as_mut().ok_or(HeartbeatError::NoLeader)?;
         let found = self.0.registry.borrow().services.get(service).cloned();
         let found = found.ok_or(HeartbeatError::Unknown)?;
-        let known = found.instances.get(instance).ok_or(HeartbeatError::Unknown)?;
+        let registered = found.instances.get(instance).ok_or(HeartbeatError::Unknown)?;
         if found.health_check.kind != CheckKind::Ttl {
             return Err(HeartbeatError::NotExpected);
         }
         let now = self.0.clock.instant();
         let at = self.0.clock.now();
-        if table.renew((service.clone(), instance.clone()), &found, known, now, at) {
+        if table.renew((service.clone(), instance.clone()), &found, registered, now, at) {
             self.0.changed.notify_one();
         }
         Ok(())

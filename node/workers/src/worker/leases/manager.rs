@@ -110,7 +110,7 @@ impl LeaseManager {
         loop {
             let state = registry.borrow_and_update().clone();
             let now = self.ports.clock.instant();
-            let on_hold = state.standstill.is_some();
+            let on_hold = state.restore_hold.is_some();
             let next = {
                 let mut table = self.handle.shared().table.lock();
                 let Some(table) = table.as_mut() else { return };

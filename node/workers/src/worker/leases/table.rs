@@ -12,7 +12,7 @@ use hub_core::time::Timestamp;
 use super::outages::Outages;
 
 /// One instance.
-pub(super) type Key = (ServiceName, InstanceId);
+pub(super) type InstanceKey = (ServiceName, InstanceId);
 
 /// The record of an instance that sends heartbeats.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl Lease {
 #[derive(Debug)]
 pub(super) struct LeaseTable {
     created_at: Instant,
-    leases: HashMap<Key, Lease>,
+    leases: HashMap<InstanceKey, Lease>,
     outages: Outages,
 }
 
@@ -87,7 +87,13 @@ impl LeaseTable {
         self.outages.sync(state);
     }
 
-    fn take_lease(&mut self, key: &Key, service: &Service, instance: &Instance, now: Instant) -> Lease {
+    fn take_lease(
+        &mut self,
+        key: &InstanceKey,
+        service: &Service,
+        instance: &Instance,
+        now: Instant,
+    ) -> Lease {
         let ttl = service.health_check.lease();
         let Some(mut lease) = self.leases.remove(key).filter(|lease| lease.url == instance.url) else {
             return Lease::new(instance, ttl, now);
@@ -102,7 +108,7 @@ impl LeaseTable {
     /// Records a heartbeat. Returns whether the cluster should be told at once.
     pub(super) fn renew(
         &mut self,
-        key: Key,
+        key: InstanceKey,
         service: &Service,
         instance: &Instance,
         now: Instant,
@@ -117,14 +123,14 @@ impl LeaseTable {
     }
 
     /// When the instance last sent this leader a heartbeat.
-    pub(super) fn last_heartbeat(&self, key: &Key) -> Option<Timestamp> {
+    pub(super) fn last_heartbeat(&self, key: &InstanceKey) -> Option<Timestamp> {
         self.leases.get(key)?.heartbeat
     }
 
     /// The changes of health that should be replicated; at most `max`.
     pub(super) fn changes(&self, now: Instant, max: usize) -> Vec<HealthChange> {
         let changed = self.leases.iter().filter(|(_, lease)| lease.expected_health(now) != lease.health);
-        let change = |((service, instance), lease): (&Key, &Lease)| HealthChange {
+        let change = |((service, instance), lease): (&InstanceKey, &Lease)| HealthChange {
             service: service.clone(),
             instance: instance.clone(),
             url: Arc::clone(&lease.url),

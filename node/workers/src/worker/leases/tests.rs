@@ -13,7 +13,7 @@ use hub_core::time::Timestamp;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::table::{Key, LeaseTable};
+use super::table::{InstanceKey, LeaseTable};
 use super::*;
 use crate::clock::HubClock;
 use crate::ids::Ids;
@@ -46,16 +46,16 @@ fn state_with(service: Service) -> State {
     state
 }
 
-fn key(state: &State, instance: &str) -> Key {
+fn key(state: &State, instance: &str) -> InstanceKey {
     (state.services.keys().next().unwrap().clone(), instance.parse().unwrap())
 }
 
-fn renew(table: &mut LeaseTable, state: &State, key: &Key, now: Instant) -> bool {
+fn renew(table: &mut LeaseTable, state: &State, key: &InstanceKey, now: Instant) -> bool {
     let service = &state.services[&key.0];
     table.renew(key.clone(), service, &service.instances[&key.1], now, start())
 }
 
-fn set(state: &mut State, key: &Key, health: Health, since: Timestamp) {
+fn set(state: &mut State, key: &InstanceKey, health: Health, since: Timestamp) {
     let instance = Arc::make_mut(state.services.get_mut(&key.0).unwrap()).instances.get_mut(&key.1).unwrap();
     instance.health = health;
     instance.health_since = since;
@@ -206,7 +206,7 @@ fn only_services_and_a_standstill_concern_leases() {
     let mut now = before.clone();
     (now.revision, now.clock) = (before.revision + 1, start());
     assert!(!services_changed(&before, &now));
-    now.standstill = Some(RestoreHold { backup_at: Timestamp::EPOCH });
+    now.restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
     assert!(services_changed(&before, &now));
     let mut now = before.clone();
     let instance = key(&now, "i0");
@@ -221,7 +221,7 @@ fn an_idle_cluster_writes_nothing() {
     let begin = some_moment();
     let mut table = LeaseTable::new(begin);
     table.sync(&state, begin);
-    let keys: Vec<Key> = state
+    let keys: Vec<InstanceKey> = state
         .services
         .values()
         .next()
@@ -245,7 +245,7 @@ fn an_idle_cluster_writes_nothing() {
 /// The other node, which leads when the test says so.
 #[derive(Default)]
 struct Neighbour {
-    heard: AtomicU32,
+    heartbeat_count: AtomicU32,
 }
 
 #[async_trait]
@@ -258,7 +258,7 @@ impl HealthPeers for Neighbour {
         _: Instant,
     ) -> Result<(), HeartbeatError> {
         assert_eq!(node, OTHER);
-        self.heard.fetch_add(1, Ordering::SeqCst);
+        self.heartbeat_count.fetch_add(1, Ordering::SeqCst);
         Ok(())
     }
 
@@ -385,10 +385,10 @@ async fn what_stays_critical_goes_and_has_to_register_again() {
 async fn heartbeats_follow_the_leader() {
     let harness = Harness::start(ttl(3_600, None));
     harness.heartbeat("i0").await.unwrap();
-    assert_eq!(harness.neighbour.heard.load(Ordering::SeqCst), 0);
+    assert_eq!(harness.neighbour.heartbeat_count.load(Ordering::SeqCst), 0);
     harness.control.leadership.send_replace(Leadership { term: 2, leader: Some(OTHER), ready: false });
     harness.heartbeat("i0").await.unwrap();
-    assert_eq!(harness.neighbour.heard.load(Ordering::SeqCst), 1);
+    assert_eq!(harness.neighbour.heartbeat_count.load(Ordering::SeqCst), 1);
     // There is no leader for a while, and the manager waits for one.
     harness.control.leadership.send_replace(Leadership { term: 3, leader: None, ready: false });
     let heard = harness.heartbeat("i0");
@@ -417,9 +417,9 @@ async fn a_heartbeat_for_what_is_checked_otherwise_is_refused() {
 async fn in_a_restored_cluster_the_time_of_instances_begins_when_it_is_resumed() {
     let harness = Harness::start(HealthCheck { unhealthy: 1, ..ttl(1, Some(1)) });
     let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
-    harness.control.state.send_modify(|state| state.standstill = restore_hold);
+    harness.control.state.send_modify(|state| state.restore_hold = restore_hold);
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0, "nobody is called critical");
-    harness.control.state.send_modify(|state| state.standstill = None);
+    harness.control.state.send_modify(|state| state.restore_hold = None);
     harness.until(|state| Harness::instance_is(state, Health::Critical)).await;
 }

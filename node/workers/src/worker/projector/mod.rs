@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use crate::control_port::LeaderView;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
-pub use projection::{Breakers, Projection, Transactions};
+pub use projection::{BreakerRows, Projection, TransactionRows};
 
 /// How long one write may take.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ pub struct Ports<S> {
     pub state: watch::Receiver<State>,
     /// The leader of `control`.
     pub leadership: watch::Receiver<LeaderView>,
-    /// Where the rows are stored: [`Breakers`], or [`Transactions`].
+    /// Where the rows are stored: [`BreakerRows`], or [`TransactionRows`].
     pub projection: S,
     /// The name of the store, as shown to operators.
     pub store_name: &'static str,
@@ -140,7 +140,7 @@ impl<S: Projection> Projector<S> {
     async fn verify(&mut self) {
         let Some(checkpoint) = &self.checkpoint else { return };
         let count = S::count(&checkpoint.state);
-        let found = self.ports.projection.intact(count, checkpoint.revision, self.deadline()).await;
+        let found = self.ports.projection.is_intact(count, checkpoint.revision, self.deadline()).await;
         if let Ok(false) = found {
             let place = self.ports.store_name;
             tracing::info!(place, "copies of {} were lost, and are written again", S::NAME);

@@ -28,10 +28,10 @@ pub trait Projection: Send + Sync + 'static {
     /// The keys to keep when all other rows must be removed.
     fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<Self::Key>>;
 
-    /// How many rows there should be, as [`Self::intact`] counts them.
+    /// How many rows there should be, as [`Self::is_intact`] counts them.
     fn count(state: &State) -> usize;
 
-    /// See the port.
+    /// Writes the rows, as [`BreakerProjection::write`] does.
     async fn write(
         &self,
         rows: Vec<Self::Row>,
@@ -39,7 +39,7 @@ pub trait Projection: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<(), ProjectionError>;
 
-    /// See the port.
+    /// Completes a revision, as [`BreakerProjection::finish`] does.
     async fn finish(
         &self,
         kept: Option<Vec<Self::Key>>,
@@ -47,15 +47,20 @@ pub trait Projection: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<(), ProjectionError>;
 
-    /// See the port.
-    async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, ProjectionError>;
+    /// Whether no row was lost, as in [`BreakerProjection::is_intact`].
+    async fn is_intact(
+        &self,
+        count: usize,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<bool, ProjectionError>;
 }
 
 /// The projection of breakers.
-pub struct Breakers(pub Arc<dyn BreakerProjection>);
+pub struct BreakerRows(pub Arc<dyn BreakerProjection>);
 
 #[async_trait]
-impl Projection for Breakers {
+impl Projection for BreakerRows {
     type Row = BreakerSnapshot;
     type Key = ServiceName;
 
@@ -86,11 +91,11 @@ impl Projection for Breakers {
     }
 
     fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<ServiceName>> {
-        let has_lost = |before: &State| {
+        let has_removals = |before: &State| {
             !before.breakers.ptr_eq(&now.breakers)
                 && before.breakers.keys().any(|service| !now.breakers.contains_key(service))
         };
-        before.is_none_or(has_lost).then(|| now.breakers.keys().cloned().collect())
+        before.is_none_or(has_removals).then(|| now.breakers.keys().cloned().collect())
     }
 
     fn count(state: &State) -> usize {
@@ -115,16 +120,21 @@ impl Projection for Breakers {
         self.0.finish(kept, revision, deadline).await
     }
 
-    async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, ProjectionError> {
+    async fn is_intact(
+        &self,
+        count: usize,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<bool, ProjectionError> {
         self.0.is_intact(count, revision, deadline).await
     }
 }
 
 /// The projection of transactions.
-pub struct Transactions(pub Arc<dyn TransactionProjection>);
+pub struct TransactionRows(pub Arc<dyn TransactionProjection>);
 
 #[async_trait]
-impl Projection for Transactions {
+impl Projection for TransactionRows {
     type Row = Arc<Transaction>;
     type Key = TransactionId;
 
@@ -144,12 +154,12 @@ impl Projection for Transactions {
 
     /// An ended transaction is forgotten later, but its row stays. A row must be removed only if the end was not projected.
     fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<TransactionId>> {
-        let has_lost = |before: &State| {
+        let has_removals = |before: &State| {
             let ended = |id| before.transactions.get(id).is_none_or(|old| old.status().is_final());
             now.transactions.changes_since(&before.transactions).any(|(id, now)| now.is_none() && !ended(id))
         };
-        let open = || now.transactions.all().values().filter(|one| !one.status().is_final());
-        before.is_none_or(has_lost).then(|| open().map(|one| one.id).collect())
+        let open = || now.transactions.all().values().filter(|transaction| !transaction.status().is_final());
+        before.is_none_or(has_removals).then(|| open().map(|transaction| transaction.id).collect())
     }
 
     fn count(state: &State) -> usize {
@@ -174,7 +184,12 @@ impl Projection for Transactions {
         self.0.finish(kept, revision, deadline).await
     }
 
-    async fn intact(&self, count: usize, revision: u64, deadline: Instant) -> Result<bool, ProjectionError> {
+    async fn is_intact(
+        &self,
+        count: usize,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<bool, ProjectionError> {
         self.0.is_intact(count, revision, deadline).await
     }
 }

@@ -63,20 +63,20 @@ impl BreakerProjection for RecordingStore {
 struct Harness {
     state: watch::Sender<State>,
     leadership: watch::Sender<LeaderView>,
-    told: Arc<RecordingStore>,
-    asked: mpsc::UnboundedReceiver<String>,
+    store: Arc<RecordingStore>,
+    requests: mpsc::UnboundedReceiver<String>,
     soft: CancellationToken,
     running: JoinSet<()>,
 }
 
 impl Harness {
     fn new(looks: bool) -> Self {
-        let (to, asked) = mpsc::unbounded_channel();
+        let (to, requests) = mpsc::unbounded_channel();
         let (leadership, seen) =
             watch::channel(LeaderView { leadership: Leadership::default(), leaderless_since: None });
         let (state, view) = watch::channel(State::default());
-        let told = Arc::new(RecordingStore { to, away: AtomicBool::new(false), holds: Mutex::default() });
-        let projection = Breakers(told.clone());
+        let store = Arc::new(RecordingStore { to, away: AtomicBool::new(false), holds: Mutex::default() });
+        let projection = BreakerRows(store.clone());
         let ports = Ports {
             state: view,
             leadership: seen,
@@ -90,7 +90,7 @@ impl Harness {
         running.spawn(
             Projector::new(ports).run(ShutdownTokens { soft: soft.clone(), hard: CancellationToken::new() }),
         );
-        Self { state, leadership, told, asked, soft, running }
+        Self { state, leadership, store, requests, soft, running }
     }
 
     fn set(&self, revision: u64, service: &str, epoch: Option<u64>) {
@@ -112,7 +112,7 @@ impl Harness {
     }
 
     async fn next(&mut self) -> String {
-        tokio::time::timeout(Duration::from_secs(60), self.asked.recv()).await.expect("in time").unwrap()
+        tokio::time::timeout(Duration::from_secs(60), self.requests.recv()).await.expect("in time").unwrap()
     }
 
     async fn end(mut self) {
@@ -141,7 +141,7 @@ async fn a_new_leader_copies_all_and_then_what_changes() {
 #[tokio::test]
 async fn what_was_lost_is_written_again() {
     let mut harness = Harness::new(true);
-    "1 at 5".clone_into(&mut harness.told.holds.lock());
+    "1 at 5".clone_into(&mut harness.store.holds.lock());
     harness.set(5, "a", Some(5));
     harness.lead(true);
     assert_eq!(harness.next().await, "write a at 5");
@@ -152,7 +152,7 @@ async fn what_was_lost_is_written_again() {
     // A change that does not concern breakers is not copied.
     harness.state.send_modify(|state| state.revision = 6);
     assert_eq!(harness.next().await, "look 1 at 5");
-    "0 at 0".clone_into(&mut harness.told.holds.lock());
+    "0 at 0".clone_into(&mut harness.store.holds.lock());
     let mut next = harness.next().await;
     while next == "look 1 at 5" {
         next = harness.next().await;
@@ -176,7 +176,7 @@ async fn what_was_lost_is_found_while_changes_never_pause() {
             harness.state.send_modify(|state| state.revision = revision);
             revision += 1;
             tokio::time::sleep(Duration::from_millis(1)).await;
-            if let Ok(asked) = harness.asked.try_recv() {
+            if let Ok(asked) = harness.requests.try_recv() {
                 return asked;
             }
         }
@@ -193,11 +193,11 @@ async fn what_went_while_it_failed_is_removed_later() {
     harness.lead(true);
     assert_eq!(harness.next().await, "write a at 5");
     assert_eq!(harness.next().await, "finish a at 5");
-    harness.told.away.store(true, Ordering::SeqCst);
+    harness.store.away.store(true, Ordering::SeqCst);
     harness.set(6, "b", Some(6));
     assert_eq!(harness.next().await, "write b at 6", "it is unknown whether it arrived");
     harness.set(7, "b", None);
-    harness.told.away.store(false, Ordering::SeqCst);
+    harness.store.away.store(false, Ordering::SeqCst);
     assert_eq!(harness.next().await, "write a at 7");
     assert_eq!(harness.next().await, "finish a at 7");
     harness.end().await;
@@ -206,13 +206,13 @@ async fn what_went_while_it_failed_is_removed_later() {
 #[tokio::test]
 async fn what_could_not_be_written_is_written_later() {
     let mut harness = Harness::new(false);
-    harness.told.away.store(true, Ordering::SeqCst);
+    harness.store.away.store(true, Ordering::SeqCst);
     harness.set(5, "a", Some(5));
     harness.lead(true);
     assert_eq!(harness.next().await, "write a at 5");
     harness.set(6, "b", Some(6));
     assert_eq!(harness.next().await, "write a b at 6", "in its latest state");
-    harness.told.away.store(false, Ordering::SeqCst);
+    harness.store.away.store(false, Ordering::SeqCst);
     assert_eq!(harness.next().await, "write a b at 6");
     assert_eq!(harness.next().await, "finish a b at 6");
     harness.end().await;
@@ -231,7 +231,7 @@ fn transactions(all: &[(u64, bool)]) -> State {
 
 #[test]
 fn transactions_are_copied_as_they_change_and_removed_only_if_nobody_saw_their_end() {
-    type Subject = super::Transactions;
+    type Subject = super::TransactionRows;
     let changed = |before: Option<&State>, now: &State| -> Vec<u64> {
         Subject::changed(before, now).iter().map(|one| one.decision().map_or(0, |end| end.index)).collect()
     };

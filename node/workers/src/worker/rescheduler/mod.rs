@@ -80,7 +80,7 @@ impl RetryRescheduler {
         }
         let state = self.ports.state.borrow_and_update().clone();
         // Restored messages stay unchanged until an operator has checked them.
-        if state.standstill.is_some() {
+        if state.restore_hold.is_some() {
             return None;
         }
         let now = self.ports.clock.now();

@@ -61,8 +61,11 @@ impl Plan {
     pub(super) fn due_rounds(&mut self, state: &State, now: Timestamp) -> (Vec<Round>, Option<Timestamp>) {
         // Thousands of services may register again every few seconds.
         self.open.extend(state.recovery_changes_since(&self.seen).cloned());
-        self.seen =
-            State { revivals: state.revivals.clone(), breakers: state.breakers.clone(), ..State::default() };
+        self.seen = State {
+            recoveries: state.recoveries.clone(),
+            breakers: state.breakers.clone(),
+            ..State::default()
+        };
         let mut rounds = Vec::new();
         let mut next = None::<Timestamp>;
         for service in std::mem::take(&mut self.open) {
@@ -89,7 +92,7 @@ impl Plan {
     }
 
     fn triggers(&self, state: &State, service: &ServiceName) -> Triggers {
-        let recovery = state.revivals.get(service).filter(|recovery| recovery.at >= self.since);
+        let recovery = state.recoveries.get(service).filter(|recovery| recovery.at >= self.since);
         let manual_close = state.breakers.get(service).and_then(|record| record.manual_close());
         Triggers {
             recovery: recovery.map_or(0, |recovery| recovery.revision),
@@ -157,7 +160,7 @@ mod tests {
         }
 
         /// Takes the turns that are due after this many seconds; each makes `count` messages due.
-        fn turn(&mut self, seconds: u64, count: u32) -> (usize, Option<u64>) {
+        fn run_due_rounds(&mut self, seconds: u64, count: u32) -> (usize, Option<u64>) {
             let now = after(self.start, seconds);
             let (rounds, next) = self.plan.due_rounds(&self.control.state.borrow(), now);
             let number = rounds.len();
@@ -170,16 +173,16 @@ mod tests {
     fn a_service_that_keeps_coming_back_is_left_more_and_more_time() {
         let mut harness = Harness::new();
         harness.register();
-        assert_eq!(harness.turn(10, 1), (1, None));
-        assert_eq!(harness.turn(11, 1), (0, None), "nothing new");
+        assert_eq!(harness.run_due_rounds(10, 1), (1, None));
+        assert_eq!(harness.run_due_rounds(11, 1), (0, None), "nothing new");
         harness.register();
-        assert_eq!(harness.turn(11, 1), (0, Some(15)));
-        assert_eq!(harness.turn(15, 1), (1, None), "it is not forgotten");
+        assert_eq!(harness.run_due_rounds(11, 1), (0, Some(15)));
+        assert_eq!(harness.run_due_rounds(15, 1), (1, None), "it is not forgotten");
         harness.register();
-        assert_eq!(harness.turn(16, 1), (0, Some(25)));
-        assert_eq!(harness.turn(1_000, 1), (1, None));
+        assert_eq!(harness.run_due_rounds(16, 1), (0, Some(25)));
+        assert_eq!(harness.run_due_rounds(1_000, 1), (1, None));
         harness.register();
-        assert_eq!(harness.turn(1_001, 1), (0, Some(1_005)), "after a quiet time it starts anew");
+        assert_eq!(harness.run_due_rounds(1_001, 1), (0, Some(1_005)), "after a quiet time it starts anew");
     }
 
     #[test]
@@ -187,7 +190,7 @@ mod tests {
         let mut harness = Harness::new();
         for second in 0..100 {
             harness.register();
-            assert_eq!(harness.turn(second, 0), (1, None));
+            assert_eq!(harness.run_due_rounds(second, 0), (1, None));
         }
     }
 
@@ -196,9 +199,9 @@ mod tests {
         let mut harness = Harness::new();
         harness.register();
         harness.plan = Plan::since(after(harness.start, 1_000));
-        assert_eq!(harness.turn(1_060, 1), (0, None));
+        assert_eq!(harness.run_due_rounds(1_060, 1), (0, None));
         harness.plan = Plan::since(harness.start.minus(Duration::from_secs(30)));
-        assert_eq!(harness.turn(30, 1), (1, None));
+        assert_eq!(harness.run_due_rounds(30, 1), (1, None));
     }
 
     #[test]
@@ -206,11 +209,11 @@ mod tests {
         let mut harness = Harness::new();
         harness.control.register("b", "http://127.0.0.1:2", HealthCheck::default());
         harness.register();
-        assert_eq!(harness.turn(1, 0), (2, None));
-        assert_eq!(harness.turn(1, 0), (0, None));
+        assert_eq!(harness.run_due_rounds(1, 0), (2, None));
+        assert_eq!(harness.run_due_rounds(1, 0), (0, None));
         assert!(harness.plan.open.is_empty());
         harness.register();
-        assert_eq!(harness.turn(1, 0), (1, None));
+        assert_eq!(harness.run_due_rounds(1, 0), (1, None));
         assert_eq!(harness.plan.open.len(), 1);
     }
 
@@ -219,6 +222,6 @@ mod tests {
         let mut harness = Harness::new();
         harness.register();
         harness.control.apply(Command::Deregister { service: "a".parse().unwrap(), force: false });
-        assert_eq!(harness.turn(1, 1), (0, None));
+        assert_eq!(harness.run_due_rounds(1, 1), (0, None));
     }
 }

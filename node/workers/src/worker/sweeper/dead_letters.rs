@@ -52,7 +52,7 @@ enum Enforcement {
 }
 
 fn enforcement(state: &State, now: Timestamp) -> Enforcement {
-    if state.formats < Formats::V0_2 || state.standstill.is_some() {
+    if state.formats < Formats::V0_2 || state.restore_hold.is_some() {
         return Enforcement::Later;
     }
     let at = state.upgraded_at.map(|upgraded| upgraded.plus(UPGRADE_GRACE_PERIOD));

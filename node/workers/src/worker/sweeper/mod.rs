@@ -159,7 +159,7 @@ impl MessageSweeper {
                 () = wait_for_leadership(&mut leadership) => {}
             }
             // Restored messages stay unchanged until an operator has checked them.
-            if self.ports.registry.borrow().standstill.is_some() {
+            if self.ports.registry.borrow().restore_hold.is_some() {
                 delay = self.options.max_interval;
                 continue;
             }

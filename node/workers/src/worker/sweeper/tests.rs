@@ -39,7 +39,7 @@ fn waits_for_the_next_end_within_bounds() {
 
 /// Reports every sweep, and returns the prepared reports, then empty ones.
 pub(super) struct FakeStore {
-    told: mpsc::UnboundedSender<bool>,
+    calls: mpsc::UnboundedSender<bool>,
     reports: parking_lot::Mutex<Vec<Result<SweepReport, StoreError>>>,
     pub(super) dead: parking_lot::Mutex<BTreeMap<MessageId, DeadLetter>>,
 }
@@ -151,7 +151,7 @@ impl MessageStore for FakeStore {
         _: Instant,
     ) -> Result<SweepReport, StoreError> {
         assert_eq!((retention, limit), (HOUR, 7));
-        self.told.send(registered(&"combat".parse().unwrap())).unwrap();
+        self.calls.send(registered(&"combat".parse().unwrap())).unwrap();
         self.reports.lock().pop().unwrap_or_else(|| Ok(SweepReport::default()))
     }
 }
@@ -183,9 +183,9 @@ impl AuditLog for FakeAuditLog {
 
 /// Ports over a store with these dead letters, and the sender of the control state.
 pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<FakeStore>, watch::Sender<State>, Ports) {
-    let (told, _) = mpsc::unbounded_channel();
+    let (calls, _) = mpsc::unbounded_channel();
     let (registry, state) = watch::channel(State::default());
-    let store = Arc::new(FakeStore { told, reports: parking_lot::Mutex::default(), dead: dead.into() });
+    let store = Arc::new(FakeStore { calls, reports: parking_lot::Mutex::default(), dead: dead.into() });
     let ports = Ports {
         store: Arc::clone(&store) as _,
         audit: Arc::<FakeAuditLog>::default(),
@@ -213,7 +213,7 @@ struct Harness {
 impl Harness {
     /// A sweeper that pauses for an hour unless something wakes it.
     fn start(reports: Vec<Result<SweepReport, StoreError>>) -> Self {
-        let (told, sweeps) = mpsc::unbounded_channel();
+        let (calls, sweeps) = mpsc::unbounded_channel();
         let (leadership, seen) =
             watch::channel(LeaderView { leadership: Leadership::default(), leaderless_since: None });
         let (registry, state) = watch::channel(State::default());
@@ -222,7 +222,11 @@ impl Harness {
         let transactions = Arc::<Store>::default();
         let ports = Ports {
             transactions: Arc::clone(&transactions) as _,
-            store: Arc::new(FakeStore { told, reports: reports.into(), dead: parking_lot::Mutex::default() }),
+            store: Arc::new(FakeStore {
+                calls,
+                reports: reports.into(),
+                dead: parking_lot::Mutex::default(),
+            }),
             audit: Arc::clone(&forgotten) as _,
             leadership: Some(seen),
             has_pending_results: Arc::new(|| false),
@@ -330,10 +334,10 @@ async fn does_not_rest_while_there_are_more_old_records() {
 async fn a_restored_cluster_keeps_everything_until_it_is_resumed() {
     let mut harness = Harness::start(vec![]);
     let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
-    harness.registry.send_modify(|state| state.standstill = restore_hold);
+    harness.registry.send_modify(|state| state.restore_hold = restore_hold);
     harness.lead(1, true);
     assert!(tokio::time::timeout(Duration::from_millis(300), harness.sweeps.recv()).await.is_err());
-    harness.registry.send_modify(|state| state.standstill = None);
+    harness.registry.send_modify(|state| state.restore_hold = None);
     harness.lead(2, true);
     harness.swept().await;
     harness.finish().await;

@@ -15,8 +15,8 @@ use hub_core::port::{Clock, HeldMessage, IdSource, Span, SpanKind, Tracer};
 use hub_core::registry::{Instance, Service};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
-    BranchEnd, Call, CallResult, Outcome, Participant, Phase2Result, Prepared, RecoveryStatus, Transaction,
-    Vote,
+    BranchEnd, Call, CallResult, Outcome, Participant, Phase2Result, PrepareResult, RecoveryStatus,
+    Transaction, Vote,
 };
 use hub_outbound::participant::{Callback, check_back_request, parse_response, unsampled_context};
 use hub_outbound::{self as outbound, BodyEnd, Outbound, retry_after, trace_request, trace_response};
@@ -175,9 +175,9 @@ impl ParticipantCaller {
             }
             let meaning = if call.is_some() { response.to_prepare() } else { response.to_status_of_vote() };
             call = match meaning {
-                Prepared::Voted(vote) => return vote,
-                Prepared::Working => None,
-                Prepared::Unknown => Some(Call::Prepare),
+                PrepareResult::Voted(vote) => return vote,
+                PrepareResult::Working => None,
+                PrepareResult::Unknown => Some(Call::Prepare),
             };
             self.back_off(&mut backoff, retry_after).await;
         }

@@ -209,7 +209,7 @@ impl<'a> CheckBacks<'a> {
         let last = self.undecided.get(&held.id)?;
         let state = self.ports.registry.borrow();
         let changed = match last.response {
-            CallResult::NoResponse(_) => state.revivals.get(&held.sender).map(|recovery| recovery.revision),
+            CallResult::NoResponse(_) => state.recoveries.get(&held.sender).map(|recovery| recovery.revision),
             CallResult::Response { .. } | CallResult::Unclear { .. } => {
                 state.services.get(&held.sender).map(|service| service.revision)
             }

@@ -138,8 +138,8 @@ impl Scanner<'_> {
         id: TransactionId,
         now: Timestamp,
     ) -> Result<Option<HoldResolution>, StoreError> {
-        let known = self.ports.registry.borrow().transactions.get(id).cloned();
-        let resolution = match known {
+        let existing = self.ports.registry.borrow().transactions.get(id).cloned();
+        let resolution = match existing {
             Some(transaction) => hold_resolution(&transaction, held.id),
             None if self.lost.get(&held.id).is_some_and(|again| *again > now) => None,
             None => {

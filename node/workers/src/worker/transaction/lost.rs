@@ -78,7 +78,7 @@ impl DecisionSearch {
         let id = self.transaction.id;
         let voted = |votes| C::Drive { term: self.term, steps: vec![DriverStep::Voted { id, votes }] };
         let were_asked = voted(Vec::new());
-        let commit = C::Ask { id, asked: RequestedPhase::Commit, if_version: None };
+        let commit = C::RequestPhase { id, requested_phase: RequestedPhase::Commit, if_version: None };
         match found {
             None => vec![were_asked],
             Some((branch, Outcome::Aborted)) => {

@@ -43,10 +43,10 @@ impl LocalNotifier {
     }
 
     /// This node's version, unless it is older than the one the client knows. The status of a transaction only ever advances.
-    fn newer(&self, known: &Arc<Transaction>) -> Option<Arc<Transaction>> {
+    fn newer(&self, last_seen: &Arc<Transaction>) -> Option<Arc<Transaction>> {
         let state = self.state.borrow();
-        let here = state.transactions.get(known.id)?;
-        (here.status() >= known.status()).then(|| Arc::clone(here))
+        let here = state.transactions.get(last_seen.id)?;
+        (here.status() >= last_seen.status()).then(|| Arc::clone(here))
     }
 }
 
@@ -82,12 +82,17 @@ impl Drop for Waiter<'_> {
 
 #[async_trait]
 impl TransactionNotifier for LocalNotifier {
-    async fn wait(&self, known: Arc<Transaction>, until: WaitUntil, deadline: Instant) -> Arc<Transaction> {
-        if until.is_reached(&known) {
-            return known;
+    async fn wait(
+        &self,
+        last_seen: Arc<Transaction>,
+        until: WaitUntil,
+        deadline: Instant,
+    ) -> Arc<Transaction> {
+        if until.is_reached(&last_seen) {
+            return last_seen;
         }
-        let waiter = self.subscribe(known.id);
-        let mut newest = known;
+        let waiter = self.subscribe(last_seen.id);
+        let mut newest = last_seen;
         loop {
             let mut notified = std::pin::pin!(waiter.notify.notified());
             // From here on, no change is missed, even if it comes before the wait begins.

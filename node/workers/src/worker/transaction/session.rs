@@ -342,13 +342,13 @@ impl<'a> Session<'a> {
     /// who did not vote. `None` if no vote is missing, or if one is a no: such votes are already being reported.
     fn overdue(&self, id: TransactionId) -> Option<DriverStep> {
         let transaction = self.seen.get(id)?;
-        let known = self.votes.get(&id)?;
-        if known.missing == 0 || known.votes.iter().any(|(_, vote)| matches!(vote, Vote::No { .. })) {
+        let existing = self.votes.get(&id)?;
+        if existing.missing == 0 || existing.votes.iter().any(|(_, vote)| matches!(vote, Vote::No { .. })) {
             return None;
         }
-        let mut votes = known.votes.clone();
+        let mut votes = existing.votes.clone();
         for Branch { participant, .. } in &transaction.branches {
-            if !known.votes.iter().any(|(branch, _)| *branch == participant.id) {
+            if !existing.votes.iter().any(|(branch, _)| *branch == participant.id) {
                 votes.push((participant.id.clone(), Vote::No { reason: VOTE_TIMEOUT_REASON.into() }));
             }
         }
@@ -460,13 +460,13 @@ impl<'a> Session<'a> {
 
     /// Reports the votes to the cluster once they decide something: when all have arrived, or one is a no.
     fn on_vote(&mut self, id: TransactionId, branch: BranchId, vote: Option<Vote>) {
-        let (Some(vote), Some(known)) = (vote, self.votes.get_mut(&id)) else { return };
+        let (Some(vote), Some(existing)) = (vote, self.votes.get_mut(&id)) else { return };
         let is_no = matches!(vote, Vote::No { .. });
-        known.votes.push((branch, vote));
-        known.missing = known.missing.saturating_sub(1);
-        if is_no || known.missing == 0 {
+        existing.votes.push((branch, vote));
+        existing.missing = existing.missing.saturating_sub(1);
+        if is_no || existing.missing == 0 {
             failpoint::hit("voted");
-            self.steps.push(DriverStep::Voted { id, votes: known.votes.clone() });
+            self.steps.push(DriverStep::Voted { id, votes: existing.votes.clone() });
         }
     }
 
@@ -476,14 +476,14 @@ impl<'a> Session<'a> {
         let Some(end) = end else { return };
         let transaction = self.seen.get(id).cloned();
         // If an operator has settled it meanwhile, there is nothing to warn of.
-        let known = transaction.as_ref().and_then(|transaction| {
+        let existing = transaction.as_ref().and_then(|transaction| {
             let found = transaction.branch(&branch).filter(|found| found.is_open())?;
             Some((transaction, found))
         });
         if let (
             BranchEnd::Stuck { reason } | BranchEnd::Heuristic { note: reason },
             Some((transaction, found)),
-        ) = (&end, known)
+        ) = (&end, existing)
         {
             let outcome = transaction.decision().map(|decision| decision.outcome.as_str());
             tracing::warn!(

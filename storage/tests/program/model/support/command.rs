@@ -58,7 +58,7 @@ pub(crate) enum Op {
     /// Releases (`true`) or drops held messages, by number.
     HoldEnd(Vec<(u8, bool)>),
     /// Makes retries due, by number of the message.
-    Hasten(Vec<u8>),
+    MakeRetriesDue(Vec<u8>),
     /// The same, and gives a retry back.
     Expedite(Vec<u8>),
     /// Deletes dead letters, by number of the message.
@@ -96,7 +96,7 @@ fn op() -> impl Strategy<Value = Op> {
         8 => prop::collection::vec((any::<u8>(), 0_u8..8, 0_u8..6), 1..4).prop_map(Op::Settle),
         2 => (0_u8..5).prop_map(Op::Sweep),
         3 => prop::collection::vec((0_u8..20, any::<bool>()), 1..8).prop_map(Op::HoldEnd),
-        2 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Hasten),
+        2 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::MakeRetriesDue),
         2 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Expedite),
         3 => (0_u8..20).prop_map(Op::ClaimOne),
         1 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Drop),
@@ -159,16 +159,21 @@ impl CommandGenerator {
             Op::Cancel(number, _) => Command::Cancel(id(*number)),
             Op::Replay(number, _) => Command::Replay(id(*number)),
             Op::Discard(number, _) => Command::Discard(id(*number)),
-            Op::Claim(wants, node) => {
+            Op::Claim(free_slots, node) => {
                 let lease = Duration::from_secs(8);
                 let want = |(number, count): &(u8, u8)| FreeSlots {
                     target: target(*number),
                     count: u32::from(*count),
                     lease,
                 };
-                let wants = wants.iter().map(want).collect();
+                let free_slots = free_slots.iter().map(want).collect();
                 let aging_interval = Duration::from_secs((*node % 2).into());
-                Command::Claim(ClaimDue { owner: NodeId((*node).into()), term: 1, wants, aging_interval })
+                Command::Claim(ClaimDue {
+                    owner: NodeId((*node).into()),
+                    term: 1,
+                    free_slots,
+                    aging_interval,
+                })
             }
             Op::Settle(all) => {
                 let all: Vec<_> = all.iter().filter_map(|one| self.settlement(one, now)).collect();
@@ -186,7 +191,7 @@ impl CommandGenerator {
                 };
                 Command::EndHold(all.iter().map(given).collect())
             }
-            Op::Hasten(all) => Command::MakeDue(all.iter().copied().map(id).collect()),
+            Op::MakeRetriesDue(all) => Command::MakeDue(all.iter().copied().map(id).collect()),
             Op::Expedite(all) => Command::Expedite(all.iter().copied().map(id).collect()),
             Op::ClaimOne(number) => {
                 let lease = Duration::from_secs(8);

@@ -30,7 +30,7 @@ struct Row {
     too_old: i64,
     attempt: u32,
     retries: u32,
-    doubt: bool,
+    may_have_arrived: bool,
     claim: Option<(u64, i64)>,
     processed: Option<i64>,
     reason: Option<&'static str>,
@@ -112,7 +112,7 @@ impl Row {
     fn expire_lease(&mut self) {
         let Some((node, _)) = self.claim.take() else { return };
         self.word = if self.retries > 0 { "retrying" } else { "pending" };
-        self.doubt = true;
+        self.may_have_arrived = true;
         self.attempts.insert(self.attempt, (node, self.claimed_at, "no_answer"));
     }
 
@@ -217,7 +217,7 @@ impl Model {
             too_old: new.too_old_at.as_millis(),
             attempt: u32::from(claim.is_some()),
             retries: 0,
-            doubt: false,
+            may_have_arrived: false,
             claim,
             processed: None,
             reason: None,
@@ -307,7 +307,7 @@ impl Model {
             row.expire_lease();
         }
         let mut wants: BTreeMap<&str, u32> = BTreeMap::new();
-        for want in &claim.wants {
+        for want in &claim.free_slots {
             *wants.entry(want.target.as_str()).or_default() += want.count;
         }
         let mut granted = Vec::new();
@@ -377,7 +377,7 @@ impl Model {
         }
         if let Some(attempt) = attempt {
             row.attempts.insert(claim.attempt, attempt);
-            row.doubt |= attempt.2 == "no_answer";
+            row.may_have_arrived |= attempt.2 == "no_answer";
         }
         match settlement.outcome {
             SettleOutcome::Delivered => {
@@ -479,7 +479,15 @@ impl Model {
                 .map(|(number, (_, _, outcome))| (*number, (*outcome).to_owned()))
                 .collect();
             let reason = row.reason.map(str::to_owned);
-            (row.word.to_owned(), row.retries, row.attempt, row.doubt, row.processed, reason, attempts)
+            (
+                row.word.to_owned(),
+                row.retries,
+                row.attempt,
+                row.may_have_arrived,
+                row.processed,
+                reason,
+                attempts,
+            )
         };
         let messages = self.rows.iter().map(|(id, row)| (id.0.as_bytes().to_vec(), shown(row))).collect();
         let count = |target: &str, which: &dyn Fn(&Row) -> bool| {

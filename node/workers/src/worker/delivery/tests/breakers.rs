@@ -35,7 +35,7 @@ impl Harness {
 }
 
 fn open(epoch: u64, retry_at: Timestamp) -> Record {
-    let phase = Phase::Open { opened_at: Timestamp::EPOCH, retry_at, asked_until: None };
+    let phase = Phase::Open { opened_at: Timestamp::EPOCH, retry_at, retry_after_until: None };
     Record { epoch, phase, ..Record::default() }
 }
 
@@ -136,7 +136,7 @@ async fn a_breaker_waits_for_no_pause_that_came_with_a_success() {
     let second = harness.send(harness.message("combat"));
     harness.wait_status(second, Status::Retrying).await;
     let state = harness.registry.borrow().clone();
-    assert_eq!(breaker::tests::reported_pause(&harness.breakers, &state), None);
+    assert_eq!(breaker::tests::reported_retry_after(&harness.breakers, &state), None);
     harness.finish().await;
 }
 

@@ -156,7 +156,7 @@ async fn settles_are_repeated_until_they_are_known_and_claims_until_they_work() 
     harness.queue.refuse_settles.store(3, Ordering::SeqCst);
     let first = harness.send(harness.message("combat"));
     harness.wait_status(first, Status::Delivered).await;
-    harness.queue.lose_settle_answers.store(1, Ordering::SeqCst);
+    harness.queue.lose_settle_responses.store(1, Ordering::SeqCst);
     let second = harness.send(harness.message("combat"));
     harness.wait_status(second, Status::Delivered).await;
     harness.queue.refuse_claims.store(2, Ordering::SeqCst);

@@ -50,7 +50,7 @@ pub(super) struct FakeQueue {
     /// A settle fails for good if it has the result of one of these messages.
     pub(super) refused_results: Mutex<Vec<MessageId>>,
     /// This many of the next settles take effect, but their response is lost.
-    pub(super) lose_settle_answers: AtomicU32,
+    pub(super) lose_settle_responses: AtomicU32,
     /// Settling panics.
     pub(super) panics: AtomicBool,
     /// This many of the next claims fail.
@@ -74,7 +74,7 @@ impl FakeQueue {
             clock,
             refuse_settles: AtomicU32::new(0),
             refused_results: Mutex::default(),
-            lose_settle_answers: AtomicU32::new(0),
+            lose_settle_responses: AtomicU32::new(0),
             panics: AtomicBool::new(false),
             refuse_claims: AtomicU32::new(0),
             ends_leases: AtomicBool::new(false),
@@ -302,7 +302,7 @@ impl DeliveryQueue for FakeQueue {
         let results = settlements.into_iter().map(|end| settle(&mut state.rows, end)).collect();
         drop(state);
         self.changes.send_modify(|change| *change += 1);
-        if take_one(&self.lose_settle_answers) {
+        if take_one(&self.lose_settle_responses) {
             return Err(StoreError::Unknown("test".to_owned()));
         }
         Ok(results)

@@ -39,9 +39,9 @@ impl RunningRescheduler {
 }
 
 fn ordered(change: BreakerChange) -> Command {
-    let order =
+    let request =
         BreakerOverride { actor: "operator".into(), reason: Some("it is back".into()), if_epoch: None };
-    Command::Breaker(BreakerCommand::Order { service: "back".parse().unwrap(), order, change })
+    Command::Breaker(BreakerCommand::Override { service: "back".parse().unwrap(), request, change })
 }
 
 /// Applies `before`, and plans a message's retry in an hour. Then checks that `back` gets the message delivered at once.

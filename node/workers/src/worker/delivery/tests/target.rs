@@ -59,7 +59,7 @@ impl Target {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let shared =
             Shared { script: Arc::new(script), got: Arc::default(), gate: Arc::new(Semaphore::new(0)) };
-        let app = Router::new().fallback(answer).with_state(shared.clone());
+        let app = Router::new().fallback(respond).with_state(shared.clone());
         let mut server = JoinSet::new();
         server.spawn(async move {
             let service = app.into_make_service_with_connect_info::<SocketAddr>();
@@ -92,7 +92,7 @@ impl Target {
     }
 }
 
-async fn answer(
+async fn respond(
     State(shared): State<Shared>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     uri: Uri,

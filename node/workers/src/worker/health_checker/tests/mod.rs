@@ -112,7 +112,7 @@ impl ClusterControl for Cluster {
             version: String::new(),
             role: Role::Voter,
             live: true,
-            silence: None,
+            last_seen_ago: None,
             draining: false,
             applied: std::collections::BTreeMap::new(),
             tls: None,
@@ -126,7 +126,7 @@ impl ClusterControl for Cluster {
             messages: Some(GroupStatus::default()),
             nodes: (1..=self.0).map(node).collect(),
             formats: hub_core::control::Formats::default(),
-            standstill: None,
+            restore_hold: None,
         }
     }
 
@@ -164,7 +164,7 @@ impl ClusterControl for Cluster {
 #[derive(Default)]
 struct FakeNeighbours {
     sees: Mutex<Option<Health>>,
-    asked: AtomicU32,
+    request_count: AtomicU32,
 }
 
 #[async_trait]
@@ -188,7 +188,7 @@ impl HealthPeers for FakeNeighbours {
         _: Duration,
     ) -> Option<Health> {
         assert_ne!(node, ME);
-        self.asked.fetch_add(1, Ordering::SeqCst);
+        self.request_count.fetch_add(1, Ordering::SeqCst);
         *self.sees.lock()
     }
 }
@@ -224,7 +224,7 @@ impl IdSource for NoJitter {
 
 /// A checker of one instance whose response a test sets.
 struct Harness {
-    answer: Arc<AtomicU16>,
+    response_status: Arc<AtomicU16>,
     control: Arc<Control>,
     view: watch::Receiver<State>,
     handle: Handle,
@@ -292,7 +292,7 @@ impl Harness {
         let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
         tasks.spawn(checker.run(tokens.clone()));
         let view = control.state.subscribe();
-        Self { answer: response, control, view, handle, others, name, tokens, _tasks: tasks }
+        Self { response_status: response, control, view, handle, others, name, tokens, _tasks: tasks }
     }
 }
 
@@ -304,7 +304,7 @@ async fn an_instance_that_fails_is_taken_out_and_one_that_recovers_comes_back() 
     assert_eq!(report.checked_by, Some(ME));
     let last = report.last.unwrap();
     assert_eq!((last.observed, &*last.detail), (Some(Health::Critical), "answered 500"));
-    harness.answer.store(200, Ordering::SeqCst);
+    harness.response_status.store(200, Ordering::SeqCst);
     wait_for_health(&mut harness.view, Health::Passing).await;
     harness.tokens.soft.cancel();
 }
@@ -368,7 +368,7 @@ async fn a_node_that_alone_sees_an_instance_fail_takes_nobody_out() {
     let mut harness = Harness::among(3, quick(), 0, 0).await;
     *harness.others.sees.lock() = Some(Health::Passing);
     let asked = async |times: u32| {
-        while harness.others.asked.load(Ordering::SeqCst) < times {
+        while harness.others.request_count.load(Ordering::SeqCst) < times {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -407,11 +407,11 @@ async fn a_connection_is_enough_where_only_that_is_checked() {
 async fn a_restored_cluster_checks_nobody_until_it_is_resumed() {
     let mut harness = Harness::start(quick(), 0, 0).await;
     let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
-    harness.control.state.send_modify(|state| state.standstill = restore_hold);
+    harness.control.state.send_modify(|state| state.restore_hold = restore_hold);
     tokio::time::sleep(Duration::from_secs(3)).await;
     let checked = harness.handle.reports(&harness.name).into_values().any(|report| report.last.is_some());
     assert!(!checked && harness.control.proposals.load(Ordering::SeqCst) == 0);
-    harness.control.state.send_modify(|state| state.standstill = None);
+    harness.control.state.send_modify(|state| state.restore_hold = None);
     wait_for_health(&mut harness.view, Health::Critical).await;
     harness.tokens.soft.cancel();
 }

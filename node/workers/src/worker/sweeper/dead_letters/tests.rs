@@ -27,11 +27,7 @@ fn nothing_is_dropped_before_an_upgrade_is_finished_nor_in_the_week_after() {
     assert_eq!(enforcement(&state, just_before), Enforcement::At(end));
     assert_eq!(enforcement(&state, end), Enforcement::Now);
     let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });
-    assert_eq!(
-        enforcement(&State { standstill: restore_hold, ..state }, end),
-        Enforcement::Later,
-        "restored"
-    );
+    assert_eq!(enforcement(&State { restore_hold, ..state }, end), Enforcement::Later, "restored");
 }
 
 /// Dead letters of 10 bytes, the first the oldest: it died `count` hours ago.

@@ -44,9 +44,10 @@ async fn a_paused_service_is_refused_and_a_removed_one() {
     let permit = harness.begin(&["one", "two"], None, 60);
     harness.control.apply(Command::Deregister { service: service(), force: true });
     let id = permit.id;
-    let asked = RequestedPhase::Commit;
-    let asked = harness.apply(TransactionCommand::Ask { id, asked, if_version: None });
-    let ended = harness.wait(asked, WaitUntil::Ended).await;
+    let requested_phase = RequestedPhase::Commit;
+    let requested_phase =
+        harness.apply(TransactionCommand::RequestPhase { id, requested_phase, if_version: None });
+    let ended = harness.wait(requested_phase, WaitUntil::Ended).await;
     let Some(Vote::No { reason }) = &ended.branches[1].vote else { panic!("{ended:?}") };
     assert_eq!(&**reason, "the service is not registered any more");
     assert_eq!(one.calls(), FIRST);
@@ -80,9 +81,9 @@ async fn a_service_whose_breaker_is_open_is_refused_until_it_may_be_tried() {
         reason: Some("story".into()),
         if_epoch: None,
     };
-    let mode = |mode| BreakerCommand::Order {
+    let mode = |mode| BreakerCommand::Override {
         service: "two".parse().unwrap(),
-        order: order(),
+        request: order(),
         change: hub_core::control::BreakerChange::Mode { mode, until: None },
     };
     harness.control.apply(Command::Breaker(mode(hub_core::breaker::Mode::ForcedOpen)));

@@ -1,7 +1,7 @@
 //! After a recovery, a participant may have followed a decision that the cluster has lost.
 
 use hub_core::control::{DriverStep, Formats};
-use hub_core::transaction::{RECOVERY_TERMS, Vote};
+use hub_core::transaction::{RECOVERY_TERM_STEP, Vote};
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn lead(harness: &Harness, term: u64) {
 
 /// This node leads the recovered cluster, and an operator resumes the transactions.
 fn resume(harness: &Harness) {
-    lead(harness, RECOVERY_TERMS);
+    lead(harness, RECOVERY_TERM_STEP);
     harness.control.apply(Command::Transaction(TransactionCommand::Resume));
 }
 
@@ -58,7 +58,7 @@ async fn the_end_of_the_upgrade_starts_the_search_once_a_majority_confirms_the_l
     let permit = harness.begin(&["one", "two"], None, 60);
     one.set_state(permit.id, "committed");
     two.set_state(permit.id, "prepared");
-    lead(&harness, RECOVERY_TERMS);
+    lead(&harness, RECOVERY_TERM_STEP);
     // Once this one has ended, the leader has seen the first one, too.
     harness.wait(harness.begin(&["two"], Some(RequestedPhase::Commit), 60), WaitUntil::Ended).await;
     harness.majority.lose();
@@ -96,19 +96,22 @@ async fn a_transaction_waits_for_a_silent_participant_and_then_continues() {
     two.wait_for_many("status", 7).await;
     let rolled_back = harness.apply(TransactionCommand::RollBack { id, by: "story".into() });
     assert_eq!(rolled_back.status(), Status::Active, "its owner has to wait, too");
-    let asked =
-        harness.apply(TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None });
+    let asked = harness.apply(TransactionCommand::RequestPhase {
+        id,
+        requested_phase: RequestedPhase::Commit,
+        if_version: None,
+    });
     let so_far = two.count("status");
     two.wait_for_many("status", so_far + 1).await;
     // The next leader asks again.
-    lead(&harness, RECOVERY_TERMS + 1);
+    lead(&harness, RECOVERY_TERM_STEP + 1);
     two.clear_fault();
     assert_eq!(harness.wait(asked, WaitUntil::Ended).await.status(), Status::Committed);
     let calls = two.calls();
     assert!(calls.ends_with(&["status", "prepare", "commit"].map(str::to_owned)), "{calls:?}");
     assert_eq!(
         two.received().last().unwrap().headers["hub-tx-epoch"],
-        (RECOVERY_TERMS + 1).to_string().as_str()
+        (RECOVERY_TERM_STEP + 1).to_string().as_str()
     );
 }
 

@@ -99,7 +99,12 @@ impl Harness {
         }
     }
 
-    fn begin(&self, services: &[&str], asked: Option<RequestedPhase>, timeout_s: u32) -> Arc<Transaction> {
+    fn begin(
+        &self,
+        services: &[&str],
+        requested_phase: Option<RequestedPhase>,
+        timeout_s: u32,
+    ) -> Arc<Transaction> {
         let participant = |name: &&str| Participant {
             id: name.parse().unwrap(),
             service: name.parse().unwrap(),
@@ -115,7 +120,7 @@ impl Harness {
             participants,
             timeout_s,
             metadata: Some("{\"amount\":1}".into()),
-            asked,
+            requested_phase,
             limit: 100,
         })))
     }
@@ -200,7 +205,7 @@ async fn what_began_with_a_key_is_archived_under_it() {
         participants: Vec::new(),
         timeout_s: 60,
         metadata: None,
-        asked: Some(RequestedPhase::Commit),
+        requested_phase: Some(RequestedPhase::Commit),
         limit: 100,
     })));
     harness.store.wait_archived(ended.id).await;
@@ -274,16 +279,16 @@ async fn a_prepared_transaction_waits_for_the_commit_request() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
     let permit = harness.begin(&["one"], None, 60);
-    let asked = harness.apply(TransactionCommand::Ask {
+    let asked = harness.apply(TransactionCommand::RequestPhase {
         id: permit.id,
-        asked: RequestedPhase::Prepare,
+        requested_phase: RequestedPhase::Prepare,
         if_version: None,
     });
     let prepared = harness.wait(asked, WaitUntil::Voted).await;
     assert_eq!((prepared.status(), bank.state(permit.id)), (Status::Prepared, Some("prepared")));
-    let asked = harness.apply(TransactionCommand::Ask {
+    let asked = harness.apply(TransactionCommand::RequestPhase {
         id: permit.id,
-        asked: RequestedPhase::Commit,
+        requested_phase: RequestedPhase::Commit,
         if_version: None,
     });
     let ended = harness.wait(asked, WaitUntil::Ended).await;
@@ -325,8 +330,8 @@ async fn decisions_do_not_wait_until_a_breaker_closes() {
     for _ in 0..20 {
         let permit = harness.begin(&["one"], None, 60);
         let id = permit.id;
-        let asked = RequestedPhase::Prepare;
-        all.push(harness.apply(TransactionCommand::Ask { id, asked, if_version: None }));
+        let requested_phase = RequestedPhase::Prepare;
+        all.push(harness.apply(TransactionCommand::RequestPhase { id, requested_phase, if_version: None }));
     }
     for transaction in &mut all {
         *transaction = harness.wait(Arc::clone(transaction), WaitUntil::Voted).await;
@@ -334,8 +339,9 @@ async fn decisions_do_not_wait_until_a_breaker_closes() {
     bank.fault(Fault::Fails);
     for transaction in &mut all {
         let id = transaction.id;
-        let asked = RequestedPhase::Commit;
-        *transaction = harness.apply(TransactionCommand::Ask { id, asked, if_version: None });
+        let requested_phase = RequestedPhase::Commit;
+        *transaction =
+            harness.apply(TransactionCommand::RequestPhase { id, requested_phase, if_version: None });
     }
     let service = harness.control.state.borrow().services.values().next().cloned().unwrap();
     while !matches!(harness.breakers.limit(&service).gate, Gate::BlockedUntil(_)) {
@@ -358,12 +364,16 @@ async fn messages_travel_if_it_commits_and_only_then() {
         let message = harness.hold(permit.id);
         let id = permit.id;
         let messages = vec![message];
-        harness.apply(TransactionCommand::Attach { id, messages, asked: None });
+        harness.apply(TransactionCommand::Attach { id, messages, requested_phase: None });
         assert_eq!(harness.store.hold_end(message), None);
         let asked = if roll_back {
             harness.apply(TransactionCommand::RollBack { id, by: "story".into() })
         } else {
-            harness.apply(TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None })
+            harness.apply(TransactionCommand::RequestPhase {
+                id,
+                requested_phase: RequestedPhase::Commit,
+                if_version: None,
+            })
         };
         harness.wait(asked, WaitUntil::Ended).await;
         assert_eq!(harness.store.hold_end(message), Some(hold_end));
@@ -390,12 +400,18 @@ async fn a_branch_whose_service_was_removed_is_called_as_soon_as_it_registers_ag
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
     let id = harness.begin(&["one"], None, 60).id;
-    let asked =
-        harness.apply(TransactionCommand::Ask { id, asked: RequestedPhase::Prepare, if_version: None });
+    let asked = harness.apply(TransactionCommand::RequestPhase {
+        id,
+        requested_phase: RequestedPhase::Prepare,
+        if_version: None,
+    });
     harness.wait(asked, WaitUntil::Voted).await;
     harness.control.apply(Command::Deregister { service: "one".parse().unwrap(), force: true });
-    let asked =
-        harness.apply(TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None });
+    let asked = harness.apply(TransactionCommand::RequestPhase {
+        id,
+        requested_phase: RequestedPhase::Commit,
+        if_version: None,
+    });
     harness.wait_stuck(id).await;
     harness.control.register("one", &bank.url, HealthCheck::default());
     let ended = tokio::time::timeout(LONG_TIMEOUT / 4, harness.wait(asked, WaitUntil::Ended)).await.unwrap();
@@ -437,7 +453,7 @@ async fn a_message_that_no_transaction_stands_for_is_dropped() {
 #[tokio::test]
 async fn a_message_stays_held_if_its_transaction_is_known_nowhere() {
     let harness = Harness::start(&[]);
-    harness.control.apply(Command::Found { cluster: 7 });
+    harness.control.apply(Command::InitCluster { cluster: 7 });
     let old = harness.clock.now().minus(Duration::from_secs(31));
     // One transaction is another cluster's. The other one was this cluster's, which has lost it.
     let messages = [8, 7].map(|cluster| {

@@ -59,7 +59,7 @@ impl FakeParticipant {
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let shared = Shared::default();
-        let app = Router::new().fallback(answer).with_state(shared.clone());
+        let app = Router::new().fallback(respond).with_state(shared.clone());
         let mut server = JoinSet::new();
         server.spawn(async move { axum::serve(listener, app).await.unwrap() });
         Self { url, shared, _server: server }
@@ -121,7 +121,7 @@ impl FakeParticipant {
     }
 }
 
-async fn answer(
+async fn respond(
     State(shared): State<Shared>,
     uri: Uri,
     headers: HeaderMap,

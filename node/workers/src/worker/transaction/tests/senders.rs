@@ -114,7 +114,7 @@ async fn the_question_to_a_sender_can_be_the_probe_of_its_breaker() {
         });
     };
     let now = harness.clock.now();
-    set(1, Phase::Open { opened_at: now, retry_at: now, asked_until: None });
+    set(1, Phase::Open { opened_at: now, retry_at: now, retry_after_until: None });
     // The cluster grants the probe once the resolver has asked for it.
     let grant = async {
         let begin_before = now.plus(LONG_TIMEOUT);

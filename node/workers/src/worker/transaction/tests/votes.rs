@@ -27,15 +27,18 @@ fn begin(harness: &Harness, asked: RequestedPhase) -> Arc<Transaction> {
         participants: vec![participant],
         timeout_s: 60,
         metadata: None,
-        asked: Some(asked),
+        requested_phase: Some(asked),
         limit: 1_000,
     })))
 }
 
 /// Commits a prepared transaction, which must take less time than others have to vote.
 async fn commit(harness: &Harness, id: TransactionId) {
-    let asked =
-        harness.apply(TransactionCommand::Ask { id, asked: RequestedPhase::Commit, if_version: None });
+    let asked = harness.apply(TransactionCommand::RequestPhase {
+        id,
+        requested_phase: RequestedPhase::Commit,
+        if_version: None,
+    });
     let ended = tokio::time::timeout(LONG_TIMEOUT / 12, harness.wait(asked, WaitUntil::Ended)).await;
     assert_eq!(ended.expect("it ends soon").status(), Status::Committed);
 }
@@ -94,9 +97,9 @@ async fn once_a_breaker_has_closed_votes_begin_slowly_but_decisions_do_not_wait(
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
     let prepared = harness.wait(begin(&harness, RequestedPhase::Prepare), WaitUntil::Voted).await;
-    let reset = BreakerCommand::Order {
+    let reset = BreakerCommand::Override {
         service: "one".parse().unwrap(),
-        order: BreakerOverride { actor: "ops".into(), reason: None, if_epoch: None },
+        request: BreakerOverride { actor: "ops".into(), reason: None, if_epoch: None },
         change: BreakerChange::Reset,
     };
     harness.control.apply(Command::Breaker(reset));
