@@ -1,4 +1,4 @@
-//! Reading JSON bodies: parsed once, mistakes reported by their pointers, embedded values kept as text.
+//! Reading JSON bodies: parsed once, errors reported by their pointers, embedded values kept as text.
 
 mod shape;
 
@@ -223,7 +223,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         Some(read(Reader::new(shape_of(value), &path, self.errors)))
     }
 
-    /// Takes an array of at most `most` items and reads each with `read`.
+    /// Takes an array of at most `max` items and reads each with `read`.
     pub fn array<T>(
         &mut self,
         name: &str,
@@ -279,8 +279,8 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
 
     /// Reports every field that was not taken.
     pub fn finish(self) {
-        let capacity = FieldError::MAX_LISTED.saturating_sub(self.errors.len());
-        for (name, _) in self.fields.iter().take(capacity) {
+        let remaining = FieldError::MAX_LISTED.saturating_sub(self.errors.len());
+        for (name, _) in self.fields.iter().take(remaining) {
             self.errors.push(FieldError::invalid(self.path.pointer_to(name), "is not a known field"));
         }
     }
@@ -303,8 +303,9 @@ fn report_duplicates(fields: &mut Fields<'_>, path: &Path<'_>, errors: &mut Vec<
     let mut at = 1;
     while at < fields.len() {
         let (before, rest) = fields.split_at(at);
-        let doubled = rest.first().is_some_and(|(key, _)| before.iter().any(|(earlier, _)| earlier == key));
-        if doubled {
+        let is_duplicate =
+            rest.first().is_some_and(|(key, _)| before.iter().any(|(earlier, _)| earlier == key));
+        if is_duplicate {
             let (key, _) = fields.remove(at);
             FieldError::invalid(path.pointer_to(&key), "is given more than once").add_to(errors);
         } else {
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_is_reported() {
+    fn every_error_is_reported() {
         let (name, size, errors) =
             read(r#"{"name":7,"size":11,"mode":"x","inner":{"a":"1","b":2},"name":"again","un/known":1}"#);
         assert_eq!((name, size), (None, None));

@@ -26,7 +26,7 @@ const ITEM: &[Column] = &[
 /// How long to wait for the state of a service that took the test message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What scripts read besides: earlier versions printed it.
+/// Extra columns for scripts: earlier versions printed them.
 const SCRIPT_COLUMNS: &[Column] = &[("message", "/message_id"), ("status", "/status")];
 
 #[derive(Deserialize)]
@@ -80,14 +80,14 @@ pub(super) async fn show(
     service: &ServiceName,
     response: &Answer,
 ) -> Result<(), Failure> {
-    let more: &[Column] = if output.is_on_screen() { &[] } else { SCRIPT_COLUMNS };
-    output.item(&response.body, &[more, ITEM].concat())?;
-    let tested: TestResult = response.json()?;
+    let script_columns: &[Column] = if output.is_on_screen() { &[] } else { SCRIPT_COLUMNS };
+    output.item(&response.body, &[script_columns, ITEM].concat())?;
+    let result: TestResult = response.json()?;
     if output.is_table() {
-        let is_paused = tested.status == Status::Delivered && is_paused(client, service).await;
-        output::note(&if is_paused { still_paused_notice(service) } else { tested.summary(service) });
+        let is_paused = result.status == Status::Delivered && is_paused(client, service).await;
+        output::note(&if is_paused { still_paused_notice(service) } else { result.summary(service) });
     }
-    if tested.status == Status::Delivered { Ok(()) } else { Err(Failure::Reported(Exit::Failed)) }
+    if result.status == Status::Delivered { Ok(()) } else { Err(Failure::Reported(Exit::Failed)) }
 }
 
 #[cfg(test)]

@@ -101,7 +101,7 @@ impl LocalBreaker {
         next.map(|at| at.plus(FAILED_PROBE_DELAY))
     }
 
-    /// Gives this node's lease back once it is too late to begin a delivery under it; [`Self::untold`] then reports that. Returns
+    /// Gives this node's lease back once it is too late to begin a delivery under it; [`Self::unreported_outcome`] says so. Returns
     /// when it is or was too late: if that is after `now`, the node still has the lease.
     ///
     /// `None` if there is nothing to give back, or if the target may still be busy with a delivery that this process no longer

@@ -30,6 +30,6 @@ pub trait SharedCache: Send + Sync + 'static {
     /// A finished message, exactly as stored; `None` if the cache does not have it, which says nothing about the message.
     async fn get_finished(&self, id: MessageId) -> Result<Option<Record>, CacheError>;
 
-    /// Keeps a finished message for at most `time`. Does nothing unless [`is_cacheable`] holds for its state.
+    /// Keeps a finished message for at most `ttl`. Does nothing unless [`is_cacheable`] holds for its state.
     async fn put_finished(&self, record: &Record, ttl: Duration) -> Result<(), CacheError>;
 }

@@ -112,7 +112,7 @@ pub enum Phase2Result {
     Working,
     /// It does not know the branch, or its answer is unclear, which may mean anything: ask for its status.
     Ambiguous,
-    /// Like [`Prepared::Unknown`].
+    /// Like [`PrepareResult::Unknown`].
     Unknown,
 }
 

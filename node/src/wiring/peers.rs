@@ -56,7 +56,7 @@ impl control_port::Peers for TransportPeers {
 
 #[async_trait]
 impl PeerClocks for TransportPeers {
-    async fn wall_clocks(&self, limit: Duration) -> Vec<ClockSample> {
-        self.0.sample_clocks(limit).await
+    async fn wall_clocks(&self, timeout: Duration) -> Vec<ClockSample> {
+        self.0.sample_clocks(timeout).await
     }
 }

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_noted_is_read_again_or_known_to_be_damaged() {
+    fn the_hold_file_round_trips_and_damage_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let file = HoldFile(dir.path().to_owned());
         assert_eq!(file.read().unwrap(), None);

@@ -1,4 +1,4 @@
-//! Lists messages by running the scans of [`list`](crate::list) on the indexes of PostgreSQL.
+//! Lists messages by running the scans of [`listing`](crate::listing) on the indexes of PostgreSQL.
 
 use std::collections::HashMap;
 use std::time::Instant;

@@ -23,7 +23,7 @@ use super::queue_name::QueueKind;
 use super::queue_probe::is_probe;
 use super::topology::Topology;
 
-/// How often to return messages that the dispatcher does not want.
+/// How often to park messages that the dispatcher does not want.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum acknowledgements taken in one step.
 const MAX_ACK_BATCH: usize = 500;
@@ -43,7 +43,7 @@ struct ActiveConsumer {
 /// The result of changing a consumer to match the dispatcher's demand.
 struct ConsumerChange {
     target: ServiceName,
-    /// The number and prefetch of the new consumer; `None` if the old one only ends.
+    /// The id and prefetch of the new consumer; `None` if the old one only ends.
     desired: Option<(u64, u16)>,
     result: Result<Option<StartedConsumer>, Error>,
 }
@@ -138,7 +138,7 @@ impl Consumers {
             let desired = desired.map(|prefetch| (session.channels.next_id(), prefetch));
             let connection = Arc::clone(&session.connection);
             let topology = Arc::clone(&session.topology);
-            let common = session.channels.shared_channel();
+            let shared_channel = session.channels.shared_channel();
             let queue = self.shared.options.prefix.queue_name(QueueKind::Work, &target);
             session.changing.insert(target.clone());
             let change = async move {
@@ -149,7 +149,9 @@ impl Consumers {
                         old.run().await?;
                     }
                     match desired {
-                        Some(desired) => consume(&connection, common, &queue, desired).await.map(Some),
+                        Some(desired) => {
+                            consume(&connection, shared_channel, &queue, desired).await.map(Some)
+                        }
                         None => Ok(None),
                     }
                 };
@@ -243,7 +245,7 @@ impl Consumers {
         shared.signals.notify_due(target);
     }
 
-    /// Returns unwanted messages, and acknowledges those whose claims have expired.
+    /// Parks unwanted messages, and acknowledges those whose claims have expired.
     fn clean_up(&self, session: &mut ConsumerSession) {
         let shared = &self.shared;
         for tag in shared.buffers.remove_expired(shared.ports.clock.now()) {

@@ -148,6 +148,6 @@ pub(super) fn format_load(nodes: usize, clients: usize, rate: Option<f64>, secon
 }
 
 /// Formats quantiles for a table, in milliseconds.
-pub(super) fn format_quantiles(found: &Quantiles) -> String {
-    format!("{:.2} / {:.2} / {:.2} / {:.2} ms", found.p50_ms, found.p95_ms, found.p99_ms, found.max_ms)
+pub(super) fn format_quantiles(times: &Quantiles) -> String {
+    format!("{:.2} / {:.2} / {:.2} / {:.2} ms", times.p50_ms, times.p95_ms, times.p99_ms, times.max_ms)
 }

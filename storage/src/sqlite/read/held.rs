@@ -12,7 +12,7 @@ use crate::sqlite::column;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::held;
 
-/// Ids begin with the time.
+/// An id begins with its creation time, so a range of ids selects by age.
 static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
     format!("SELECT {} FROM held h WHERE h.id > ?1 AND h.id < ?2 ORDER BY h.id LIMIT +?3", held::select_all())
 });

@@ -13,7 +13,7 @@ pub struct Row {
     pub unit: &'static str,
     /// The median of each program, in their order.
     pub values: Vec<Option<f64>>,
-    /// The values of all rounds of each program, the least first.
+    /// The values of all rounds of each program, in ascending order.
     pub rounds: Vec<Vec<f64>>,
 }
 
@@ -31,7 +31,7 @@ impl Row {
         let digits = usize::from(median.abs() < 100.0);
         let unit = self.unit;
         match rounds {
-            [least, .., most] => format!("{median:.digits$} {unit} ({least:.digits$} to {most:.digits$})"),
+            [min, .., max] => format!("{median:.digits$} {unit} ({min:.digits$} to {max:.digits$})"),
             _ => format!("{median:.digits$} {unit}"),
         }
     }
@@ -55,7 +55,7 @@ pub struct CompareReport {
 }
 
 impl CompareReport {
-    /// The heads of the table's columns.
+    /// The column headers.
     #[must_use]
     pub fn headers(&self) -> Vec<String> {
         std::iter::once("figure".to_owned()).chain(self.programs.iter().cloned()).collect()
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_middle_one_counts() {
+    fn each_value_is_the_median_of_its_rounds() {
         let line = Row::new(String::new(), "/s", vec![vec![3.0, 1.0, 200.0], vec![4.0, 1.0], Vec::new()]);
         assert_eq!(line.values, [Some(3.0), Some(2.5), None]);
     }
