@@ -50,7 +50,7 @@ pub struct TransactionsReport {
     /// Number of concurrent clients.
     pub clients: usize,
     /// Participants of each transaction.
-    pub branch_count: usize,
+    pub branches: usize,
     /// The requested rate a second; as fast as possible if absent.
     pub rate: Option<f64>,
     /// Duration of the measurement, in seconds.
@@ -89,7 +89,7 @@ impl TransactionsReport {
     pub fn lines(&self) -> Vec<(String, String)> {
         let mut lines = Vec::new();
         let mut line = |name: &str, value: String| lines.push((name.to_owned(), value));
-        line("subject", format!("{} of {} branches", self.subject, self.branch_count));
+        line("subject", format!("{} of {} branches", self.subject, self.branches));
         line("load", format_load(self.nodes, self.clients, self.rate, self.seconds));
         line("committed/s", format!("{:.0}", self.committed_per_s));
         line("call p50/p95/p99/max", format_quantiles(&self.call));
@@ -156,7 +156,7 @@ pub async fn run(
         subject: "transactions",
         nodes: harness.nodes(),
         clients: options.clients,
-        branch_count: harness.targets.len(),
+        branches: harness.targets.len(),
         rate: options.rate,
         seconds,
         committed_per_s: outcome.units as f64 / seconds,
@@ -197,7 +197,7 @@ fn clients(
         connection,
         path: path.clone(),
         body: body.clone(),
-        branch_count: Arc::clone(harness.branches()),
+        ledger: Arc::clone(harness.branches()),
         overhead: Arc::clone(overhead),
     };
     Ok(harness.connections(options.clients)?.into_iter().map(client).collect())
@@ -207,7 +207,7 @@ struct Client {
     connection: Connection,
     path: Uri,
     body: Bytes,
-    branch_count: Arc<BranchLedger>,
+    ledger: Arc<BranchLedger>,
     overhead: Arc<Mutex<Latencies>>,
 }
 
@@ -224,7 +224,7 @@ impl LoadClient for Client {
         let reply = self.connection.request(Method::POST, &self.path, None, body, REQUEST_TIMEOUT).await?;
         let took = began.elapsed();
         let decided = parse_decision(&reply)?;
-        let slowest = self.branch_count.record_outcome(decided.id.as_u128(), decided.outcome);
+        let slowest = self.ledger.record_outcome(decided.id.as_u128(), decided.outcome);
         let overhead = took.saturating_sub(slowest);
         self.overhead.lock().record(overhead);
         Ok(1)

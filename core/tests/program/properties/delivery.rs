@@ -113,12 +113,15 @@ fn faults_of_the_hub_are_never_counted() {
 /// Every legal transition, as `messages.md` describes it: the old state, the transition, whether an attempt was counted before,
 /// and the new state.
 const TRANSITIONS: &str = "
-    held Unhold * pending          held Cancel * cancelled          held Expire * expired
-    pending Claim * delivering     pending Bury * dead_letter       pending Cancel * cancelled
-    pending Expire * expired       retrying Claim * delivering      retrying Bury * dead_letter
-    retrying Cancel * cancelled    retrying Expire * expired        delivering Release no pending
-    delivering Release yes retrying delivering Deliver * delivered  delivering Retry * retrying
-    delivering Bury * dead_letter  delivering Expire * expired      dead_letter Replay * pending
+    held Unhold * pending                   held Cancel * cancelled
+    held Expire * expired                   pending Claim * delivering
+    pending DeadLetter * dead_letter        pending Cancel * cancelled
+    pending Expire * expired                retrying Claim * delivering
+    retrying DeadLetter * dead_letter       retrying Cancel * cancelled
+    retrying Expire * expired               delivering Release no pending
+    delivering Release yes retrying         delivering Deliver * delivered
+    delivering Retry * retrying             delivering DeadLetter * dead_letter
+    delivering Expire * expired             dead_letter Replay * pending
     dead_letter Discard * discarded";
 
 fn legal(from: Status, transition: Transition, attempted: bool, moves: &str) -> Option<String> {
