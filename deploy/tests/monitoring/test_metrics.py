@@ -43,7 +43,11 @@ def test_every_metric_is_documented_as_nodes_print_it(embedded: Scene, productio
     found = printed([*embedded.nodes, *production.nodes])
     assert found == {name: DOCUMENTED.get(name) for name in found}
     # The rest appears with an event that did not happen here; then it is in the source.
-    source = "".join(path.read_text() for path in ROOT.glob("*/src/**/*.rs"))
+    source = "".join(
+        path.read_text()
+        for crate in ("*", "node/*", "support/*")
+        for path in ROOT.glob(f"{crate}/src/**/*.rs")
+    )
     for name in DOCUMENTED.keys() - found.keys():
         short = re.sub(r"^hub_(raft|rabbitmq)_", "", name)
         assert f'"{name}"' in source or f'"{short}"' in source, f"no program prints {name}"
