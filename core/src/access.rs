@@ -16,10 +16,16 @@ pub enum Scope {
     MessagesTrack,
     /// Send as anyone, read and change every message.
     MessagesAdmin,
+    /// Receive and acknowledge the messages of the caller's own service.
+    MessagesReceive,
     /// Register and change the caller's own service.
     ServicesRegister,
     /// Read the registry.
     ServicesRead,
+    /// Create and delete topics.
+    TopicsManage,
+    /// Subscribe the caller's own service to topics.
+    TopicsSubscribe,
     /// Begin and join transactions.
     Transactions,
     /// Operate circuit breakers.
@@ -35,13 +41,16 @@ pub struct UnknownScope;
 
 impl Scope {
     /// All scopes.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 12] = [
         Self::MessagesSend,
         Self::MessagesRead,
         Self::MessagesTrack,
         Self::MessagesAdmin,
+        Self::MessagesReceive,
         Self::ServicesRegister,
         Self::ServicesRead,
+        Self::TopicsManage,
+        Self::TopicsSubscribe,
         Self::Transactions,
         Self::BreakersAdmin,
         Self::ClusterAdmin,
@@ -55,8 +64,11 @@ impl Scope {
             Self::MessagesRead => "messages:read",
             Self::MessagesTrack => "messages:track",
             Self::MessagesAdmin => "messages:admin",
+            Self::MessagesReceive => "messages:receive",
             Self::ServicesRegister => "services:register",
             Self::ServicesRead => "services:read",
+            Self::TopicsManage => "topics:manage",
+            Self::TopicsSubscribe => "topics:subscribe",
             Self::Transactions => "transactions",
             Self::BreakersAdmin => "breakers:admin",
             Self::ClusterAdmin => "cluster:admin",
@@ -103,6 +115,13 @@ impl Principal {
     pub fn may_send_as(&self, service: &ServiceName) -> bool {
         self.has_scope(Scope::MessagesAdmin)
             || (self.has_scope(Scope::MessagesSend) && self.is_service(service))
+    }
+
+    /// Whether the caller may receive and acknowledge the messages of `service`.
+    #[must_use]
+    pub fn may_consume(&self, service: &ServiceName) -> bool {
+        self.has_scope(Scope::MessagesAdmin)
+            || (self.has_scope(Scope::MessagesReceive) && self.is_service(service))
     }
 
     /// Whether the caller may register and change `service`.

@@ -22,6 +22,7 @@ pub mod port;
 pub mod registry;
 pub mod reloadable;
 pub mod time;
+pub mod topic;
 pub mod trace;
 pub mod transaction;
 

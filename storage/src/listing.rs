@@ -1,11 +1,13 @@
 //! Keyset pagination, used by every store. A page scans one index from the cursor and reads a limited number of rows. If few
 //! rows match the filter, a page may therefore be short or empty and still have a cursor to continue from.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, Filter, MAX_PAGE_BYTES, Status};
+use hub_core::message::{Page, Record};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
@@ -162,5 +164,46 @@ impl PageCandidates {
         page.truncate(fit);
         let next = if full { page.last().copied() } else { self.frontier };
         (page, next.map(Cursor))
+    }
+}
+
+/// An open message of an ordering key.
+pub(crate) struct KeyEntry {
+    pub(crate) id: MessageId,
+    pub(crate) place: i64,
+    pub(crate) bytes: u64,
+}
+
+/// The messages of an ordering key that go on a page.
+pub(crate) struct KeyPage {
+    entries: Vec<KeyEntry>,
+    next: Option<Cursor>,
+}
+
+impl KeyPage {
+    /// Selects the entries that fit. `entries` are sorted by place, and are one more than `limit` if more follow.
+    pub(crate) fn new(mut entries: Vec<KeyEntry>, limit: u32) -> Self {
+        let mut total = 0;
+        let fit = entries.iter().take(limit as usize).take_while(|entry| {
+            total += entry.bytes;
+            total <= MAX_PAGE_BYTES as u64
+        });
+        let fit = fit.count().max(1);
+        let has_more = fit < entries.len();
+        entries.truncate(fit);
+        let next = entries.last().filter(|_| has_more).map(|last| Cursor::at_place(last.place));
+        Self { entries, next }
+    }
+
+    pub(crate) fn ids(&self) -> Vec<MessageId> {
+        self.entries.iter().map(|entry| entry.id).collect()
+    }
+
+    /// The page, from the records of [`Self::ids`] in any order.
+    pub(crate) fn with_records(self, records: Vec<Record>) -> Page {
+        let mut by_id: HashMap<_, _> =
+            records.into_iter().map(|record| (record.message.id, record)).collect();
+        let items = self.entries.iter().filter_map(|entry| by_id.remove(&entry.id)).collect();
+        Page { items, next: self.next }
     }
 }

@@ -13,6 +13,7 @@ use crate::id::{InstanceId, NodeId, ServiceName};
 use crate::job::Jobs;
 use crate::registry::{Pause, Service};
 use crate::time::Timestamp;
+use crate::topic::Subscription;
 use crate::transaction::{TransactionId, Transactions};
 
 /// Members, services, breakers, transactions and jobs at one log index.
@@ -30,6 +31,9 @@ pub struct State {
     pub members: OrdMap<NodeId, Member>,
     /// The registry.
     pub services: OrdMap<ServiceName, Arc<Service>>,
+    /// The subscriptions of each topic that has any, by subscriber.
+    #[serde(default)]
+    pub subscriptions: OrdMap<ServiceName, OrdMap<ServiceName, Arc<Subscription>>>,
     /// Breakers that have ever changed; the others are closed.
     pub breakers: OrdMap<ServiceName, Arc<Record>>,
     /// The settings of breakers without their own.

@@ -1,6 +1,7 @@
 //! Whether a target may be called now. Nothing else decides this.
 
 use crate::control::RestoreHold;
+use crate::registry::DeliveryMode;
 use crate::registry::Service;
 use crate::time::Timestamp;
 
@@ -15,6 +16,8 @@ pub enum Admission {
     NoTarget,
     /// An operator paused its deliveries.
     Paused,
+    /// Nothing is pushed to it: its consumers pull, or it is a topic.
+    NotPushed,
     /// No instance may receive deliveries.
     NoInstance,
     /// The target asked callers to wait until then.
@@ -35,6 +38,9 @@ pub fn may_call(
     let Some(service) = service else { return Admission::NoTarget };
     if service.paused {
         return Admission::Paused;
+    }
+    if service.delivery.mode != DeliveryMode::Push {
+        return Admission::NotPushed;
     }
     if service.deliverable().next().is_none() {
         return Admission::NoInstance;

@@ -14,9 +14,9 @@ use crate::time::Timestamp;
 pub struct Claim {
     /// The message.
     pub message: MessageId,
-    /// The node that may attempt it.
+    /// The node that may attempt it, or [`NodeId::CONSUMER`].
     pub owner: NodeId,
-    /// The term of the `messages` leader that made the claim (0 if the store has no terms).
+    /// The term of the `messages` leader that made the claim; 0 for a consumer, and if the store has no terms.
     pub term: u64,
     /// Number of this attempt, from 1.
     pub attempt: u32,
@@ -42,6 +42,11 @@ pub enum SettleOutcome {
     Expired,
     /// The claim is returned unused: due at once, no attempt row.
     Released,
+    /// The attempt goes on as a consumer's lease: the claim passes to [`NodeId::CONSUMER`], with term 0. No attempt row.
+    Extend {
+        /// When the lease ends.
+        until: Timestamp,
+    },
 }
 
 /// The end of one attempt. It takes effect only under the same claim.
@@ -55,4 +60,23 @@ pub struct Settlement {
     pub attempt: Option<Attempt>,
     /// Readable text; also the message's `error_message`.
     pub error: Option<Arc<str>>,
+    /// Whether somebody waits for it: a caller, or the next message of an ordering key. It is then written without delay.
+    pub urgent: bool,
+}
+
+impl Settlement {
+    /// A settlement that records no attempt.
+    #[must_use]
+    pub const fn without_attempt(claim: Claim, outcome: SettleOutcome) -> Self {
+        Self { claim, outcome, attempt: None, error: None, urgent: false }
+    }
+
+    /// Whether the target may have got the message, although no response says so.
+    #[must_use]
+    pub const fn is_unanswered(&self) -> bool {
+        match &self.attempt {
+            Some(attempt) => attempt.outcome.is_unanswered(),
+            None => matches!(self.outcome, SettleOutcome::RetryAt { .. }),
+        }
+    }
 }

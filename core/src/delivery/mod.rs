@@ -2,13 +2,15 @@
 
 mod admission;
 mod attempt;
+mod lease;
 mod outcome;
 mod retry;
 
 pub use admission::{Admission, may_call};
 pub use attempt::{Claim, SettleOutcome, Settlement};
+pub use lease::{Ack, ConsumerLease, LEASE_EXPIRED_ERROR, LeaseRefusal, MAX_LEASE, Nack};
 pub use outcome::{
-    AttemptOutcome, AttemptResult, CertificateFault, DeadReason, Evidence, Outcome, Recurrence,
+    AttemptOutcome, AttemptResult, CertificateFault, DeadReason, Deferral, Evidence, Outcome, Recurrence,
     TargetResponse, TransportError, UnknownReason, status_error_message,
 };
 pub use retry::RetryPolicy;

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::MAX_LEASE;
 use super::RetryPolicy;
+use crate::control::Formats;
 use crate::time::Timestamp;
 
 /// How an attempt ended, for its row.
@@ -225,11 +227,14 @@ pub enum DeadReason {
     TooOld,
     /// Older than `max_age`, and its target is not registered.
     NoTarget,
+    /// A copy of a publication found its subscriber's backlog full.
+    BacklogFull,
 }
 
 impl DeadReason {
     /// All reasons.
-    pub const ALL: [Self; 5] = [Self::Gone, Self::Rejected, Self::Exhausted, Self::TooOld, Self::NoTarget];
+    pub const ALL: [Self; 6] =
+        [Self::Gone, Self::Rejected, Self::Exhausted, Self::TooOld, Self::NoTarget, Self::BacklogFull];
 
     /// The name used in interfaces and in SQL.
     #[must_use]
@@ -240,6 +245,7 @@ impl DeadReason {
             Self::Exhausted => "exhausted",
             Self::TooOld => "too_old",
             Self::NoTarget => "no_target",
+            Self::BacklogFull => "backlog_full",
         }
     }
 }
@@ -268,6 +274,11 @@ pub enum Outcome {
         at: Timestamp,
         /// Whether the attempt counts.
         counted: bool,
+    },
+    /// The target works on it, and will ack or nack it.
+    Deferred {
+        /// When its lease ends.
+        until: Timestamp,
     },
     /// Give up.
     DeadLetter(DeadReason),
@@ -311,25 +322,27 @@ impl AttemptResult {
         Self::from_class(class, describe(response), policy, (retries_done, max_retries), now, random_below)
     }
 
-    /// Reads a 202 with the header `Hub-Defer`. The target asks for time to finish its work, and will then confirm the message.
-    /// This version takes no such confirmation, so the message is tried again. If it counted as delivered, it would be lost when
-    /// the work fails. The arguments are those of [`Self::from_response`].
+    /// Reads a 202 with the header `Hub-Defer`. If the hub cannot grant the lease, the message is tried again: if it counted as
+    /// delivered, it would be lost when the work fails. The other arguments are those of [`Self::from_response`].
     pub fn from_deferral(
+        deferral: Deferral,
         policy: &RetryPolicy,
         retries_done: u32,
         max_retries: u32,
         now: Timestamp,
         random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
-        let class = ResponseClass::retry(AttemptOutcome::Failed, Evidence::Success, None);
-        Self::from_class(
-            class,
-            Some(DEFERRAL_UNSUPPORTED.into()),
-            policy,
-            (retries_done, max_retries),
-            now,
-            random_below,
-        )
+        let failed = ResponseClass::retry(AttemptOutcome::Failed, Evidence::Success, None);
+        let error = |why: &str| Some(format!("the target answered 202 with `Hub-Defer`, which {why}").into());
+        let (class, error) = match deferral {
+            Deferral::Lease(lease) => {
+                let final_outcome = Some(Outcome::Deferred { until: now.plus(lease) });
+                (ResponseClass { attempt: AttemptOutcome::Delivered, final_outcome, ..failed }, None)
+            }
+            Deferral::Invalid => (failed, error("must be a whole number of seconds from 1 to 43200")),
+            Deferral::NeedsUpgrade => (failed, error(&Formats::V0_3.upgrade_required_message())),
+        };
+        Self::from_class(class, error, policy, (retries_done, max_retries), now, random_below)
     }
 
     /// Takes into account how an ambiguous failure relates to earlier calls.
@@ -376,9 +389,30 @@ impl AttemptResult {
     }
 }
 
-/// The error message of an attempt whose target wants to confirm the message later.
-const DEFERRAL_UNSUPPORTED: &str = "the target answered 202 with `Hub-Defer`, which this version does not support: answer 200 once the \
-                        message is stored or the work is done";
+/// What a target asks for with `Hub-Defer`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deferral {
+    /// A lease of this length.
+    Lease(Duration),
+    /// The value is not valid.
+    Invalid,
+    /// The cluster cannot store leases yet.
+    NeedsUpgrade,
+}
+
+impl Deferral {
+    /// Reads the value of the header, in a cluster that writes these formats.
+    #[must_use]
+    pub fn parse(value: &str, formats: Formats) -> Self {
+        match value.trim().parse() {
+            _ if formats < Formats::V0_3 => Self::NeedsUpgrade,
+            Ok(seconds) if (1..=MAX_LEASE.as_secs()).contains(&seconds) => {
+                Self::Lease(Duration::from_secs(seconds))
+            }
+            _ => Self::Invalid,
+        }
+    }
+}
 
 /// What an answer means, whatever was tried before.
 struct ResponseClass {

@@ -39,6 +39,12 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
+    /// The retries that a message may have: as its sender allows, or else its service, or else the hub.
+    #[must_use]
+    pub fn allowed_retries(&self, of_message: Option<u8>, of_hub: u8) -> u32 {
+        of_message.or(self.max_retries).unwrap_or(of_hub).into()
+    }
+
     /// The widest wait before retry `n` (0 for the first): `min(cap, base * 2^n)`.
     #[must_use]
     pub fn max_backoff(&self, n: u32) -> Duration {

@@ -16,7 +16,7 @@ const ORIGIN_KEY: &str = "resent_from";
 /// The caller that the idempotency keys of these messages belong to.
 const CALLER: &str = "message-hub/jobs";
 
-/// The new message. It keeps priority and retries, but no times. Its key makes the store accept it only once for each job.
+/// The new message. It keeps priority, retries and ordering key, but no times. Its key makes the store accept it only once for each job.
 /// [`Draft::check`] explains `entry`.
 ///
 /// # Errors
@@ -50,6 +50,9 @@ pub fn resend_message(
         transaction_id: None,
         check: None,
         check_after_seconds: None,
+        topic: None,
+        ordering_key: message.ordering_key.as_deref().map(str::to_owned),
+        keep_reply: message.keeps_reply().then_some(true),
     };
     // It was within the limits when it was sent.
     let limits = Limits {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use hub_types::message_input::{CheckInput, MessageInput};
 
+use super::Extras;
 use super::{HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
@@ -17,7 +18,10 @@ use crate::registry::{is_path, is_short_text};
 use crate::time::Timestamp;
 
 /// Fields of later versions: rejected, so that they are not silently ignored.
-const UNSUPPORTED_FIELDS: [&str; 3] = ["ordering_key", "schedule", "topic"];
+const UNSUPPORTED_FIELDS: [&str; 1] = ["schedule"];
+
+/// The longest `ordering_key`, in characters.
+pub const MAX_ORDERING_KEY_CHARS: usize = 128;
 
 /// How many fields are read. A message has fewer than 20, so one with more than this has a full list of errors before the rest.
 const MAX_FIELDS: usize = 3 * FieldError::MAX_LISTED;
@@ -122,13 +126,20 @@ impl Draft {
             transaction_id,
             check,
             check_after_seconds,
+            topic,
+            ordering_key,
+            keep_reply,
         } = self.input;
         let mut validator = Validator { limits, now, errors: self.errors, expired: None };
         let sender = match sender_service {
             None => sender.cloned(),
             given => validator.name("/sender_service", given),
         };
-        let target = validator.name("/target_service", target_service);
+        let target_pointer =
+            if topic.is_some() || validator.has_error("/topic") { "/topic" } else { "/target_service" };
+        let target = validator.target(target_service, topic);
+        let ordering_key =
+            validator.ordering_key(ordering_key, deliver_at.is_some() || delay_seconds.is_some());
         let message_type = validator.message_type(message_type);
         let content = validator.content(content, self.depth);
         let correlation_id = metadata.as_deref().and_then(|text| validator.metadata(text));
@@ -140,7 +151,7 @@ impl Draft {
         let hold = validator.hold(transaction_id, check, check_after_seconds);
         for (pointer, missing) in [
             ("/sender_service", sender.is_none()),
-            ("/target_service", target.is_none()),
+            (target_pointer, target.is_none()),
             ("/message_type", message_type.is_none()),
             ("/content", content.is_none()),
         ] {
@@ -172,6 +183,8 @@ impl Draft {
                     traceparent: None,
                     idempotency: None,
                     hold,
+                    ordering_key,
+                    extras: keep_reply.unwrap_or(false).then(Extras::keeping_reply),
                 };
                 Ok((message, validator.expired))
             }
@@ -203,6 +216,9 @@ fn parse_field(input: &mut MessageInput, name: &str, value: &str) -> Result<(), 
         transaction_id,
         check,
         check_after_seconds,
+        topic,
+        ordering_key,
+        keep_reply,
     } = input;
     let is_null = value == "null";
     let invalid = |detail: &str| FieldError::invalid(json::pointer(name), detail);
@@ -230,6 +246,11 @@ fn parse_field(input: &mut MessageInput, name: &str, value: &str) -> Result<(), 
             *check = serde_json::from_str(value).map_err(|_| invalid("must be an object with a `path`"))?;
         }
         "check_after_seconds" => *check_after_seconds = integer()?,
+        "topic" => *topic = string()?,
+        "ordering_key" => *ordering_key = string()?,
+        "keep_reply" => {
+            *keep_reply = serde_json::from_str(value).map_err(|_| invalid("must be true or false"))?;
+        }
         _ if !UNSUPPORTED_FIELDS.contains(&name) => return Err(invalid("is not a known field")),
         _ if !is_null => return Err(FieldError::unsupported(json::pointer(name))),
         _ => {}
@@ -275,6 +296,25 @@ impl Validator<'_> {
                 None
             }
         }
+    }
+
+    fn target(&mut self, service: Option<String>, topic: Option<String>) -> Option<ServiceName> {
+        if service.is_some() && topic.is_some() {
+            self.reject("/topic", "cannot be combined with target_service: use one or the other");
+            return None;
+        }
+        self.name("/target_service", service).or_else(|| self.name("/topic", topic))
+    }
+
+    fn ordering_key(&mut self, key: Option<String>, is_scheduled: bool) -> Option<Arc<str>> {
+        let key = key?;
+        if !(1..=MAX_ORDERING_KEY_CHARS).contains(&key.chars().count()) || key.chars().any(char::is_control) {
+            self.reject("/ordering_key", "must be 1 to 128 characters, none of them a control character");
+        } else if is_scheduled {
+            let detail = "cannot be combined with deliver_at or delay_seconds: the later messages of the key would wait, too";
+            self.reject("/ordering_key", detail);
+        }
+        Some(key.into())
     }
 
     fn message_type(&mut self, text: Option<String>) -> Option<Arc<str>> {

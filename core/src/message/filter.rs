@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use uuid::Uuid;
+
 use super::{Record, Status};
 use crate::delivery::DeadReason;
 use crate::id::{MessageId, ServiceName};
@@ -35,6 +37,20 @@ pub struct Filter {
 /// Where a page ended: the next one holds ids below this one (keyset paging).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor(pub MessageId);
+
+impl Cursor {
+    /// Where a page of an ordering key ended: the next one holds the messages with a higher place. Clients see it as an id.
+    #[must_use]
+    pub fn at_place(place: i64) -> Self {
+        Self(MessageId(Uuid::from_u64_pair(0, place.cast_unsigned())))
+    }
+
+    /// The place of a cursor from [`Self::at_place`].
+    #[must_use]
+    pub const fn place(self) -> i64 {
+        self.0.0.as_u64_pair().1.cast_signed()
+    }
+}
 
 /// Most bytes of content and metadata on one page; a page has at least one message, however large.
 pub const MAX_PAGE_BYTES: usize = 8 << 20;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::Extras;
 use super::Message;
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
@@ -72,6 +73,10 @@ pub struct NewMessage {
     pub idempotency: Option<IdempotencyKey>,
     /// What it waits for, if it may not be delivered yet: it is then stored as `held`.
     pub hold: Option<HoldKind>,
+    /// Messages with the same target and key are delivered one at a time, in order.
+    pub ordering_key: Option<Arc<str>>,
+    /// What it carries for features above the stores.
+    pub extras: Option<Arc<Extras>>,
 }
 
 impl NewMessage {
@@ -87,6 +92,12 @@ impl NewMessage {
     pub fn may_start(&self, now: Timestamp) -> bool {
         let is_over = self.expires_at.is_some_and(|end| end <= now) || self.too_old_at <= now;
         self.hold.is_none() && !is_over && self.due_at() <= now.max(self.created_at)
+    }
+
+    /// Whether it has a field that only the formats of version 0.3 can store.
+    #[must_use]
+    pub const fn needs_v0_3(&self) -> bool {
+        self.ordering_key.is_some() || self.extras.is_some()
     }
 
     /// The transaction that decides about it.
@@ -119,6 +130,8 @@ impl NewMessage {
             traceparent,
             idempotency: _,
             hold: _,
+            ordering_key,
+            extras,
         } = self;
         Message {
             id: *id,
@@ -132,6 +145,8 @@ impl NewMessage {
             expires_at: *expires_at,
             max_retries: *max_retries,
             traceparent: traceparent.clone(),
+            ordering_key: ordering_key.clone(),
+            extras: extras.clone(),
         }
     }
 
@@ -145,9 +160,10 @@ impl NewMessage {
     /// Approximate size in the log, in bytes.
     #[must_use]
     pub fn size_hint(&self) -> usize {
-        let [metadata, trace] =
-            [&self.metadata, &self.traceparent].map(|text| text.as_deref().map_or(0, str::len));
-        104 + self.content.len() + metadata + trace
+        let [metadata, trace, key] = [&self.metadata, &self.traceparent, &self.ordering_key]
+            .map(|text| text.as_deref().map_or(0, str::len));
+        let extras = self.extras.as_ref().map_or(0, |_| 128);
+        104 + self.content.len() + metadata + trace + key + extras
     }
 }
 

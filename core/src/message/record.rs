@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hub_types::message::AttemptView;
 use serde::{Deserialize, Serialize};
 
+use super::Extras;
 use super::{Priority, Status};
 use crate::delivery::AttemptOutcome;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
@@ -35,6 +36,27 @@ pub struct Message {
     pub max_retries: Option<u8>,
     /// The trace that it belongs to: a [trace context](crate::trace).
     pub traceparent: Option<Arc<str>>,
+    /// Messages with the same target and key are delivered one at a time, in order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordering_key: Option<Arc<str>>,
+    /// What it carries for features above the stores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extras: Option<Arc<Extras>>,
+}
+
+impl Message {
+    /// Whether the target's response is kept whole.
+    #[must_use]
+    pub fn keeps_reply(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.keep_reply)
+    }
+
+    /// The topic and the publication, if this is a subscriber's copy.
+    #[must_use]
+    pub fn publication(&self) -> Option<(&ServiceName, MessageId)> {
+        let extras = self.extras.as_deref()?;
+        extras.topic.as_ref().zip(extras.publication_id)
+    }
 }
 
 /// A message with its history so far.
@@ -54,7 +76,7 @@ pub struct Record {
     pub dead_reason: Option<Arc<str>>,
     /// The time that the sender scheduled it for, if any.
     pub deliver_at: Option<Timestamp>,
-    /// When the next attempt is due, while open and unclaimed.
+    /// When the next attempt is due, while it is open, unclaimed and not [behind](Self::is_behind) another message.
     pub retry_at: Option<Timestamp>,
     /// Who is making an attempt now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -64,6 +86,12 @@ pub struct Record {
 }
 
 impl Record {
+    /// Whether it waits until an earlier message with its ordering key has ended.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.message.ordering_key.is_some() && self.status == Status::Pending && self.retry_at.is_none()
+    }
+
     /// Whether the message is held, or may have ended while it was held. Its target must not learn what it says.
     #[must_use]
     pub const fn may_be_unreleased(&self) -> bool {
@@ -83,10 +111,10 @@ impl Record {
     }
 }
 
-/// The node that is making an attempt.
+/// Who is making an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimHolder {
-    /// The node.
+    /// The node, or [`NodeId::CONSUMER`].
     pub node: NodeId,
     /// After this the message is due again, even if the node has not reported.
     pub until: Timestamp,
@@ -97,7 +125,7 @@ pub struct ClaimHolder {
 pub struct Attempt {
     /// 1 for the first attempt ever; counting continues across replays.
     pub number: u32,
-    /// The node that made it.
+    /// The node that made it, or [`NodeId::CONSUMER`].
     pub node: NodeId,
     /// The instance it went to, if one was chosen.
     pub instance: Option<InstanceId>,
@@ -111,7 +139,7 @@ pub struct Attempt {
     pub http_status: Option<u16>,
     /// The class of transport error, if it did not; [`Self::RETRY_AFTER`] if the next attempt waits because the target asked.
     pub error_class: Option<Arc<str>>,
-    /// First KiB of the response body.
+    /// First KiB of the response body, or all of a reply.
     pub response: Option<Arc<str>>,
 }
 
@@ -134,4 +162,7 @@ impl From<&Attempt> for AttemptView {
 impl Attempt {
     /// The error class of an answer with a `Retry-After` that the next attempt keeps to.
     pub const RETRY_AFTER: &str = "retry_after";
+
+    /// The error class of a response that was to be kept as a reply, but is too long, incomplete or not text.
+    pub const REPLY_CUT: &str = "reply_cut";
 }

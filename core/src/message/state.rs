@@ -39,6 +39,8 @@ pub enum Transition {
     Release,
     /// The attempt succeeded.
     Deliver,
+    /// A consumer acknowledges it, whoever holds it now.
+    Ack,
     /// The attempt failed and another is due later.
     Retry,
     /// Given up: refused by the target, out of retries, too old, or its target is gone.
@@ -96,6 +98,7 @@ impl Status {
                 }
             }
             (Self::Delivering, T::Deliver) => Self::Delivered,
+            (Self::Pending | Self::Retrying | Self::Delivering, T::Ack) if attempted => Self::Delivered,
             (Self::Delivering, T::Retry) => Self::Retrying,
             (Self::Delivering | Self::Pending | Self::Retrying, T::DeadLetter) => Self::DeadLetter,
             (Self::Held | Self::Pending | Self::Retrying, T::Cancel) => Self::Cancelled,

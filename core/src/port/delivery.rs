@@ -21,7 +21,7 @@ pub struct Claimed {
     pub message: Message,
     /// Counted retries so far.
     pub retry_count: u32,
-    /// Why its previous attempt failed; `None` if none has.
+    /// Why its previous attempt failed; `None` if none has. A consumer's lease need not have it.
     pub last_error: Option<Arc<str>>,
 }
 

@@ -160,13 +160,19 @@ impl Default for BacklogLimits {
     }
 }
 
-/// Whether a batch is accepted only as a whole.
+/// The error message of a dead letter `backlog_full`.
+pub const BACKLOG_FULL_ERROR: &str = "the backlog of its target was full";
+
+/// How the messages of a batch are accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcceptMode {
     /// Each message on its own.
     Each,
     /// All or none: in one entry.
     Atomic,
+    /// Each message on its own, and none is refused for a full backlog: it is stored as the dead letter `backlog_full`, and its
+    /// [`Accepted::status`] says so. Not for held messages. Needs the formats of version 0.3.
+    DeadLetterIfFull,
 }
 
 /// How fresh a read must be.

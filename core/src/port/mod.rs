@@ -6,6 +6,8 @@ mod breaker;
 mod breaker_projection;
 mod clock;
 mod cluster;
+mod consumer_queue;
+mod consumers;
 mod delivery;
 mod health;
 mod message_replicas;
@@ -26,6 +28,8 @@ pub use cluster::{
     Check, CheckStatus, ClusterControl, ClusterError, ClusterStatus, Group, GroupStatus, NodeStatus,
     QuorumCheck, Readiness, Role, Trouble,
 };
+pub use consumer_queue::{AckOutcome, ConsumerQueue, StoreListener, Take};
+pub use consumers::{Consumers, MessageWatcher, Receive};
 pub use delivery::{
     Claimed, DeliveryQueue, DeliverySlots, DirectAttempt, DirectDelivery, FreeSlots, QueueSignal,
 };
@@ -35,9 +39,9 @@ pub use health::{
 };
 pub use message_replicas::{MessageReplicas, NoReplicas};
 pub use message_store::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogBound, BacklogLimits, CancelOutcome, Consistency,
-    DeadLetterLimits, DeadLetterOutcome, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError,
-    SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, Backlog, BacklogBound, BacklogLimits,
+    CancelOutcome, Consistency, DeadLetterLimits, DeadLetterOutcome, MessageStore, RetentionCutoff,
+    RetryScope, Scheduled, StoreError, SweepReport,
 };
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};
 pub use shared_cache::{CacheError, SharedCache, is_cacheable};

@@ -36,9 +36,37 @@ impl KeyFormat {
     }
 }
 
-/// How messages are pushed.
+/// How a service gets its messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DeliveryMode {
+    /// The hub calls one of its instances.
+    #[default]
+    Push,
+    /// Its consumers ask the hub for them.
+    Pull,
+    /// It is a topic: the hub copies each message for its subscribers.
+    Topic,
+}
+
+impl DeliveryMode {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Push => "push",
+            Self::Pull => "pull",
+            Self::Topic => "topic",
+        }
+    }
+}
+
+/// How messages are delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliverySettings {
+    /// Push, pull or topic.
+    #[serde(default)]
+    pub mode: DeliveryMode,
     /// Appended to the instance's URL; default `/messages`.
     pub path: Arc<str>,
     /// Time limit for an attempt, 100 ms to 300 s; default 10 s.
@@ -70,6 +98,7 @@ impl DeliverySettings {
 impl Default for DeliverySettings {
     fn default() -> Self {
         Self {
+            mode: DeliveryMode::Push,
             path: "/messages".into(),
             timeout_ms: 10_000,
             max_concurrency: AdaptiveConcurrency::MAX_LIMIT,
@@ -107,7 +136,7 @@ pub struct Service {
     pub version: Option<Arc<str>>,
     /// Its running copies.
     pub instances: OrdMap<InstanceId, Instance>,
-    /// How messages are pushed.
+    /// How messages are delivered.
     pub delivery: DeliverySettings,
     /// How failed deliveries are retried.
     pub retry: RetryPolicy,
@@ -182,6 +211,12 @@ impl Service {
         let mut check = self.health_check.clone();
         check.headers.get_or_insert_with(|| self.delivery.headers.clone());
         check
+    }
+
+    /// Whether it is a topic.
+    #[must_use]
+    pub fn is_topic(&self) -> bool {
+        self.delivery.mode == DeliveryMode::Topic
     }
 
     /// Whether it accepts this message type.

@@ -14,6 +14,11 @@ use crate::hash::StableHash;
 #[serde(transparent)]
 pub struct NodeId(pub u64);
 
+impl NodeId {
+    /// The owner of a consumer's lease. No node has this id.
+    pub const CONSUMER: Self = Self(0);
+}
+
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)

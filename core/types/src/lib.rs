@@ -3,6 +3,7 @@
 //! The Rust client compiles this crate, so it holds no state machine and depends on little.
 
 pub mod backoff;
+pub mod consumer;
 pub mod error;
 pub mod hash;
 pub mod id;

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::id::MessageId;
@@ -43,6 +43,22 @@ pub struct MessageView<'a> {
     pub contents_hidden: bool,
     /// Messages with higher priority go first.
     pub priority: u8,
+    /// Messages with the same target and key are delivered one at a time, in order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub ordering_key: Option<Cow<'a, str>>,
+    /// The topic, if this is a subscriber's copy of a publication.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub topic: Option<Cow<'a, str>>,
+    /// The publication that this is a copy of.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
+    pub publication_id: Option<MessageId>,
+    /// True if the hub keeps the target's response as `reply`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub keep_reply: bool,
     /// Its current state.
     #[cfg_attr(feature = "openapi", schema(value_type = String, example = "delivered"))]
     pub status: MessageStatus,
@@ -92,6 +108,13 @@ pub struct MessageView<'a> {
     /// All attempts, oldest first. Left out of lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts: Option<Vec<AttemptView>>,
+    /// The target's response, once it has accepted or rejected a message with `keep_reply`. Left out of lists, and if the
+    /// contents are hidden.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reply: Option<ReplyView>,
+    /// The subscribers' copies, once a publication is fanned out. Left out of lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies: Option<Vec<CopyView>>,
 }
 
 impl MessageView<'_> {
@@ -171,7 +194,7 @@ impl fmt::Display for MessageStatus {
 pub struct AttemptView {
     /// Counted from 1.
     pub number: u32,
-    /// The node that made it.
+    /// The node that made it; 0 for a consumer that has pulled or deferred the message.
     pub node: u64,
     /// The instance it went to.
     #[cfg_attr(feature = "openapi", schema(required = true))]
@@ -187,19 +210,70 @@ pub struct AttemptView {
     /// The HTTP status, if the target answered.
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub http_status: Option<u16>,
-    /// The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it.
+    /// The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it;
+    /// `reply_cut` if the reply was too long, incomplete or not text.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required = true))]
     pub error_class: Option<Arc<str>>,
-    /// First KiB of the answer's body.
+    /// First KiB of the answer's body, or all of a reply.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required = true))]
     pub response: Option<Arc<str>>,
+}
+
+/// A target's response to a message with `keep_reply`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ReplyView {
+    /// The HTTP status. A consumer's ack counts as 200, and its rejection as 422.
+    pub status: u16,
+    /// The body: JSON if it parses, or else a string. Absent if it was longer than 64 KiB, incomplete or not text.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
+    pub body: Option<Box<RawValue>>,
+}
+
+/// Reads a field for which `null` is a value.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(deserializer).map(Some)
+}
+
+/// A subscriber's copy of a publication.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CopyView {
+    /// The subscriber.
+    pub target_service: String,
+    /// The id of the copy.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: MessageId,
+}
+
+/// What became of a message while its sender waited.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct OutcomeView {
+    /// Its id.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: MessageId,
+    /// Its state.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "delivered"))]
+    pub status: MessageStatus,
+    /// When it was accepted.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
+    pub created_at: Timestamp,
+    /// The target's response, if it has accepted or rejected the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reply: Option<ReplyView>,
+    /// Why it was not delivered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error_message: Option<String>,
 }
 
 /// What a message waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WaitingFor {
-    /// `answer` (an attempt is running), `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
+    /// `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`,
+    /// `fan_out`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
     /// `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
     /// For a participant also `transactions_resume`.
     #[cfg_attr(feature = "openapi", schema(value_type = String, example = "circuit_breaker"))]

@@ -28,9 +28,12 @@ pub struct MessageInput {
         schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")
     )]
     pub sender_service: Option<String>,
-    /// Target service.
+    /// Target service. Required, unless there is a `topic`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(required = true, value_type = String, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$"))]
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")
+    )]
     pub target_service: Option<String>,
     /// Type of the message.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,7 +43,7 @@ pub struct MessageInput {
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_json_text")]
     #[cfg_attr(feature = "openapi", schema(required = true, value_type = serde_json::Value))]
     pub content: Option<Arc<str>>,
-    /// At most 64 entries and 16 KiB. The hub understands `correlation_id` and `reply_to`.
+    /// At most 64 entries and 16 KiB. Lists can filter by `correlation_id`, and subscriptions by any entry.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_json_text")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
     pub metadata: Option<Arc<str>>,
@@ -84,6 +87,21 @@ pub struct MessageInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u32>, minimum = 1, maximum = 86_400))]
     pub check_after_seconds: Option<i64>,
+    /// The topic to publish to, instead of a `target_service`. Each subscriber gets a copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")
+    )]
+    pub topic: Option<String>,
+    /// Messages with the same target and key are delivered one at a time, in the order of their acceptance. Not allowed with
+    /// `deliver_at` or `delay_seconds`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 128))]
+    pub ordering_key: Option<String>,
+    /// Keep the target's response, up to 64 KiB of text, as the message's `reply`. Not allowed with a topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_reply: Option<bool>,
 }
 
 /// Where to ask a sender whether to deliver a message that it holds back.

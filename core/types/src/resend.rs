@@ -39,6 +39,11 @@ impl MessageView<'_> {
             contents_hidden,
             priority,
             max_retries,
+            ordering_key,
+            keep_reply,
+            // A copy of a publication is sent again to its subscriber alone.
+            topic: _,
+            publication_id: _,
             // The original's schedule does not apply to the new message.
             deliver_at: _,
             expires_at: _,
@@ -54,6 +59,8 @@ impl MessageView<'_> {
             reason: _,
             dead_at: _,
             attempts: _,
+            reply: _,
+            copies: _,
         } = self;
         let content = (!contents_hidden).then(|| content.get().into());
         let metadata = metadata.as_deref().filter(|_| !contents_hidden);
@@ -77,6 +84,9 @@ impl MessageView<'_> {
             transaction_id: None,
             check: None,
             check_after_seconds: None,
+            topic: None,
+            ordering_key: ordering_key.as_deref().map(str::to_owned),
+            keep_reply: keep_reply.then_some(true),
         })
     }
 }

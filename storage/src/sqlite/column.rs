@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use hub_core::id::MessageId;
+use hub_core::message::Extras;
 use hub_core::message::Priority;
 use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
@@ -63,6 +64,11 @@ fn parse_text<T: FromStr<Err: Display>>(text: &str, name: &str) -> Result<T, DbE
 pub(super) fn priority(row: &SqliteRow, name: &'static str) -> Result<Priority, DbError> {
     let value: u8 = get(row, name)?;
     Priority::new(value).ok_or_else(|| DbError::Corrupt(format!("column {name}: {value}")))
+}
+
+pub(super) fn extras(row: &SqliteRow, name: &'static str) -> Result<Option<Arc<Extras>>, DbError> {
+    let extras = get::<Option<&str>>(row, name)?.map(Extras::from_json).transpose();
+    extras.map_err(|error| DbError::Corrupt(format!("column {name}: {error}")))
 }
 
 pub(super) fn uuid(row: &SqliteRow, name: &'static str) -> Result<Uuid, DbError> {

@@ -24,6 +24,20 @@ const CREATE_RETRY_INDEX: &str = "CREATE INDEX IF NOT EXISTS deliveries_retry ON
 /// Adds the second copy of each key to a table of an earlier version. That version ignores the column if it opens the database
 /// again.
 const ADD_TWIN_COLUMN: &str = "ALTER TABLE idempotency ADD COLUMN twin BLOB";
+/// Adds the columns and the index of version 0.3. They are null for a plain message, and earlier versions ignore them.
+const ADD_V0_3_SCHEMA: &str = "
+    ALTER TABLE messages ADD COLUMN ordering_key TEXT;
+    ALTER TABLE messages ADD COLUMN extras TEXT;
+    ALTER TABLE deliveries ADD COLUMN ordering_key TEXT;
+    ALTER TABLE deliveries ADD COLUMN place INTEGER;
+    ALTER TABLE deliveries ADD COLUMN own_due INTEGER;
+    CREATE INDEX deliveries_key ON deliveries (target, ordering_key, place) WHERE ordering_key IS NOT NULL;";
+
+/// The `user_version` of a database that may hold data of version 0.3, so that earlier versions refuse it instead of dropping
+/// that data. No migration leads to it; the next one must get the number after it.
+const V0_3_VERSION: usize = 5;
+const MARK_V0_3: &str = "PRAGMA user_version = 5";
+
 /// Maximum size for a full check at start, which reads every page and compares every index with its table. Larger files are
 /// checked while the node runs ([`super::Reader`]), so that a start does not take minutes.
 const MAX_FULL_CHECK_BYTES: u64 = 32 << 20;
@@ -114,10 +128,9 @@ async fn schema_version(connection: &mut SqliteConnection) -> Result<usize, DbEr
         return Err(DbError::Corrupt("the file is not a message store of message-hub".to_owned()));
     }
     match usize::try_from(version) {
-        Ok(version) if (1..=MIGRATIONS.len()).contains(&version) => Ok(version),
+        Ok(version) if (1..=V0_3_VERSION).contains(&version) => Ok(version),
         _ => Err(DbError::Corrupt(format!(
-            "its schema is version {version}, this message-hub knows up to {}; upgrade this node",
-            MIGRATIONS.len()
+            "its schema is version {version}, this message-hub knows up to {V0_3_VERSION}; upgrade this node"
         ))),
     }
 }
@@ -140,9 +153,22 @@ async fn migrate(connection: &mut SqliteConnection) -> Result<(), DbError> {
     let twins =
         pragma(connection, "SELECT count(*) FROM pragma_table_info('idempotency') WHERE name = 'twin'");
     if twins.await? == 0 {
-        sqlx::raw_sql(ADD_TWIN_COLUMN).execute(connection).await.map_err(DbError::sql(during))?;
+        sqlx::raw_sql(ADD_TWIN_COLUMN).execute(&mut *connection).await.map_err(DbError::sql(during))?;
+    }
+    if pragma(connection, "SELECT count(*) FROM pragma_table_info('messages') WHERE name = 'extras'").await?
+        == 0
+    {
+        let mut transaction = connection.begin().await.map_err(DbError::sql(during))?;
+        sqlx::raw_sql(ADD_V0_3_SCHEMA).execute(&mut *transaction).await.map_err(DbError::sql(during))?;
+        transaction.commit().await.map_err(DbError::sql(during))?;
     }
     Ok(())
+}
+
+/// Marks the database, in the caller's transaction, as one that earlier versions than 0.3 must not open.
+pub(super) async fn mark_v0_3(connection: &mut SqliteConnection) -> Result<(), DbError> {
+    let marked = sqlx::raw_sql(MARK_V0_3).execute(connection).await;
+    marked.map(drop).map_err(DbError::sql("marking the version of the database"))
 }
 
 /// Whether the database is too large for a full check at start.

@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::OnceLock;
 
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
+use hub_core::port::StoreListener;
 use hub_core::port::{Claimed, DeliverySlots, QueueSignal, Stamper, Submitted};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
@@ -24,6 +26,7 @@ pub struct Feed {
     fair_queue: SharedFairQueue,
     signal_ready: Notify,
     unused_ready: Notify,
+    listener: OnceLock<Arc<dyn StoreListener>>,
 }
 
 /// A message that this process stamped with its own claim. The reservation exists until the entry is applied or certainly
@@ -117,12 +120,18 @@ impl Feed {
             fair_queue,
             signal_ready: Notify::new(),
             unused_ready: Notify::new(),
+            listener: OnceLock::new(),
         })
     }
 
     /// The node that this feed belongs to.
     pub(super) fn node(&self) -> NodeId {
         self.node
+    }
+
+    /// Sets who hears of applied changes, whether this node leads or not.
+    pub(super) fn listen(&self, listener: Arc<dyn StoreListener>) {
+        self.listener.get_or_init(|| listener);
     }
 
     /// The fair queue of the targets, while this node leads.
@@ -132,6 +141,10 @@ impl Feed {
 
     /// Publishes the effects of a batch. Call this once the batch is applied.
     pub(super) fn publish(&self, effects: Effects) {
+        if let Some(listener) = self.listener.get() {
+            effects.due.iter().for_each(|target| listener.on_due(target));
+            listener.on_ended(&effects.ended);
+        }
         let mut free = Vec::new();
         {
             let mut state = self.state.lock();
@@ -250,7 +263,9 @@ impl Feed {
         if !message.may_start(now) || self.state.lock().reserved.contains_key(&message.id) {
             return;
         }
-        let Some(lease) = self.slots.try_reserve(&message.target) else {
+        // Only the state machine knows whether a message is the head of its key.
+        let lease = message.ordering_key.is_none().then(|| self.slots.try_reserve(&message.target));
+        let Some(lease) = lease.flatten() else {
             item.virtual_time = self.fair_queue.assign_virtual_time(message, now);
             return;
         };

@@ -5,6 +5,8 @@ use std::sync::LazyLock;
 
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{ClaimHolder, Message, Record};
+use hub_core::message::{ClaimSummary, Summary};
+use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
@@ -33,6 +35,18 @@ static SELECT_RECORDS: LazyLock<BulkStatement> = LazyLock::new(|| {
     BulkStatement::in_list("reading messages", &head)
 });
 
+/// Selects what [`read_summary`] reads.
+static SELECT_SUMMARIES: LazyLock<BulkStatement> = LazyLock::new(|| {
+    let head = format!(
+        "SELECT {}, coalesce(d.status, m.status) AS status, coalesce(d.attempt, m.attempt) AS attempt, \
+         coalesce(d.retry_count, m.retry_count) AS retry_count, {} \
+         FROM messages m LEFT JOIN deliveries d ON d.id = m.id WHERE m.id",
+        select_list("m", &["id", "target_service", "created_at", "max_retries", "extras"]),
+        select_list("d", &["owner", "claimed_at"])
+    );
+    BulkStatement::in_list("reading the states of messages", &head)
+});
+
 static SELECT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| {
     format!("SELECT {} FROM attempts a WHERE a.id = ? ORDER BY a.number", attempts::select_all())
 });
@@ -55,7 +69,7 @@ fn read_record(row: &SqliteRow) -> Result<Record, DbError> {
         error_message: column::optional_text(row, error_message)?,
         dead_reason: column::optional_text(row, "dead_reason")?,
         deliver_at: column::optional_time(row, "deliver_at")?,
-        retry_at: column::optional_time(row, "d.due")?.filter(|_| owner.is_none()),
+        retry_at: column::optional_time(row, "d.due")?.filter(|due| owner.is_none() && *due < Timestamp::MAX),
         holder: owner.zip(lease_end).map(holder),
         attempts: Vec::new(),
     })
@@ -120,4 +134,28 @@ pub(super) async fn with_attempts(
         attempts.map_err(DbError::sql("reading attempts"))?.iter().map(attempts::read).collect();
     record.attempts = attempts.inspect_err(|error| damaged.report(id, error))?;
     Ok(Some(record))
+}
+
+fn read_summary(row: &SqliteRow) -> Result<Summary, DbError> {
+    let owner = column::get::<Option<i64>>(row, "owner")?.map(|owner| NodeId(owner.cast_unsigned()));
+    let claimed_at = column::optional_time(row, "claimed_at")?;
+    Ok(Summary {
+        target: column::parse(row, "target_service")?,
+        created_at: column::time(row, "created_at")?,
+        status: column::parse(row, "status")?,
+        attempt: column::get(row, "attempt")?,
+        claim: owner.zip(claimed_at).map(|(owner, claimed_at)| ClaimSummary { owner, claimed_at }),
+        retry_count: column::get(row, "retry_count")?,
+        max_retries: column::get(row, "max_retries")?,
+        extras: column::extras(row, "extras")?,
+    })
+}
+
+/// Reads the summaries of those of `ids` that exist, by id.
+pub(super) async fn summaries(
+    connection: &mut SqliteConnection,
+    ids: &[MessageId],
+) -> Result<HashMap<MessageId, Summary>, DbError> {
+    let rows = SELECT_SUMMARIES.fetch(connection, ids, bind_id).await?;
+    rows.iter().map(|row| Ok((column::message_id(row, "id")?, read_summary(row)?))).collect()
 }

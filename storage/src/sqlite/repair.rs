@@ -3,6 +3,7 @@
 //! would differ from those of the others.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::LazyLock;
 
 use futures::TryStreamExt;
@@ -17,6 +18,7 @@ use super::column::{self, blob};
 use super::database;
 use super::error::DbError;
 use super::folder::DatabaseFolder;
+use super::table::deliveries::TargetKey;
 use super::table::deliveries::{self, DeliveryRow};
 use super::table::messages::{self, SIZE, readable_id};
 use super::table::{self, backlog};
@@ -36,7 +38,7 @@ const SELECT_ORIGINAL_ID: &str = "SELECT m.id AS id FROM messages m WHERE m.seq 
 fn select_open_messages(condition: &str) -> String {
     format!(
         "SELECT {}, max(m.attempt, coalesce((SELECT max(a.number) FROM attempts a WHERE a.id = m.id), 0)) AS attempt, \
-         {SIZE} AS bytes FROM messages m \
+         {SIZE} AS bytes, m.ordering_key AS ordering_key FROM messages m \
          WHERE m.status IN ('pending', 'held') AND NOT EXISTS (SELECT 1 FROM held h WHERE h.id = m.id) AND {condition}",
         messages::select_scheduling()
     )
@@ -134,16 +136,35 @@ async fn rebuild_deliveries(
         run(connection, statement).await?;
     }
     let mut rebuilt = Vec::with_capacity(damaged.len());
+    let mut keys = Vec::new();
     for (id, seq) in &damaged {
         let query = sqlx::query(SELECT_WITHOUT_DELIVERY.as_str()).bind(id.as_slice()).bind(*seq);
         let row = query.fetch_optional(&mut *connection).await.map_err(DbError::sql(DURING))?;
         if let Some(row) = row {
-            let delivery = read(&row, clock)?;
+            let mut delivery = read(&row, clock)?;
             rebuilt.push(delivery.id);
+            keys.extend(stay_behind_head(connection, &mut delivery).await?);
             deliveries::upsert(connection, &[delivery]).await?;
         }
     }
+    let mut heads = deliveries::first_of_keys(connection, &keys).await?;
+    heads.retain_mut(DeliveryRow::promote);
+    deliveries::upsert(connection, &heads).await?;
     Ok(rebuilt)
+}
+
+/// Keeps a rebuilt row from getting in front of the head of its key. Returns that key, if the row has one.
+async fn stay_behind_head(
+    connection: &mut SqliteConnection,
+    delivery: &mut DeliveryRow,
+) -> Result<Option<TargetKey>, DbError> {
+    let Some(position) = &mut delivery.position else { return Ok(None) };
+    let key = (delivery.target.clone(), Arc::clone(&position.key));
+    let first = deliveries::first_of_keys(connection, std::slice::from_ref(&key)).await?.pop();
+    if let Some(head) = first.and_then(|first| first.position).filter(|first| first.own_due.is_none()) {
+        position.place = position.place.max(head.place + 1);
+    }
+    Ok(Some(key))
 }
 
 /// Fails if the row of an open message is damaged. Names the message by its sequence number if the id is what is wrong.
@@ -199,7 +220,7 @@ fn read(row: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
     let created_at = column::time(row, "created_at")?;
     let deliver_at = column::optional_time(row, "deliver_at")?;
     let lifetime = column::time(row, "too_old_at")?.since(created_at);
-    Ok(DeliveryRow {
+    let mut delivery = DeliveryRow {
         id: column::message_id(row, "id")?,
         seq: column::get(row, "seq")?,
         target: column::parse(row, "target_service")?,
@@ -215,5 +236,11 @@ fn read(row: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
         lease: None,
         error: Some(REBUILT_ERROR.into()),
         bytes: column::unsigned(row, "bytes")?,
-    })
+        position: None,
+    };
+    // The true place of a released or replayed message is later, but only the damaged row had it.
+    if let Some(key) = column::optional_text(row, "ordering_key")? {
+        delivery.put_behind(key, delivery.seq);
+    }
+    Ok(delivery)
 }

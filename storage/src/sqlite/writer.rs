@@ -7,6 +7,7 @@
 //! entries have been answered.
 
 use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use hub_core::codec::Command as _;
 use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::message::{Message, Summary};
 use hub_core::message::{QueueStats, Record};
 use hub_core::port::{AppliedMark, Checkpoint, Entry};
 use hub_core::time::Timestamp;
@@ -24,6 +26,7 @@ use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
 use super::apply::{self, Effects, MachineState, WorkingSet};
+use super::apply::{Partition, initial_summary};
 use super::column;
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
@@ -213,6 +216,22 @@ impl Writer {
         Ok(all)
     }
 
+    /// Whether a message of the target is due, or its claim has expired. Forces no commit.
+    pub(super) async fn has_due(&self, target: &ServiceName, now: Timestamp) -> Result<bool, DbError> {
+        if self.state.lock().await.machine.backlog.get(target).is_none_or(|counters| counters.depth == 0) {
+            return Ok(false);
+        }
+        let mut state = self.lock_flushed().await?;
+        let State { connection, machine, .. } = &mut *state;
+        // The leader's clock may be ahead of this node's.
+        let now = now.max(machine.clock);
+        if machine.first_due(connection, target).await?.is_some_and(|first| first <= now) {
+            return Ok(true);
+        }
+        drop(state);
+        Ok(self.expired_leases(now).await?.0.contains(target))
+    }
+
     /// The targets of claims that have expired, and when the next other claim expires. Forces no commit.
     pub(super) async fn expired_leases(
         &self,
@@ -260,6 +279,37 @@ impl Writer {
             unwritten => unwritten,
         };
         Ok(ControlFlow::Break(found.map(|record| set.overlay(record))))
+    }
+
+    /// Reads those of the messages that the open transaction has changed. Returns the ids of the others, too.
+    pub(super) async fn uncommitted_messages(
+        &self,
+        ids: &[MessageId],
+    ) -> Result<(HashMap<MessageId, Message>, Vec<MessageId>), DbError> {
+        let mut state = self.state.lock().await;
+        state.check()?;
+        let State { connection, set, damaged, .. } = &mut *state;
+        let Partition { unwritten, written, committed } = set.partition(ids);
+        let mut found = record::messages(connection, &written, damaged).await?;
+        found.extend(unwritten.into_iter().map(|message| (message.id, message.to_message())));
+        Ok((found, committed))
+    }
+
+    /// Like [`Self::uncommitted_messages`], for their summaries.
+    pub(super) async fn uncommitted_summaries(
+        &self,
+        ids: &[MessageId],
+    ) -> Result<(HashMap<MessageId, Summary>, Vec<MessageId>), DbError> {
+        let mut state = self.state.lock().await;
+        state.check()?;
+        let State { connection, set, .. } = &mut *state;
+        let Partition { unwritten, written, committed } = set.partition(ids);
+        let mut found = record::summaries(connection, &written).await?;
+        found.extend(unwritten.into_iter().map(|message| (message.id, initial_summary(message))));
+        for (id, summary) in &mut found {
+            set.overlay_summary(*id, summary);
+        }
+        Ok((found, committed))
     }
 
     /// Returns some free pages of the database file to the file system, unless entries were applied since the last call.

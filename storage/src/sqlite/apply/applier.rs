@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::delivery::LEASE_EXPIRED_ERROR;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::invariant;
 use hub_core::message::{Status, Transition};
@@ -17,6 +18,7 @@ use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::backlog::Counters;
+use crate::sqlite::table::deliveries::TargetKey;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease, UNREPORTED_ERROR};
 use crate::sqlite::table::messages::{MessageState, RowUpdate};
 
@@ -31,7 +33,7 @@ pub(super) fn decrease(counter: &mut u64, by: u64) {
 pub(in crate::sqlite) struct MachineState {
     /// The latest time of any applied entry.
     pub(in crate::sqlite) clock: Timestamp,
-    /// Number of the next message.
+    /// The next number for a message, or for a place in an ordering key.
     pub(in crate::sqlite) next_seq: i64,
     /// Total number of settlements that came too late.
     pub(in crate::sqlite) late_settles: u64,
@@ -39,6 +41,8 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) backlog: BTreeMap<ServiceName, Counters>,
     /// The waiting times of targets that were looked up.
     pub(in crate::sqlite) first_due_bounds: HashMap<ServiceName, FirstDueBound>,
+    /// Whether this process has marked the database as holding data of version 0.3.
+    pub(in crate::sqlite) is_marked_v0_3: bool,
 }
 
 /// One message of the working set.
@@ -76,6 +80,8 @@ pub(super) struct Applier<'a> {
     pub(super) set: &'a mut WorkingSet,
     pub(super) node: NodeId,
     pub(super) effects: Effects,
+    /// The ordering keys that have gained or lost a message in the current entry.
+    pub(super) touched_keys: BTreeSet<TargetKey>,
 }
 
 impl Applier<'_> {
@@ -172,8 +178,11 @@ impl Applier<'_> {
             state.error.clone_from(&update.error);
             state.last_request = update.last_request.or(state.last_request);
             state.bytes = delivery.bytes;
+            state.ordering_key = delivery.position.as_ref().map(|position| Arc::clone(&position.key));
         }
         cached.update = Some(update);
+        self.effects.ended.push(id);
+        self.touched_keys.extend(delivery.position.map(|position| (delivery.target.clone(), position.key)));
         let claimed = u64::from(delivery.lease.is_some());
         if delivery.lease.is_none() {
             self.machine.record_not_waiting(&delivery.target, delivery.due);
@@ -186,6 +195,19 @@ impl Applier<'_> {
             counters.dead_letters += u64::from(final_state.status == Status::DeadLetter);
         });
         true
+    }
+
+    /// Gives a released or replayed message its delivery row, and counts it in its target's backlog.
+    pub(super) fn reopen(&mut self, delivery: DeliveryRow) {
+        let id = delivery.id;
+        self.update_counters(&delivery.target, |counters| {
+            counters.depth += 1;
+            counters.bytes += delivery.bytes;
+        });
+        if let Some(cached) = self.set.messages.get_mut(&id) {
+            cached.delivery = Some(delivery);
+        }
+        self.mark_dirty(id);
     }
 
     /// Claims an open, unclaimed message.
@@ -227,19 +249,26 @@ impl Applier<'_> {
         true
     }
 
-    /// Removes a claim whose lease has expired. Its node may have died during the attempt, so it is unknown whether the
-    /// target got the message.
+    /// Removes a claim whose lease has expired. Its owner may have died during the attempt, so it is unknown whether the
+    /// target got the message. A consumer's lease counts as a retry, because the message may be what kills the consumer.
     pub(super) fn expire_lease(&mut self, id: MessageId) {
         let Some(delivery) = self.set.delivery(id) else {
             return;
         };
         let Some(lease) = delivery.lease else { return };
         let attempt = lease.unreported_attempt(delivery.attempt);
-        if self.requeue(id, Transition::Release, None) {
+        let is_consumer = lease.owner == NodeId::CONSUMER;
+        let (transition, error) = if is_consumer {
+            (Transition::Retry, LEASE_EXPIRED_ERROR)
+        } else {
+            (Transition::Release, UNREPORTED_ERROR)
+        };
+        if self.requeue(id, transition, None) {
             self.set.attempts.push((id, attempt));
             self.update_delivery(id, |delivery| {
                 delivery.may_have_arrived = true;
-                delivery.error = Some(UNREPORTED_ERROR.into());
+                delivery.retry_count = delivery.retry_count.saturating_add(u32::from(is_consumer));
+                delivery.error = Some(error.into());
             });
         }
     }
@@ -250,7 +279,7 @@ const SELECT_FIRST_WAITING: &str = "SELECT min((SELECT min(d.due) FROM deliverie
      FROM (SELECT 0 AS priority UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4 \
       UNION ALL SELECT 5 UNION ALL SELECT 6 UNION ALL SELECT 7 UNION ALL SELECT 8 UNION ALL SELECT 9) p";
 
-/// When the first waiting message of a target became or becomes due.
+/// When the first waiting message of a target became or becomes due. Those behind the head of an ordering key do not count.
 async fn first_waiting(
     connection: &mut SqliteConnection,
     target: &ServiceName,
@@ -260,7 +289,7 @@ async fn first_waiting(
         .fetch_one(connection)
         .await
         .map_err(DbError::sql("looking for the first waiting message"))?;
-    Ok(found.map(Timestamp::from_millis))
+    Ok(found.map(Timestamp::from_millis).filter(|due| *due < Timestamp::MAX))
 }
 
 /// How long the first ready message of a target has been waiting, for the age limit of backlogs.

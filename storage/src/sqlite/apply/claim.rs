@@ -7,6 +7,7 @@ use std::time::Duration;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, Priority, Status, Transition, priority_ranges};
+use hub_core::port::Take;
 use hub_core::time::Timestamp;
 
 use super::Grant;
@@ -55,6 +56,14 @@ struct ClaimProgress {
     /// How many more messages it may end.
     end_budget: usize,
     granted: Vec<GrantedClaim>,
+    /// How many more bytes it may claim. The first message always fits.
+    byte_budget: u64,
+}
+
+impl ClaimProgress {
+    const fn new(owner: NodeId, term: u64, aging_interval: Duration, byte_budget: u64) -> Self {
+        Self { owner, term, aging_interval, end_budget: MAX_ENDED_MESSAGES, granted: Vec::new(), byte_budget }
+    }
 }
 
 impl Applier<'_> {
@@ -63,28 +72,40 @@ impl Applier<'_> {
         claim: ClaimDue,
         request: RequestId,
     ) -> Result<Vec<GrantedClaim>, DbError> {
-        self.flush().await?;
-        if self.expire_leases(MAX_EXPIRED_LEASES).await? > 0 {
-            self.flush().await?;
-        }
+        self.prepare_claims().await?;
         let mut wants: BTreeMap<ServiceName, (u32, Duration)> = BTreeMap::new();
         for want in &claim.free_slots {
             let entry = wants.entry(want.target.clone()).or_insert((0, want.lease));
             entry.0 = entry.0.saturating_add(want.count);
         }
         let ClaimDue { owner, term, aging_interval, .. } = claim;
-        let mut progress = ClaimProgress {
-            owner,
-            term,
-            aging_interval,
-            end_budget: MAX_ENDED_MESSAGES,
-            granted: Vec::new(),
-        };
+        let mut progress = ClaimProgress::new(owner, term, aging_interval, u64::MAX);
         for (target, (count, duration)) in wants {
             self.claim_for_target(&target, count, duration, &mut progress).await?;
         }
         self.report_grant(request, owner, term, &progress.granted);
         Ok(progress.granted)
+    }
+
+    /// Claims due messages for a consumer.
+    pub(super) async fn take(
+        &mut self,
+        take: Take,
+        aging_interval: Duration,
+    ) -> Result<Vec<GrantedClaim>, DbError> {
+        self.prepare_claims().await?;
+        let mut progress = ClaimProgress::new(NodeId::CONSUMER, 0, aging_interval, take.max_bytes);
+        self.claim_for_target(&take.target, take.count, take.lease, &mut progress).await?;
+        Ok(progress.granted)
+    }
+
+    /// Lets queries see every message that can be claimed, including those whose leases have expired.
+    async fn prepare_claims(&mut self) -> Result<(), DbError> {
+        self.flush().await?;
+        if self.expire_leases(MAX_EXPIRED_LEASES).await? > 0 {
+            self.flush().await?;
+        }
+        Ok(())
     }
 
     /// Claims the message that the command names, if it is due and unclaimed.
@@ -162,7 +183,12 @@ impl Applier<'_> {
                 let found = self.load_deliveries(due).await?;
                 let before = progress.end_budget;
                 for id in &found {
+                    let bytes = self.set.delivery(*id).map_or(0, |delivery| delivery.bytes);
+                    if bytes > progress.byte_budget && !progress.granted.is_empty() {
+                        return Ok(());
+                    }
                     if let Some(one) = self.claim_one(*id, lease, &mut progress.end_budget) {
+                        progress.byte_budget = progress.byte_budget.saturating_sub(bytes);
                         progress.granted.push(one);
                         left -= 1;
                     }
@@ -226,7 +252,9 @@ impl Applier<'_> {
                 self.settle_one(settlement)
             } else {
                 let repeated = self.is_already_settled(&settlement).await?;
-                self.machine.late_settles += u64::from(!repeated);
+                // An ack may overtake the deferral that it answers.
+                let is_late = !repeated && !matches!(settlement.outcome, SettleOutcome::Extend { .. });
+                self.machine.late_settles += u64::from(is_late);
                 repeated
             };
             results.push(done);
@@ -244,12 +272,7 @@ impl Applier<'_> {
 
     fn settle_one(&mut self, settlement: Settlement) -> bool {
         let id = settlement.claim.message;
-        let unanswered = match &settlement.attempt {
-            Some(attempt) => attempt.outcome.is_unanswered(),
-            // A retry without a report of the attempt: it is unknown whether the target answered.
-            None => matches!(settlement.outcome, SettleOutcome::RetryAt { .. }),
-        };
-        if unanswered {
+        if settlement.is_unanswered() {
             self.update_delivery(id, |delivery| delivery.may_have_arrived = true);
         }
         let done = match settlement.outcome {
@@ -260,6 +283,7 @@ impl Applier<'_> {
             SettleOutcome::Expired => self.finish(id, Transition::Expire, None, settlement.error),
             SettleOutcome::Released => self.requeue(id, Transition::Release, None),
             SettleOutcome::RetryAt { at, counted } => self.retry(id, at, counted, settlement.error),
+            SettleOutcome::Extend { until } => self.extend(id, until),
         };
         if done && let Some(attempt) = settlement.attempt {
             self.set.attempts.push((id, Attempt { number: settlement.claim.attempt, ..attempt }));
@@ -279,6 +303,20 @@ impl Applier<'_> {
             self.update_delivery(id, |delivery| delivery.error = None);
         }
         next.is_some_and(|status| self.end(id, FinalState { status, reason, error, request: None }))
+    }
+
+    /// Passes a claim to the consumer, until this time.
+    fn extend(&mut self, id: MessageId, until: Timestamp) -> bool {
+        self.update_delivery(id, |delivery| {
+            delivery.lease = delivery.lease.map(|lease| Lease {
+                owner: NodeId::CONSUMER,
+                term: 0,
+                lease_end: until,
+                ..lease
+            });
+        });
+        self.effects.record_later(until);
+        true
     }
 
     fn retry(&mut self, id: MessageId, at: Timestamp, counted: bool, error: Option<Arc<str>>) -> bool {

@@ -41,7 +41,8 @@ impl Applier<'_> {
         let state = cached.state.as_mut()?;
         let status = state.status.after(Transition::Unhold, false)?;
         state.status = status;
-        let delivery = DeliveryRow {
+        let key = state.ordering_key.clone();
+        let mut delivery = DeliveryRow {
             id,
             seq: cached.seq,
             target: state.target.clone(),
@@ -57,18 +58,11 @@ impl Applier<'_> {
             lease: None,
             error: None,
             bytes: state.bytes,
+            position: None,
         };
-        let target = delivery.target.clone();
-        let due = delivery.due;
-        let bytes = delivery.bytes;
-        cached.delivery = Some(delivery);
+        self.enqueue(&mut delivery, key);
         self.set.ended_holds.push(id);
-        self.mark_dirty(id);
-        self.update_counters(&target, |counters| {
-            counters.depth += 1;
-            counters.bytes += bytes;
-        });
-        self.record_waiting(&target, due, clock);
+        self.reopen(delivery);
         Some(status)
     }
 
@@ -92,6 +86,7 @@ impl Applier<'_> {
             last_request: None,
         });
         self.set.ended_holds.push(id);
+        self.effects.ended.push(id);
         self.mark_dirty(id);
         Some(status)
     }

@@ -4,7 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use hub_core::delivery::Claim;
+use hub_core::delivery::DeadReason;
 use hub_core::message::{NewMessage, Status};
+use hub_core::port::BACKLOG_FULL_ERROR;
 use hub_core::port::{AcceptRefusal, Accepted, BacklogLimits};
 use hub_core::time::Timestamp;
 
@@ -14,6 +16,7 @@ use crate::sqlite::error::DbError;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
 use crate::sqlite::table::idempotency::{KEY_LIFETIME, KeyRow, scoped_key};
 use crate::sqlite::table::messages::MessageState;
+use crate::sqlite::table::messages::RowUpdate;
 
 /// The load of the earlier messages in a batch.
 #[derive(Clone, Copy, Default)]
@@ -43,10 +46,14 @@ impl Applier<'_> {
         } else {
             insert.limits.for_sender(insert.extra_headroom)
         };
-        Ok(insert.items.into_iter().map(|item| self.insert_one(item, &limits)).collect())
+        Ok(insert
+            .items
+            .into_iter()
+            .map(|item| self.insert_one(item, &limits, insert.dead_letter_if_full))
+            .collect())
     }
 
-    fn insert_one(&mut self, item: Item, limits: &BacklogLimits) -> AcceptResult {
+    fn insert_one(&mut self, item: Item, limits: &BacklogLimits, dead_letter_if_full: bool) -> AcceptResult {
         let result = self.check_duplicate(&item.message);
         let result = result
             .or_else(|| self.check_backlog_limits(&item.message, limits, PendingLoad::default()).map(Err));
@@ -54,6 +61,10 @@ impl Applier<'_> {
             None => {
                 self.effects.record_inserted(self.node, &item);
                 Ok(self.accept(item))
+            }
+            Some(Err(AcceptRefusal::BacklogFull { .. })) if dead_letter_if_full => {
+                self.effects.record_rejected(self.node, &item);
+                Ok(self.accept_as_dead_letter(item.message))
             }
             Some(result) => {
                 self.effects.record_rejected(self.node, &item);
@@ -160,6 +171,41 @@ impl Applier<'_> {
         response
     }
 
+    /// Stores a message for which its target's backlog has no room.
+    fn accept_as_dead_letter(&mut self, message: NewMessage) -> Accepted {
+        let seq = self.machine.next_seq;
+        self.machine.next_seq += 1;
+        self.store_key(&message);
+        let status = Status::DeadLetter;
+        let dead_reason = Some(DeadReason::BacklogFull.as_str().into());
+        let error = Some(BACKLOG_FULL_ERROR.into());
+        let state = MessageState { status, dead_reason, error, ..MessageState::new(&message) };
+        let update = RowUpdate {
+            status,
+            processed_at: Some(self.clock()),
+            dead_reason: state.dead_reason.clone(),
+            error: state.error.clone(),
+            ..RowUpdate::initial(seq, &message)
+        };
+        self.update_counters(&message.target, |counters| {
+            counters.accepted_total += 1;
+            counters.dead_letters += 1;
+        });
+        let cached = CachedMessage {
+            seq,
+            state: Some(state),
+            delivery: None,
+            delivery_stored: false,
+            dirty: true,
+            update: Some(update),
+        };
+        self.set.messages.insert(message.id, cached);
+        self.set.dirty.push(message.id);
+        let response = Accepted { status, ..accepted(&message, message.created_at, false) };
+        self.set.inserts.push((seq, message));
+        response
+    }
+
     /// Creates the delivery row of a new message, and counts it.
     fn new_delivery(
         &mut self,
@@ -176,7 +222,7 @@ impl Applier<'_> {
             claimed_at: clock,
             lease_end: claim.lease_end,
         });
-        let delivery = DeliveryRow {
+        let mut delivery = DeliveryRow {
             id: message.id,
             seq,
             target: message.target.clone(),
@@ -192,9 +238,10 @@ impl Applier<'_> {
             lease,
             error: None,
             bytes,
+            position: None,
         };
         if lease.is_none() {
-            self.record_waiting(&delivery.target, delivery.due, clock);
+            self.enqueue(&mut delivery, message.ordering_key.clone());
         }
         self.update_counters(&message.target, |counters| {
             counters.depth += 1;

@@ -70,12 +70,16 @@ impl ReadSet {
                 Command::DropDeadLetters(ids) => {
                     reads.messages.extend(ids.iter().copied().filter(|id| seen.insert(*id)));
                 }
+                Command::Ack(acks) => {
+                    reads.messages.extend(acks.iter().map(|ack| ack.message).filter(|id| seen.insert(*id)));
+                }
                 Command::EndHold(hold_ends) => {
                     let fresh =
                         hold_ends.iter().map(|decision| decision.message).filter(|id| seen.insert(*id));
                     reads.messages.extend(fresh);
                 }
                 Command::Claim(_)
+                | Command::Take { .. }
                 | Command::Sweep(_)
                 | Command::Audit(_)
                 | Command::PruneAudit(_)

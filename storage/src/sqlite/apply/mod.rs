@@ -1,12 +1,14 @@
 //! Applies entries. The rows they touch are read in bulk, and the commands run in memory one after the other. The changes stay in
 //! the [`WorkingSet`] until they are written in bulk.
 
+mod ack;
 mod applier;
 mod claim;
 mod held;
 mod insert;
 mod load;
 mod operator;
+mod order;
 mod sweep;
 mod working_set;
 
@@ -22,10 +24,11 @@ use sqlx::SqliteConnection;
 
 use self::applier::Applier;
 use super::command::{Command, Item, Reply};
+use super::database;
 use super::error::DbError;
 
 pub(super) use applier::MachineState;
-pub(super) use working_set::WorkingSet;
+pub(super) use working_set::{Partition, WorkingSet, initial_summary};
 
 /// The effects of applied entries on the delivery queue of this node.
 #[derive(Debug, Default)]
@@ -40,6 +43,8 @@ pub(super) struct Effects {
     pub(super) due: BTreeSet<ServiceName>,
     /// The earliest time at which a written message becomes due.
     pub(super) next_due: Option<Timestamp>,
+    /// Messages that have ended, or became dead letters.
+    pub(super) ended: Vec<MessageId>,
     /// The highest term applied.
     pub(super) term: u64,
 }
@@ -58,10 +63,14 @@ pub(super) struct Grant {
 impl Effects {
     fn record_waiting(&mut self, target: &ServiceName, due: Timestamp, clock: Timestamp) {
         if due > clock {
-            self.next_due = Some(self.next_due.map_or(due, |other| other.min(due)));
+            self.record_later(due);
         } else if !self.due.contains(target) {
             self.due.insert(target.clone());
         }
+    }
+
+    fn record_later(&mut self, due: Timestamp) {
+        self.next_due = Some(self.next_due.map_or(due, |other| other.min(due)));
     }
 
     fn record_inserted(&mut self, node: NodeId, item: &Item) {
@@ -86,7 +95,14 @@ pub(super) async fn entries(
     node: NodeId,
     entries: Vec<Entry<Command>>,
 ) -> Result<(Vec<Vec<Reply>>, Effects), DbError> {
-    let mut applier = Applier { connection, machine, set, node, effects: Effects::default() };
+    let mut applier = Applier {
+        connection,
+        machine,
+        set,
+        node,
+        effects: Effects::default(),
+        touched_keys: BTreeSet::new(),
+    };
     applier.load(&entries).await?;
     let mut replies = Vec::with_capacity(entries.len());
     for entry in entries {
@@ -94,6 +110,10 @@ pub(super) async fn entries(
         applier.effects.term = applier.effects.term.max(entry.term);
         let mut entry_replies = Vec::with_capacity(entry.commands.len());
         for submitted in entry.commands {
+            if !applier.machine.is_marked_v0_3 && submitted.command.stores_v0_3_data() {
+                database::mark_v0_3(applier.connection).await?;
+                applier.machine.is_marked_v0_3 = true;
+            }
             entry_replies.push(match submitted.command {
                 Command::Insert(insert) => Reply::Inserted(applier.insert(insert).await?),
                 Command::Cancel(id) => Reply::Cancelled(applier.cancel(id, submitted.request).await?),
@@ -102,6 +122,10 @@ pub(super) async fn entries(
                 Command::Settle(all) => Reply::Settled(applier.settle(all).await?),
                 Command::Claim(claim) => Reply::Claimed(applier.claim(claim, submitted.request).await?),
                 Command::ClaimOne(claim) => Reply::Claimed(applier.claim_by_id(claim, submitted.request)),
+                Command::Take { take, aging_interval } => {
+                    Reply::Claimed(applier.take(take, aging_interval).await?)
+                }
+                Command::Ack(acks) => Reply::Acked(acks.into_iter().map(|ack| applier.ack(ack)).collect()),
                 Command::Sweep(sweep) => Reply::Swept(applier.sweep(sweep).await?),
                 Command::Audit(records) => {
                     applier.set.audits.extend(records);
@@ -131,6 +155,7 @@ pub(super) async fn entries(
                 Command::DropDeadLetters(ids) => Reply::Settled(applier.drop_dead_letters(ids).await?),
             });
         }
+        applier.promote_heads().await?;
         replies.push(entry_replies);
     }
     Ok((replies, applier.effects))

@@ -80,7 +80,8 @@ impl Applier<'_> {
             return DeadLetterOutcome::Expired;
         }
         state.last_request = Some(request.0);
-        let delivery = DeliveryRow {
+        let key = state.ordering_key.clone();
+        let mut delivery = DeliveryRow {
             id,
             seq: cached.seq,
             target: state.target.clone(),
@@ -97,6 +98,7 @@ impl Applier<'_> {
             lease: None,
             error: None,
             bytes: state.bytes,
+            position: None,
         };
         cached.update = Some(RowUpdate {
             seq: cached.seq,
@@ -109,16 +111,9 @@ impl Applier<'_> {
             error: None,
             last_request: Some(request.0),
         });
-        let target = state.target.clone();
-        let bytes = state.bytes;
-        cached.delivery = Some(delivery);
-        self.mark_dirty(id);
-        self.update_counters(&target, |counters| {
-            counters.depth += 1;
-            counters.bytes += bytes;
-            decrease(&mut counters.dead_letters, 1);
-        });
-        self.record_waiting(&target, clock, clock);
+        self.update_counters(&delivery.target, |counters| decrease(&mut counters.dead_letters, 1));
+        self.enqueue(&mut delivery, key);
+        self.reopen(delivery);
         DeadLetterOutcome::Done(next)
     }
 

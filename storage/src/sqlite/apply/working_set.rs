@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Attempt, ClaimHolder, HoldKind, NewMessage, Record, Status};
+use hub_core::message::{ClaimSummary, Summary};
 use sqlx::SqliteConnection;
 
 use super::applier::CachedMessage;
@@ -44,6 +45,31 @@ pub(in crate::sqlite) struct WorkingSet {
     /// Messages that are no longer held.
     pub(super) ended_holds: Vec<MessageId>,
     pub(super) archived: Vec<ArchiveEntry>,
+}
+
+/// Messages by where a reader finds them.
+#[derive(Default)]
+pub(in crate::sqlite) struct Partition<'a> {
+    /// Only in the set.
+    pub(in crate::sqlite) unwritten: Vec<&'a NewMessage>,
+    /// In the open transaction; the set may have a newer state.
+    pub(in crate::sqlite) written: Vec<MessageId>,
+    /// Unchanged since the last commit, if they exist.
+    pub(in crate::sqlite) committed: Vec<MessageId>,
+}
+
+/// The summary of a message as it was accepted.
+pub(in crate::sqlite) fn initial_summary(message: &NewMessage) -> Summary {
+    Summary {
+        target: message.target.clone(),
+        created_at: message.created_at,
+        status: initial_status(message),
+        attempt: 0,
+        claim: None,
+        retry_count: 0,
+        max_retries: message.max_retries,
+        extras: message.extras.clone(),
+    }
 }
 
 impl WorkingSet {
@@ -131,11 +157,41 @@ impl WorkingSet {
         self.messages.contains_key(&id) || self.written.contains(&id)
     }
 
-    /// A message that the database does not have yet, as it was accepted.
-    pub(in crate::sqlite) fn unwritten_record(&self, id: MessageId) -> Option<Record> {
+    /// A message that the database does not have yet.
+    fn unwritten_message(&self, id: MessageId) -> Option<&NewMessage> {
         let seq = self.messages.get(&id)?.seq;
         let at = self.inserts.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
-        let (_, message) = self.inserts.get(at)?;
+        self.inserts.get(at).map(|(_, message)| message)
+    }
+
+    pub(in crate::sqlite) fn partition(&self, ids: &[MessageId]) -> Partition<'_> {
+        let mut partition = Partition::default();
+        for &id in ids {
+            match self.unwritten_message(id) {
+                Some(message) => partition.unwritten.push(message),
+                None if self.has_changed(id) => partition.written.push(id),
+                None => partition.committed.push(id),
+            }
+        }
+        partition
+    }
+
+    /// Changes a summary to what it will be after the next write.
+    pub(in crate::sqlite) fn overlay_summary(&self, id: MessageId, summary: &mut Summary) {
+        let Some(cached) = self.messages.get(&id).filter(|cached| cached.dirty) else { return };
+        let delivery = cached.delivery.as_ref();
+        let open = delivery.map(|delivery| (delivery.status, delivery.attempt, delivery.retry_count));
+        let ended = cached.update.as_ref().map(|update| (update.status, update.attempt, update.retry_count));
+        if let Some(state) = open.or(ended) {
+            (summary.status, summary.attempt, summary.retry_count) = state;
+        }
+        let lease = delivery.and_then(|delivery| delivery.lease);
+        summary.claim = lease.map(|lease| ClaimSummary { owner: lease.owner, claimed_at: lease.claimed_at });
+    }
+
+    /// A message that the database does not have yet, as it was accepted.
+    pub(in crate::sqlite) fn unwritten_record(&self, id: MessageId) -> Option<Record> {
+        let message = self.unwritten_message(id)?;
         Some(Record {
             message: message.to_message(),
             status: initial_status(message),
@@ -169,7 +225,7 @@ impl WorkingSet {
         }
         let lease = delivery.and_then(|delivery| delivery.lease);
         record.holder = lease.map(|lease| ClaimHolder { node: lease.owner, until: lease.lease_end });
-        record.retry_at = delivery.filter(|_| lease.is_none()).map(|delivery| delivery.due);
+        record.retry_at = delivery.and_then(DeliveryRow::retry_at);
         for (_, attempt) in self.attempts.iter().filter(|(of, _)| *of == id) {
             record.attempts.retain(|other| other.number != attempt.number);
             record.attempts.push(attempt.clone());

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use hub_core::audit::Record;
 use hub_core::codec::{self, CodecError, Decoded, Envelope, Kind};
+use hub_core::delivery::{Ack, SettleOutcome};
 use hub_core::delivery::{Claim, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::NewMessage;
+use hub_core::port::Take;
 use hub_core::port::{BacklogLimits, FreeSlots};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
@@ -32,6 +34,8 @@ const KIND_PRUNE_ARCHIVE: Kind = 111;
 const KIND_EXPEDITE: Kind = 112;
 const KIND_DROP_DEAD_LETTERS: Kind = 113;
 const KIND_CLAIM_ONE: Kind = 114;
+const KIND_TAKE: Kind = 115;
+const KIND_ACK: Kind = 116;
 
 /// What can be proposed to the `messages` group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +52,15 @@ pub enum Command {
     Claim(ClaimDue),
     /// Claim one message for a node, if it is due. Answers `Claimed`. Needs the formats of version 0.3.
     ClaimOne(ClaimOne),
+    /// Claim due messages for a consumer. Answers `Claimed`. Needs the formats of version 0.3.
+    Take {
+        /// What to claim.
+        take: Take,
+        /// As in [`ClaimDue`].
+        aging_interval: Duration,
+    },
+    /// End messages whose consumers have done the work. Needs the formats of version 0.3.
+    Ack(Vec<Ack>),
     /// End attempts.
     Settle(Vec<Settlement>),
     /// End messages that have expired or are too old, and delete data past its retention.
@@ -69,6 +82,22 @@ pub enum Command {
     Expedite(Vec<MessageId>),
     /// Delete dead letters. Answers `Settled`; messages that are no dead letters stay. Version 0.1 does not know it.
     DropDeadLetters(Vec<MessageId>),
+}
+
+impl Command {
+    /// Whether it stores data that versions before 0.3 would lose or misread.
+    pub(super) fn stores_v0_3_data(&self) -> bool {
+        match self {
+            Self::Insert(insert) => insert.needs_v5(),
+            Self::Settle(all) => needs_settle_v2(all),
+            Self::Take { .. } | Self::Ack(_) => true,
+            _ => false,
+        }
+    }
+}
+
+fn needs_settle_v2(settlements: &[Settlement]) -> bool {
+    settlements.iter().any(|one| one.urgent || matches!(one.outcome, SettleOutcome::Extend { .. }))
 }
 
 /// The decision about a held message.
@@ -120,6 +149,8 @@ pub struct Insert {
     pub limits: BacklogLimits,
     /// Whether they may be exceeded by half, because the sender has little in the targets' backlogs. Stamped by the leader.
     pub extra_headroom: bool,
+    /// Whether a message that finds its backlog full is stored as a dead letter.
+    pub dead_letter_if_full: bool,
 }
 
 /// One message to accept.
@@ -137,7 +168,11 @@ impl Insert {
     /// Messages as a caller sends them, which the leader has not stamped yet.
     #[must_use]
     pub const fn new(items: Vec<Item>, atomic: bool, limits: BacklogLimits) -> Self {
-        Self { items, atomic, limits, extra_headroom: false }
+        Self { items, atomic, limits, extra_headroom: false, dead_letter_if_full: false }
+    }
+
+    fn needs_v5(&self) -> bool {
+        self.dead_letter_if_full || self.items.iter().any(|item| item.message.needs_v0_3())
     }
 
     /// The message to which a stored index refers.
@@ -194,6 +229,9 @@ impl codec::Command for Command {
     fn encode(&self) -> Envelope {
         match self {
             // The lowest version that holds everything, because earlier versions of the program cannot read the others.
+            Self::Insert(insert) if insert.needs_v5() => {
+                Envelope::required(KIND_INSERT, 5, &wire::InsertV5::of(insert))
+            }
             Self::Insert(insert)
                 if insert.extra_headroom || insert.items.iter().any(|item| item.virtual_time.is_some()) =>
             {
@@ -211,6 +249,13 @@ impl codec::Command for Command {
             }
             Self::Claim(claim) => Envelope::required(KIND_CLAIM, 2, &wire::ClaimDueV2::of(claim)),
             Self::ClaimOne(claim) => Envelope::required(KIND_CLAIM_ONE, 1, &wire::ClaimOneV1::of(claim)),
+            Self::Take { take, aging_interval } => {
+                Envelope::required(KIND_TAKE, 1, &wire::TakeV1::of(take, *aging_interval))
+            }
+            Self::Ack(acks) => Envelope::required(KIND_ACK, 1, &wire::AcksV1::of(acks)),
+            Self::Settle(all) if needs_settle_v2(all) => {
+                Envelope::required(KIND_SETTLE, 2, &wire::SettleV2::of(all))
+            }
             Self::Settle(all) => Envelope::required(KIND_SETTLE, 1, &wire::SettleV1::of(all)),
             Self::Sweep(sweep) => Envelope::required(KIND_SWEEP, 1, &wire::SweepV1::of(sweep)),
             Self::Audit(all) => Envelope::required(KIND_AUDIT, 1, &wire::AuditV1::of(all)),
@@ -237,6 +282,7 @@ impl codec::Command for Command {
             (KIND_INSERT, 2) => Self::Insert(wire::decode_insert(body)?),
             (KIND_INSERT, 3) => Self::Insert(wire::decode_insert_v3(body)?),
             (KIND_INSERT, 4) => Self::Insert(wire::decode_insert_v4(body)?),
+            (KIND_INSERT, 5) => Self::Insert(wire::decode_insert_v5(body)?),
             (KIND_CANCEL, 1) => Self::Cancel(wire::decode_message_id(body)?),
             (KIND_REPLAY, 1) => Self::Replay(wire::decode_message_id(body)?),
             (KIND_DISCARD, 1) => Self::Discard(wire::decode_message_id(body)?),
@@ -244,6 +290,9 @@ impl codec::Command for Command {
             (KIND_CLAIM, 2) => Self::Claim(wire::decode_claim(body)?),
             (KIND_CLAIM_ONE, 1) => Self::ClaimOne(wire::decode_claim_one(body)?),
             (KIND_SETTLE, 1) => Self::Settle(wire::decode_settle(body)?),
+            (KIND_SETTLE, 2) => Self::Settle(wire::decode_settle_v2(body)?),
+            (KIND_TAKE, 1) => wire::decode_take(body)?,
+            (KIND_ACK, 1) => Self::Ack(wire::decode_acks(body)?),
             (KIND_SWEEP, 1) => Self::Sweep(wire::decode_sweep(body)?),
             (KIND_AUDIT, 1) => Self::Audit(wire::decode_audit(body)?),
             (KIND_PRUNE_AUDIT, 1) => Self::PruneAudit(wire::decode_prune_audit(body)?),
@@ -261,6 +310,8 @@ impl codec::Command for Command {
         match self {
             Self::Insert(insert) => insert.items.iter().map(|item| item.message.size_hint() + 128).sum(),
             Self::Settle(all) => all.iter().map(settlement_size).sum(),
+            Self::Ack(acks) => acks.iter().map(|ack| 32 + ack.reply.as_deref().map_or(0, str::len)).sum(),
+            Self::Take { .. } => 128,
             Self::Claim(claim) => 64 + 64 * claim.free_slots.len(),
             Self::Sweep(sweep) => 64 + 64 * sweep.unregistered.len(),
             Self::Audit(all) => all.iter().map(audit_size).sum(),
@@ -278,7 +329,7 @@ impl codec::Command for Command {
 
     /// The slots of settled deliveries are free already.
     fn can_wait(&self) -> bool {
-        matches!(self, Self::Settle(_))
+        matches!(self, Self::Settle(all) if !all.iter().any(|one| one.urgent))
     }
 }
 

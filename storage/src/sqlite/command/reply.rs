@@ -7,6 +7,7 @@ use hub_core::codec::{self, CodecError, Envelope, Kind, decode_body};
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::message::Status;
+use hub_core::port::AckOutcome;
 use hub_core::port::{AcceptRefusal, Accepted, BacklogBound, CancelOutcome, DeadLetterOutcome, SweepReport};
 use hub_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -59,6 +60,8 @@ pub enum Reply {
     HoldsEnded(Vec<Option<Status>>),
     /// Reply to `Archive`.
     Archived,
+    /// Reply to `Ack`: one outcome for each message, in order.
+    Acked(Vec<AckOutcome>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -73,6 +76,35 @@ enum ReplyV1 {
     Audited,
     HoldsEnded(Vec<Option<StatusV1>>),
     Archived,
+    Acked(Vec<AckedV1>),
+}
+
+#[derive(Serialize, Deserialize)]
+enum AckedV1 {
+    Delivered,
+    Repeated,
+    Conflict(StatusV1),
+    NotFound,
+}
+
+impl AckedV1 {
+    fn of(outcome: AckOutcome) -> Self {
+        match outcome {
+            AckOutcome::Delivered => Self::Delivered,
+            AckOutcome::Repeated => Self::Repeated,
+            AckOutcome::Conflict(status) => Self::Conflict(StatusV1::of(status)),
+            AckOutcome::NotFound => Self::NotFound,
+        }
+    }
+
+    fn into_outcome(self) -> AckOutcome {
+        match self {
+            Self::Delivered => AckOutcome::Delivered,
+            Self::Repeated => AckOutcome::Repeated,
+            Self::Conflict(status) => AckOutcome::Conflict(status.into_status()),
+            Self::NotFound => AckOutcome::NotFound,
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -83,6 +115,7 @@ enum InsertedV1 {
     BatchRefused,
     BacklogTooLarge { target: String },
     BacklogOld { target: String },
+    DeadLetter { id: [u8; 16], created_at: i64 },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -163,6 +196,10 @@ impl StatusV1 {
 impl InsertedV1 {
     fn of(result: &Result<Accepted, AcceptRefusal>) -> Self {
         match result {
+            Ok(accepted) if accepted.status == Status::DeadLetter => Self::DeadLetter {
+                id: accepted.id.0.into_bytes(),
+                created_at: accepted.created_at.as_millis(),
+            },
             Ok(accepted) => Self::Accepted {
                 id: accepted.id.0.into_bytes(),
                 created_at: accepted.created_at.as_millis(),
@@ -190,6 +227,12 @@ impl InsertedV1 {
                 status: Status::Pending,
                 created_at: Timestamp::from_millis(created_at),
                 replayed,
+            }),
+            Self::DeadLetter { id, created_at } => Ok(Accepted {
+                id: MessageId(Uuid::from_bytes(id)),
+                status: Status::DeadLetter,
+                created_at: Timestamp::from_millis(created_at),
+                replayed: false,
             }),
             Self::KeyReused => Err(AcceptRefusal::KeyReused),
             Self::BacklogFull { target } => Err(backlog_full(&target, BacklogBound::Count)?),
@@ -235,6 +278,7 @@ impl ReplyV1 {
                 Self::HoldsEnded(all.iter().map(|status| status.map(StatusV1::of)).collect())
             }
             Reply::Archived => Self::Archived,
+            Reply::Acked(all) => Self::Acked(all.iter().copied().map(AckedV1::of).collect()),
         }
     }
 
@@ -272,6 +316,7 @@ impl ReplyV1 {
                 Reply::HoldsEnded(all.into_iter().map(|status| status.map(StatusV1::into_status)).collect())
             }
             Self::Archived => Reply::Archived,
+            Self::Acked(all) => Reply::Acked(all.into_iter().map(AckedV1::into_outcome).collect()),
         })
     }
 }

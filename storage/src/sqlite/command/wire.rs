@@ -5,15 +5,19 @@ use std::time::Duration;
 
 use hub_core::audit::Record;
 use hub_core::codec::{CodecError, decode_body};
+use hub_core::delivery::Ack;
 use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
+use hub_core::message::Extras;
 use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
+use hub_core::port::Take;
 use hub_core::port::{BacklogLimits, FreeSlots};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::Command;
 use super::{ArchiveEntry, ClaimDue, ClaimOne, HoldDecision, Insert, Item, PruneArchive, PruneAudit, Sweep};
 
 type Text = Arc<str>;
@@ -113,10 +117,17 @@ struct SettlementV1<S> {
 #[derive(Serialize, Deserialize)]
 enum OutcomeV1 {
     Delivered,
-    RetryAt { at: i64, counted: bool },
+    RetryAt {
+        at: i64,
+        counted: bool,
+    },
     Dead(DeadReasonV1),
     Expired,
     Released,
+    /// Only within [`SettleV2`].
+    Extend {
+        until: i64,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -126,6 +137,8 @@ enum DeadReasonV1 {
     Exhausted,
     TooOld,
     NoTarget,
+    /// Since version 0.3.
+    BacklogFull,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -194,7 +207,7 @@ impl InsertV2<Text> {
 
 impl<'a> ItemV1<&'a str> {
     fn of(item: &'a Item) -> Self {
-        // Later versions of the insert add the hold and the virtual time. A new field needs such a version, too.
+        // Later versions of the insert add the fields that are left out here. A new field needs such a version, too.
         let Item { message, claim, virtual_time: _ } = item;
         let NewMessage {
             id,
@@ -213,6 +226,8 @@ impl<'a> ItemV1<&'a str> {
             traceparent,
             idempotency,
             hold: _,
+            ordering_key: _,
+            extras: _,
         } = message;
         Self {
             id: id.0.into_bytes(),
@@ -265,6 +280,8 @@ impl ItemV1<Text> {
                 fingerprint: Fingerprint(key.fingerprint),
             }),
             hold: None,
+            ordering_key: None,
+            extras: None,
         };
         Ok(Item { claim: self.claim.map(|claim| claim.into_claim(id)), ..message.into() })
     }
@@ -352,6 +369,7 @@ impl SettlementV1<Text> {
             outcome: self.outcome.into_outcome(),
             attempt: self.attempt.map(AttemptV1::into_attempt).transpose()?,
             error: self.error,
+            urgent: false,
         })
     }
 }
@@ -367,9 +385,11 @@ impl OutcomeV1 {
                 DeadReason::Exhausted => DeadReasonV1::Exhausted,
                 DeadReason::TooOld => DeadReasonV1::TooOld,
                 DeadReason::NoTarget => DeadReasonV1::NoTarget,
+                DeadReason::BacklogFull => DeadReasonV1::BacklogFull,
             }),
             SettleOutcome::Expired => Self::Expired,
             SettleOutcome::Released => Self::Released,
+            SettleOutcome::Extend { until } => Self::Extend { until: until.as_millis() },
         }
     }
 
@@ -385,9 +405,11 @@ impl OutcomeV1 {
                 DeadReasonV1::Exhausted => DeadReason::Exhausted,
                 DeadReasonV1::TooOld => DeadReason::TooOld,
                 DeadReasonV1::NoTarget => DeadReason::NoTarget,
+                DeadReasonV1::BacklogFull => DeadReason::BacklogFull,
             }),
             Self::Expired => SettleOutcome::Expired,
             Self::Released => SettleOutcome::Released,
+            Self::Extend { until } => SettleOutcome::Extend { until: Timestamp::from_millis(until) },
         }
     }
 }
@@ -652,14 +674,122 @@ impl<'a> InsertV4<&'a str> {
     }
 }
 
+impl InsertV4<Text> {
+    fn into_insert(self) -> Result<Insert, CodecError> {
+        let mut insert = self.insert.into_insert()?;
+        insert.extra_headroom = self.extra_headroom;
+        for (index, virtual_time) in self.virtual_times {
+            insert.item_mut(index)?.virtual_time = Some(Timestamp::from_millis(virtual_time));
+        }
+        Ok(insert)
+    }
+}
+
 pub(super) fn decode_insert_v4(bytes: &[u8]) -> Result<Insert, CodecError> {
-    let wire: InsertV4<Text> = decode_body(bytes)?;
+    decode_body::<InsertV4<Text>>(bytes)?.into_insert()
+}
+
+/// The version that added ordering keys, extras, and dead letters for a full backlog.
+#[derive(Serialize, Deserialize)]
+pub(super) struct InsertV5<S> {
+    insert: InsertV4<S>,
+    dead_letter_if_full: bool,
+    /// The ordering keys, each with the index of its message.
+    ordering_keys: Vec<(u32, S)>,
+    /// The extras as JSON, each with the index of its message.
+    extras: Vec<(u32, String)>,
+}
+
+impl<'a> InsertV5<&'a str> {
+    pub(super) fn of(insert: &'a Insert) -> Self {
+        let messages = || (0..).zip(insert.items.iter().map(|item| &item.message));
+        Self {
+            insert: InsertV4::of(insert),
+            dead_letter_if_full: insert.dead_letter_if_full,
+            ordering_keys: messages()
+                .filter_map(|(index, message)| Some((index, message.ordering_key.as_deref()?)))
+                .collect(),
+            extras: messages()
+                .filter_map(|(index, message)| Some((index, message.extras.as_ref()?.to_json())))
+                .collect(),
+        }
+    }
+}
+
+pub(super) fn decode_insert_v5(bytes: &[u8]) -> Result<Insert, CodecError> {
+    let wire: InsertV5<Text> = decode_body(bytes)?;
     let mut insert = wire.insert.into_insert()?;
-    insert.extra_headroom = wire.extra_headroom;
-    for (index, virtual_time) in wire.virtual_times {
-        insert.item_mut(index)?.virtual_time = Some(Timestamp::from_millis(virtual_time));
+    insert.dead_letter_if_full = wire.dead_letter_if_full;
+    for (index, key) in wire.ordering_keys {
+        insert.item_mut(index)?.message.ordering_key = Some(key);
+    }
+    for (index, text) in wire.extras {
+        let extras =
+            Extras::from_json(&text).map_err(|error| CodecError::Body(format!("extras: {error}")))?;
+        insert.item_mut(index)?.message.extras = Some(extras);
     }
     Ok(insert)
+}
+
+/// The version that added the outcome `Extend`, and whether each settlement is urgent.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SettleV2<S> {
+    settlements: Vec<(SettlementV1<S>, bool)>,
+}
+
+impl<'a> SettleV2<&'a str> {
+    pub(super) fn of(settlements: &'a [Settlement]) -> Self {
+        Self { settlements: settlements.iter().map(|one| (SettlementV1::of(one), one.urgent)).collect() }
+    }
+}
+
+pub(super) fn decode_settle_v2(bytes: &[u8]) -> Result<Vec<Settlement>, CodecError> {
+    let SettleV2 { settlements } = decode_body::<SettleV2<Text>>(bytes)?;
+    settlements.into_iter().map(|(one, urgent)| Ok(Settlement { urgent, ..one.into_settlement()? })).collect()
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct TakeV1<S> {
+    target: S,
+    count: u32,
+    max_bytes: u64,
+    lease_ms: u64,
+    lift_ms: u64,
+}
+
+impl<'a> TakeV1<&'a str> {
+    pub(super) fn of(take: &'a Take, aging_interval: Duration) -> Self {
+        Self {
+            target: take.target.as_str(),
+            count: take.count,
+            max_bytes: take.max_bytes,
+            lease_ms: millis(take.lease),
+            lift_ms: millis(aging_interval),
+        }
+    }
+}
+
+pub(super) fn decode_take(bytes: &[u8]) -> Result<Command, CodecError> {
+    let TakeV1 { target, count, max_bytes, lease_ms, lift_ms } = decode_body::<TakeV1<Text>>(bytes)?;
+    let take = Take { target: service(&target)?, count, max_bytes, lease: Duration::from_millis(lease_ms) };
+    Ok(Command::Take { take, aging_interval: Duration::from_millis(lift_ms) })
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct AcksV1<S> {
+    /// The id of each message, and its reply.
+    acks: Vec<([u8; 16], Option<S>)>,
+}
+
+impl<'a> AcksV1<&'a str> {
+    pub(super) fn of(acks: &'a [Ack]) -> Self {
+        Self { acks: acks.iter().map(|ack| (ack.message.0.into_bytes(), ack.reply.as_deref())).collect() }
+    }
+}
+
+pub(super) fn decode_acks(bytes: &[u8]) -> Result<Vec<Ack>, CodecError> {
+    let AcksV1 { acks } = decode_body::<AcksV1<Text>>(bytes)?;
+    Ok(acks.into_iter().map(|(id, reply)| Ack { message: MessageId(Uuid::from_bytes(id)), reply }).collect())
 }
 
 #[derive(Serialize, Deserialize)]

@@ -48,11 +48,11 @@ fn read_backlog(row: &SqliteRow) -> Result<(ServiceName, Backlog), DbError> {
     Ok((target, Backlog { oldest, ..counters.backlog() }))
 }
 
-/// Names every priority, so that the index skips the messages that are due.
+/// Names every priority, so that the index skips the messages that are due, and those behind the head of an ordering key.
 const SCHEDULED: &str = "SELECT count(*) AS count, coalesce(sum(d.bytes), 0) AS bytes \
      FROM deliveries d INDEXED BY deliveries_due \
      WHERE d.target = ?1 AND d.priority IN (0, 1, 2, 3, 4, 5, 6, 7, 8, 9) AND d.owner IS NULL AND d.due > ?2 \
-      AND d.status = 'pending'";
+      AND d.due < ?3 AND d.status = 'pending'";
 
 /// The status of an open message is in `deliveries`.
 const COUNTS: &str = "SELECT coalesce(d.status, m.status) AS status, count(*) AS count FROM messages m \
@@ -84,7 +84,10 @@ impl Reader {
         target: &ServiceName,
         now: Timestamp,
     ) -> Result<Scheduled, DbError> {
-        let query = sqlx::query(SCHEDULED).bind(target.as_str()).bind(now.as_millis());
+        let query = sqlx::query(SCHEDULED)
+            .bind(target.as_str())
+            .bind(now.as_millis())
+            .bind(Timestamp::MAX.as_millis());
         let row = query.fetch_one(&self.up_to_date_pool().await?).await;
         let row = row.map_err(DbError::sql("counting scheduled messages"))?;
         Ok(Scheduled { count: column::unsigned(&row, "count")?, bytes: column::unsigned(&row, "bytes")? })

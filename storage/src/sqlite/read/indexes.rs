@@ -102,7 +102,14 @@ macro_rules! at_once {
     };
 }
 
-static DELIVERIES: [Index; 5] = [
+static DELIVERIES: [Index; 6] = [
+    at_once!(
+        "deliveries",
+        "r.seq",
+        "deliveries_key",
+        "ordering_key IS NOT NULL",
+        "x.target = r.target AND x.ordering_key = r.ordering_key AND x.place = r.place"
+    ),
     at_once!(
         "deliveries",
         "r.seq",

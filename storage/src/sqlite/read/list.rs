@@ -9,6 +9,7 @@ use sqlx::{QueryBuilder, Sqlite, SqliteConnection};
 
 use super::Reader;
 use crate::listing::{IndexScan, PageCandidates, ScanResult, ScanState, plan_scans};
+use crate::listing::{KeyEntry, KeyPage};
 use crate::sqlite::bulk::{BulkStatement, bind_id};
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::error::DbError;
@@ -37,7 +38,36 @@ impl Reader {
         items.sort_unstable_by_key(|record| std::cmp::Reverse(record.message.id));
         Ok(Page { items, next })
     }
+
+    /// Reads one page of the open messages of an ordering key, head first, without attempts.
+    pub(in crate::sqlite) async fn list_key(
+        &self,
+        target: &ServiceName,
+        key: &str,
+        after: Option<Cursor>,
+        limit: u32,
+    ) -> Result<Page, DbError> {
+        let during = "listing the messages of an ordering key";
+        let mut transaction = self.up_to_date_pool().await?.begin().await.map_err(DbError::sql(during))?;
+        let query = sqlx::query(SELECT_KEY).bind(target.as_str()).bind(key);
+        let query = query.bind(after.map_or(0, Cursor::place)).bind(limit.saturating_add(1));
+        let rows = query.fetch_all(&mut *transaction).await.map_err(DbError::sql(during))?;
+        let read = |row| {
+            Ok(KeyEntry {
+                id: column::message_id(row, "id")?,
+                place: column::get(row, "place")?,
+                bytes: column::unsigned(row, "bytes")?,
+            })
+        };
+        let page = KeyPage::new(rows.iter().map(read).collect::<Result<_, DbError>>()?, limit);
+        let (items, _damaged) = records(&mut transaction, &page.ids(), self.damaged()).await?;
+        transaction.commit().await.map_err(DbError::sql(during))?;
+        Ok(page.with_records(items))
+    }
 }
+
+const SELECT_KEY: &str = "SELECT d.id AS id, d.place AS place, d.bytes AS bytes FROM deliveries d INDEXED BY deliveries_key \
+     WHERE d.target = ?1 AND d.ordering_key = ?2 AND d.place > ?3 ORDER BY d.place LIMIT +?4";
 
 /// Reads only the sizes, because the content may be spread over many pages of the database.
 static SELECT_SIZES: LazyLock<BulkStatement> = LazyLock::new(|| {

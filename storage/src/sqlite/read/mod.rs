@@ -11,12 +11,14 @@ mod list;
 mod queue;
 mod scrub;
 
+use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
+use hub_core::message::{Message, Summary};
 use hub_core::message::{QueueStats, Record};
 use hub_core::time::Timestamp;
 use parking_lot::RwLock;
@@ -27,6 +29,7 @@ use tokio::sync::SetOnce;
 use super::damaged::DamagedMessages;
 use super::database;
 use super::error::DbError;
+use super::record;
 use super::record::with_attempts;
 use super::vacuum::FreeBytes;
 use super::writer::{PausedWriter, Writer};
@@ -92,6 +95,32 @@ impl Reader {
         let record = with_attempts(&mut transaction, id, self.damaged()).await?;
         transaction.commit().await.map_err(DbError::sql(during))?;
         Ok(record)
+    }
+
+    /// Those of the messages that exist and are intact, by id. Like [`Self::record`], this forces no commit.
+    pub(super) async fn messages(&self, ids: &[MessageId]) -> Result<HashMap<MessageId, Message>, DbError> {
+        let (mut found, committed) = match &self.writer {
+            Some(writer) => writer.uncommitted_messages(ids).await?,
+            None => (HashMap::new(), ids.to_vec()),
+        };
+        if !committed.is_empty() {
+            let mut connection = self.pool().acquire().await.map_err(DbError::sql("reading messages"))?;
+            found.extend(record::messages(&mut connection, &committed, self.damaged()).await?);
+        }
+        Ok(found)
+    }
+
+    /// The summaries of those of the messages that exist, by id. Like [`Self::record`], this forces no commit.
+    pub(super) async fn summaries(&self, ids: &[MessageId]) -> Result<HashMap<MessageId, Summary>, DbError> {
+        let (mut found, committed) = match &self.writer {
+            Some(writer) => writer.uncommitted_summaries(ids).await?,
+            None => (HashMap::new(), ids.to_vec()),
+        };
+        if !committed.is_empty() {
+            let mut connection = self.pool().acquire().await.map_err(DbError::sql("reading messages"))?;
+            found.extend(record::summaries(&mut connection, &committed).await?);
+        }
+        Ok(found)
     }
 
     /// The individual messages found to be damaged.

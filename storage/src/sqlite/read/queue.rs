@@ -36,10 +36,12 @@ const RETRIES: &str = "SELECT d.id AS id FROM (SELECT 9 AS priority UNION ALL SE
       AND (?3 OR NOT EXISTS (SELECT 1 FROM attempts a WHERE a.id = d.id AND a.number = d.attempt AND a.error_class = ?4)) \
      LIMIT +?5";
 
-/// The newest due message of a target that has not failed yet.
-const UNTRIED: &str = "SELECT d.id AS id FROM deliveries d INDEXED BY deliveries_target \
-     WHERE d.target = ?1 AND d.owner IS NULL AND d.due <= ?2 AND d.error_message IS NULL \
-      AND (d.expires_at IS NULL OR d.expires_at > ?2) ORDER BY d.id DESC LIMIT 1";
+/// The newest due message of a target that has not failed yet. Looks only at the due messages of each priority, because millions
+/// of others may be scheduled for later, or behind the head of an ordering key.
+const UNTRIED: &str = "SELECT max((SELECT d.id FROM deliveries d INDEXED BY deliveries_due \
+     WHERE d.target = ?1 AND d.priority = p.column1 AND d.owner IS NULL AND d.due <= ?2 AND d.error_message IS NULL \
+     AND (d.expires_at IS NULL OR d.expires_at > ?2) ORDER BY d.due DESC, d.id DESC LIMIT 1)) AS id \
+     FROM (VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)) p";
 
 /// The messages that a sweep would end.
 #[derive(Debug)]
@@ -71,6 +73,18 @@ impl Reader {
         Ok((due.into_iter().collect(), next))
     }
 
+    /// Whether a claim for the target may find a message at `now`. Forces no commit.
+    pub(in crate::sqlite) async fn has_due(
+        &self,
+        target: &ServiceName,
+        now: Timestamp,
+    ) -> Result<bool, DbError> {
+        match &self.writer {
+            Some(writer) => writer.has_due(target, now).await,
+            None => Ok(false),
+        }
+    }
+
     /// When the first waiting message of each target became or becomes due.
     pub(in crate::sqlite) async fn first_due(&self) -> Result<Vec<(ServiceName, Timestamp)>, DbError> {
         match &self.writer {
@@ -88,10 +102,10 @@ impl Reader {
         let row = sqlx::query(UNTRIED)
             .bind(target.as_str())
             .bind(now.as_millis())
-            .fetch_optional(&self.up_to_date_pool().await?)
+            .fetch_one(&self.up_to_date_pool().await?)
             .await
             .map_err(DbError::sql("looking for a message that has not failed"))?;
-        row.map(|row| column::message_id(&row, "id")).transpose()
+        Ok(column::optional_uuid(&row, "id")?.map(MessageId))
     }
 
     /// Up to `limit` messages of a target that wait for a retry after `now`.

@@ -1,6 +1,7 @@
 //! The message store and delivery queue over a replicated group of [`SqliteMachine`](super::SqliteMachine)s.
 
 mod audit;
+mod consumers;
 mod disk;
 mod expedite;
 mod queue;
@@ -342,7 +343,10 @@ fn insert_commands(
     let mut commands = Vec::new();
     let mut items: Vec<Item> = Vec::new();
     let mut bytes = 0;
-    let close = |items: Vec<Item>| (items.len(), Command::Insert(Insert::new(items, atomic, limits)));
+    let dead_letter_if_full = mode == AcceptMode::DeadLetterIfFull;
+    let close = |items: Vec<Item>| {
+        (items.len(), Command::Insert(Insert { dead_letter_if_full, ..Insert::new(items, atomic, limits) }))
+    };
     for message in messages {
         let size = message.size_hint();
         if !atomic && !items.is_empty() && bytes + size > MAX_COMMAND_BYTES {

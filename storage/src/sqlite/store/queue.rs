@@ -78,7 +78,7 @@ impl Store {
     }
 
     /// The settlement that postpones a claimed message which this node cannot read.
-    fn postpone(&self, claim: Claim) -> Settlement {
+    pub(super) fn postpone(&self, claim: Claim) -> Settlement {
         let now = self.inner.ports.clock.now();
         let attempt = Attempt {
             number: claim.attempt,
@@ -93,7 +93,7 @@ impl Store {
         };
         let outcome = SettleOutcome::RetryAt { at: now.plus(DAMAGED_RETRY_DELAY), counted: false };
         let error = Some("the message is damaged on the node that was to deliver it".into());
-        Settlement { claim, outcome, attempt: Some(attempt), error }
+        Settlement { claim, outcome, attempt: Some(attempt), error, urgent: false }
     }
 }
 

@@ -132,7 +132,7 @@ async fn release_unused_claims(inner: &Inner, stop: &CancellationToken) {
 
 async fn release(inner: &Inner, claims: Vec<Claim>, timeout: Duration) {
     let deadline = inner.ports.clock.instant() + timeout;
-    let unused = |claim| Settlement { claim, outcome: SettleOutcome::Released, attempt: None, error: None };
+    let unused = |claim| Settlement::without_attempt(claim, SettleOutcome::Released);
     let settlements: Vec<_> = claims.into_iter().map(unused).collect();
     let count = settlements.len();
     if let Err(error) = inner.settle(settlements, deadline).await {

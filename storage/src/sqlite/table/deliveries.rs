@@ -37,6 +37,9 @@ pub(super) const COLUMNS: &[&str] = &[
     "error_message",
     "checksum",
     "bytes",
+    "ordering_key",
+    "place",
+    "own_due",
 ];
 
 /// The error message of an attempt whose node did not report the outcome.
@@ -69,6 +72,16 @@ impl Lease {
     }
 }
 
+/// The position of a message among the open messages of its ordering key. The one with the lowest place is the head, and the
+/// others are behind it. A row that is behind is never due.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::sqlite) struct KeyPosition {
+    pub(in crate::sqlite) key: Arc<str>,
+    pub(in crate::sqlite) place: i64,
+    /// When it would be due without a key; `None` once it is the head.
+    pub(in crate::sqlite) own_due: Option<Timestamp>,
+}
+
 /// The row of an open message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::sqlite) struct DeliveryRow {
@@ -89,9 +102,29 @@ pub(in crate::sqlite) struct DeliveryRow {
     pub(in crate::sqlite) error: Option<Arc<str>>,
     /// Its size in its target's backlog.
     pub(in crate::sqlite) bytes: u64,
+    /// `None` without an ordering key.
+    pub(in crate::sqlite) position: Option<KeyPosition>,
 }
 
 impl DeliveryRow {
+    /// Puts the message behind the others of its key.
+    pub(in crate::sqlite) fn put_behind(&mut self, key: Arc<str>, place: i64) {
+        let own_due = Some(std::mem::replace(&mut self.due, Timestamp::MAX));
+        self.position = Some(KeyPosition { key, place, own_due });
+    }
+
+    /// Makes the message the head of its key. Returns `false` if it was not behind.
+    pub(in crate::sqlite) fn promote(&mut self) -> bool {
+        let own_due = self.position.as_mut().and_then(|position| position.own_due.take());
+        self.due = own_due.unwrap_or(self.due);
+        own_due.is_some()
+    }
+
+    /// When its next attempt is due; `None` while it is claimed or behind.
+    pub(in crate::sqlite) fn retry_at(&self) -> Option<Timestamp> {
+        (self.lease.is_none() && self.due < Timestamp::MAX).then_some(self.due)
+    }
+
     /// When the message ends if it is still waiting then.
     pub(in crate::sqlite) fn ends_at(&self) -> Timestamp {
         self.expires_at.map_or(self.too_old_at, |expires| expires.min(self.too_old_at))
@@ -116,6 +149,7 @@ impl DeliveryRow {
             lease,
             error,
             bytes: _,
+            position,
         } = self;
         let mut sum = Checksum::new();
         sum.bytes(id.0.as_bytes()).int(*seq).text(target.as_str());
@@ -128,6 +162,9 @@ impl DeliveryRow {
             sum.int(claimed_at.as_millis()).int(lease_end.as_millis());
         }
         sum.text(error.as_deref().unwrap_or_default());
+        if let Some(KeyPosition { key, place, own_due }) = position {
+            sum.text(key).int(*place).option(own_due.map(Timestamp::as_millis));
+        }
         sum.0
     }
 }
@@ -149,6 +186,14 @@ pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Option<DeliveryRow>, Db
         }),
         None => None,
     };
+    let position = match column::optional_text(row, "d.ordering_key")? {
+        Some(key) => Some(KeyPosition {
+            key,
+            place: column::get(row, "d.place")?,
+            own_due: column::optional_time(row, "d.own_due")?,
+        }),
+        None => None,
+    };
     let delivery = DeliveryRow {
         id,
         seq: column::get(row, "d.seq")?,
@@ -165,6 +210,7 @@ pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Option<DeliveryRow>, Db
         lease,
         error: column::optional_text(row, "d.error_message")?,
         bytes: column::unsigned(row, "d.bytes")?,
+        position,
     };
     if i64::from(delivery.checksum()) != column::get::<i64>(row, "d.checksum")? {
         return Err(DbError::Corrupt(format!(
@@ -192,6 +238,7 @@ fn bind(query: Query, delivery: &DeliveryRow) -> Query {
         lease,
         error,
         bytes,
+        position,
     } = delivery;
     query
         .bind(blob(*id))
@@ -214,6 +261,9 @@ fn bind(query: Query, delivery: &DeliveryRow) -> Query {
         .bind(error.clone())
         .bind(i64::from(delivery.checksum()))
         .bind(bytes.cast_signed())
+        .bind(position.as_ref().map(|position| Arc::clone(&position.key)))
+        .bind(position.as_ref().map(|position| position.place))
+        .bind(position.as_ref().and_then(|position| position.own_due).map(Timestamp::as_millis))
 }
 
 pub(in crate::sqlite) async fn upsert(
@@ -223,6 +273,30 @@ pub(in crate::sqlite) async fn upsert(
     static UPSERT: LazyLock<BulkStatement> =
         LazyLock::new(|| BulkStatement::insert("writing open messages", "REPLACE INTO deliveries", COLUMNS));
     UPSERT.execute(connection, deliveries, bind).await
+}
+
+/// An ordering key with its target.
+pub(in crate::sqlite) type TargetKey = (ServiceName, Arc<str>);
+
+/// Reads the row with the lowest place of each key that has any.
+pub(in crate::sqlite) async fn first_of_keys(
+    connection: &mut SqliteConnection,
+    keys: &[TargetKey],
+) -> Result<Vec<DeliveryRow>, DbError> {
+    static SELECT: LazyLock<BulkStatement> = LazyLock::new(|| {
+        BulkStatement::values(
+            "looking for the heads of ordering keys",
+            format!("SELECT {} FROM (VALUES ", select_all()),
+            2,
+            ") AS k CROSS JOIN deliveries d ON d.id = (SELECT f.id FROM deliveries f INDEXED BY deliveries_key \
+             WHERE f.target = k.column1 AND f.ordering_key = k.column2 ORDER BY f.place, f.id LIMIT 1)",
+        )
+    });
+    let bind_key = |query: Query, (target, key): &TargetKey| {
+        query.bind(target.as_str().to_owned()).bind(Arc::clone(key))
+    };
+    let rows = SELECT.fetch(connection, keys, bind_key).await?;
+    rows.iter().filter_map(|row| read(row).transpose()).collect()
 }
 
 pub(in crate::sqlite) async fn delete(

@@ -68,7 +68,8 @@ pub(in crate::sqlite) async fn write_mark(
     static UPDATE: LazyLock<String> =
         LazyLock::new(|| format!("UPDATE machine SET {}", assignments(COLUMNS)));
     let AppliedMark { index, opaque } = mark;
-    let MachineState { clock, next_seq, late_settles, backlog: _, first_due_bounds: _ } = machine;
+    let MachineState { clock, next_seq, late_settles, backlog: _, first_due_bounds: _, is_marked_v0_3: _ } =
+        machine;
     sqlx::query(UPDATE.as_str())
         .bind(index.cast_signed())
         .bind(opaque.to_vec())

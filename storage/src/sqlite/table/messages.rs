@@ -32,6 +32,8 @@ const MESSAGE_COLUMNS: &[&str] = &[
     "expires_at",
     "max_retries",
     "traceparent",
+    "ordering_key",
+    "extras",
     "checksum",
 ];
 
@@ -93,6 +95,8 @@ pub(in crate::sqlite) fn read_unchecked(row: &SqliteRow) -> Result<(Message, i64
         expires_at: column::optional_time(row, "expires_at")?,
         max_retries: column::get(row, "max_retries")?,
         traceparent: column::optional_text(row, "traceparent")?,
+        ordering_key: column::optional_text(row, "ordering_key")?,
+        extras: column::extras(row, "extras")?,
     };
     Ok((message, column::get(row, "checksum")?))
 }
@@ -112,6 +116,8 @@ fn bind_message(query: Query, message: Message) -> Query {
         expires_at,
         max_retries,
         traceparent,
+        ordering_key,
+        extras,
     } = message;
     query
         .bind(sender.as_str().to_owned())
@@ -124,6 +130,8 @@ fn bind_message(query: Query, message: Message) -> Query {
         .bind(expires_at.map(Timestamp::as_millis))
         .bind(max_retries)
         .bind(traceparent)
+        .bind(ordering_key)
+        .bind(extras.map(|extras| extras.to_json()))
         .bind(i64::from(checksum))
 }
 
@@ -141,11 +149,19 @@ pub(in crate::sqlite) fn checksum(message: &Message) -> u32 {
         expires_at: _,
         max_retries: _,
         traceparent,
+        ordering_key,
+        extras,
     } = message;
     let mut sum = Checksum::new();
     sum.bytes(id.0.as_bytes()).int(created_at.as_millis());
     sum.text(sender.as_str()).text(target.as_str()).text(message_type).text(content);
     sum.text(metadata.as_deref().unwrap_or_default()).text(traceparent.as_deref().unwrap_or_default());
+    if let Some(key) = ordering_key {
+        sum.bytes(b"k").text(key);
+    }
+    if let Some(extras) = extras {
+        sum.bytes(b"x").text(&extras.to_json());
+    }
     sum.0
 }
 
@@ -170,7 +186,7 @@ pub(in crate::sqlite) struct RowUpdate {
 }
 
 impl RowUpdate {
-    fn initial(seq: i64, message: &NewMessage) -> Self {
+    pub(in crate::sqlite) fn initial(seq: i64, message: &NewMessage) -> Self {
         Self {
             seq,
             status: initial_status(message),
@@ -236,6 +252,8 @@ fn bind_insert(query: Query, insert: &PendingInsert<'_>) -> Query {
         expires_at: _,
         max_retries: _,
         traceparent: _,
+        ordering_key: _,
+        extras: _,
         // These have their own tables.
         idempotency: _,
         hold: _,
@@ -348,6 +366,8 @@ pub(in crate::sqlite) struct MessageState {
     /// The size of the message. For a stored message it is known only if it is held or a dead letter, because these may still
     /// be delivered.
     pub(in crate::sqlite) bytes: u64,
+    /// Known in the same cases as `bytes`.
+    pub(in crate::sqlite) ordering_key: Option<Arc<str>>,
 }
 
 /// Selects the columns of a message `m` from which its delivery row is made. None of them is wide.
@@ -373,13 +393,15 @@ impl MessageState {
             error: None,
             last_request: None,
             bytes: message.bytes(),
+            ordering_key: message.ordering_key.clone(),
         }
     }
 
     /// Selects the columns of a message `m` for [`Self::read`], and its keys.
     pub(in crate::sqlite) fn select() -> String {
         format!(
-            "{}, {}, CASE WHEN m.status IN ('held', 'dead_letter') THEN {SIZE} ELSE 0 END AS bytes",
+            "{}, {}, CASE WHEN m.status IN ('held', 'dead_letter') THEN {SIZE} ELSE 0 END AS bytes, \
+             CASE WHEN m.status IN ('held', 'dead_letter') THEN m.ordering_key END AS ordering_key",
             select_scheduling(),
             select_list("m", STATE_COLUMNS)
         )
@@ -401,6 +423,7 @@ impl MessageState {
             error: column::optional_text(row, "error_message")?,
             last_request: column::optional_uuid(row, "last_request")?,
             bytes: column::unsigned(row, "bytes")?,
+            ordering_key: column::optional_text(row, "ordering_key")?,
         })
     }
 }

@@ -1,0 +1,202 @@
+//! The leases of consumers. A lease is an ordinary claim whose owner is [`NodeId::CONSUMER`], so cancel, expiry, order and
+//! backups treat it like any other. This module decides what a consumer's ack, nack and extension mean.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{AttemptOutcome, Claim, DeadReason, RetryPolicy, SettleOutcome, Settlement};
+use crate::id::{MessageId, NodeId};
+use crate::message::{Attempt, Status, Summary};
+use crate::time::Timestamp;
+
+/// The longest time that a deferral or an extension can ask for at once.
+pub const MAX_LEASE: Duration = Duration::from_secs(12 * 3600);
+
+/// The error message of a message whose consumer let its lease expire.
+pub const LEASE_EXPIRED_ERROR: &str = "the consumer's lease expired without an ack";
+
+/// A consumer has done the work for a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ack {
+    /// The message.
+    pub message: MessageId,
+    /// The response of the attempt.
+    pub reply: Option<Arc<str>>,
+}
+
+impl Ack {
+    /// The row of the attempt that it ends.
+    #[must_use]
+    pub fn into_attempt(self, number: u32, started_at: Timestamp, now: Timestamp) -> Attempt {
+        Attempt {
+            response: self.reply,
+            ..consumer_attempt(number, AttemptOutcome::Delivered, started_at, now)
+        }
+    }
+}
+
+/// A consumer could not do the work for a message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Nack {
+    /// The time until the retry; the service's backoff if `None`.
+    pub delay: Option<Duration>,
+    /// Whether no retry can succeed.
+    pub reject: bool,
+    /// The response of the attempt. It may quote the content, so it is not part of the error message.
+    pub reason: Option<Arc<str>>,
+}
+
+/// Why a consumer cannot nack or extend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseRefusal {
+    /// A node still holds the attempt. It may be about to store the deferral.
+    HeldByNode,
+    /// The attempt is not running; the message has this status.
+    Lost(Status),
+}
+
+/// The current lease of a consumer on a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerLease {
+    message: MessageId,
+    attempt: u32,
+    claimed_at: Timestamp,
+    retry_count: u32,
+}
+
+impl ConsumerLease {
+    /// The lease for this attempt.
+    ///
+    /// # Errors
+    /// No consumer holds that attempt.
+    pub fn find(message: MessageId, summary: &Summary, attempt: u32) -> Result<Self, LeaseRefusal> {
+        match summary.claim.filter(|_| summary.attempt == attempt) {
+            Some(claim) if claim.owner == NodeId::CONSUMER => {
+                Ok(Self { message, attempt, claimed_at: claim.claimed_at, retry_count: summary.retry_count })
+            }
+            Some(_) => Err(LeaseRefusal::HeldByNode),
+            None => Err(LeaseRefusal::Lost(summary.status)),
+        }
+    }
+
+    /// The settlement that makes the lease end at `until`.
+    #[must_use]
+    pub const fn extend(&self, until: Timestamp) -> Settlement {
+        let outcome = SettleOutcome::Extend { until };
+        Settlement { claim: self.claim(until), outcome, attempt: None, error: None, urgent: true }
+    }
+
+    /// The settlement of a nack: a retry while `max_retries` allows one, or else a dead letter. `random_below` returns a random
+    /// number below its argument, for the jitter.
+    pub fn nack(
+        &self,
+        nack: Nack,
+        policy: &RetryPolicy,
+        max_retries: u32,
+        now: Timestamp,
+        random_below: impl FnOnce(u64) -> u64,
+    ) -> Settlement {
+        let (result, error) = if nack.reject {
+            (AttemptOutcome::Rejected, "the consumer rejected it")
+        } else {
+            (AttemptOutcome::Failed, "the consumer returned it with a nack")
+        };
+        let mut attempt =
+            Attempt { response: nack.reason, ..consumer_attempt(self.attempt, result, self.claimed_at, now) };
+        let outcome = if nack.reject {
+            SettleOutcome::Dead(DeadReason::Rejected)
+        } else if self.retry_count >= max_retries {
+            SettleOutcome::Dead(DeadReason::Exhausted)
+        } else {
+            // The hub does not bring a retry forward whose time the consumer has chosen.
+            attempt.error_class = nack.delay.map(|_| Attempt::RETRY_AFTER.into());
+            let delay = nack.delay.unwrap_or_else(|| policy.backoff(self.retry_count, None, random_below));
+            SettleOutcome::RetryAt { at: now.plus(delay), counted: true }
+        };
+        Settlement {
+            claim: self.claim(now),
+            outcome,
+            attempt: Some(attempt),
+            error: Some(error.into()),
+            urgent: true,
+        }
+    }
+
+    /// Stores recognise a claim by its owner and attempt, whatever its `lease_end`.
+    const fn claim(&self, lease_end: Timestamp) -> Claim {
+        Claim { message: self.message, owner: NodeId::CONSUMER, term: 0, attempt: self.attempt, lease_end }
+    }
+}
+
+fn consumer_attempt(number: u32, outcome: AttemptOutcome, started_at: Timestamp, now: Timestamp) -> Attempt {
+    Attempt {
+        number,
+        node: NodeId::CONSUMER,
+        instance: None,
+        started_at,
+        duration_ms: u32::try_from(now.since(started_at).as_millis()).unwrap_or(u32::MAX),
+        outcome,
+        http_status: None,
+        error_class: None,
+        response: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::message::ClaimSummary;
+
+    const ID: MessageId = MessageId(Uuid::from_u128(7));
+    const NOW: Timestamp = Timestamp::EARLIEST_NOW;
+
+    fn third_attempt(owner: Option<NodeId>) -> Summary {
+        Summary {
+            target: "printer".parse().unwrap(),
+            created_at: NOW,
+            status: if owner.is_some() { Status::Delivering } else { Status::Retrying },
+            attempt: 3,
+            claim: owner.map(|owner| ClaimSummary { owner, claimed_at: NOW }),
+            retry_count: 2,
+            max_retries: None,
+            extras: None,
+        }
+    }
+
+    fn nack(nack: Nack, max_retries: u32) -> Settlement {
+        let lease = ConsumerLease::find(ID, &third_attempt(Some(NodeId::CONSUMER)), 3).unwrap();
+        lease.nack(nack, &RetryPolicy::default(), max_retries, NOW, |bound| bound - 1)
+    }
+
+    #[test]
+    fn only_the_current_attempt_of_a_consumer_is_a_lease() {
+        let find = |owner, attempt| ConsumerLease::find(ID, &third_attempt(owner), attempt).err();
+        assert_eq!(find(Some(NodeId::CONSUMER), 3), None);
+        assert_eq!(find(Some(NodeId::CONSUMER), 2), Some(LeaseRefusal::Lost(Status::Delivering)));
+        assert_eq!(find(Some(NodeId(1)), 3), Some(LeaseRefusal::HeldByNode));
+        assert_eq!(find(Some(NodeId(1)), 2), Some(LeaseRefusal::Lost(Status::Delivering)));
+        assert_eq!(find(None, 3), Some(LeaseRefusal::Lost(Status::Retrying)));
+    }
+
+    #[test]
+    fn a_nack_waits_for_the_backoff_or_for_exactly_its_delay() {
+        let retry_in =
+            |seconds| SettleOutcome::RetryAt { at: NOW.plus(Duration::from_secs(seconds)), counted: true };
+        assert_eq!(nack(Nack::default(), 3).outcome, retry_in(4));
+        for seconds in [0, 3_600] {
+            let delayed = nack(Nack { delay: Some(Duration::from_secs(seconds)), ..Nack::default() }, 3);
+            assert_eq!(delayed.outcome, retry_in(seconds));
+            assert_eq!(delayed.attempt.unwrap().error_class.as_deref(), Some("retry_after"));
+        }
+    }
+
+    #[test]
+    fn a_rejection_and_a_nack_without_retries_left_make_a_dead_letter() {
+        assert_eq!(nack(Nack::default(), 2).outcome, SettleOutcome::Dead(DeadReason::Exhausted));
+        let rejected = nack(Nack { reject: true, reason: Some("no such page".into()), delay: None }, 3);
+        assert_eq!(rejected.outcome, SettleOutcome::Dead(DeadReason::Rejected));
+        assert_eq!(rejected.attempt.unwrap().response.as_deref(), Some("no such page"));
+    }
+}

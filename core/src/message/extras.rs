@@ -1,0 +1,65 @@
+//! What a message carries for features above the stores. A store keeps it as one JSON text, and does not act on it.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{MessageId, ServiceName};
+
+/// The extras of a message. Checksums cover their JSON text, so do not reorder the fields, and write a new one only if it is set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Extras {
+    /// Whether the target's response is kept whole.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_reply: bool,
+    /// The topic, if the message is a copy of a publication.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<ServiceName>,
+    /// That publication.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub publication_id: Option<MessageId>,
+}
+
+impl Extras {
+    /// The extras of a message whose reply is kept.
+    #[must_use]
+    pub fn keeping_reply() -> Arc<Self> {
+        Arc::new(Self { keep_reply: true, ..Self::default() })
+    }
+
+    /// The text that a store keeps.
+    #[must_use]
+    pub fn to_json(&self) -> String {
+        // Flags, names and ids always have a JSON form.
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// Reads the text that a store has kept.
+    ///
+    /// # Errors
+    /// The text is damaged.
+    pub fn from_json(text: &str) -> Result<Arc<Self>, serde_json::Error> {
+        serde_json::from_str(text).map(Arc::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn the_stored_text_has_only_the_fields_that_are_set() {
+        let copy = Extras {
+            keep_reply: false,
+            topic: Some("orders".parse().unwrap()),
+            publication_id: Some(MessageId(Uuid::from_u128(1))),
+        };
+        let text = r#"{"topic":"orders","publication_id":"00000000-0000-0000-0000-000000000001"}"#;
+        assert_eq!(copy.to_json(), text);
+        assert_eq!(*Extras::from_json(text).unwrap(), copy);
+        assert_eq!(Extras::keeping_reply().to_json(), r#"{"keep_reply":true}"#);
+    }
+}

@@ -1,0 +1,92 @@
+//! The store as consumers and waiting callers use it. Unlike the [`DeliveryQueue`](super::DeliveryQueue), it works on every node,
+//! and no broker is involved. Its writes need the formats of version 0.3.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+
+use super::{Claimed, Consistency, StoreError};
+use crate::delivery::{Ack, Settlement};
+use crate::id::{MessageId, ServiceName};
+use crate::message::{Cursor, Page, Status, Summary};
+
+/// A request for leases.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Take {
+    /// The target whose messages are taken.
+    pub target: ServiceName,
+    /// Most messages.
+    pub count: u32,
+    /// Most bytes of their contents and metadata. The first message always fits.
+    pub max_bytes: u64,
+    /// How long the leases last.
+    pub lease: Duration,
+}
+
+/// The result of an ack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AckOutcome {
+    /// The ack has ended the message.
+    Delivered,
+    /// It was delivered before.
+    Repeated,
+    /// It has ended in another way, is a dead letter, or was never handed out.
+    Conflict(Status),
+    /// No such message.
+    NotFound,
+}
+
+/// Hears of changes that this node writes or applies. These are hints: a store may leave some out, so listeners also poll. Must
+/// not block.
+pub trait StoreListener: Send + Sync + 'static {
+    /// The target may have a message that is due and not claimed.
+    fn on_due(&self, target: &ServiceName);
+
+    /// These messages have ended, or are dead letters.
+    fn on_ended(&self, messages: &[MessageId]);
+}
+
+/// Leases, acks, and where messages stand.
+#[async_trait]
+pub trait ConsumerQueue: Send + Sync + 'static {
+    /// Claims due messages for [`NodeId::CONSUMER`](crate::id::NodeId::CONSUMER), in the order of any claim. Sees every message
+    /// that was acknowledged before the call, and writes nothing if none is due. Such a lease counts as a retry if it expires.
+    /// The write is never repeated: after an unknown outcome, the leases just expire.
+    async fn take(&self, take: Take, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
+
+    /// Ends open messages as delivered that were claimed at least once, whoever holds them now. The row of the attempt is
+    /// [`Ack::into_attempt`]: that of the running attempt or, without a claim, a new one. Returns one outcome for each, in order.
+    async fn ack(&self, acks: Vec<Ack>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError>;
+
+    /// Settles leases, as [`DeliveryQueue::settle`](super::DeliveryQueue::settle) does claims.
+    async fn settle_leases(
+        &self,
+        settlements: Vec<Settlement>,
+        deadline: Instant,
+    ) -> Result<Vec<bool>, StoreError>;
+
+    /// The targets for which [`Self::take`] may find a message; may lag.
+    async fn due_targets(&self) -> Result<Vec<ServiceName>, StoreError>;
+
+    /// The state of each message, in order; `None` if there is no such message. Reads no content.
+    async fn statuses(
+        &self,
+        ids: &[MessageId],
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<Vec<Option<Summary>>, StoreError>;
+
+    /// A page of the open messages of an ordering key that are not held, head first, without attempts. Its cursor is a
+    /// [`Cursor::at_place`]. May lag behind writes.
+    async fn list_key(
+        &self,
+        target: &ServiceName,
+        key: &str,
+        after: Option<Cursor>,
+        limit: u32,
+    ) -> Result<Page, StoreError>;
+
+    /// Sets the listener. Only the first call counts.
+    fn listen(&self, listener: Arc<dyn StoreListener>);
+}

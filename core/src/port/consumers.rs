@@ -1,0 +1,52 @@
+//! What a node does for consumers and for callers that wait, above the [`ConsumerQueue`](super::ConsumerQueue).
+
+use std::pin::Pin;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+
+use super::{AckOutcome, Claimed, StoreError};
+use crate::delivery::{Ack, ConsumerLease, Nack, SettleOutcome};
+use crate::id::{MessageId, ServiceName};
+use crate::message::Summary;
+
+/// A consumer's request for messages.
+pub struct Receive<'a> {
+    /// Its service.
+    pub target: ServiceName,
+    /// Most messages.
+    pub count: u32,
+    /// How long the leases last.
+    pub lease: Duration,
+    /// Time limit for each call to the store.
+    pub timeout: Duration,
+    /// Completes when the consumer stops waiting. A call to the store that has begun is finished first.
+    pub wait: Pin<Box<dyn Future<Output = ()> + Send + 'a>>,
+}
+
+/// Hands messages to consumers, and settles them by the rules of their service.
+#[async_trait]
+pub trait Consumers: Send + Sync + 'static {
+    /// Leases messages as soon as there are any. Gives none while the service is paused, not in the mode `pull`, or under a
+    /// restore hold. A message without retries left becomes a dead letter instead.
+    async fn receive(&self, receive: Receive<'_>) -> Result<Vec<Claimed>, StoreError>;
+
+    /// Acknowledges messages, each with its state before.
+    async fn ack(&self, acks: Vec<(Ack, Summary)>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError>;
+
+    /// Ends a lease with a retry or a dead letter, and says which; `None` if the lease was lost meanwhile.
+    async fn nack(
+        &self,
+        lease: ConsumerLease,
+        summary: &Summary,
+        nack: Nack,
+        deadline: Instant,
+    ) -> Result<Option<SettleOutcome>, StoreError>;
+}
+
+/// Tells callers when a message has ended.
+#[async_trait]
+pub trait MessageWatcher: Send + Sync + 'static {
+    /// Waits until this node knows that the message has ended or is a dead letter. The caller limits the time.
+    async fn ended(&self, id: MessageId);
+}

@@ -1,0 +1,163 @@
+//! The copies of a publication: who gets one, what it holds, and how the publication remembers them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::MetadataValues;
+use crate::control::State;
+use crate::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
+use crate::id::{MessageId, NodeId, ServiceName};
+use crate::message::{Attempt, Extras, Message, NewMessage, Record, derived_id};
+use crate::registry::Service;
+use crate::time::Timestamp;
+
+/// A copy that is made later than this after its publication is due from then on. Otherwise, it would look as if it had waited
+/// in its subscriber's backlog.
+const MAX_PROMPT_DELAY: Duration = Duration::from_secs(1);
+
+/// The response of the attempt that fans a publication out.
+#[derive(Serialize, Deserialize)]
+struct FanOutResponse {
+    subscribers: Vec<ServiceName>,
+}
+
+/// A publication with the subscribers that get it.
+#[derive(Debug)]
+pub struct Publication<'a> {
+    message: &'a Message,
+    subscribers: Vec<&'a Service>,
+    correlation_id: Option<Arc<str>>,
+    extras: Arc<Extras>,
+}
+
+impl<'a> Publication<'a> {
+    /// Finds the subscribers whose filters and message types fit.
+    #[must_use]
+    pub fn new(message: &'a Message, state: &'a State) -> Self {
+        let metadata = MetadataValues::parse(message.metadata.as_deref());
+        let subscriptions = state.subscriptions.get(&message.target).into_iter().flatten();
+        let subscribers = subscriptions
+            .filter(|(_, subscription)| subscription.matches(&message.message_type, &metadata))
+            .filter_map(|(name, _)| state.services.get(name).map(AsRef::as_ref))
+            .filter(|service: &&Service| service.accepts(&message.message_type))
+            .collect();
+        let extras = Extras {
+            keep_reply: false,
+            topic: Some(message.target.clone()),
+            publication_id: Some(message.id),
+        };
+        Self {
+            message,
+            subscribers,
+            correlation_id: metadata.get("correlation_id").map(Arc::from),
+            extras: Arc::new(extras),
+        }
+    }
+
+    /// How many copies it has.
+    #[must_use]
+    pub const fn subscriber_count(&self) -> usize {
+        self.subscribers.len()
+    }
+
+    /// The copies. Their ids are the same whenever they are made, and their age counts from `now`. `max_age` is that of the hub.
+    pub fn copies(&self, now: Timestamp, max_age: Duration) -> impl Iterator<Item = NewMessage> {
+        self.subscribers.iter().map(move |subscriber| self.copy(subscriber, now, max_age))
+    }
+
+    fn copy(&self, subscriber: &Service, now: Timestamp, max_age: Duration) -> NewMessage {
+        // No `..` here: decide for each new field whether a copy keeps it.
+        let Message {
+            id: _,
+            target: _,
+            extras: _,
+            sender,
+            message_type,
+            content,
+            metadata,
+            priority,
+            created_at,
+            expires_at,
+            max_retries,
+            traceparent,
+            ordering_key,
+        } = self.message.clone();
+        let max_age =
+            subscriber.delivery.max_age_s.map_or(max_age, |seconds| Duration::from_secs(seconds.into()));
+        NewMessage {
+            id: copy_id(self.message, &subscriber.name),
+            sender,
+            target: subscriber.name.clone(),
+            message_type,
+            content,
+            metadata,
+            correlation_id: self.correlation_id.clone(),
+            priority,
+            created_at,
+            deliver_at: (now.since(created_at) > MAX_PROMPT_DELAY).then_some(now),
+            expires_at,
+            too_old_at: now.plus(max_age),
+            max_retries,
+            traceparent,
+            idempotency: None,
+            hold: None,
+            ordering_key,
+            extras: Some(Arc::clone(&self.extras)),
+        }
+    }
+
+    /// The settlement that ends the publication, once `node` has stored all copies.
+    #[must_use]
+    pub fn settlement(
+        &self,
+        claim: Claim,
+        node: NodeId,
+        started_at: Timestamp,
+        now: Timestamp,
+    ) -> Settlement {
+        let subscribers = self.subscribers.iter().map(|service| service.name.clone()).collect();
+        let attempt = Attempt {
+            number: claim.attempt,
+            node,
+            instance: None,
+            started_at,
+            duration_ms: u32::try_from(now.since(started_at).as_millis()).unwrap_or(u32::MAX),
+            outcome: AttemptOutcome::Delivered,
+            http_status: None,
+            error_class: None,
+            response: serde_json::to_string(&FanOutResponse { subscribers }).ok().map(Arc::from),
+        };
+        Settlement {
+            claim,
+            outcome: SettleOutcome::Delivered,
+            attempt: Some(attempt),
+            error: None,
+            urgent: true,
+        }
+    }
+}
+
+/// The subscribers and the ids of their copies; `None` unless the record is a publication that was fanned out. Needs the
+/// attempts.
+#[must_use]
+pub fn copies_of(record: &Record) -> Option<Vec<(ServiceName, MessageId)>> {
+    // Only the fan-out delivers as a node without calling an instance. So no target's response can pass for this one.
+    let is_fan_out = |attempt: &&Attempt| {
+        attempt.outcome == AttemptOutcome::Delivered
+            && attempt.node != NodeId::CONSUMER
+            && attempt.instance.is_none()
+    };
+    let response = record.attempts.last().filter(is_fan_out)?.response.as_deref()?;
+    let FanOutResponse { subscribers } = serde_json::from_str(response).ok()?;
+    let with_id = |subscriber| {
+        let id = copy_id(&record.message, &subscriber);
+        (subscriber, id)
+    };
+    Some(subscribers.into_iter().map(with_id).collect())
+}
+
+fn copy_id(publication: &Message, subscriber: &ServiceName) -> MessageId {
+    derived_id(publication.created_at, &[publication.id.0.as_bytes(), subscriber.as_str().as_bytes()])
+}

@@ -1,0 +1,8 @@
+//! Topics. A topic is a service in the mode `topic`, and a publication is an ordinary message to it. The hub consumes the
+//! publication, and stores a copy for each subscriber.
+
+mod copies;
+mod subscription;
+
+pub use copies::{Publication, copies_of};
+pub use subscription::{MAX_SUBSCRIBERS, MetadataValues, Subscription};

@@ -1,0 +1,116 @@
+//! A subscription, and which publications its filters let through.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+/// Most subscribers of a topic.
+pub const MAX_SUBSCRIBERS: usize = 100;
+
+/// Which publications of a topic a service gets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subscription {
+    /// Patterns of message types, in which `*` stands for any characters; all types if empty.
+    pub message_types: Vec<Arc<str>>,
+    /// Each of these entries of the metadata must have one of the listed values.
+    pub metadata: BTreeMap<Arc<str>, Vec<Arc<str>>>,
+}
+
+impl Subscription {
+    /// Whether a publication passes both filters.
+    #[must_use]
+    pub fn matches(&self, message_type: &str, metadata: &MetadataValues) -> bool {
+        let has_type = self.message_types.is_empty()
+            || self.message_types.iter().any(|pattern| matches_pattern(pattern, message_type));
+        has_type
+            && self.metadata.iter().all(|(name, allowed)| {
+                metadata.get(name).is_some_and(|value| allowed.iter().any(|allowed| **allowed == *value))
+            })
+    }
+}
+
+/// The entries of a message's metadata that a filter can match: strings, and numbers and booleans as they are written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MetadataValues(HashMap<String, String>);
+
+impl MetadataValues {
+    /// Reads the metadata of a message.
+    #[must_use]
+    pub fn parse(metadata: Option<&str>) -> Self {
+        // It was checked when the message was accepted.
+        let entries: Option<HashMap<String, &RawValue>> =
+            metadata.and_then(|text| serde_json::from_str(text).ok());
+        let scalar = |(name, value): (String, &RawValue)| match value.get().as_bytes().first()? {
+            b'"' => Some((name, serde_json::from_str(value.get()).ok()?)),
+            b'{' | b'[' | b'n' => None,
+            _ => Some((name, value.get().to_owned())),
+        };
+        Self(entries.into_iter().flatten().filter_map(scalar).collect())
+    }
+
+    /// The value of an entry.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+}
+
+fn matches_pattern(pattern: &str, text: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let Some(mut rest) = parts.next().and_then(|first| text.strip_prefix(first)) else { return false };
+    let Some(last) = parts.next_back() else { return rest.is_empty() };
+    for part in parts {
+        let Some((_, after)) = rest.split_once(part) else { return false };
+        rest = after;
+    }
+    rest.ends_with(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_star_stands_for_any_characters() {
+        for (pattern, text, expected) in [
+            ("order.*", "order.paid", true),
+            ("order.*", "order.", true),
+            ("order.*", "order.item.added", true),
+            ("order.*", "order", false),
+            ("order.*", "reorder.paid", false),
+            ("*.paid", "order.paid", true),
+            ("*", "ünï", true),
+            ("a*b*c", "abbc", true),
+            ("a*b*c", "acb", false),
+            ("a**a", "aa", true),
+            ("a*a", "a", false),
+            ("order", "order", true),
+            ("order", "orders", false),
+            ("order.?", "order.x", false),
+        ] {
+            assert_eq!(matches_pattern(pattern, text), expected, "{pattern} against {text}");
+        }
+    }
+
+    #[test]
+    fn every_named_entry_of_the_metadata_needs_one_of_its_values() {
+        let subscription: Subscription = serde_json::from_str(
+            r#"{"message_types": [], "metadata": {"region": ["eu", "null"], "tier": ["1"]}}"#,
+        )
+        .unwrap();
+        for (metadata, expected) in [
+            (Some(r#"{"region": "eu", "tier": "1", "other": {}}"#), true),
+            (Some(r#"{"regi\u006fn": "\u0065u", "tier": 1}"#), true),
+            (Some(r#"{"region": "us", "tier": 1}"#), false),
+            (Some(r#"{"region": ["eu"], "tier": 1}"#), false),
+            (Some(r#"{"region": null, "tier": 1}"#), false),
+            (Some(r#"{"region": "eu"}"#), false),
+            (None, false),
+        ] {
+            assert_eq!(subscription.matches("t", &MetadataValues::parse(metadata)), expected, "{metadata:?}");
+        }
+        assert!(Subscription::default().matches("t", &MetadataValues::parse(None)));
+    }
+}

@@ -1,0 +1,165 @@
+//! The requests and responses of consumers: services that pull their messages, or defer a pushed one.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::id::MessageId;
+use crate::message::MessageStatus;
+use crate::time::Timestamp;
+
+/// How many messages to receive, and for how long.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"max": 10, "lease_seconds": 60, "wait_seconds": 0})))]
+pub struct ReceiveInput {
+    /// Most messages; default 1. A response has at most 16 MiB of content and metadata.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 100))]
+    pub max: Option<u32>,
+    /// How long no other consumer gets them; default 30. `extend` gives more time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 300))]
+    pub lease_seconds: Option<u32>,
+    /// How long to wait for the first message; default 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 60))]
+    pub wait_seconds: Option<u32>,
+}
+
+/// The messages that a consumer has received.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ReceivedBatch<'a> {
+    /// Empty if no message became due in time.
+    pub messages: Vec<ReceivedMessage<'a>>,
+}
+
+/// A message under a lease: the body that a push would send, with the end of the lease.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ReceivedMessage<'a> {
+    /// Its id, the same on every attempt.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: MessageId,
+    /// The service that sent it.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub sender_service: Cow<'a, str>,
+    /// Your service.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub target_service: Cow<'a, str>,
+    /// Its type.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub message_type: Cow<'a, str>,
+    /// Unchanged, as sent.
+    #[cfg_attr(feature = "openapi", schema(value_type = Value))]
+    pub content: Cow<'a, RawValue>,
+    /// Unchanged, as sent; `{}` if there was none.
+    #[cfg_attr(feature = "openapi", schema(value_type = Object))]
+    pub metadata: Cow<'a, RawValue>,
+    /// When the hub accepted it.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
+    pub created_at: Timestamp,
+    /// The number of the attempt, from 1. `nack` and `extend` need it.
+    pub attempt: u32,
+    /// Its ordering key, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub ordering_key: Option<Cow<'a, str>>,
+    /// The topic, if this is a copy of a publication.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub topic: Option<Cow<'a, str>>,
+    /// The id of that publication, the same for all subscribers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
+    pub publication_id: Option<MessageId>,
+    /// The trace that it belongs to, as in the header of a push.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub traceparent: Option<Cow<'a, str>>,
+    /// The state of that trace, as in the header of a push.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub tracestate: Option<Cow<'a, str>>,
+    /// Without an ack by then, the message is due again.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
+    pub lease_until: Timestamp,
+}
+
+/// The result of the work on a message.
+#[derive(Clone, Debug, Default, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"reply": {"pages": 12}})))]
+pub struct AckInput {
+    /// Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
+    pub reply: Option<Box<RawValue>>,
+}
+
+/// Several messages whose work is done.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"ids": ["019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"]})))]
+pub struct AckBatchInput {
+    /// Their ids.
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>, max_items = 1000))]
+    pub ids: Vec<MessageId>,
+}
+
+/// Why the work on a message failed, and what should follow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"attempt": 1, "reason": "the printer is out of paper"})))]
+pub struct NackInput {
+    /// The `attempt` of the message as you received it.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1))]
+    pub attempt: u32,
+    /// The time until the retry; default: the service's backoff. Not allowed with `reject`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 43_200))]
+    pub delay_seconds: Option<u32>,
+    /// No retry can succeed: the message becomes the dead letter `rejected`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub reject: bool,
+    /// What went wrong. It is shown as the response of the attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(max_length = 1024))]
+    pub reason: Option<String>,
+}
+
+/// More time for the work on a message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"attempt": 1, "seconds": 600})))]
+pub struct ExtendInput {
+    /// The `attempt` of the message as you received it.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1))]
+    pub attempt: u32,
+    /// The lease ends this long from now.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 43_200))]
+    pub seconds: u32,
+}
+
+/// A message after an ack, a nack or an extension of its lease.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct LeaseView {
+    /// Its id.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: MessageId,
+    /// `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "delivered"))]
+    pub status: MessageStatus,
+    /// When the retry is due.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub retry_at: Option<Timestamp>,
+    /// When the lease ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub lease_until: Option<Timestamp>,
+}

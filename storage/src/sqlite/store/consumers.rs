@@ -1,0 +1,129 @@
+//! The store as consumers use it, on any node: commands go through the leader, and contents come from this node's copy.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use hub_core::delivery::{Ack, Settlement};
+use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::message::{AGING_INTERVAL, Cursor, Page, Summary};
+use hub_core::port::{
+    AckOutcome, Claimed, Consistency, ConsumerQueue, StoreError, StoreListener, Submitted, Take,
+};
+
+use super::{Store, propose_error, read_error, unexpected_reply};
+use crate::sqlite::command::{Command, GrantedClaim, Reply};
+
+impl Store {
+    /// Whether the target may have a due message. Asks the leader only if this node's copy has none.
+    async fn has_due(&self, target: &ServiceName, deadline: Instant) -> Result<bool, StoreError> {
+        let ports = &self.inner.ports;
+        if ports.reader.has_due(target, ports.clock.now()).await? {
+            return Ok(true);
+        }
+        ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
+        Ok(ports.reader.has_due(target, ports.clock.now()).await?)
+    }
+
+    /// Reads the messages of granted leases, and postpones those that are damaged on this node.
+    async fn read_granted(
+        &self,
+        granted: Vec<GrantedClaim>,
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError> {
+        let inner = &self.inner;
+        let ids: Vec<MessageId> = granted.iter().map(|grant| grant.message).collect();
+        let mut messages = inner.ports.reader.messages(&ids).await?;
+        // A message never changes, so this node must catch up only if it lacks one.
+        if messages.len() < ids.len() {
+            inner.ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
+            messages = inner.ports.reader.messages(&ids).await?;
+        }
+        let mut claimed = Vec::with_capacity(granted.len());
+        let mut damaged = Vec::new();
+        for grant in granted {
+            let claim = grant.claim(NodeId::CONSUMER, 0);
+            match messages.remove(&grant.message) {
+                Some(message) => {
+                    claimed.push(Claimed { claim, message, retry_count: grant.retry_count, last_error: None })
+                }
+                None => damaged.push(self.postpone(claim)),
+            }
+        }
+        let postponed: Vec<MessageId> = damaged.iter().map(|settlement| settlement.claim.message).collect();
+        inner.settle(damaged, deadline).await?;
+        // They may have been repaired before they were postponed.
+        join_all(postponed.into_iter().map(|id| inner.resume_postponed(id, deadline))).await;
+        Ok(claimed)
+    }
+}
+
+#[async_trait]
+impl ConsumerQueue for Store {
+    async fn take(&self, take: Take, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
+        if !self.has_due(&take.target, deadline).await? {
+            return Ok(Vec::new());
+        }
+        let ports = &self.inner.ports;
+        let command = Command::Take { take, aging_interval: AGING_INTERVAL };
+        let proposed =
+            ports.replicator.propose(Submitted { request: ports.ids.request_id(), command }, deadline);
+        match proposed.await.map_err(propose_error)?.reply {
+            // The leases exist, so a failure from here on is not one that has changed nothing.
+            Reply::Claimed(granted) => self
+                .read_granted(granted, deadline)
+                .await
+                .map_err(|error| StoreError::Unknown(error.to_string())),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn ack(&self, acks: Vec<Ack>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError> {
+        match self.inner.propose(Command::Ack(acks), deadline).await? {
+            Reply::Acked(outcomes) => Ok(outcomes),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn settle_leases(
+        &self,
+        settlements: Vec<Settlement>,
+        deadline: Instant,
+    ) -> Result<Vec<bool>, StoreError> {
+        self.inner.settle(settlements, deadline).await
+    }
+
+    async fn due_targets(&self) -> Result<Vec<ServiceName>, StoreError> {
+        let ports = &self.inner.ports;
+        Ok(ports.reader.due(ports.clock.now()).await?.0)
+    }
+
+    async fn statuses(
+        &self,
+        ids: &[MessageId],
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<Vec<Option<Summary>>, StoreError> {
+        let ports = &self.inner.ports;
+        if consistency == Consistency::Linearizable {
+            ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
+        }
+        let found = ports.reader.summaries(ids).await?;
+        Ok(ids.iter().map(|id| found.get(id).cloned()).collect())
+    }
+
+    async fn list_key(
+        &self,
+        target: &ServiceName,
+        key: &str,
+        after: Option<Cursor>,
+        limit: u32,
+    ) -> Result<Page, StoreError> {
+        Ok(self.inner.ports.reader.list_key(target, key, after, limit).await?)
+    }
+
+    fn listen(&self, listener: Arc<dyn StoreListener>) {
+        self.inner.ports.feed.listen(listener);
+    }
+}
