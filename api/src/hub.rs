@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::control::{self, Formats, State};
-use hub_core::error::code;
+use hub_core::error::{FieldError, code};
 use hub_core::id::{RequestId, ServiceName};
 use hub_core::message::NewMessage;
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backups, BreakerPeers, BreakerView, Clock, ClusterControl,
-    Committed, DirectDelivery, HealthReports, Heartbeats, IdSource, MessageStore, ProposeError, ReadError,
-    Replicator, SharedCache, Span, SpanKind, StoreError, Submitted, Tracer, TransactionNotifier,
-    TransactionStore,
+    Committed, ConsumerQueue, Consumers, DirectDelivery, HealthReports, Heartbeats, IdSource, MessageStore,
+    MessageWatcher, ProposeError, ReadError, Replicator, SharedCache, Span, SpanKind, StoreError, Submitted,
+    Tracer, TransactionNotifier, TransactionStore,
 };
 use hub_core::registry::Service;
 use hub_core::reloadable::Reloadable;
@@ -46,6 +46,12 @@ const PORT_GRACE: Duration = Duration::from_millis(500);
 pub struct Ports {
     /// Accepts, keeps and shows messages.
     pub store: Arc<dyn MessageStore>,
+    /// Shows where messages stand, and extends leases.
+    pub consumer_queue: Arc<dyn ConsumerQueue>,
+    /// Serves consumers.
+    pub consumers: Arc<dyn Consumers>,
+    /// Tells when a message has ended.
+    pub watcher: Arc<dyn MessageWatcher>,
     /// Holds messages back for transactions, and keeps those that have ended.
     pub transactions: Arc<dyn TransactionStore>,
     /// Stores the operators' actions.
@@ -95,6 +101,9 @@ pub(crate) struct WatchSlot(Arc<()>);
 /// The state behind every handler.
 pub struct Hub {
     pub(crate) store: Arc<dyn MessageStore>,
+    pub(crate) consumer_queue: Arc<dyn ConsumerQueue>,
+    pub(crate) consumers: Arc<dyn Consumers>,
+    pub(crate) watcher: Arc<dyn MessageWatcher>,
     pub(crate) transactions: Arc<dyn TransactionStore>,
     pub(crate) audit: Arc<dyn AuditLog>,
     pub(crate) transaction_notifier: Arc<dyn TransactionNotifier>,
@@ -133,6 +142,9 @@ impl Hub {
         Ok(Arc::new(Self {
             load: LoadShedder::new(ports.options.clone(), metrics.in_flight.clone()),
             store: ports.store,
+            consumer_queue: ports.consumer_queue,
+            consumers: ports.consumers,
+            watcher: ports.watcher,
             transactions: ports.transactions,
             audit: ports.audit,
             transaction_notifier: ports.transaction_notifier,
@@ -249,6 +261,19 @@ impl Hub {
     ) -> Result<bool, ReadError> {
         Ok(self.view.current().formats >= formats
             || self.read_control(true, deadline).await?.formats >= formats)
+    }
+
+    /// Fails unless the cluster writes these formats, which the field at `pointer` needs.
+    pub(crate) async fn require_formats(
+        &self,
+        formats: Formats,
+        pointer: &str,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        if self.writes_formats(formats, deadline).await? {
+            return Ok(());
+        }
+        Err(Problem::fields(vec![FieldError::invalid(pointer, formats.upgrade_required_message())]))
     }
 
     /// The target's registration: from the local view or, if missing there, from a fresh one.

@@ -216,6 +216,16 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         }
     }
 
+    /// Takes a whole number of `min` to `max` that must be there.
+    pub fn required_number(&mut self, name: &str, min: u64, max: u64) -> Option<u64> {
+        let before = self.errors.len();
+        let number = self.number(name, min, max);
+        if number.is_none() && self.errors.len() == before && !self.not_an_object {
+            self.invalid(name, "is required");
+        }
+        number
+    }
+
     /// Takes an object and reads it with `read`.
     pub fn object<T>(&mut self, name: &str, read: impl FnOnce(Reader<'a, '_, '_>) -> T) -> Option<T> {
         let value = self.value(name)?;

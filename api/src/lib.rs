@@ -8,6 +8,7 @@ pub mod health;
 mod hub;
 pub mod json;
 mod load;
+mod long_poll;
 mod metrics;
 mod middleware;
 mod options;

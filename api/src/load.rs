@@ -58,6 +58,8 @@ impl ShedClass {
 #[derive(Debug)]
 pub(crate) struct LoadShedder {
     requests: AtomicUsize,
+    /// Those of the requests that only wait for a message.
+    waiting: AtomicUsize,
     bytes: AtomicUsize,
     /// Holds the limits.
     options: Reloadable<Options>,
@@ -68,14 +70,24 @@ impl LoadShedder {
     pub(crate) fn new(options: Reloadable<Options>, gauge: IntGauge) -> Arc<Self> {
         let requests = AtomicUsize::new(0);
         let bytes = AtomicUsize::new(0);
-        Arc::new(Self { requests, bytes, options, gauge })
+        Arc::new(Self { requests, waiting: AtomicUsize::new(0), bytes, options, gauge })
     }
 
     /// Counts a new request, and says whether it is within the limit.
     pub(crate) fn enter(self: &Arc<Self>) -> (InFlight, bool) {
-        let before = self.requests.fetch_add(1, Ordering::Relaxed);
+        let before = self
+            .requests
+            .fetch_add(1, Ordering::Relaxed)
+            .saturating_sub(self.waiting.load(Ordering::Relaxed));
         self.gauge.inc();
         (InFlight(Arc::clone(self)), before < self.options.get().max_in_flight)
+    }
+
+    /// Stops counting a request that waits for a message; `None` if as many wait as may be in flight.
+    pub(crate) fn begin_wait(self: &Arc<Self>) -> Option<Waiting> {
+        let before = self.waiting.fetch_add(1, Ordering::Relaxed);
+        self.gauge.dec();
+        Some(Waiting(Arc::clone(self))).filter(|_| before < self.options.get().max_in_flight)
     }
 
     /// Reserves memory for a body, and says whether it is within the limit.
@@ -87,7 +99,8 @@ impl LoadShedder {
 
     /// Whether a request of this class, which is counted already, is accepted at this moment.
     pub(crate) fn admits(&self, class: ShedClass) -> bool {
-        let requests = self.requests.load(Ordering::Relaxed).saturating_sub(1);
+        let requests =
+            self.requests.load(Ordering::Relaxed).saturating_sub(1 + self.waiting.load(Ordering::Relaxed));
         let bytes = self.bytes.load(Ordering::Relaxed);
         let options = self.options.get();
         let under =
@@ -105,6 +118,17 @@ impl Drop for InFlight {
     fn drop(&mut self) {
         self.0.requests.fetch_sub(1, Ordering::Relaxed);
         self.0.gauge.dec();
+    }
+}
+
+/// A request that waits for a message.
+#[derive(Debug)]
+pub(crate) struct Waiting(Arc<LoadShedder>);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.0.gauge.inc();
     }
 }
 

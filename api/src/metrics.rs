@@ -31,6 +31,7 @@ pub struct Metrics {
     seconds: HistogramVec,
     rejected: IntCounterVec,
     rate_limited: IntCounterVec,
+    waits: IntCounterVec,
     series: RwLock<HashMap<String, HashMap<SeriesKey, Arc<Series>>>>,
 }
 
@@ -89,6 +90,13 @@ impl Metrics {
                 ),
                 &["limit"],
             )?,
+            waits: IntCounterVec::new(
+                Opts::new(
+                    "hub_message_waits_total",
+                    "Requests that waited for the end of a message, by result: ended or timed_out",
+                ),
+                &["result"],
+            )?,
             series: RwLock::default(),
         };
         registry.register(Box::new(metrics.in_flight.clone()))?;
@@ -99,6 +107,7 @@ impl Metrics {
         registry.register(Box::new(metrics.seconds.clone()))?;
         registry.register(Box::new(metrics.rejected.clone()))?;
         registry.register(Box::new(metrics.rate_limited.clone()))?;
+        registry.register(Box::new(metrics.waits.clone()))?;
         Ok(metrics)
     }
 
@@ -122,6 +131,11 @@ impl Metrics {
     /// Counts messages refused by this limit.
     pub fn rate_limited(&self, limit: &'static str, messages: u32) {
         self.rate_limited.with_label_values(&[limit]).inc_by(messages.into());
+    }
+
+    /// Counts a request that has waited for the end of a message.
+    pub fn waited(&self, has_ended: bool) {
+        self.waits.with_label_values(&[if has_ended { "ended" } else { "timed_out" }]).inc();
     }
 
     fn open(&self, route: &str, key: SeriesKey) -> Arc<Series> {

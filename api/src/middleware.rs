@@ -29,6 +29,7 @@ use tower_http::cors::{AllowHeaders, Any, CorsLayer};
 
 use crate::extract::{CallerSlot, PeerAddr, REQUEST_ID, Trace, has_current_etag};
 use crate::hub::Hub;
+use crate::long_poll::Waited;
 use crate::problem::{PROBLEM_JSON, Problem};
 use crate::request_log::CompletedRequest;
 use crate::sse::{is_stream_request, retry_later_stream};
@@ -282,7 +283,13 @@ fn finish_response(hub: &Hub, context: &RequestContext, mut response: Response) 
         (None, _) => {
             let route = context.route();
             let status = response.status();
-            hub.metrics.observe_request(route, &context.method, status, elapsed.as_secs_f64());
+            let waited = response.extensions().get().map_or(Duration::ZERO, |Waited(waited)| *waited);
+            hub.metrics.observe_request(
+                route,
+                &context.method,
+                status,
+                elapsed.saturating_sub(waited).as_secs_f64(),
+            );
         }
         (Some(page), Some(problem)) => page.record_problem(response.status(), problem.clone()),
         (Some(_), None) => {}

@@ -38,6 +38,13 @@ pub struct DeliveredMessage {
     pub created_at: String,
     /// The number of the attempt, from 1.
     pub attempt: u32,
+    /// Its ordering key, if it has one.
+    pub ordering_key: Option<String>,
+    /// The topic, if this is a copy of a publication.
+    pub topic: Option<String>,
+    /// The id of that publication, the same for all subscribers.
+    #[schema(format = "uuid")]
+    pub publication_id: Option<String>,
 }
 
 /// What the hub asks of a participant.

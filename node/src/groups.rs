@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::port::{
-    AuditLog, BreakerProjection, DeliveryQueue, MessageStore, Replicator, TransactionProjection,
-    TransactionStore,
+    AuditLog, BreakerProjection, ConsumerQueue, DeliveryQueue, MessageStore, Replicator,
+    TransactionProjection, TransactionStore,
 };
 use hub_node_workers::control_port::StoreChecks;
 use hub_node_workers::worker::breaker;
@@ -79,6 +79,8 @@ pub(crate) struct MessagePlane {
     pub audit: Arc<dyn AuditLog>,
     /// The messages to deliver.
     pub queue: Arc<dyn DeliveryQueue>,
+    /// The messages, for consumers and callers that wait.
+    pub consumers: Arc<dyn ConsumerQueue>,
     /// The replicated group that stores them; `None` if a database does.
     pub group: Option<MessageGroup>,
     /// Projections for programs that query the database; `None` if there is none.
@@ -90,8 +92,8 @@ pub(crate) struct MessagePlane {
 impl MessagePlane {
     /// Leaves the group and closes everything that is open.
     pub(crate) async fn shutdown(self) {
-        let Self { store, transactions, audit, queue, group, projections, checks } = self;
-        drop((store, transactions, audit, queue, projections, checks));
+        let Self { store, transactions, audit, queue, consumers, group, projections, checks } = self;
+        drop((store, transactions, audit, queue, consumers, projections, checks));
         if let Some(group) = group {
             group.shutdown().await;
         }

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Cursor, Filter, MAX_PAGE_BYTES, Status};
-use hub_core::message::{Page, Record};
+use hub_core::message::{Cursor, Filter, MAX_PAGE_BYTES, Page, Record, Status};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 

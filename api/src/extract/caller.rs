@@ -90,6 +90,14 @@ impl Caller {
         Err(foreign_service_problem(&self.0, "sends", service, Scope::MessagesAdmin))
     }
 
+    /// Requires the right to receive the messages of `service`.
+    pub(crate) fn require_consumer(&self, service: &ServiceName) -> Result<(), Problem> {
+        if self.0.may_consume(service) {
+            return Ok(());
+        }
+        Err(foreign_service_problem(&self.0, "receives", service, Scope::MessagesAdmin))
+    }
+
     /// Whether the caller may see the state of every message.
     pub(crate) fn can_see_all(&self) -> bool {
         self.0.has_scope(Scope::MessagesAdmin) || self.0.has_scope(Scope::MessagesTrack)

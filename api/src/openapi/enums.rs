@@ -1,12 +1,11 @@
 //! The texts that have a fixed set of values, with those values as the program writes them.
 
 use hub_core::delivery::{AttemptOutcome, DeadReason};
-use hub_core::job;
-use hub_core::message;
 use hub_core::outlier::CooldownCause;
 use hub_core::port::{CheckStatus, Group, Role};
 use hub_core::registry::{KeyFormat, PauseCause};
 use hub_core::transaction::{self, BranchState, Call};
+use hub_core::{job, message};
 
 /// The names of all variants of a type. It does not compile if one is left out.
 macro_rules! all {
@@ -96,7 +95,7 @@ pub(super) const ALL: &[StringEnum] = &[
     string_enum(
         "DeadReason",
         "Why the hub gave up on a message.",
-        all!(DeadReason: Gone, Rejected, Exhausted, TooOld, NoTarget),
+        all!(DeadReason: Gone, Rejected, Exhausted, TooOld, NoTarget, BacklogFull),
         &[("reason", &["DeadLetterFilter", "DeadLetterGroup", "JobFilter", "MessageView"])],
     ),
     string_enum(

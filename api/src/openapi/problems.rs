@@ -76,6 +76,7 @@ const CLUSTER: &[Code] =
 
 const SENDERS: &[Scope] = &[Scope::MessagesSend, Scope::MessagesAdmin];
 const READERS: &[Scope] = &[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin];
+const CONSUMERS: &[Scope] = &[Scope::MessagesReceive, Scope::MessagesAdmin];
 const MESSAGE_OPERATORS: &[Scope] = &[Scope::MessagesAdmin];
 const REGISTRATION: &[Code] = &[code::REVISION, code::URL_REFUSED, code::REGISTRY_FULL, code::BREAKER_CONFIG];
 /// Changes of a service that can be guarded with its revision.
@@ -111,6 +112,14 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "listMessages" | "listDeadLetters" | "groupDeadLetters" => (Some(READERS), &[STORE]),
         "cancelMessage" | "confirmMessage" | "discardMessage" | "discardDeadLetter" => {
             (Some(SENDERS), &[NO_BODY, STORE_WRITE, MESSAGE])
+        }
+        "receiveMessages" => {
+            (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL, &[code::NO_SERVICE, code::WRONG_MODE]])
+        }
+        "ackMessage" => (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL, MESSAGE]),
+        "ackMessages" => (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL]),
+        "nackMessage" | "extendLease" => {
+            (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL, MESSAGE, &[code::DEFERRAL_PENDING]])
         }
         "replayDeadLetter" => (Some(SENDERS), &[NO_BODY, STORE_WRITE, MESSAGE, &[code::EXPIRED]]),
         "registerService" => (Some(OWNERS), &[BODY, CONTROL, CONTROL_WRITE, REGISTRATION]),

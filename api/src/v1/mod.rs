@@ -4,6 +4,7 @@ mod admission;
 pub mod audit;
 pub mod circuit_breaker;
 pub mod cluster;
+mod consumer;
 pub(crate) mod control;
 pub mod dead_letter;
 pub mod job;
@@ -29,6 +30,7 @@ pub(crate) const PREFIX: &str = "/api/v1";
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
         .merge(message::routes())
+        .merge(consumer::routes())
         .merge(dead_letter::routes())
         .merge(job::routes())
         .merge(service::routes())

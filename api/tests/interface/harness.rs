@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 use uuid::Uuid;
 
+use crate::fake_consumers::FakeConsumers;
 use crate::fakes::{FakeIds, Fakes, NOW_MS};
 use crate::schema::with_components;
 
@@ -221,7 +222,11 @@ impl Harness {
         let urls: hub_api::UrlPolicy = Arc::new(|url| {
             if url.contains("169.254.") { Err("leads to a metadata address".into()) } else { Ok(()) }
         });
+        let consumers = Arc::new(FakeConsumers(fakes.store.clone()));
         let hub = Hub::new(Ports {
+            consumer_queue: consumers.clone(),
+            watcher: consumers.clone(),
+            consumers,
             store: fakes.store.clone(),
             audit: fakes.store.clone(),
             transactions: fakes.store.clone(),

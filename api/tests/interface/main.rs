@@ -19,6 +19,7 @@ mod conditions;
 mod dead_letters;
 mod document;
 mod fake_cache;
+mod fake_consumers;
 mod fake_direct;
 mod fake_transactions;
 mod fakes;

@@ -30,6 +30,9 @@ pub(super) fn command(message: &MessageView<'_>) -> Result<Option<String>, Error
         transaction_id: _,
         check: _,
         check_after_seconds: _,
+        topic: _,
+        ordering_key: _,
+        keep_reply: _,
     } = message.to_input(ResendKind::Corrected).map_err(|source| Error::Answer { source })?;
     let content = content.as_deref().map(single_line).filter(|content| content.len() <= MAX_INLINE_CONTENT);
     let options = [

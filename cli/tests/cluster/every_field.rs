@@ -36,6 +36,9 @@ fn full_request(now: Timestamp) -> MessageInput {
         delay_seconds: None,
         ttl_seconds: None,
         transaction_id: None,
+        topic: None,
+        ordering_key: None,
+        keep_reply: None,
     }
 }
 
@@ -67,6 +70,9 @@ impl Expected {
             delay_seconds: _,
             ttl_seconds: _,
             transaction_id: _,
+            topic: _,
+            ordering_key: _,
+            keep_reply: _,
         } = request;
         let content: Value = serde_json::from_str(content.as_deref().context("no content")?)?;
         let metadata: Value = serde_json::from_str(metadata.as_deref().context("no metadata")?)?;

@@ -332,6 +332,7 @@ async fn run_case(case: &Case, count: usize) -> Option<suite::CaseResult> {
     let harness = Harness {
         store: through.clone(),
         transactions: queue.clone(),
+        consumers: queue.clone(),
         audit: through,
         queue,
         clock: env.clock.clone(),

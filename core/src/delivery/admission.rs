@@ -1,8 +1,7 @@
 //! Whether a target may be called now. Nothing else decides this.
 
 use crate::control::RestoreHold;
-use crate::registry::DeliveryMode;
-use crate::registry::Service;
+use crate::registry::{DeliveryMode, Service};
 use crate::time::Timestamp;
 
 /// The decision.

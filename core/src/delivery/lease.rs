@@ -161,6 +161,7 @@ mod tests {
             claim: owner.map(|owner| ClaimSummary { owner, claimed_at: NOW }),
             retry_count: 2,
             max_retries: None,
+            has_ordering_key: false,
             extras: None,
         }
     }

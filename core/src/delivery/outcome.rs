@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::MAX_LEASE;
-use super::RetryPolicy;
+use super::{MAX_LEASE, RetryPolicy};
 use crate::control::Formats;
 use crate::time::Timestamp;
 
@@ -502,18 +501,42 @@ fn describe(response: &TargetResponse) -> Option<Arc<str>> {
 mod tests {
     use super::*;
 
+    fn defer(value: &str, formats: Formats, retries: u32) -> AttemptResult {
+        let deferral = Deferral::parse(value, formats);
+        AttemptResult::from_deferral(
+            deferral,
+            &RetryPolicy::default(),
+            retries,
+            3,
+            Timestamp::EPOCH,
+            |bound| bound - 1,
+        )
+    }
+
     #[test]
-    fn work_that_a_target_puts_off_is_not_delivered() {
-        let to = |retries| {
-            AttemptResult::from_deferral(&RetryPolicy::default(), retries, 3, Timestamp::EPOCH, |bound| {
-                bound - 1
-            })
-        };
-        let first = to(0);
-        let at = Timestamp::from_millis(1_000);
-        assert_eq!(first.outcome, Outcome::RetryAt { at, counted: true });
-        assert_eq!((first.attempt, first.evidence), (AttemptOutcome::Failed, Evidence::Success));
-        assert!(first.error.is_some_and(|error| error.contains("Hub-Defer")));
-        assert_eq!(to(3).outcome, Outcome::DeadLetter(DeadReason::Exhausted));
+    fn a_deferral_is_a_lease_even_without_retries_left() {
+        for (value, millis) in [("1", 1_000), (" 43200 ", 43_200_000)] {
+            let result = defer(value, Formats::V0_3, 3);
+            assert_eq!(result.outcome, Outcome::Deferred { until: Timestamp::from_millis(millis) });
+            assert_eq!(
+                (result.evidence, result.at_instance, result.error),
+                (Evidence::Success, Evidence::Success, None)
+            );
+        }
+    }
+
+    #[test]
+    fn a_deferral_that_cannot_be_granted_is_a_retry() {
+        let invalid =
+            ["0", "43201", "-1", "1.5", "5m", ""].map(|value| (value, Formats::V0_3, "from 1 to 43200"));
+        for (value, formats, cause) in
+            invalid.into_iter().chain([("60", Formats::V0_2, "cluster upgrade --finish")])
+        {
+            let first = defer(value, formats, 0);
+            assert_eq!(first.outcome, Outcome::RetryAt { at: Timestamp::from_millis(1_000), counted: true });
+            assert_eq!((first.attempt, first.evidence), (AttemptOutcome::Failed, Evidence::Success));
+            assert!(first.error.is_some_and(|error| error.contains(cause)), "{value}");
+            assert_eq!(defer(value, formats, 3).outcome, Outcome::DeadLetter(DeadReason::Exhausted));
+        }
     }
 }

@@ -254,6 +254,8 @@ pub(super) mod tests {
                 expires_at: None,
                 max_retries: None,
                 traceparent: None,
+                ordering_key: None,
+                extras: None,
             },
             status: MessageStatus::DeadLetter,
             retry_count: 3,

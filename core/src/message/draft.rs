@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use hub_types::message_input::{CheckInput, MessageInput};
 
-use super::Extras;
-use super::{HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
+use super::{Extras, HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
 use crate::json::{self, JsonError, RootKind};
@@ -21,7 +20,7 @@ use crate::time::Timestamp;
 const UNSUPPORTED_FIELDS: [&str; 1] = ["schedule"];
 
 /// The longest `ordering_key`, in characters.
-pub const MAX_ORDERING_KEY_CHARS: usize = 128;
+const MAX_ORDERING_KEY_CHARS: usize = 128;
 
 /// How many fields are read. A message has fewer than 20, so one with more than this has a full list of errors before the rest.
 const MAX_FIELDS: usize = 3 * FieldError::MAX_LISTED;
@@ -197,6 +196,12 @@ impl Draft {
     }
 }
 
+/// Whether a message may have this ordering key.
+#[must_use]
+pub fn is_ordering_key(key: &str) -> bool {
+    (1..=MAX_ORDERING_KEY_CHARS).contains(&key.chars().count()) && !key.chars().any(char::is_control)
+}
+
 /// Parses one member of the JSON object into its field.
 fn parse_field(input: &mut MessageInput, name: &str, value: &str) -> Result<(), FieldError> {
     // No `..` here: a new field must be parsed.
@@ -308,7 +313,7 @@ impl Validator<'_> {
 
     fn ordering_key(&mut self, key: Option<String>, is_scheduled: bool) -> Option<Arc<str>> {
         let key = key?;
-        if !(1..=MAX_ORDERING_KEY_CHARS).contains(&key.chars().count()) || key.chars().any(char::is_control) {
+        if !is_ordering_key(&key) {
             self.reject("/ordering_key", "must be 1 to 128 characters, none of them a control character");
         } else if is_scheduled {
             let detail = "cannot be combined with deliver_at or delay_seconds: the later messages of the key would wait, too";

@@ -18,7 +18,7 @@ pub use aging::{AGING_INTERVAL, PriorityRange, priority_ranges};
 pub use dead_letter_budget::DeadLetterBudget;
 pub use dead_letter_group::{DeadGroup, DeadGroups};
 pub use derived_id::derived_id;
-pub use draft::{Draft, MAX_ORDERING_KEY_CHARS};
+pub use draft::{Draft, is_ordering_key};
 pub use extras::Extras;
 pub use fair_queue::{FairQueue, QueueStats};
 pub use filter::{Cursor, Filter, MAX_PAGE_BYTES, Page};

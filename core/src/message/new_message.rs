@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::Extras;
-use super::Message;
+use super::{Extras, Message};
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
 use crate::transaction::TransactionId;

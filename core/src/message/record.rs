@@ -5,8 +5,7 @@ use std::sync::Arc;
 use hub_types::message::AttemptView;
 use serde::{Deserialize, Serialize};
 
-use super::Extras;
-use super::{Priority, Status};
+use super::{Extras, Priority, Status};
 use crate::delivery::AttemptOutcome;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
 use crate::time::Timestamp;
@@ -160,6 +159,9 @@ impl From<&Attempt> for AttemptView {
 }
 
 impl Attempt {
+    /// How much of a response is kept, unless it is a reply.
+    pub const MAX_RESPONSE_BYTES: usize = 1024;
+
     /// The error class of an answer with a `Retry-After` that the next attempt keeps to.
     pub const RETRY_AFTER: &str = "retry_after";
 

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hub_core::delivery::TransportError;
+use hub_core::message::Attempt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper_util::client::legacy::connect::CaptureConnection;
 use parking_lot::Mutex;
@@ -54,7 +55,7 @@ impl Body for RequestBody {
 }
 
 /// How much of the body of a target's response is kept.
-pub const MAX_KEPT_BODY: usize = 1024;
+pub const MAX_KEPT_BODY: usize = Attempt::MAX_RESPONSE_BYTES;
 /// Bodies of up to this length are read to the end, so that the connection can be reused. Responses that count only as a whole,
 /// such as those of participants, may be this long.
 pub const MAX_DRAINED_BODY: usize = 64 * 1024;

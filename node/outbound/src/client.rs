@@ -102,8 +102,8 @@ pub struct CallResponse {
     pub status: u16,
     /// `Retry-After`, as received.
     pub retry_after: Option<String>,
-    /// Whether it is a 202 with `Hub-Defer`: the target has not finished its work.
-    pub deferred: bool,
+    /// `Hub-Defer`, as received, if the status is 202: the target has not finished its work.
+    pub defer: Option<String>,
     /// The first bytes of the body, as many as the call keeps.
     pub body: Bytes,
 }
@@ -117,6 +117,15 @@ pub struct FullResponse {
     pub content_type: Option<HeaderValue>,
     /// Whether the body is complete.
     pub body_end: BodyEnd,
+}
+
+/// How long a call waits for the body of the response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BodyWait {
+    /// A second: the body is only a detail.
+    Brief,
+    /// Until the time limit of the call.
+    Whole,
 }
 
 /// Makes guarded HTTP calls. Cheap to clone; clones share their connections.
@@ -159,7 +168,7 @@ impl Outbound {
     /// # Errors
     /// The class of the failure.
     pub async fn call(&self, call: Call) -> Result<CallResponse, TransportError> {
-        Ok(self.exchange(call, OPTIONAL_BODY_TIMEOUT).await?.response)
+        Ok(self.exchange(call, BodyWait::Brief).await?.response)
     }
 
     /// Makes one call like [`Self::call`], for a response whose body counts: the body may use the whole time limit, and the
@@ -168,7 +177,7 @@ impl Outbound {
     /// # Errors
     /// The class of a failure before there was a status.
     pub async fn call_with_body(&self, call: Call) -> Result<FullResponse, TransportError> {
-        self.exchange(call, Duration::MAX).await
+        self.exchange(call, BodyWait::Whole).await
     }
 
     /// Connects to the host of `uri`, and closes the connection.
@@ -185,14 +194,21 @@ impl Outbound {
         }
     }
 
-    async fn exchange(&self, call: Call, body_timeout: Duration) -> Result<FullResponse, TransportError> {
+    /// Makes one call like [`Self::call`] or [`Self::call_with_body`], as `body_wait` says.
+    ///
+    /// # Errors
+    /// The class of a failure before there was a status.
+    pub async fn exchange(&self, call: Call, body_wait: BodyWait) -> Result<FullResponse, TransportError> {
+        let body_timeout = match body_wait {
+            BodyWait::Brief => OPTIONAL_BODY_TIMEOUT,
+            BodyWait::Whole => Duration::MAX,
+        };
         let body_limit = call.body_limit;
         let mut deadline = pin!(sleep(call.timeout));
         let response = match self.send(call, deadline.as_mut()).await? {
             ResponseHead::Parsed(response) => response,
             ResponseHead::StatusOnly(status) => {
-                let response =
-                    CallResponse { status, retry_after: None, deferred: false, body: Bytes::new() };
+                let response = CallResponse { status, retry_after: None, defer: None, body: Bytes::new() };
                 let body_end = BodyEnd::Failed(TransportError::Broken);
                 return Ok(FullResponse { response, content_type: None, body_end });
             }
@@ -207,9 +223,9 @@ impl Outbound {
             () = sleep(body_timeout) => BodyEnd::Failed(TransportError::Timeout),
             () = deadline => BodyEnd::Failed(TransportError::Timeout),
         };
-        let deferred = head.status == StatusCode::ACCEPTED && head.headers.contains_key(HUB_DEFER);
-        let response =
-            CallResponse { status: head.status.as_u16(), retry_after, deferred, body: body.freeze() };
+        let defer = head.headers.get(HUB_DEFER).filter(|_| head.status == StatusCode::ACCEPTED);
+        let defer = defer.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+        let response = CallResponse { status: head.status.as_u16(), retry_after, defer, body: body.freeze() };
         Ok(FullResponse { response, content_type: head.headers.remove(CONTENT_TYPE), body_end })
     }
 

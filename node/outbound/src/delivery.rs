@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hub_core::message::Message;
+use hub_core::message::{MAX_REPLY_BYTES, Message};
 use hub_core::registry::{Instance, KeyFormat, Service};
 use hub_core::time::{Moment, with_dates};
 use hub_core::trace::TraceContext;
@@ -61,7 +61,7 @@ impl Delivery<'_> {
             headers,
             body: body.into(),
             timeout,
-            body_limit: MAX_KEPT_BODY,
+            body_limit: if self.message.keeps_reply() { MAX_REPLY_BYTES } else { MAX_KEPT_BODY },
             send_state: SendState::default(),
         })
     }
@@ -84,6 +84,9 @@ impl Delivery<'_> {
             message_type,
             content,
             metadata,
+            ordering_key,
+            // The target gets the publication, but not what only steers the hub.
+            extras: _,
             // The caller has formatted these.
             id: _,
             created_at: _,
@@ -105,7 +108,15 @@ impl Delivery<'_> {
         body.push_str(content);
         body.push_str(r#","metadata":"#);
         body.push_str(metadata);
-        let _ = write!(body, r#","created_at":"{created_at}","attempt":{}}}"#, self.attempt);
+        let _ = write!(body, r#","created_at":"{created_at}","attempt":{}"#, self.attempt);
+        if let Some(key) = ordering_key {
+            body.push_str(r#","ordering_key":"#);
+            push_json(&mut body, key);
+        }
+        if let Some((topic, publication)) = self.message.publication() {
+            let _ = write!(body, r#","topic":"{topic}","publication_id":"{publication}""#);
+        }
+        body.push('}');
         body
     }
 
@@ -246,6 +257,8 @@ mod tests {
             expires_at: None,
             max_retries: None,
             traceparent: None,
+            ordering_key: None,
+            extras: None,
         };
         let service = service();
         let instance = instance();

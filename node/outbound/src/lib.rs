@@ -21,7 +21,7 @@ pub mod signature;
 mod tests;
 
 pub use body::{BodyEnd, MAX_DRAINED_BODY, MAX_KEPT_BODY, SendState};
-pub use client::{Call, CallResponse, FullResponse, Options, Outbound};
+pub use client::{BodyWait, Call, CallResponse, FullResponse, Options, Outbound};
 pub use dns::{ResolveError, Resolver, SystemResolver};
 pub use failure::BuildError;
 pub use guard::{AllowAll, Guard};

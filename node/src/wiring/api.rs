@@ -8,8 +8,8 @@ use hub_api::{Hub, Options, Ports, SESSION_COOKIE, Server, ServerOptions, Shutdo
 use hub_core::control::{Command, Reply, State};
 use hub_core::message::Limits;
 use hub_core::port::{
-    AuditLog, Backups, BreakerPeers, BreakerView, ClusterControl, MessageStore, Replicator, SharedCache,
-    TransactionNotifier, TransactionStore,
+    AuditLog, Backups, BreakerPeers, BreakerView, ClusterControl, ConsumerQueue, MessageStore, Replicator,
+    SharedCache, TransactionNotifier, TransactionStore,
 };
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::targets::TargetPolicy;
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::cache;
+use super::consumers::ConsumerPorts;
 use super::delivery::HealthPorts;
 use crate::config::Config;
 use crate::context::{NodeContext, metrics_error};
@@ -37,6 +38,10 @@ pub(crate) struct Parts {
     pub store: Arc<dyn MessageStore>,
     /// Messages that wait for a transaction, and transactions that have ended.
     pub transactions: Arc<dyn TransactionStore>,
+    /// The messages, for consumers.
+    pub consumer_queue: Arc<dyn ConsumerQueue>,
+    /// Serves consumers, and callers that wait.
+    pub consumers: ConsumerPorts,
     /// The log of operator actions.
     pub audit: Arc<dyn AuditLog>,
     /// Reports the progress of transactions.
@@ -75,6 +80,9 @@ pub(crate) fn start(
     let targets = parts.targets;
     let hub = Hub::new(Ports {
         store: parts.store,
+        consumer_queue: parts.consumer_queue,
+        consumers: parts.consumers.consumers,
+        watcher: parts.consumers.watcher,
         audit: parts.audit,
         transactions: parts.transactions,
         transaction_notifier: parts.notifier,

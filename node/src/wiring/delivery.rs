@@ -77,7 +77,7 @@ pub(crate) struct HealthPorts {
     pub direct: Arc<dyn DirectDelivery>,
 }
 
-/// Starts the workers. Returns what they know about the instances of services.
+/// Starts the workers. Returns what they know about the instances of services, and the metrics of delivery.
 ///
 /// # Errors
 /// The outgoing client cannot be set up.
@@ -85,7 +85,7 @@ pub(crate) fn start(
     context: &NodeContext,
     handle: &delivery::Handle,
     ports: Ports,
-) -> Result<HealthPorts, CodedError> {
+) -> Result<(HealthPorts, Arc<delivery::Metrics>), CodedError> {
     let outbound = outbound::client(context, Arc::new(ports.targets.clone()))?;
     let max_retries = context.settings.select(|config| config.delivery.max_retries);
     let dispatcher = delivery::Options { max_retries, ..Default::default() }
@@ -120,9 +120,10 @@ pub(crate) fn start(
             metrics: context.registry.clone(),
         })
         .map_err(metrics_error)?;
+    let metrics = dispatcher.metrics();
     context.tasks.spawn_worker(task("delivery"), dispatcher);
     context.tasks.spawn_worker(task("sweeper"), sweeper);
-    Ok(health)
+    Ok((health, metrics))
 }
 
 /// Starts the health checks and the exchange of their results with other nodes.
@@ -144,6 +145,7 @@ fn start_health_checks(
     .map_err(metrics_error)?;
     let direct = delivery::DirectSender {
         outbound: outbound.clone(),
+        registry: ports.state.clone(),
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
         node: ports.node,

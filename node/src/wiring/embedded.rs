@@ -84,6 +84,7 @@ pub(crate) async fn open(
         transactions: Arc::clone(&store) as _,
         audit: Arc::clone(&store) as _,
         queue: Arc::clone(&store) as _,
+        consumers: Arc::clone(&store) as _,
         store,
         group: Some(group),
         projections: None,

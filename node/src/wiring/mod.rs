@@ -2,6 +2,7 @@
 
 mod api;
 mod cache;
+mod consumers;
 mod delivery;
 mod embedded;
 mod gauges;

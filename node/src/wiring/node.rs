@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::cache::Cache;
+use super::consumers::{self, ConsumerPorts};
 use super::delivery::HealthPorts;
 use super::groups::{self, GroupControl};
 use super::peers::TransportPeers;
@@ -147,7 +148,8 @@ impl Node {
         let is_live = liveness(&peers);
         start_state_watchers(&context, &transport, &groups, &handles, &is_live, &cache)?;
         let targets = targets(&context, own_ports, &groups);
-        let health = start_delivery(&context, &transport, &groups, &handles, &cluster, &cache, &targets)?;
+        let (health, consumers) =
+            start_delivery(&context, &transport, &groups, &handles, &cluster, &cache, &targets)?;
         let parts = api::Parts {
             backups: backup_source(&context, &transport, &groups, folder.path()),
             store: Arc::clone(&groups.messages.store),
@@ -159,6 +161,8 @@ impl Node {
             state: groups.state.clone(),
             cluster: Arc::clone(&cluster) as Arc<dyn ClusterControl>,
             instances: health,
+            consumers,
+            consumer_queue: Arc::clone(&groups.messages.consumers),
             breakers: Arc::new(groups.breakers.clone()),
             breaker_peers: Arc::new(BreakerRpc::new(&transport)),
             targets,
@@ -463,7 +467,7 @@ fn start_delivery(
     cluster: &Arc<ControlPort>,
     cache: &Cache,
     targets: &TargetPolicy,
-) -> Result<HealthPorts, CodedError> {
+) -> Result<(HealthPorts, ConsumerPorts), CodedError> {
     let ports = delivery::Ports {
         node: transport.node(),
         state: groups.state.clone(),
@@ -479,10 +483,10 @@ fn start_delivery(
         permits: cache.permits(context, groups.messages.group.is_some()),
     };
     gauges::start(context, groups, handles, cluster)?;
-    let health = delivery::start(context, &groups.delivery, ports)?;
+    let (health, metrics) = delivery::start(context, &groups.delivery, ports)?;
     transport.set_health_handler(Arc::clone(&health.responder));
     transport.set_breaker_handler(Arc::new(groups.breakers.clone()));
-    Ok(health)
+    Ok((health, consumers::start(context, transport.node(), groups, metrics)?))
 }
 
 /// Takes backups of this node, whose data is in `folder`.

@@ -214,6 +214,8 @@ async fn the_largest_message_can_be_copied_from_another_node() {
         expires_at: None,
         max_retries: None,
         traceparent: None,
+        ordering_key: None,
+        extras: None,
     };
     let record = Record {
         message,

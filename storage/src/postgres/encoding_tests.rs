@@ -122,7 +122,13 @@ async fn an_answer_that_it_cannot_store_does_not_undo_the_delivery() {
         response: Some("日本 ok".into()),
     };
     let id = claim.message;
-    let end = Settlement { claim, outcome: SettleOutcome::Delivered, attempt: Some(attempt), error: None };
+    let end = Settlement {
+        claim,
+        outcome: SettleOutcome::Delivered,
+        attempt: Some(attempt),
+        error: None,
+        urgent: false,
+    };
     assert_eq!(node.store.settle(vec![end], deadline()).await.unwrap(), [true]);
     let record = node.store.get(id, Consistency::Linearizable, deadline()).await.unwrap().unwrap();
     assert_eq!(record.attempts[0].response.as_deref(), Some("?? ok"));

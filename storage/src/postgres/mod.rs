@@ -33,6 +33,7 @@ mod options;
 mod outbox;
 mod outbox_port;
 mod partition_functions;
+mod placeholder;
 #[cfg(test)]
 mod plan_tests;
 mod pool;

@@ -107,7 +107,7 @@ fn final_state(outcome: &SettleOutcome) -> Option<(&'static str, Option<&'static
         SettleOutcome::Delivered => Some((Status::Delivered.as_str(), None)),
         SettleOutcome::Dead(reason) => Some((Status::DeadLetter.as_str(), Some(reason.as_str()))),
         SettleOutcome::Expired => Some((Status::Expired.as_str(), None)),
-        SettleOutcome::RetryAt { .. } | SettleOutcome::Released => None,
+        SettleOutcome::RetryAt { .. } | SettleOutcome::Released | SettleOutcome::Extend { .. } => None,
     }
 }
 
@@ -229,6 +229,7 @@ pub(super) async fn release(
 ) -> Result<(), StoreError> {
     for chunk in unused.chunks(MAX_BATCH_SIZE) {
         let released = |one: &UnusedClaim| Settlement {
+            urgent: false,
             claim: one.claim.clone(),
             outcome: SettleOutcome::Released,
             attempt: None,

@@ -148,7 +148,10 @@ impl DeliveryQueue for Queue {
                 SettleOutcome::RetryAt { .. } | SettleOutcome::Released => {
                     self.shared.flow_control.mark_parked(&target)
                 }
-                SettleOutcome::Dead(_) | SettleOutcome::Delivered | SettleOutcome::Expired => {}
+                SettleOutcome::Dead(_)
+                | SettleOutcome::Delivered
+                | SettleOutcome::Expired
+                | SettleOutcome::Extend { .. } => {}
             }
         }
         self.shared.publish_dead_letters(dead_letters);

@@ -7,8 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use hub_core::id::MessageId;
-use hub_core::message::Extras;
-use hub_core::message::Priority;
+use hub_core::message::{Extras, Priority};
 use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Decode, Row, Sqlite, Type};

@@ -17,16 +17,14 @@ use sqlx::{Connection, SqliteConnection};
 use uuid::Uuid;
 
 use super::bulk::{BulkStatement, bind_id};
-use super::column;
 use super::damaged::DamagedMessages;
-use super::database;
 use super::error::DbError;
 use super::folder::DatabaseFolder;
-use super::repair;
 use super::table::deliveries::{self, DeliveryRow, UNREPORTED_ERROR};
 use super::table::idempotency::{self, KeyRow};
 use super::table::messages::{self, read_message, readable_id};
 use super::table::{self, archive, attempts, held};
+use super::{column, database, repair};
 use crate::copy::{
     ArchivedRow, Batch, CopyProgress, CumulativeTotals, DeliveryState, SourceTotals, StoredKey, StoredMessage,
 };
@@ -360,6 +358,7 @@ fn read(row: &SqliteRow) -> Result<(StoredMessage, Option<DeliveryRow>), DbError
 fn delivery_state(delivery: DeliveryRow) -> DeliveryState {
     let ends_at = delivery.ends_at();
     let DeliveryRow {
+        position: _,
         status,
         due,
         attempt,

@@ -2,14 +2,12 @@
 //! this node may deliver at all.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::Arc;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
-use hub_core::port::StoreListener;
-use hub_core::port::{Claimed, DeliverySlots, QueueSignal, Stamper, Submitted};
+use hub_core::port::{Claimed, DeliverySlots, QueueSignal, Stamper, StoreListener, Submitted};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

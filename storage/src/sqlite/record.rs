@@ -4,8 +4,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::{ClaimHolder, Message, Record};
-use hub_core::message::{ClaimSummary, Summary};
+use hub_core::message::{ClaimHolder, ClaimSummary, Message, Record, Summary};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
@@ -39,7 +38,7 @@ static SELECT_RECORDS: LazyLock<BulkStatement> = LazyLock::new(|| {
 static SELECT_SUMMARIES: LazyLock<BulkStatement> = LazyLock::new(|| {
     let head = format!(
         "SELECT {}, coalesce(d.status, m.status) AS status, coalesce(d.attempt, m.attempt) AS attempt, \
-         coalesce(d.retry_count, m.retry_count) AS retry_count, {} \
+         coalesce(d.retry_count, m.retry_count) AS retry_count, m.ordering_key IS NOT NULL AS has_ordering_key, {} \
          FROM messages m LEFT JOIN deliveries d ON d.id = m.id WHERE m.id",
         select_list("m", &["id", "target_service", "created_at", "max_retries", "extras"]),
         select_list("d", &["owner", "claimed_at"])
@@ -147,6 +146,7 @@ fn read_summary(row: &SqliteRow) -> Result<Summary, DbError> {
         claim: owner.zip(claimed_at).map(|(owner, claimed_at)| ClaimSummary { owner, claimed_at }),
         retry_count: column::get(row, "retry_count")?,
         max_retries: column::get(row, "max_retries")?,
+        has_ordering_key: column::get(row, "has_ordering_key")?,
         extras: column::extras(row, "extras")?,
     })
 }

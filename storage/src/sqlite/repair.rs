@@ -3,8 +3,7 @@
 //! would differ from those of the others.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use futures::TryStreamExt;
 use hub_core::id::MessageId;
@@ -18,8 +17,7 @@ use super::column::{self, blob};
 use super::database;
 use super::error::DbError;
 use super::folder::DatabaseFolder;
-use super::table::deliveries::TargetKey;
-use super::table::deliveries::{self, DeliveryRow};
+use super::table::deliveries::{self, DeliveryRow, TargetKey};
 use super::table::messages::{self, SIZE, readable_id};
 use super::table::{self, backlog};
 

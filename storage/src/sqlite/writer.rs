@@ -6,8 +6,7 @@
 //! everything that was applied before. Within the transaction, changes wait in the [`WorkingSet`], and are written after their
 //! entries have been answered.
 
-use std::collections::BTreeSet;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,8 +15,7 @@ use std::time::Duration;
 
 use hub_core::codec::Command as _;
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{Message, Summary};
-use hub_core::message::{QueueStats, Record};
+use hub_core::message::{Message, QueueStats, Record, Summary};
 use hub_core::port::{AppliedMark, Checkpoint, Entry};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
@@ -25,18 +23,15 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use super::apply::{self, Effects, MachineState, WorkingSet};
-use super::apply::{Partition, initial_summary};
-use super::column;
+use super::apply::{self, Effects, MachineState, Partition, WorkingSet, initial_summary};
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
-use super::database;
 use super::error::DbError;
-use super::record;
 use super::recount::recount;
 use super::table::{self, backlog};
 use super::vacuum::{FreeBytes, Vacuum};
 use super::wal_checkpoint::{self, WalCheckpointer};
+use super::{column, database, record};
 
 /// How long a transaction may stay open, in the time of the entries. Each commit rewrites about a dozen pages that every message
 /// changes, so fewer commits save most of the disk writes. A crash costs no more than applying the entries again.

@@ -297,3 +297,37 @@ async fn says_what_came_through_the_broker(harness: &Harness, target: &ServiceNa
         }
     }
 }
+
+pub(super) async fn a_full_backlog_makes_a_dead_letter_if_asked(harness: &Harness) -> CaseResult {
+    harness.send(0..MAX_BACKLOG, "full").await?;
+    let keyed = NewMessage { ordering_key: Some("key".into()), ..harness.message(100, "sender", "full")? };
+    let copies = vec![keyed.clone(), harness.message(101, "sender", "other")?];
+    let results = harness.accept_all(copies.clone(), AcceptMode::DeadLetterIfFull).await?;
+    let statuses: Vec<_> = results.into_iter().map(|result| result.map(|accepted| accepted.status)).collect();
+    ensure_eq!(statuses, [Ok(Status::DeadLetter), Ok(Status::Pending)], "the results");
+    let record = harness.get(keyed.id).await?;
+    ensure_eq!(
+        (record.status, record.dead_reason.as_deref()),
+        (Status::DeadLetter, Some("backlog_full")),
+        "its state"
+    );
+    ensure_eq!(record.processed_at, Some(harness.now()), "when it was given up");
+
+    let repeated = harness.accept_all(copies, AcceptMode::DeadLetterIfFull).await?;
+    ensure!(repeated.iter().all(Result::is_ok), "a repeat was refused: {repeated:?}");
+    let backlog = harness.backlog("full").await?;
+    ensure_eq!(
+        (backlog.depth, backlog.dead_letters, backlog.accepted_total),
+        (MAX_BACKLOG, 1, MAX_BACKLOG + 1),
+        "counters"
+    );
+    ensure_eq!(harness.backlog("other").await?.depth, 1, "the other backlog");
+
+    harness.store.replay(keyed.id, harness.deadline()).await?;
+    let taken = harness.take("full", 100).await?;
+    ensure!(
+        taken.iter().any(|one| one.message == keyed.to_message()),
+        "it was not handed out after its replay"
+    );
+    Ok(())
+}

@@ -26,7 +26,10 @@ impl Harness {
         let claim = self.claim_one(target).await?.claim;
         let outcome = SettleOutcome::Dead(reason);
         let error = error.map(Arc::from);
-        ensure!(self.settle_raw(Settlement { claim, outcome, attempt: None, error }).await?, "a burial");
+        ensure!(
+            self.settle_raw(Settlement { claim, outcome, attempt: None, error, urgent: false }).await?,
+            "a burial"
+        );
         Ok(id)
     }
 

@@ -4,11 +4,12 @@
 //! tests of `store copy` and of the repair use the same message. `cli/tests/cluster/every_field.rs` covers the way through the
 //! API.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{
-    Filter, Fingerprint, HoldKind, IdempotencyKey, Message, NewMessage, Priority, Record, Status,
+    Extras, Filter, Fingerprint, HoldKind, IdempotencyKey, Message, NewMessage, Priority, Record, Status,
 };
 use hub_core::port::{Consistency, HeldMessage, HoldResolution, MessageStore, TransactionStore};
 use hub_core::time::Timestamp;
@@ -24,7 +25,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now: Timestamp) -> NewMessage {
     NewMessage {
         id,
-        sender,
+        sender: sender.clone(),
         target,
         message_type: "thing.happened".into(),
         content: "{ \"text\": \"\\u0000 \u{c4}da's \\ud800\", \"n\": 1.50e2 }".into(),
@@ -43,6 +44,12 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
             fingerprint: Fingerprint([7; 16]),
         }),
         hold: Some(HoldKind::Sender { path: "/check".into(), check_at: now.plus(HOUR / 2) }),
+        ordering_key: Some("\u{c4}da's \\ \"key\"".into()),
+        extras: Some(Arc::new(Extras {
+            keep_reply: true,
+            topic: Some(sender.clone()),
+            publication_id: Some(id),
+        })),
     }
 }
 
@@ -74,6 +81,8 @@ pub async fn check_every_field(
         traceparent,
         idempotency,
         hold,
+        ordering_key,
+        extras,
     } = sent.clone();
     let message = Message {
         id,
@@ -87,6 +96,8 @@ pub async fn check_every_field(
         expires_at,
         max_retries,
         traceparent,
+        ordering_key,
+        extras,
     };
     let record = Record {
         message: message.clone(),

@@ -49,6 +49,7 @@ impl Harness {
             outcome,
             attempt: Some(attempt),
             error: Some("it failed".into()),
+            urgent: false,
         };
         ensure!(self.settle_raw(settlement).await?, "a retry");
         Ok(id)

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, AttemptOutcome, Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, NewMessage, Priority, Record, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, Claimed, Clock, Consistency, DeliverySlots, FreeSlots,
-    IdSource,
+    AcceptMode, AcceptRefusal, Accepted, AckOutcome, Backlog, Claimed, Clock, Consistency, DeliverySlots,
+    FreeSlots, IdSource, Take,
 };
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
@@ -135,6 +135,8 @@ pub fn plain_message(id: MessageId, sender: ServiceName, target: ServiceName, no
         traceparent: None,
         idempotency: None,
         hold: None,
+        ordering_key: None,
+        extras: None,
     }
 }
 
@@ -273,7 +275,8 @@ impl Harness {
             response: Some("answer".into()),
         };
         let error = (outcome != SettleOutcome::Delivered).then(|| "it failed".into());
-        let settlement = Settlement { claim: claim.clone(), outcome, attempt: Some(attempt), error };
+        let settlement =
+            Settlement { claim: claim.clone(), outcome, attempt: Some(attempt), error, urgent: false };
         self.settle_raw(settlement).await
     }
 
@@ -284,6 +287,18 @@ impl Harness {
 
     pub(super) async fn deliver(&self, claimed: &Claimed) -> Result<bool, Failure> {
         self.settle(&claimed.claim, SettleOutcome::Delivered, AttemptOutcome::Delivered).await
+    }
+
+    /// Leases up to `count` messages to a consumer.
+    pub(super) async fn take(&self, target: &str, count: u32) -> Result<Vec<Claimed>, Failure> {
+        let take = Take { target: service(target)?, count, max_bytes: u64::MAX, lease: LEASE };
+        Ok(self.consumers.take(take, self.deadline()).await?)
+    }
+
+    pub(super) async fn ack(&self, message: MessageId) -> Result<AckOutcome, Failure> {
+        let ack = Ack { message, reply: Some("done".into()) };
+        let outcome = self.consumers.ack(vec![ack], self.deadline()).await?.pop();
+        outcome.ok_or_else(|| Failure::new("no answer to an ack".to_owned()))
     }
 
     pub(super) async fn backlog(&self, target: &str) -> Result<Backlog, Failure> {

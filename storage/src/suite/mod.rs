@@ -1,5 +1,5 @@
-//! The conformance suite of `MessageStore`, `TransactionStore`, `AuditLog` and `DeliveryQueue`: every store passes the same
-//! cases, alone and replicated. That of `SharedCache` is in [`shared_cache`], that of `BreakerProjection` in [`projections`].
+//! The conformance suite of `MessageStore`, `TransactionStore`, `AuditLog`, `DeliveryQueue` and `ConsumerQueue`: every store
+//! passes the same cases, alone and replicated. That of `SharedCache` is in [`shared_cache`], that of `BreakerProjection` in [`projections`].
 //!
 //! A test builds a fresh [`Harness`] for each of [`cases`] and runs it there.
 
@@ -12,9 +12,11 @@ mod expedite;
 mod fairness;
 mod fixtures;
 mod held;
+mod leases;
 mod list;
 mod local;
 mod operator;
+mod order;
 mod postgres_clock;
 mod probe;
 pub mod projections;
@@ -29,7 +31,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::port::{AuditLog, BacklogLimits, DeliveryQueue, MessageStore, StoreError, TransactionStore};
+use hub_core::port::{
+    AuditLog, BacklogLimits, ConsumerQueue, DeliveryQueue, MessageStore, StoreError, TransactionStore,
+};
 use hub_core::time::Timestamp;
 
 pub use archive::ended_transaction;
@@ -48,6 +52,8 @@ pub struct Harness {
     pub audit: Arc<dyn AuditLog>,
     /// The queue of the node that delivers.
     pub queue: Arc<dyn DeliveryQueue>,
+    /// The store as consumers use it.
+    pub consumers: Arc<dyn ConsumerQueue>,
     /// The store's clock, which only the case moves.
     pub clock: Arc<ManualClock>,
     /// The delivery slots that the store asks for; none are free at first.
@@ -161,6 +167,20 @@ pub fn cases() -> Vec<Case> {
         settle::lets_a_lease_run_out,
         settle::buries,
         settle::counts,
+        leases::a_taken_message_is_leased_to_one_consumer_until_its_ack,
+        leases::a_take_stops_at_its_byte_limit_but_gets_at_least_one_message,
+        leases::an_expired_lease_counts_as_a_retry_and_its_ack_still_counts,
+        leases::an_ack_needs_an_open_message_that_was_handed_out,
+        leases::a_deferral_passes_the_claim_to_the_consumer,
+        leases::an_ack_may_overtake_its_deferral,
+        leases::a_nack_needs_the_current_lease,
+        leases::the_listener_hears_of_due_and_ended_messages,
+        accept::a_full_backlog_makes_a_dead_letter_if_asked,
+        order::only_the_head_of_a_key_is_claimed,
+        order::a_message_behind_has_no_due_time_anywhere,
+        order::a_head_and_its_successor_expire_in_one_sweep,
+        order::a_held_message_takes_its_place_at_its_release,
+        order::random_operations_keep_the_order_of_a_plain_list,
         fairness::many_do_not_hold_up_few,
         operator::cancels_what_waits,
         operator::cancels_with_doubt,

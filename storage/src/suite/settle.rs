@@ -142,6 +142,7 @@ pub(super) async fn gives_back_a_claim(harness: &Harness) -> CaseResult {
         outcome: SettleOutcome::Released,
         attempt: None,
         error: None,
+        urgent: false,
     };
     ensure!(harness.settle_raw(release.clone()).await?, "a release");
     let record = harness.get(id).await?;

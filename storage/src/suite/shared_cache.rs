@@ -367,6 +367,8 @@ fn record(number: u64, status: Status) -> Result<Record, Failure> {
             expires_at: Some(now.plus(Duration::from_secs(60))),
             max_retries: Some(3),
             traceparent: None,
+            ordering_key: None,
+            extras: None,
         },
         status,
         retry_count: 1,

@@ -33,6 +33,7 @@ async fn with_harness(formats: Formats, case: impl AsyncFnOnce(&Harness) -> Case
         store: Arc::new(store.clone()),
         transactions: Arc::new(store.clone()),
         audit: Arc::new(store.clone()),
+        consumers: Arc::new(store.clone()),
         queue: Arc::new(store),
         clock,
         slots,
@@ -76,7 +77,7 @@ async fn before_the_upgrade_is_finished_sqlite_claims_no_untried_message_and_giv
         let outcome = SettleOutcome::RetryAt { at: now.plus(lease), counted: true };
         harness
             .queue
-            .settle(vec![Settlement { claim, outcome, attempt: None, error: None }], deadline)
+            .settle(vec![Settlement { claim, outcome, attempt: None, error: None, urgent: false }], deadline)
             .await?;
         assert_eq!(harness.store.expedite_retries(&target, RetryScope::Planned, 1, deadline).await?, 1);
         assert_eq!(harness.queue.claim(want(), deadline).await?.remove(0).retry_count, 1);

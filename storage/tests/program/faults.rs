@@ -264,7 +264,7 @@ fn delivered(claim: &Claim, now: Timestamp) -> Settlement {
         response: None,
     };
     let outcome = SettleOutcome::Delivered;
-    Settlement { claim: claim.clone(), outcome, attempt: Some(attempt), error: None }
+    Settlement { claim: claim.clone(), outcome, attempt: Some(attempt), error: None, urgent: false }
 }
 
 #[tokio::test]
@@ -404,7 +404,8 @@ async fn a_claim_that_is_not_waited_for_is_given_back() {
             harness.wait_for_status(id, Status::Pending).await;
         }
         let claim = taken.unwrap().claim;
-        let release = Settlement { claim, outcome: SettleOutcome::Released, attempt: None, error: None };
+        let release =
+            Settlement { claim, outcome: SettleOutcome::Released, attempt: None, error: None, urgent: false };
         assert_eq!(harness.store.settle(vec![release], harness.deadline()).await.unwrap(), [true]);
         let cancelled = harness.store.cancel(id, harness.deadline()).await.unwrap();
         assert_eq!(cancelled, CancelOutcome::Cancelled { may_have_arrived: false }, "nothing was sent");

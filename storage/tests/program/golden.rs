@@ -57,6 +57,8 @@ fn message() -> NewMessage {
             fingerprint: Fingerprint([9; 16]),
         }),
         hold: None,
+        ordering_key: None,
+        extras: None,
     }
 }
 
@@ -111,7 +113,7 @@ fn settlements() -> Vec<Settlement> {
     for (number, outcome) in outcomes.into_iter().enumerate() {
         let attempt = attempts.get(number).map(|outcome| attempt(*outcome, 3));
         let error = (number % 2 == 1).then(|| "target answered 503".into());
-        all.push(Settlement { claim: claim(number as u128), outcome, attempt, error });
+        all.push(Settlement { claim: claim(number as u128), outcome, attempt, error, urgent: false });
     }
     all
 }

@@ -128,7 +128,13 @@ fn commands(message: &NewMessage, seed: &Seed) -> Vec<Command> {
     let id = message.id;
     let claim = Claim { message: id, owner: NODE, term: 1, attempt: 1, lease_end: at(SPAN * 10) };
     let settle = |outcome| {
-        Command::Settle(vec![Settlement { claim: claim.clone(), outcome, attempt: None, error: None }])
+        Command::Settle(vec![Settlement {
+            claim: claim.clone(),
+            outcome,
+            attempt: None,
+            error: None,
+            urgent: false,
+        }])
     };
     let insert = |claim| {
         let items = vec![Item { claim, ..message.clone().into() }];

@@ -3,13 +3,13 @@
 
 mod support;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::delivery::{AttemptOutcome, SettleOutcome};
-use hub_core::id::NodeId;
-use hub_core::message::{Fingerprint, Record};
+use hub_core::id::{MessageId, NodeId};
+use hub_core::message::{Fingerprint, Record, Summary};
 use hub_core::port::{AppliedMark, Clock, Entry, Stamper, StateMachine, Submitted};
 use hub_core::time::Timestamp;
 use hub_storage::sqlite::{Command, Feed, Options, Reply, SqliteMachine};
@@ -100,6 +100,13 @@ async fn records(machine: &SqliteMachine, entries: &[Entry<Command>]) -> Vec<Opt
     all
 }
 
+/// Their summaries.
+async fn summaries(machine: &SqliteMachine, entries: &[Entry<Command>]) -> HashMap<MessageId, Summary> {
+    let ids: Vec<_> =
+        records(machine, entries).await.into_iter().flatten().map(|record| record.message.id).collect();
+    machine.reader().summaries(&ids).await.unwrap()
+}
+
 /// Applies the same entries in batches of these sizes. Without `restarts`, changes stay in memory for as long as they can.
 async fn apply_in_batches(
     entries: &[Entry<Command>],
@@ -120,10 +127,16 @@ async fn apply_in_batches(
         if restarts && last % 3 == 0 {
             // A restart in the middle changes nothing.
             let before = records(&other, entries).await;
+            let summaries_before = summaries(&other, entries).await;
             other.close().await.unwrap();
             drop(other);
             (other, _) = machine(folder.path(), Arc::default()).await;
             prop_assert_eq!(other.applied(), mark(last));
+            prop_assert_eq!(
+                summaries_before,
+                summaries(&other, entries).await,
+                "summaries before and after the write"
+            );
             prop_assert_eq!(before, records(&other, entries).await, "messages before and after the write");
         }
     }
@@ -220,6 +233,17 @@ fn the_model_catches_a_machine_that_forgets_that_a_message_may_have_arrived() {
                 if attempt.outcome == AttemptOutcome::NoAnswer {
                     attempt.outcome = AttemptOutcome::Failed;
                 }
+            }
+        }
+    }));
+}
+
+#[test]
+fn the_model_catches_a_machine_that_lets_a_message_overtake_the_head_of_its_key() {
+    assert!(is_caught(|command| {
+        if let Command::Insert(insert) = command {
+            for item in &mut insert.items {
+                item.message.ordering_key = None;
             }
         }
     }));

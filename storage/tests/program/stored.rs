@@ -57,6 +57,8 @@ fn message(number: u64) -> NewMessage {
             fingerprint: Fingerprint([9; 16]),
         }),
         hold: None,
+        ordering_key: None,
+        extras: None,
     }
 }
 
@@ -73,7 +75,13 @@ fn settle(number: u64, outcome: SettleOutcome, attempt: AttemptOutcome) -> Comma
         response: Some("try again".into()),
     };
     let error = Some("target answered 503".into());
-    Command::Settle(vec![Settlement { claim: claim(number), outcome, attempt: Some(attempt), error }])
+    Command::Settle(vec![Settlement {
+        claim: claim(number),
+        outcome,
+        attempt: Some(attempt),
+        error,
+        urgent: false,
+    }])
 }
 
 /// 1 waits, bare; 2 is under way; 3 is retrying; 4 was delivered; 5 is a dead letter; 6 was cancelled; 7 discarded.

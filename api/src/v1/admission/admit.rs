@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::control;
+use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
 use hub_core::message::{Draft, IdempotencyKey, NewMessage};
@@ -70,6 +71,8 @@ pub(crate) struct Admission<'a> {
     pub(crate) scope: CommitScope,
     /// Whether a target may be unregistered.
     pub(crate) allow_unregistered: bool,
+    /// Whether the caller waits for the reply.
+    pub(crate) waits: bool,
     /// The time at which the messages are created.
     pub(crate) now: Timestamp,
     pub(crate) deadline: Instant,
@@ -131,6 +134,10 @@ impl Admission<'_> {
         // Check the fields, and that the caller may send as this sender.
         let mut draft = Draft::parse(text).map_err(|error| not_json(text, error))?;
         self.scope.check(&mut draft);
+        if self.waits {
+            prepare_wait(&mut draft, self.scope);
+        }
+        let is_publication = draft.input.topic.is_some();
         let key = draft.input.idempotency_key.clone().or(key);
         let options = self.hub.options.get();
         let entry = (self.hub.ids.message_id(self.now), self.now, options.max_age);
@@ -138,12 +145,27 @@ impl Admission<'_> {
             .check_allowing_expired(&options.limits, entry, self.caller.0.service.as_ref())
             .map_err(Problem::fields)?;
         self.caller.require_sender(&message.sender)?;
+        if let Some(pointer) = v0_3_field(&message, is_publication)
+            && cache.state.formats < Formats::V0_3
+        {
+            self.refresh(cache).await?;
+            if cache.state.formats < Formats::V0_3 {
+                return Err(Problem::fields(vec![FieldError::invalid(
+                    pointer,
+                    Formats::V0_3.upgrade_required_message(),
+                )]));
+            }
+        }
 
         // Check what may have changed since an earlier request: the time and the registry. Only a message with a key can be a
         // repeat.
         let rejection = match expired {
             Some(expired) => Some(Problem::fields(vec![expired])),
             None => match self.find_target(&message.target, cache).await? {
+                Some(target) if is_publication && !target.is_topic() => Some(not_a_topic(&target.name)),
+                Some(target) if target.is_topic() && message.extras.is_some() => {
+                    Some(topic_has_no_reply(&target.name))
+                }
                 Some(target) => {
                     if let Some(seconds) = target.delivery.max_age_s {
                         message.too_old_at = message.due_at().plus(Duration::from_secs(seconds.into()));
@@ -152,6 +174,7 @@ impl Admission<'_> {
                     (!is_accepted).then(|| type_rejected(&target, &message.message_type))
                 }
                 None if self.allow_unregistered => None,
+                None if is_publication => Some(unknown_topic(&message.target)),
                 None => Some(unknown_target(&message.target)),
             },
         };
@@ -258,17 +281,62 @@ impl Admission<'_> {
         if self.allow_unregistered {
             return Ok(None);
         }
-        if cache.refreshed.is_none() {
-            // Leave time for the write: messages to known targets are accepted even without a leader.
-            let deadline = self.deadline.min(self.hub.clock.instant() + REGISTRY_READ_TIMEOUT);
-            let read = self.hub.read_control(true, deadline).await;
-            cache.refreshed = Some(read.map(|state| cache.state = state));
-        }
-        match &cache.refreshed {
-            Some(Err(error)) => Err(error.clone().into()),
-            _ => Ok(cache.state.services.get(name).cloned()),
-        }
+        self.refresh(cache).await?;
+        Ok(cache.state.services.get(name).cloned())
     }
+
+    /// Reads the control state from the cluster, unless this request has done so.
+    async fn refresh(&self, cache: &mut LookupCache) -> Result<(), ReadError> {
+        if let Some(result) = &cache.refreshed {
+            return result.clone();
+        }
+        // Leave time for the write: messages to known targets are accepted even without a leader.
+        let deadline = self.deadline.min(self.hub.clock.instant() + REGISTRY_READ_TIMEOUT);
+        let read = self.hub.read_control(true, deadline).await;
+        cache.refreshed.insert(read.map(|state| cache.state = state)).clone()
+    }
+}
+
+/// Makes the message keep its reply, or rejects it if its caller cannot wait for one.
+fn prepare_wait(draft: &mut Draft, scope: CommitScope) {
+    draft.input.keep_reply = Some(true);
+    let detail = "cannot be combined with `?wait`: a held message is not delivered before its release";
+    if draft.input.transaction_id.is_some() {
+        draft.errors.push(FieldError::invalid("/transaction_id", detail));
+    } else if scope == CommitScope::Hold {
+        draft.errors.push(FieldError::invalid("/check", detail));
+    }
+}
+
+/// The pointer to a field of the message that needs the formats of version 0.3.
+const fn v0_3_field(message: &NewMessage, is_publication: bool) -> Option<&'static str> {
+    if is_publication {
+        Some("/topic")
+    } else if message.ordering_key.is_some() {
+        Some("/ordering_key")
+    } else if message.extras.is_some() {
+        Some("/keep_reply")
+    } else {
+        None
+    }
+}
+
+fn unknown_topic(name: &ServiceName) -> Problem {
+    topic_problem(format!("does not exist: `message-hub topics create {name}` creates it"))
+}
+
+fn not_a_topic(name: &ServiceName) -> Problem {
+    topic_problem(format!("{name} is a service, not a topic: name it in target_service"))
+}
+
+fn topic_problem(detail: String) -> Problem {
+    Problem::fields(vec![FieldError { pointer: "/topic".to_owned(), code: code::UNKNOWN_TARGET, detail }])
+}
+
+fn topic_has_no_reply(name: &ServiceName) -> Problem {
+    let detail =
+        format!("is not allowed, and neither is `?wait`: {name} is a topic, and a publication has no reply");
+    Problem::fields(vec![FieldError::invalid("/keep_reply", detail)])
 }
 
 fn unknown_target(name: &ServiceName) -> Problem {

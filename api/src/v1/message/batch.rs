@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::{FieldError, code};
-use hub_core::message::{MessageInput, NewMessage};
+use hub_core::message::{Draft, MessageInput, NewMessage};
 use hub_core::port::{AcceptMode, StoreError};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -49,6 +49,8 @@ pub struct BatchInput {
 /// accepted or none. Each message counts under the rate limits. If the caller exceeds its limit, the whole batch is refused
 /// (429); if a target's limit is exceeded, only the messages for that target. With an `Idempotency-Key`, message `i` has the
 /// key `{key}#{i}`, unless it brings its own.
+///
+/// A batch in which any message has an `ordering_key` is always atomic, and the order of its list counts.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/batch",
@@ -90,9 +92,15 @@ pub(super) async fn send_batch(
 ) -> Result<Response, Problem> {
     // Read the request, and split it into messages.
     caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
-    let atomic = params.flag("atomic");
+    let mut atomic = params.flag("atomic");
+    let waits = params.text("wait").is_some();
     let allow_unregistered = params.flag("allow_unregistered");
     params.finish()?;
+    if waits {
+        let detail =
+            "cannot be combined with `?wait`: set keep_reply, and wait with `GET /messages/{id}?wait=`";
+        return Err(Problem::fields(vec![FieldError::invalid("/messages", detail)]));
+    }
     let key = idempotency_key(&headers)?;
     hub.shed(ShedClass::Batch)?;
     let options = hub.options.get();
@@ -104,6 +112,18 @@ pub(super) async fn send_batch(
         MediaType::Ndjson => split_lines(text, options.max_batch_messages)?,
     };
 
+    if !atomic && items.iter().any(|item| has_ordering_key(item)) {
+        // Otherwise, the batch could be written in parallel parts, and a message could overtake one that was refused.
+        atomic = true;
+        if body.bytes.len() > options.max_atomic_bytes {
+            let detail = format!(
+                "a batch with an ordering key is atomic, so it may have at most {} bytes",
+                options.max_atomic_bytes
+            );
+            return Err(Problem::new(code::TOO_LARGE, detail));
+        }
+    }
+
     // Check each message. An atomic batch must be valid as a whole.
     let deadline = hub.deadline();
     let admission = Admission {
@@ -112,6 +132,7 @@ pub(super) async fn send_batch(
         trace: &trace,
         scope: CommitScope::Immediate,
         allow_unregistered,
+        waits: false,
         now: hub.clock.now(),
         deadline,
     };
@@ -135,6 +156,15 @@ pub(super) async fn send_batch(
         accept_each(&hub, admitted, deadline).await
     };
     rate_limits.add_headers(outcomes.map(|outcomes| batch_response(&hub, &outcomes)))
+}
+
+/// Whether a message has an ordering key, valid or not. Parses only those that may have one, by its name or behind an escape.
+fn has_ordering_key(text: &str) -> bool {
+    (text.contains("ordering_key") || text.contains("\\u00"))
+        && Draft::parse(text).is_ok_and(|draft| {
+            draft.input.ordering_key.is_some()
+                || draft.errors.iter().any(|error| error.pointer == "/ordering_key")
+        })
 }
 
 /// Takes a permit for each valid message. Messages for a target over its limit are refused, too.

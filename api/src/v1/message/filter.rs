@@ -3,7 +3,7 @@
 use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Cursor, Filter, Status};
+use hub_core::message::{Cursor, Filter, Status, is_ordering_key};
 
 use crate::extract::{Caller, Params, one_of};
 use crate::problem::Problem;
@@ -26,6 +26,21 @@ pub(crate) struct ListQuery {
     pub(crate) after: Option<Cursor>,
     /// Size of the page.
     pub(crate) limit: u32,
+}
+
+impl ListQuery {
+    /// The target of a query for the messages of an ordering key.
+    pub(super) fn key_target(&self, key: &str) -> Result<&ServiceName, Problem> {
+        let invalid =
+            |detail| Problem::new(code::BAD_REQUEST, format!("in the query: `ordering_key` {detail}"));
+        if !is_ordering_key(key) {
+            return Err(invalid("must be 1 to 128 characters, none of them a control character"));
+        }
+        let has_others =
+            Filter { target: None, visible_to: None, ..self.filter.clone() } != Filter::default();
+        let target = self.filter.target.as_ref().filter(|_| !has_others);
+        target.ok_or_else(|| invalid("needs `target_service`, and allows no other filter"))
+    }
 }
 
 /// Reads the query of a list. `target` is the name of the parameter for the target; dead letters have no `status`.

@@ -21,7 +21,7 @@ pub use view::{CancelledView, HeldView};
 pub(super) use waiting::{forced_open, service_blocker};
 
 pub(super) use filter::{NAME, READERS, list_query, visible_to};
-pub(super) use read::{authorize_change, conflict, find};
+pub(super) use read::{authorize_change, conflict, find, no_message};
 pub(super) use view::{message_response, page_response, preview_response};
 
 use crate::hub::Hub;

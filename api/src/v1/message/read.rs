@@ -20,8 +20,9 @@ use super::filter::{READERS, list_query};
 use super::view::{CancelledView, message_response, page_response, waiting_message_response};
 use super::waiting::{HeldBy, joined_transaction, service_blocker, waiting_for};
 use super::{MessagePage, MessageView};
-use crate::extract::{Caller, Params, message_id};
+use crate::extract::{Caller, HalfClose, Params, message_id};
 use crate::hub::Hub;
+use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
 use crate::parameters::ConsistencyParam;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
@@ -96,7 +97,7 @@ pub(super) async fn audited_unless_sender<T>(
     Ok(done)
 }
 
-pub(super) fn no_message() -> Problem {
+pub(crate) fn no_message() -> Problem {
     Problem::new(code::NO_MESSAGE, "no message with this id exists, or it is not yours to see")
 }
 
@@ -110,6 +111,7 @@ pub(super) fn no_message() -> Problem {
     tag = "messages",
     params(
         ("id" = String, Path, description = "The message's id.", format = "uuid"),
+        ("wait" = Option<u32>, Query, description = "Seconds to wait until the message has ended, or is a dead letter.", minimum = 0, maximum = 60),
         ConsistencyParam,
     ),
     responses((status = 200, description = "The message.", body = MessageView)),
@@ -118,26 +120,57 @@ pub(super) async fn get(
     State(hub): State<Arc<Hub>>,
     caller: Caller,
     Path(id): Path<String>,
+    half_close: HalfClose,
     mut params: Params,
 ) -> Result<Response, Problem> {
     caller.require_any(&READERS)?;
     let consistency = params.consistency();
+    let wait = params.number("wait", 0, MAX_WAIT_SECONDS).unwrap_or(0);
     params.finish()?;
     let id = message_id(&id)?;
     // Messages in the cache are final, so even a fresh read of the store would return the same.
     if let Ok(Some(record)) = hub.cache.get_finished(id).await {
         return message_response(&caller, &require_visible(&caller, Some(record))?, consistency);
     }
-    let mut record = find(&hub, &caller, id, consistency, hub.deadline()).await?;
-    cache_if_final(&hub, &record).await;
+    let record = find(&hub, &caller, id, consistency, hub.deadline()).await?;
+    if wait == 0 || !record.status.is_open() {
+        return show(&hub, &caller, record, consistency).await;
+    }
+    drop(record);
+    let long_poll = LongPoll::begin(&hub, half_close, wait)?;
+    // An end that this node has seen needs no read barrier.
+    let fresh = if wait_for_end(&hub, id, &long_poll).await { Consistency::Stale } else { consistency };
+    let record = find(&hub, &caller, id, fresh, hub.deadline()).await?;
+    Ok(long_poll.finish(show(&hub, &caller, record, fresh).await?))
+}
+
+/// Waits until the message has ended or is a dead letter, and returns `false` if the wait is over first.
+pub(super) async fn wait_for_end(hub: &Hub, id: MessageId, long_poll: &LongPoll<'_>) -> bool {
+    let has_ended = tokio::select! {
+        () = hub.watcher.ended(id) => true,
+        () = long_poll.over() => false,
+    };
+    hub.metrics.waited(has_ended);
+    has_ended
+}
+
+/// The response with a message, and with what it waits for.
+async fn show(
+    hub: &Hub,
+    caller: &Caller,
+    mut record: Record,
+    consistency: Consistency,
+) -> Result<Response, Problem> {
+    cache_if_final(hub, &record).await;
     let planned = record.retry_at.or(record.deliver_at);
-    let held_back_by = held_back_by(&hub, &mut record).await;
+    let held_back_by = held_back_by(hub, &mut record).await;
     let state = hub.view.current();
     let now = hub.clock.now();
-    let held_by = if record.status == Status::Held { held_by(&hub, id, &state).await? } else { None };
+    let held_by =
+        if record.status == Status::Held { held_by(hub, record.message.id, &state).await? } else { None };
     let waiting_for = waiting_for(&record, held_by.as_ref(), planned, held_back_by, &state, now);
     clear_overdue_attempt_time(&mut record, &state, now);
-    waiting_message_response(&caller, &record, held_back_by, waiting_for, consistency)
+    waiting_message_response(caller, &record, held_back_by, waiting_for, consistency)
 }
 
 /// What holds a message; `None` if that ended meanwhile. Asks the store only if the control state does not know.
@@ -164,10 +197,15 @@ pub(super) async fn read_hold(
 /// Whether the target's breaker holds the message back. If so, the message is not tried before the breaker allows a call, even if
 /// it is due.
 fn apply_breaker_delay(hub: &Hub, record: &mut Record) -> bool {
-    let waits = matches!(record.status, Status::Pending | Status::Retrying);
+    let waits = is_queued(record);
     let Some(at) = hub.breakers.retry_at(&record.message.target).filter(|_| waits) else { return false };
     delay_until(record, at);
     true
+}
+
+/// Whether the message waits for its next attempt, and not for an earlier message with its ordering key.
+fn is_queued(record: &Record) -> bool {
+    matches!(record.status, Status::Pending | Status::Retrying) && !record.is_behind()
 }
 
 fn delay_until(record: &mut Record, at: Timestamp) {
@@ -186,7 +224,7 @@ fn clear_overdue_attempt_time(record: &mut Record, state: &control::State, now: 
 
 /// What holds back a waiting message, apart from its own schedule.
 async fn held_back_by(hub: &Hub, record: &mut Record) -> Option<&'static str> {
-    let waits = matches!(record.status, Status::Pending | Status::Retrying);
+    let waits = is_queued(record);
     if waits && hub.view.current().services.get(&record.message.target).is_some_and(|service| service.paused)
     {
         return Some("pause");
@@ -228,6 +266,7 @@ async fn cache_if_final(hub: &Hub, record: &Record) {
         ("sender_service" = Option<String>, Query, description = "From this sender."),
         ("message_type" = Option<String>, Query, description = "Of this type."),
         ("correlation_id" = Option<String>, Query, description = "With this `metadata.correlation_id`."),
+        ("ordering_key" = Option<String>, Query, description = "The open messages of this key, head first. Needs `target_service`, and allows no other filter."),
         ("created_after" = Option<String>, Query, description = "Accepted at or after.", format = DateTime),
         ("created_before" = Option<String>, Query, description = "Accepted before.", format = DateTime),
         ("limit" = Option<u32>, Query, description = "1 to 500; default 50.", minimum = 1, maximum = 500),
@@ -238,11 +277,16 @@ async fn cache_if_final(hub: &Hub, record: &Record) {
 pub(super) async fn list(
     State(hub): State<Arc<Hub>>,
     caller: Caller,
-    params: Params,
+    mut params: Params,
 ) -> Result<Response, Problem> {
+    let ordering_key = params.text("ordering_key");
     let query = list_query(params, &caller, "target_service", None)?;
-    let page = hub.store.list(&query.filter, query.after, query.limit);
+    let page = match &ordering_key {
+        Some(key) => hub.consumer_queue.list_key(query.key_target(key)?, key, query.after, query.limit),
+        None => hub.store.list(&query.filter, query.after, query.limit),
+    };
     let mut page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
+    page.items.retain(|record| caller.can_see(&record.message));
     let state = hub.view.current();
     let now = hub.clock.now();
     for record in &mut page.items {

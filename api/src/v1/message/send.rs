@@ -12,13 +12,17 @@ use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::id::MessageId;
 use hub_core::message::{MessageInput, NewMessage};
-use hub_core::port::{AcceptMode, Accepted, StoreError};
-use hub_types::message::AcceptedView;
+use hub_core::port::{AcceptMode, Accepted, Consistency, StoreError};
+use hub_types::message::{AcceptedView, OutcomeView};
+use serde::Serialize;
 
-use crate::extract::{Caller, Params, Trace, idempotency_key, read_body};
+use super::read::wait_for_end;
+use super::view::outcome_view;
+use crate::extract::{Caller, HalfClose, Params, Trace, idempotency_key, read_body};
 use crate::hub::{Hub, record_message_attributes};
 use crate::json;
 use crate::load::ShedClass;
+use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::admission::{
@@ -35,6 +39,9 @@ const BODY_SLACK: usize = 64 << 10;
 /// limits, like every valid and permitted message. Messages refused by a limit do not count.
 ///
 /// With a `transaction_id`, the message is `held`, and delivered only if that transaction commits.
+///
+/// With `wait`, the answer is 200 with the target's reply if the message ends, or becomes a dead letter, in that time. Otherwise
+/// it is 202, and the message goes on. A repeat with the same key waits for the same message.
 #[utoipa::path(
     post,
     path = "/api/v1/messages",
@@ -43,10 +50,22 @@ const BODY_SLACK: usize = 64 << 10;
     params(
         ("allow_unregistered" = Option<bool>, Query, description = "Accept a message for an unregistered target; it waits until the target registers."),
         ("hold" = Option<bool>, Query, description = "Hold the message until its sender decides: `POST /messages/{id}/confirm` or `/discard`. `check` says where to ask the sender if it does not."),
+        ("wait" = Option<u32>, Query, description = "Seconds to wait for the reply. Implies `keep_reply`; not for held messages and topics.", minimum = 0, maximum = 60),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
     ),
     request_body = MessageInput,
     responses((
+        status = 200,
+        description = "With `wait`: the message has ended, or is a dead letter.",
+        body = OutcomeView,
+        headers(
+            ("Location" = String, description = "Path of the message."),
+            ("Idempotent-Replayed" = Option<String>, description = "`true` when an earlier request with the same key had sent it."),
+            ("RateLimit-Policy" = Option<String>, description = "As with 202."),
+            ("RateLimit" = Option<String>, description = "As with 202."),
+        ),
+        example = json!({"id": "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10", "status": "delivered", "created_at": "2026-11-23T08:55:00.123Z", "reply": {"status": 200, "body": {"level": 3}}}),
+    ), (
         status = 202,
         description = "The message is on stable storage.",
         body = AcceptedView,
@@ -63,6 +82,7 @@ pub(super) async fn send(
     State(hub): State<Arc<Hub>>,
     caller: Caller,
     Extension(trace): Extension<Trace>,
+    half_close: HalfClose,
     mut params: Params,
     headers: HeaderMap,
     body: Body,
@@ -71,6 +91,7 @@ pub(super) async fn send(
     caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
     let allow_unregistered = params.flag("allow_unregistered");
     let scope = if params.flag("hold") { CommitScope::Hold } else { CommitScope::Immediate };
+    let wait = params.number("wait", 0, MAX_WAIT_SECONDS);
     params.finish()?;
     let key = idempotency_key(&headers)?;
     let options = hub.options.get();
@@ -87,6 +108,7 @@ pub(super) async fn send(
         trace: &trace,
         scope,
         allow_unregistered,
+        waits: wait.is_some(),
         now: hub.clock.now(),
         deadline,
     };
@@ -99,13 +121,22 @@ pub(super) async fn send(
 
     // Apply the limits: first the load of this node, then the rates of the caller and the target.
     hub.shed(ShedClass::of(message.priority))?;
+    let long_poll = wait.map(|seconds| LongPoll::begin(&hub, half_close, seconds)).transpose()?;
     let rate_limits = check_rate_limits(&hub, &caller, std::iter::once(&message.target), true)
         .await
         .inspect_err(|_| hub.metrics.refused.inc())?;
 
     // Store the message. The response shows what is left of the rates, whether that succeeds or not.
     let accepted = store_message(&hub, message, &trace, deadline).await;
-    rate_limits.add_headers(accepted.map(|accepted| accepted_response(&hub, accepted)))
+    drop(body);
+    let response = match (accepted, long_poll) {
+        (Ok(accepted), Some(long_poll)) => {
+            let response = reply_response(&hub, accepted, &long_poll).await;
+            Ok(long_poll.finish(response))
+        }
+        (accepted, _) => accepted.map(|accepted| accepted_response(&accepted)),
+    };
+    rate_limits.add_headers(response)
 }
 
 /// Stores the message, and adds it to its transaction if it names one.
@@ -135,6 +166,8 @@ async fn store_message(
             .await
             .map_err(|problem| problem.message_id(accepted.id))?;
     }
+    let counter = if accepted.replayed { &hub.metrics.replayed } else { &hub.metrics.accepted };
+    counter.inc();
     Ok(accepted)
 }
 
@@ -145,21 +178,38 @@ fn store_problem(id: MessageId, error: StoreError) -> Problem {
     if unknown { problem.message_id(id) } else { problem }
 }
 
-fn accepted_response(hub: &Hub, accepted: Accepted) -> Response {
-    let replayed = accepted.replayed;
-    let counter = if replayed { &hub.metrics.replayed } else { &hub.metrics.accepted };
-    counter.inc();
-    let location = HeaderValue::from_str(&format!("{PREFIX}/messages/{}", accepted.id));
-    let view = AcceptedView { replayed: false, ..accepted.into() };
-    let Ok(bytes) = serde_json::to_vec(&view) else { return Problem::internal().into_response() };
+/// Waits for the end of an accepted message. Whatever happens meanwhile, the message is accepted, so this cannot fail.
+async fn reply_response(hub: &Hub, accepted: Accepted, long_poll: &LongPoll<'_>) -> Response {
+    let has_ended = !accepted.status.is_open() || wait_for_end(hub, accepted.id, long_poll).await;
+    if has_ended {
+        let deadline = hub.deadline();
+        // This node has seen the end.
+        match hub.store_call(deadline, hub.store.get(accepted.id, Consistency::Stale, deadline)).await {
+            Ok(Some(record)) if !record.status.is_open() => {
+                return response(StatusCode::OK, &accepted, &outcome_view(&record));
+            }
+            // It was deleted or replayed since.
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%error, "the reply to a message could not be read"),
+        }
+    }
+    accepted_response(&accepted)
+}
+
+fn accepted_response(accepted: &Accepted) -> Response {
+    response(StatusCode::ACCEPTED, accepted, &AcceptedView { replayed: false, ..accepted.clone().into() })
+}
+
+fn response(status: StatusCode, accepted: &Accepted, view: &impl Serialize) -> Response {
+    let Ok(bytes) = serde_json::to_vec(view) else { return Problem::internal().into_response() };
     let mut response = Response::new(Body::from(bytes));
-    *response.status_mut() = StatusCode::ACCEPTED;
+    *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    if let Ok(location) = location {
+    if let Ok(location) = HeaderValue::from_str(&format!("{PREFIX}/messages/{}", accepted.id)) {
         headers.insert(LOCATION, location);
     }
-    if replayed {
+    if accepted.replayed {
         mark_replayed(&mut response);
     }
     response

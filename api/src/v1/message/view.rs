@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Page, Record, Status};
 use hub_core::port::Consistency;
-use hub_types::message::{AttemptView, MessagePage, MessageView, WaitingFor};
+use hub_core::topic::copies_of;
+use hub_types::message::{AttemptView, CopyView, MessagePage, MessageView, OutcomeView, WaitingFor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;
@@ -38,6 +39,10 @@ fn message_view<'a>(
         metadata: message.metadata.as_deref().map(serde_json::from_str).transpose()?.map(Cow::Borrowed),
         contents_hidden: false,
         priority: message.priority.get(),
+        ordering_key: message.ordering_key.as_deref().map(Cow::Borrowed),
+        topic: message.publication().map(|(topic, _)| Cow::Borrowed(topic.as_str())),
+        publication_id: message.publication().map(|(_, id)| id),
+        keep_reply: message.keeps_reply(),
         status: record.status.into(),
         retry_count: record.retry_count,
         created_at: message.created_at,
@@ -52,6 +57,8 @@ fn message_view<'a>(
         reason: record.dead_reason.as_deref().filter(|_| dead).map(Cow::Borrowed),
         dead_at: record.processed_at.filter(|_| dead),
         attempts: with_attempts.then(|| record.attempts.iter().map(AttemptView::from).collect()),
+        reply: record.reply(),
+        copies: copies_of(record).map(|copies| copies.into_iter().map(copy_view).collect()),
     };
     if caller.can_read_content(record) { Ok(view) } else { without_contents(view) }
 }
@@ -64,7 +71,28 @@ fn without_contents(mut view: MessageView<'_>) -> Result<MessageView<'_>, serde_
     for attempt in view.attempts.iter_mut().flatten() {
         attempt.response = None;
     }
-    Ok(MessageView { content: Cow::Borrowed(RawValue::NULL), metadata, contents_hidden: true, ..view })
+    Ok(MessageView {
+        content: Cow::Borrowed(RawValue::NULL),
+        metadata,
+        contents_hidden: true,
+        reply: None,
+        ..view
+    })
+}
+
+fn copy_view((subscriber, id): (ServiceName, MessageId)) -> CopyView {
+    CopyView { target_service: subscriber.to_string(), id }
+}
+
+/// What became of a message, for its sender.
+pub(super) fn outcome_view(record: &Record) -> OutcomeView {
+    OutcomeView {
+        id: record.message.id,
+        status: record.status.into(),
+        created_at: record.message.created_at,
+        reply: record.reply(),
+        error_message: record.error_message.as_deref().map(str::to_owned),
+    }
 }
 
 /// The part of the metadata by which people find a message.

@@ -3,9 +3,9 @@
 use hub_core::breaker;
 use hub_core::control::State;
 use hub_core::delivery::{Admission, DeadReason, may_call};
-use hub_core::id::{MessageId, ServiceName};
+use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, ClaimHolder, HoldKind, Record, Status};
-use hub_core::registry::{Pause, PauseCause};
+use hub_core::registry::{DeliveryMode, Pause, PauseCause};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_types::message::WaitingFor;
@@ -38,13 +38,17 @@ pub(super) fn waiting_for(
     now: Timestamp,
 ) -> Option<WaitingFor> {
     match record.status {
-        Status::Delivering => Some(delivering(record)),
+        Status::Delivering => Some(delivering(record, state)),
         Status::Held => Some(held(record, held_by, state)),
         Status::DeadLetter => Some(dead_lettered(record)),
+        Status::Pending if record.is_behind() => Some(behind(record)),
         Status::Pending | Status::Retrying => {
             let obstacle = service_blocker(&record.message.target, state, now);
             Some(obstacle.unwrap_or_else(|| {
                 let planned = planned.filter(|at| *at > now);
+                if let Some(unpushed) = unpushed(record, planned, state) {
+                    return unpushed;
+                }
                 scheduled(
                     record,
                     planned,
@@ -58,8 +62,20 @@ pub(super) fn waiting_for(
 }
 
 /// A node is delivering it. If that node is gone, only the end of its lease shows it.
-fn delivering(record: &Record) -> WaitingFor {
+fn delivering(record: &Record, state: &State) -> WaitingFor {
+    let name = &record.message.target;
     match record.holder {
+        Some(ClaimHolder { node: NodeId::CONSUMER, until })
+            if state.services.get(name).is_some_and(|service| service.is_topic()) =>
+        {
+            WaitingFor::new("fan_out", "the hub is storing a copy for each subscriber").until(Some(until))
+        }
+        Some(ClaimHolder { node: NodeId::CONSUMER, until }) => {
+            let explanation = format!(
+                "a consumer of {name} holds it; without an ack or an extension, the message is tried again"
+            );
+            WaitingFor::new("ack", explanation).until(Some(until))
+        }
         Some(ClaimHolder { node, until }) => {
             let explanation =
                 format!("node {node} is delivering it; without a word from it, the message is tried again");
@@ -67,6 +83,41 @@ fn delivering(record: &Record) -> WaitingFor {
         }
         None => WaitingFor::new("answer", "an attempt is running"),
     }
+}
+
+/// An earlier message with the same key is still open.
+fn behind(record: &Record) -> WaitingFor {
+    let name = &record.message.target;
+    let key = shell_word(record.message.ordering_key.as_deref().unwrap_or_default());
+    WaitingFor::new(
+        "ordering_key",
+        format!("an earlier message for {name} with the same ordering key has not ended yet"),
+    )
+    .action(format!("messages list --target {name} --ordering-key={key}"))
+}
+
+/// A sender's text as one word of a shell command.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|char| char.is_ascii_alphanumeric() || "-_.:/@".contains(char));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// What a message waits for whose target is not called; `None` if the hub pushes it.
+fn unpushed(record: &Record, planned: Option<Timestamp>, state: &State) -> Option<WaitingFor> {
+    let name = &record.message.target;
+    Some(match (state.services.get(name)?.delivery.mode, planned) {
+        (DeliveryMode::Push, _) => return None,
+        (DeliveryMode::Topic, _) if planned.is_none() || record.status == Status::Retrying => {
+            WaitingFor::new("fan_out", "it is due, and the hub will store a copy for each subscriber")
+                .action(format!("topics get {name}"))
+        }
+        (_, Some(planned)) => own_schedule(record, planned),
+        (_, None) => WaitingFor::new(
+            "consumer",
+            format!("it is due, and waits for a consumer of {name} to receive it"),
+        )
+        .action(format!("services backlog {name}")),
+    })
 }
 
 fn held(record: &Record, held_by: Option<&HeldBy>, state: &State) -> WaitingFor {
@@ -155,7 +206,7 @@ pub(crate) fn service_blocker(name: &ServiceName, state: &State, now: Timestamp)
             WaitingFor::new("instance", format!("no instance of {name} can take deliveries"))
                 .action(format!("services health {name}")),
         ),
-        Admission::Allowed | Admission::ThrottledUntil(_) => None,
+        Admission::Allowed | Admission::NotPushed | Admission::ThrottledUntil(_) => None,
     }
 }
 
@@ -230,6 +281,10 @@ fn own_schedule(record: &Record, planned: Timestamp) -> WaitingFor {
     }
     let name = &record.message.target;
     let explanation = match record.attempts.last() {
+        Some(Attempt { node: NodeId::CONSUMER, .. }) => {
+            let why = record.error_message.as_deref().unwrap_or("it got no ack");
+            return WaitingFor::new("retry", format!("the last attempt failed: {why}")).until(Some(planned));
+        }
         Some(Attempt { error_class: Some(class), .. }) if &**class == Attempt::RETRY_AFTER => {
             return WaitingFor::new("retry_after", format!("{name} has asked for a pause"))
                 .until(Some(planned))

@@ -183,6 +183,7 @@ fn delivery(mut reader: Reader<'_, '_, '_>) -> DeliverySettings {
         }
     };
     let settings = DeliverySettings {
+        mode: hub_core::registry::DeliveryMode::Push,
         path: reader.text("path").map_or(defaults.path, arc),
         timeout_ms: bounded_number(&mut reader, "timeout_ms", 100, 300_000).unwrap_or(defaults.timeout_ms),
         max_concurrency: bounded_number(&mut reader, "max_concurrency", 1, 200)

@@ -84,6 +84,7 @@ pub(super) async fn begin(
     let request = parse::transaction(&body.bytes, &mut errors)?;
     check_participants(&hub, &request.participants, deadline, &mut errors).await?;
     let admission = Admission {
+        waits: false,
         hub: &hub,
         caller: &change.caller,
         trace: &trace,

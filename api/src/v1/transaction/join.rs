@@ -195,6 +195,7 @@ pub(super) async fn attach(
     let found = find(&hub, id, Consistency::Stale, deadline).await?;
     require_owner(&change.caller, &found.transaction)?;
     let admission = Admission {
+        waits: false,
         hub: &hub,
         caller: &change.caller,
         trace: &trace,

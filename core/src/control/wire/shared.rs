@@ -9,7 +9,7 @@ use crate::breaker::Config;
 use crate::control::Member;
 use crate::delivery::RetryPolicy;
 use crate::id::NodeId;
-use crate::registry::{CheckKind, DeliverySettings, Health, HealthCheck, KeyFormat};
+use crate::registry::{CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat};
 use crate::time::Timestamp;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -183,6 +183,7 @@ impl From<&DeliverySettings> for DeliveryV1 {
 impl From<DeliveryV1> for DeliverySettings {
     fn from(delivery: DeliveryV1) -> Self {
         Self {
+            mode: DeliveryMode::Push,
             path: delivery.path,
             timeout_ms: delivery.timeout_ms,
             max_concurrency: delivery.max_concurrency,

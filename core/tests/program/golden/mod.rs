@@ -64,6 +64,7 @@ fn registration() -> Registration {
             max_age_s: Some(86_400),
             rate_per_second: None,
             idempotency_key: KeyFormat::Bare,
+            mode: hub_core::registry::DeliveryMode::Push,
         },
         retry: RetryPolicy {
             base_ms: 5,

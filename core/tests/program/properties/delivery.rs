@@ -122,7 +122,8 @@ const TRANSITIONS: &str = "
     delivering Release yes retrying         delivering Deliver * delivered
     delivering Retry * retrying             delivering DeadLetter * dead_letter
     delivering Expire * expired             dead_letter Replay * pending
-    dead_letter Discard * discarded";
+    dead_letter Discard * discarded         pending Ack yes delivered
+    retrying Ack yes delivered              delivering Ack yes delivered";
 
 fn legal(from: Status, transition: Transition, attempted: bool, moves: &str) -> Option<String> {
     let words: Vec<&str> = moves.split_whitespace().collect();
@@ -141,6 +142,7 @@ fn table_differs(moves: &str) -> bool {
         T::Claim,
         T::Release,
         T::Deliver,
+        T::Ack,
         T::Retry,
         T::DeadLetter,
         T::Cancel,

@@ -68,6 +68,9 @@ fn every_field_is_parsed_as_it_is_serialized() {
         transaction_id: Some("x".into()),
         check: Some(CheckInput { path: "/check".into() }),
         check_after_seconds: Some(5),
+        topic: None,
+        ordering_key: None,
+        keep_reply: None,
     };
     let draft = Draft::parse(&serde_json::to_string(&input).unwrap()).unwrap();
     assert_eq!(draft.errors, []);

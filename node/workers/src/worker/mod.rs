@@ -4,10 +4,12 @@ pub mod backlog_gauges;
 pub mod breaker;
 pub mod breaker_audit;
 pub mod breaker_state;
+pub mod consumers;
 mod dead_letter_log;
 pub mod delivery;
 #[cfg(test)]
 mod fake_control;
+pub mod fan_out;
 pub mod health_checker;
 pub mod jobs;
 pub mod labels;
@@ -19,6 +21,7 @@ pub mod relay;
 pub mod rescheduler;
 pub mod sweeper;
 pub mod transaction;
+pub mod watcher;
 
 use hub_core::control::State;
 use tokio::sync::watch;

@@ -82,6 +82,8 @@ pub(in crate::postgres) fn bind(query: PgQuery, rows: &[MessageRow<'_>]) -> PgQu
 impl<'a> From<&'a NewMessage> for MessageRow<'a> {
     fn from(message: &'a NewMessage) -> Self {
         let NewMessage {
+            ordering_key: _,
+            extras: _,
             id,
             sender,
             target,
@@ -140,6 +142,8 @@ impl<'a> From<&'a StoredMessage> for MessageRow<'a> {
             hold: _,
         } = stored;
         let Message {
+            ordering_key: _,
+            extras: _,
             id,
             sender,
             target,
@@ -181,6 +185,8 @@ pub(in crate::postgres) fn select_list() -> String {
 pub(in crate::postgres) fn read(row: &PgRow) -> Result<Message, PgError> {
     let max_retries: Option<i16> = row::get(row, "max_retries")?;
     Ok(Message {
+        ordering_key: None,
+        extras: None,
         id: row::message_id(row, "id")?,
         sender: row::service(row, "sender_service")?,
         target: row::service(row, "target_service")?,

@@ -101,6 +101,7 @@ async fn run_case(number: usize, tables: &str, broker: &str, case: &suite::Case)
         store: Arc::new(hub.store.clone()),
         transactions: Arc::new(hub.store.clone()),
         audit: Arc::new(hub.store.clone()),
+        consumers: Arc::new(hub.store.clone()),
         queue: Arc::new(queue),
         clock,
         slots: Arc::clone(&hub.slots),

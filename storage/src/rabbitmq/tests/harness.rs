@@ -257,7 +257,7 @@ pub(super) fn settlement(claim: Claim, outcome: SettleOutcome) -> Settlement {
         error_class: None,
         response: None,
     };
-    Settlement { claim, outcome, attempt: Some(attempt), error: None }
+    Settlement { claim, outcome, attempt: Some(attempt), error: None, urgent: false }
 }
 
 /// A dispatcher that delivers everything it gets.

@@ -18,8 +18,7 @@ use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::backlog::Counters;
-use crate::sqlite::table::deliveries::TargetKey;
-use crate::sqlite::table::deliveries::{DeliveryRow, Lease, UNREPORTED_ERROR};
+use crate::sqlite::table::deliveries::{DeliveryRow, Lease, TargetKey, UNREPORTED_ERROR};
 use crate::sqlite::table::messages::{MessageState, RowUpdate};
 
 /// Decreases a counter. A counter that is too low is a bug, but it must not wrap around and refuse everything.

@@ -3,11 +3,9 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use hub_core::delivery::Claim;
-use hub_core::delivery::DeadReason;
+use hub_core::delivery::{Claim, DeadReason};
 use hub_core::message::{NewMessage, Status};
-use hub_core::port::BACKLOG_FULL_ERROR;
-use hub_core::port::{AcceptRefusal, Accepted, BacklogLimits};
+use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits};
 use hub_core::time::Timestamp;
 
 use super::applier::{Applier, CachedMessage};
@@ -15,8 +13,7 @@ use crate::sqlite::command::{Insert, Item};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
 use crate::sqlite::table::idempotency::{KEY_LIFETIME, KeyRow, scoped_key};
-use crate::sqlite::table::messages::MessageState;
-use crate::sqlite::table::messages::RowUpdate;
+use crate::sqlite::table::messages::{MessageState, RowUpdate};
 
 /// The load of the earlier messages in a batch.
 #[derive(Clone, Copy, Default)]

@@ -7,8 +7,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Attempt, ClaimHolder, HoldKind, NewMessage, Record, Status};
-use hub_core::message::{ClaimSummary, Summary};
+use hub_core::message::{Attempt, ClaimHolder, ClaimSummary, HoldKind, NewMessage, Record, Status, Summary};
 use sqlx::SqliteConnection;
 
 use super::applier::CachedMessage;
@@ -68,6 +67,7 @@ pub(in crate::sqlite) fn initial_summary(message: &NewMessage) -> Summary {
         claim: None,
         retry_count: 0,
         max_retries: message.max_retries,
+        has_ordering_key: message.ordering_key.is_some(),
         extras: message.extras.clone(),
     }
 }

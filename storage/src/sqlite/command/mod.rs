@@ -8,12 +8,10 @@ use std::time::Duration;
 
 use hub_core::audit::Record;
 use hub_core::codec::{self, CodecError, Decoded, Envelope, Kind};
-use hub_core::delivery::{Ack, SettleOutcome};
-use hub_core::delivery::{Claim, Settlement};
+use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::NewMessage;
-use hub_core::port::Take;
-use hub_core::port::{BacklogLimits, FreeSlots};
+use hub_core::port::{BacklogLimits, FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 

@@ -7,8 +7,9 @@ use hub_core::codec::{self, CodecError, Envelope, Kind, decode_body};
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::message::Status;
-use hub_core::port::AckOutcome;
-use hub_core::port::{AcceptRefusal, Accepted, BacklogBound, CancelOutcome, DeadLetterOutcome, SweepReport};
+use hub_core::port::{
+    AcceptRefusal, Accepted, AckOutcome, BacklogBound, CancelOutcome, DeadLetterOutcome, SweepReport,
+};
 use hub_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -5,20 +5,18 @@ use std::time::Duration;
 
 use hub_core::audit::Record;
 use hub_core::codec::{CodecError, decode_body};
-use hub_core::delivery::Ack;
-use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
-use hub_core::message::Extras;
-use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
-use hub_core::port::Take;
-use hub_core::port::{BacklogLimits, FreeSlots};
+use hub_core::message::{Attempt, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
+use hub_core::port::{BacklogLimits, FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Command;
-use super::{ArchiveEntry, ClaimDue, ClaimOne, HoldDecision, Insert, Item, PruneArchive, PruneAudit, Sweep};
+use super::{
+    ArchiveEntry, ClaimDue, ClaimOne, Command, HoldDecision, Insert, Item, PruneArchive, PruneAudit, Sweep,
+};
 
 type Text = Arc<str>;
 

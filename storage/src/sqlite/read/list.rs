@@ -8,8 +8,7 @@ use hub_core::message::{Cursor, Filter, Page};
 use sqlx::{QueryBuilder, Sqlite, SqliteConnection};
 
 use super::Reader;
-use crate::listing::{IndexScan, PageCandidates, ScanResult, ScanState, plan_scans};
-use crate::listing::{KeyEntry, KeyPage};
+use crate::listing::{IndexScan, KeyEntry, KeyPage, PageCandidates, ScanResult, ScanState, plan_scans};
 use crate::sqlite::bulk::{BulkStatement, bind_id};
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::error::DbError;

@@ -18,8 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Message, Summary};
-use hub_core::message::{QueueStats, Record};
+use hub_core::message::{Message, QueueStats, Record, Summary};
 use hub_core::time::Timestamp;
 use parking_lot::RwLock;
 use sqlx::sqlite::{SqlitePool, SqlitePoolOptions};
@@ -27,12 +26,11 @@ use sqlx::{ConnectOptions, SqliteConnection};
 use tokio::sync::SetOnce;
 
 use super::damaged::DamagedMessages;
-use super::database;
 use super::error::DbError;
-use super::record;
 use super::record::with_attempts;
 use super::vacuum::FreeBytes;
 use super::writer::{PausedWriter, Writer};
+use super::{database, record};
 
 /// Reads the database; cheap to clone.
 #[derive(Clone)]
@@ -111,7 +109,10 @@ impl Reader {
     }
 
     /// The summaries of those of the messages that exist, by id. Like [`Self::record`], this forces no commit.
-    pub(super) async fn summaries(&self, ids: &[MessageId]) -> Result<HashMap<MessageId, Summary>, DbError> {
+    ///
+    /// # Errors
+    /// The database cannot be read.
+    pub async fn summaries(&self, ids: &[MessageId]) -> Result<HashMap<MessageId, Summary>, DbError> {
         let (mut found, committed) = match &self.writer {
             Some(writer) => writer.uncommitted_summaries(ids).await?,
             None => (HashMap::new(), ids.to_vec()),

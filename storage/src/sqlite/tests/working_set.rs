@@ -32,8 +32,13 @@ async fn insert(machine: &mut SqliteMachine, mut entry: Entry<Command>) {
 }
 
 async fn deliver(machine: &mut SqliteMachine, index: u64) {
-    let settlement =
-        Settlement { claim: claim(index), outcome: SettleOutcome::Delivered, attempt: None, error: None };
+    let settlement = Settlement {
+        claim: claim(index),
+        outcome: SettleOutcome::Delivered,
+        attempt: None,
+        error: None,
+        urgent: false,
+    };
     assert_eq!(run(machine, Command::Settle(vec![settlement])).await, Reply::Settled(vec![true]), "{index}");
 }
 

@@ -17,6 +17,7 @@ async fn run_case(number: usize, tables: &TestDatabase, case: &suite::Case) {
         store: store.clone(),
         transactions: store.clone(),
         audit: store.clone(),
+        consumers: store.clone(),
         queue: store,
         clock: clock.clone(),
         slots: node.slots.clone(),

@@ -29,6 +29,7 @@ pub(crate) fn delivered(node: &Node, one: &Claimed) -> Settlement {
         outcome: SettleOutcome::Delivered,
         attempt: Some(attempt),
         error: None,
+        urgent: false,
     }
 }
 

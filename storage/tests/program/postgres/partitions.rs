@@ -33,6 +33,7 @@ async fn deliver(node: &Node) {
             outcome: SettleOutcome::Delivered,
             attempt: Some(attempt),
             error: None,
+            urgent: false,
         }
     });
     let done = node.store.settle(settlements.collect(), deadline()).await.unwrap();

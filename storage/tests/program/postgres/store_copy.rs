@@ -113,7 +113,7 @@ impl EmbeddedStore {
             response: Some("try \u{e4}gain".into()),
         };
         let error = (outcome != SettleOutcome::Delivered).then(|| "target answered 503".into());
-        let settlement = Settlement { claim, outcome, attempt: Some(attempt), error };
+        let settlement = Settlement { claim, outcome, attempt: Some(attempt), error, urgent: false };
         assert_eq!(self.store.settle(vec![settlement], deadline()).await.unwrap(), [true]);
     }
 

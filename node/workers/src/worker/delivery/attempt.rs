@@ -7,18 +7,21 @@ use std::time::Duration;
 
 use hub_core::breaker::{self, CallSubject};
 use hub_core::delivery::{
-    Admission, AttemptOutcome, AttemptResult, DeadReason, Evidence, Outcome, SettleOutcome, Settlement,
-    TargetResponse, TransportError,
+    Admission, AttemptOutcome, AttemptResult, Claim, DeadReason, Deferral, Evidence, Outcome, SettleOutcome,
+    Settlement, TargetResponse, TransportError,
 };
-use hub_core::id::{InstanceId, MessageId, NodeId};
-use hub_core::message::Attempt;
+use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
+use hub_core::message::{Attempt, reply_text};
 use hub_core::outlier::{Cooldown, CooldownCause, InstanceLoad};
 use hub_core::port::{Claimed, IdSource, Span, SpanKind, Tracer};
 use hub_core::registry::{Instance, Service};
 use hub_core::reloadable::Reloadable;
 use hub_core::time::{Moment, Timestamp};
 use hub_outbound::delivery::Delivery;
-use hub_outbound::{Call, CallResponse, Outbound, retry_after, trace_request, trace_response};
+use hub_outbound::{
+    BodyEnd, BodyWait, Call, CallResponse, FullResponse, MAX_KEPT_BODY, Outbound, retry_after, trace_request,
+    trace_response,
+};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
@@ -56,6 +59,7 @@ pub(super) struct AttemptRunner {
 /// Why an attempt did not start.
 enum NotStarted {
     Expired,
+    Exhausted,
     Released,
 }
 
@@ -72,17 +76,29 @@ struct PreparedAttempt {
 impl AttemptRunner {
     /// Attempts one claimed message and passes the result to the settler. The slot is free as soon as the target has answered.
     pub(super) async fn run(self: Arc<Self>, claimed: Claimed, slot: SlotGuard) {
-        let settlement = match self.prepare(&claimed, &slot) {
+        let mut settlement = match self.prepare(&claimed, &slot) {
             Ok((prepared, guard)) => self.attempt(&claimed, &slot, prepared, guard).await,
-            Err(NotStarted::Expired) => unused_claim(claimed.claim, SettleOutcome::Expired),
+            Err(NotStarted::Expired) => Settlement::without_attempt(claimed.claim, SettleOutcome::Expired),
+            Err(NotStarted::Exhausted) => self.exhaust(claimed.claim, slot.target(), claimed.last_error),
             Err(NotStarted::Released) => {
                 self.shared.limiter.release(slot.target(), 1);
                 self.metrics.released.inc();
-                unused_claim(claimed.claim, SettleOutcome::Released)
+                Settlement::without_attempt(claimed.claim, SettleOutcome::Released)
             }
         };
         drop(slot);
+        let message = &claimed.message;
+        // The consumer of a deferred message cannot nack or extend before the deferral is stored.
+        let is_deferred = matches!(settlement.outcome, SettleOutcome::Extend { .. });
+        settlement.urgent = is_deferred || message.ordering_key.is_some() || message.keeps_reply();
         self.submit(settlement);
+    }
+
+    /// Makes a message a dead letter without another attempt, because its consumer's leases have used up its retries, or its
+    /// service allows fewer than before.
+    fn exhaust(&self, claim: Claim, target: &ServiceName, error: Option<Arc<str>>) -> Settlement {
+        self.shared.limiter.release(target, 1);
+        Settlement::without_attempt(claim, self.dead_letter(target, DeadReason::Exhausted, error))
     }
 
     /// Passes a result to the settler, which outlives every attempt.
@@ -94,7 +110,7 @@ impl AttemptRunner {
     /// Releases an unused claim.
     pub(super) fn release(&self, claimed: Claimed) {
         self.metrics.released.inc();
-        self.submit(unused_claim(claimed.claim, SettleOutcome::Released));
+        self.submit(Settlement::without_attempt(claimed.claim, SettleOutcome::Released));
     }
 
     /// Checks once more whether to send the request, because time may have passed since the claim was requested.
@@ -111,6 +127,9 @@ impl AttemptRunner {
         if self.abort.is_cancelled() || self.shared.may_call(&service) != Admission::Allowed {
             return Err(NotStarted::Released);
         }
+        if claimed.retry_count > self.allowed_retries(claimed, &service) {
+            return Err(NotStarted::Exhausted);
+        }
         // The attempt gets its full time even if the message expires meanwhile. Otherwise, the target would count as failing only
         // because the hub did not wait for its response.
         let timeout = Duration::from_millis(u64::from(service.delivery.timeout_ms));
@@ -126,6 +145,10 @@ impl AttemptRunner {
         let instance = self.choose_instance(&service, claimed, &guard).ok_or(NotStarted::Released)?;
         let span = self.tracer.as_deref().map(|tracer| span(tracer, claimed));
         Ok((PreparedAttempt { service, instance, timeout, started_at: now, span }, guard))
+    }
+
+    fn allowed_retries(&self, claimed: &Claimed, service: &Service) -> u32 {
+        service.retry.allowed_retries(claimed.message.max_retries, *self.max_retries.get())
     }
 
     fn choose_instance(&self, service: &Service, claimed: &Claimed, guard: &CallGuard) -> Option<Instance> {
@@ -162,7 +185,7 @@ impl AttemptRunner {
         let took = self.shared.clock.instant().saturating_duration_since(sent_at);
         self.metrics.in_flight.dec();
         match (&result, &mut instance_guard) {
-            (Some(Ok(response)), Some(instance_guard)) => {
+            (Some(Ok(FullResponse { response, .. })), Some(instance_guard)) => {
                 instance_guard.set_response(ResponseSummary {
                     took,
                     is_success: (200..300).contains(&response.status),
@@ -181,7 +204,7 @@ impl AttemptRunner {
             None if maybe_sent => self.complete_cancelled(claimed, prepared, took),
             None => {
                 self.metrics.released.inc();
-                unused_claim(claimed.claim.clone(), SettleOutcome::Released)
+                Settlement::without_attempt(claimed.claim.clone(), SettleOutcome::Released)
             }
         }
     }
@@ -191,7 +214,7 @@ impl AttemptRunner {
         &self,
         claimed: &Claimed,
         prepared: &PreparedAttempt,
-    ) -> (Option<Result<CallResponse, TransportError>>, bool) {
+    ) -> (Option<Result<FullResponse, TransportError>>, bool) {
         let Some(call) = self.request(claimed, prepared) else {
             // The instance's URL is not valid.
             return (Some(Err(TransportError::NameNotFound)), false);
@@ -201,9 +224,10 @@ impl AttemptRunner {
         if let Some(span) = span {
             trace_request(span, &call);
         }
+        let body_wait = if claimed.message.keeps_reply() { BodyWait::Whole } else { BodyWait::Brief };
         tokio::select! {
-            result = self.outbound.call(call) => {
-                let status = result.as_ref().map(|response| response.status).map_err(|error| *error);
+            result = self.outbound.exchange(call, body_wait) => {
+                let status = result.as_ref().map(|full| full.response.status).map_err(|error| *error);
                 if let Some(span) = span {
                     trace_response(span, status);
                 }
@@ -254,13 +278,13 @@ impl AttemptRunner {
         now: Timestamp,
     ) -> AttemptResult {
         let policy = &service.retry;
-        let max_retries = claimed.message.max_retries.or(policy.max_retries);
-        let max_retries = u32::from(max_retries.unwrap_or_else(|| *self.max_retries.get()));
+        let max_retries = self.allowed_retries(claimed, service);
         let retries_done = claimed.retry_count;
         let random_below = |bound| self.ids.random_below(bound);
         match result {
-            Ok(response) if response.deferred => {
-                AttemptResult::from_deferral(policy, retries_done, max_retries, now, random_below)
+            Ok(CallResponse { defer: Some(value), .. }) => {
+                let deferral = Deferral::parse(value, self.shared.formats());
+                AttemptResult::from_deferral(deferral, policy, retries_done, max_retries, now, random_below)
             }
             _ => AttemptResult::from_response(
                 target_response,
@@ -313,7 +337,7 @@ impl AttemptRunner {
                 SettleOutcome::RetryAt { at: now.plus(GONE_RETRY_DELAY), counted: false }
             }
             GoneScope::Service | GoneScope::Message => {
-                self.dead_letter(&prepared.service, DeadReason::Gone, classified)
+                self.dead_letter(&prepared.service.name, DeadReason::Gone, classified.error.clone())
             }
         }
     }
@@ -321,14 +345,12 @@ impl AttemptRunner {
     /// Makes the message a dead letter, and logs that.
     fn dead_letter(
         &self,
-        service: &Service,
+        service: &ServiceName,
         reason: DeadReason,
-        classified: &AttemptResult,
+        error: Option<Arc<str>>,
     ) -> SettleOutcome {
-        let service = service.name.clone();
         // The receiver outlives every attempt.
-        let _ =
-            self.dead.send(DeadLetterEvent { service, reason, count: 1, error: classified.error.clone() });
+        let _ = self.dead.send(DeadLetterEvent { service: service.clone(), reason, count: 1, error });
         SettleOutcome::Dead(reason)
     }
 
@@ -339,9 +361,13 @@ impl AttemptRunner {
         claimed: &Claimed,
         prepared: PreparedAttempt,
         guard: Option<CallGuard>,
-        result: Result<CallResponse, TransportError>,
+        result: Result<FullResponse, TransportError>,
         took: Duration,
     ) -> Settlement {
+        let is_whole =
+            |full: &&FullResponse| claimed.message.keeps_reply() && full.body_end == BodyEnd::Complete;
+        let reply = result.as_ref().ok().filter(is_whole).and_then(|full| reply_text(&full.response.body));
+        let result = result.map(|full| full.response);
         let Moment { time: now, date } = self.shared.clock.moment();
         let target_response = match &result {
             Ok(response) => TargetResponse::Http {
@@ -369,11 +395,19 @@ impl AttemptRunner {
         }
         let mut honours_retry_after = false;
         let outcome = match classified.outcome {
-            Outcome::Delivered => {
+            Outcome::Deferred { until } if !is_test => {
+                self.metrics.deferred(&prepared.service.name, took);
+                return Settlement::without_attempt(claimed.claim.clone(), SettleOutcome::Extend { until });
+            }
+            // A test shows that the target takes messages, and does not wait for its work.
+            Outcome::Delivered | Outcome::Deferred { .. } => {
                 self.metrics.delivered(&prepared.service.name, now.since(claimed.message.created_at));
                 SettleOutcome::Delivered
             }
             Outcome::RetryAt { at, counted } => {
+                if claimed.message.ordering_key.is_some() {
+                    self.metrics.key_blocked(&prepared.service.name);
+                }
                 if prepared.service.instances.len() > 1 {
                     self.failed_instances.insert(claimed.message.id, prepared.instance.id.clone());
                 }
@@ -397,13 +431,26 @@ impl AttemptRunner {
             Outcome::Gone if is_test => SettleOutcome::Dead(DeadReason::Gone),
             Outcome::DeadLetter(reason) if is_test => SettleOutcome::Dead(reason),
             Outcome::Gone => self.on_gone(claimed, &prepared, &classified, now),
-            Outcome::DeadLetter(reason) => self.dead_letter(&prepared.service, reason, &classified),
+            Outcome::DeadLetter(reason) => {
+                self.dead_letter(&prepared.service.name, reason, classified.error.clone())
+            }
         };
         let mut attempt = self.attempt_record(claimed, prepared, classified.attempt, result, took);
         if honours_retry_after {
             attempt.error_class = Some(Attempt::RETRY_AFTER.into());
         }
-        Settlement { claim: claimed.claim.clone(), outcome, attempt: Some(attempt), error: classified.error }
+        if claimed.message.keeps_reply()
+            && matches!(classified.attempt, AttemptOutcome::Delivered | AttemptOutcome::Rejected)
+        {
+            keep_reply(&mut attempt, reply);
+        }
+        Settlement {
+            claim: claimed.claim.clone(),
+            outcome,
+            attempt: Some(attempt),
+            error: classified.error,
+            urgent: false,
+        }
     }
 
     /// Ends an attempt that was cancelled when its request may already have left. The message is attempted again, and this
@@ -413,7 +460,7 @@ impl AttemptRunner {
         let result = Err(TransportError::Broken);
         let attempt = self.attempt_record(claimed, prepared, AttemptOutcome::NoAnswer, result, took);
         let error = Some("the hub stopped before the target answered".into());
-        Settlement { claim: claimed.claim.clone(), outcome, attempt: Some(attempt), error }
+        Settlement { claim: claimed.claim.clone(), outcome, attempt: Some(attempt), error, urgent: false }
     }
 
     fn attempt_record(
@@ -463,8 +510,10 @@ pub(super) fn attempt_record(
     Attempt { number, node, instance, started_at, duration_ms, outcome, http_status, error_class, response }
 }
 
-fn unused_claim(claim: hub_core::delivery::Claim, outcome: SettleOutcome) -> Settlement {
-    Settlement { claim, outcome, attempt: None, error: None }
+/// Makes the response of an attempt a reply: all of its body, or none of it.
+fn keep_reply(attempt: &mut Attempt, body: Option<Arc<str>>) {
+    attempt.error_class = body.is_none().then(|| Attempt::REPLY_CUT.into());
+    attempt.response = body.filter(|body| !body.is_empty());
 }
 
 /// The start of the target's response as text. Replaces NUL and whatever is not UTF-8.
@@ -472,7 +521,7 @@ fn body_text(body: &[u8]) -> Option<Arc<str>> {
     if body.is_empty() {
         return None;
     }
-    let text = String::from_utf8_lossy(body);
+    let text = String::from_utf8_lossy(body.get(..MAX_KEPT_BODY).unwrap_or(body));
     Some(if text.contains('\0') { text.replace('\0', "\u{fffd}").into() } else { text.into() })
 }
 

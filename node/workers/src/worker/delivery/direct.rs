@@ -4,21 +4,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hub_core::delivery::{AttemptResult, RetryPolicy, TargetResponse, TransportError};
+use hub_core::delivery::{AttemptResult, Deferral, RetryPolicy, TargetResponse, TransportError};
 use hub_core::id::NodeId;
 use hub_core::message::Message;
 use hub_core::outlier::random_instance;
 use hub_core::port::{Clock, DirectAttempt, DirectDelivery, IdSource};
 use hub_core::registry::Service;
-use hub_outbound::Outbound;
 use hub_outbound::delivery::Delivery;
+use hub_outbound::{CallResponse, Outbound};
 
 use super::attempt::attempt_record;
+use crate::worker::Registry;
 
 /// Makes single attempts, and reports the result only to the caller.
 pub struct DirectSender {
     /// The HTTP client for targets.
     pub outbound: Outbound,
+    /// The control state.
+    pub registry: Registry,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Random numbers.
@@ -47,7 +50,14 @@ impl DirectDelivery for DirectSender {
         };
         let policy = RetryPolicy::default();
         let classified = match &response {
-            Ok(response) if response.deferred => AttemptResult::from_deferral(&policy, 0, 0, now.time, |_| 0),
+            Ok(CallResponse { defer: Some(value), .. }) => AttemptResult::from_deferral(
+                Deferral::parse(value, self.registry.borrow().formats),
+                &policy,
+                0,
+                0,
+                now.time,
+                |_| 0,
+            ),
             _ => AttemptResult::from_response(&target_response, &policy, 0, 0, now.time, |_| 0),
         };
         let made = (1, self.node);

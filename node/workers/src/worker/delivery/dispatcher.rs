@@ -33,6 +33,12 @@ impl Dispatcher {
     pub(super) fn new(options: Options, shared: Arc<Shared>, ports: Ports, metrics: Metrics) -> Self {
         Self { options, shared, ports, metrics: Arc::new(metrics) }
     }
+
+    /// Its metrics.
+    #[must_use]
+    pub fn metrics(&self) -> Arc<Metrics> {
+        Arc::clone(&self.metrics)
+    }
 }
 
 #[async_trait]

@@ -406,6 +406,11 @@ impl Engine {
                     retry_at = earlier(retry_at, until);
                     continue;
                 }
+                // Until its registration changes.
+                Admission::NotPushed => {
+                    self.park(&target, Timestamp::MAX);
+                    continue;
+                }
                 Admission::RestoreHold | Admission::NoTarget | Admission::Paused | Admission::NoInstance => {
                     continue;
                 }

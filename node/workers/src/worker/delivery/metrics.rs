@@ -14,13 +14,15 @@ use crate::worker::labels::Labels;
 const DELIVERY_LATENCY_BUCKETS: &[f64] =
     &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 600.0, 3_600.0, 86_400.0];
 
-/// The metrics of delivery.
+/// The metrics of delivery. The attempts of consumers count in them, too.
 #[derive(Debug)]
-pub(super) struct Metrics {
+pub struct Metrics {
     deliveries: IntCounterVec,
     attempts: IntCounterVec,
     delivered: HistogramVec,
     seconds: Histogram,
+    leases: IntCounterVec,
+    blocked_keys: IntCounterVec,
     /// Attempts in progress.
     pub(super) in_flight: IntGauge,
     /// Claims by how they were made: with the message (`accepted`), or later (`claimed`).
@@ -61,6 +63,20 @@ impl Metrics {
                 HistogramOpts::new("hub_delivery_seconds", "Duration of a delivery attempt, in seconds")
                     .buckets(vec![0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0]),
             )?,
+            leases: IntCounterVec::new(
+                Opts::new(
+                    "hub_consumer_leases_total",
+                    "Leases granted to consumers, by service and kind: pulled or deferred",
+                ),
+                &["service", "kind"],
+            )?,
+            blocked_keys: IntCounterVec::new(
+                Opts::new(
+                    "hub_ordering_key_retries_total",
+                    "Failed attempts after which an ordering key waits for a retry, by service",
+                ),
+                &["service"],
+            )?,
             in_flight: IntGauge::new("hub_deliveries_in_flight", "Delivery attempts in progress")?,
             claims: IntCounterVec::new(
                 Opts::new("hub_delivery_claims_total", "Messages claimed for delivery, on arrival or later"),
@@ -89,6 +105,8 @@ impl Metrics {
         registry.register(Box::new(metrics.attempts.clone()))?;
         registry.register(Box::new(metrics.delivered.clone()))?;
         registry.register(Box::new(metrics.seconds.clone()))?;
+        registry.register(Box::new(metrics.leases.clone()))?;
+        registry.register(Box::new(metrics.blocked_keys.clone()))?;
         registry.register(Box::new(metrics.in_flight.clone()))?;
         registry.register(Box::new(metrics.claims.clone()))?;
         registry.register(Box::new(metrics.released.clone()))?;
@@ -99,16 +117,37 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// Records the end of an attempt.
+    /// Records the end of a call to a target.
     pub(super) fn attempted(&self, target: &ServiceName, outcome: AttemptOutcome, took: Duration) {
-        let labels = [self.labels.label(target), outcome.as_str()];
-        self.deliveries.with_label_values(&labels).inc();
-        self.attempts.with_label_values(&labels).inc();
+        self.count_attempt(target, outcome);
         self.seconds.observe(took.as_secs_f64());
     }
 
+    /// Records the end of an attempt without its duration. That of a consumer's attempt may be hours.
+    pub(in crate::worker) fn count_attempt(&self, target: &ServiceName, outcome: AttemptOutcome) {
+        let labels = [self.labels.label(target), outcome.as_str()];
+        self.deliveries.with_label_values(&labels).inc();
+        self.attempts.with_label_values(&labels).inc();
+    }
+
+    /// Records leases on pulled messages.
+    pub(in crate::worker) fn pulled(&self, target: &ServiceName, count: usize) {
+        self.leases.with_label_values(&[self.labels.label(target), "pulled"]).inc_by(count as u64);
+    }
+
+    /// Records a call whose target has deferred the message. The attempt counts when it ends.
+    pub(super) fn deferred(&self, target: &ServiceName, took: Duration) {
+        self.leases.with_label_values(&[self.labels.label(target), "deferred"]).inc();
+        self.seconds.observe(took.as_secs_f64());
+    }
+
+    /// Records that the head of an ordering key waits for a retry.
+    pub(in crate::worker) fn key_blocked(&self, target: &ServiceName) {
+        self.blocked_keys.with_label_values(&[self.labels.label(target)]).inc();
+    }
+
     /// Records that a target confirmed a message, which was accepted this long ago.
-    pub(super) fn delivered(&self, target: &ServiceName, after: Duration) {
+    pub(in crate::worker) fn delivered(&self, target: &ServiceName, after: Duration) {
         self.delivered.with_label_values(&[self.labels.label(target)]).observe(after.as_secs_f64());
     }
 

@@ -26,5 +26,6 @@ pub(crate) mod tests;
 
 pub use direct::DirectSender;
 pub use dispatcher::Dispatcher;
+pub use metrics::Metrics;
 pub use options::{BuildError, Options, Ports};
 pub use shared::Handle;

@@ -1,4 +1,4 @@
-//! Writes the results of attempts. Those that arrive close together are written together.
+//! Writes the results of attempts. Those that arrive close together are written together, unless one is urgent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +63,9 @@ impl Settler {
         loop {
             // A few large writes have a higher throughput than many small ones.
             let queue_is_waiting = writes_in_flight.is_empty() && self.queue.waits_for_results();
-            let should_flush = next.is_elapsed() || gathered.len() * 2 >= batch || queue_is_waiting;
+            let is_urgent = gathered.iter().any(|settlement: &Settlement| settlement.urgent);
+            let should_flush =
+                next.is_elapsed() || gathered.len() * 2 >= batch || queue_is_waiting || is_urgent;
             if should_flush && !gathered.is_empty() && writes_in_flight.len() < self.max_in_flight.max(1) {
                 writes_in_flight.push(self.settle(std::mem::take(&mut gathered)));
                 next.set(tokio::time::sleep(self.interval));
@@ -161,14 +163,16 @@ impl Settler {
         self.shared.pending_results.on_accepted(batch);
         for (settlement, took_effect) in batch.iter().zip(results) {
             if !took_effect {
-                // After an unknown outcome, "no effect" may mean that the first try had one.
-                if !repeated {
+                // After an unknown outcome, "no effect" may mean that the first try had one. An ack may overtake its deferral.
+                if !repeated && !matches!(settlement.outcome, SettleOutcome::Extend { .. }) {
                     self.metrics.late_settles.inc();
                 }
                 continue;
             }
             match &settlement.outcome {
-                SettleOutcome::RetryAt { at, .. } => self.shared.due_at(*at),
+                SettleOutcome::RetryAt { at, .. } | SettleOutcome::Extend { until: at } => {
+                    self.shared.due_at(*at)
+                }
                 SettleOutcome::Released => self.shared.due_at(self.shared.clock.now()),
                 SettleOutcome::Delivered | SettleOutcome::Dead(_) | SettleOutcome::Expired => {}
             }

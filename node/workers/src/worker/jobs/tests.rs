@@ -84,6 +84,8 @@ fn dead_letter(id: MessageId) -> Record {
             expires_at: None,
             max_retries: None,
             traceparent: None,
+            ordering_key: None,
+            extras: None,
         },
         status: Status::DeadLetter,
         retry_count: 0,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
-use hub_core::port::{BacklogLimits, FreeSlots};
+use hub_core::port::{BacklogLimits, FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_storage::sqlite::command::{ClaimDue, ClaimOne, HoldDecision, Insert, Item, Sweep};
@@ -32,6 +32,7 @@ pub(crate) struct MessageSpec {
     ttl: Option<u16>,
     held: bool,
     key: Option<(u8, u8)>,
+    ordering_key: Option<u8>,
 }
 
 /// One step.
@@ -49,6 +50,10 @@ pub(crate) enum Op {
     Discard(u8, u8),
     /// Claims for these targets this many messages each, by this node.
     Claim(Vec<(u8, u8)>, u8),
+    /// Takes this many messages of this target, with at most this many bytes.
+    Take(u8, u8, u8),
+    /// Acknowledges messages, by number.
+    Ack(Vec<u8>),
     /// Claims the message with this number.
     ClaimOne(u8),
     /// Settles known claims: the number of each, its outcome, and that of its attempt.
@@ -70,8 +75,9 @@ fn new() -> impl Strategy<Value = MessageSpec> {
     let delay = prop::option::weighted(0.2, 0_u16..20_000);
     let ttl = prop::option::weighted(0.3, 0_u16..30_000);
     let held = prop::bool::weighted(0.25);
-    (0_u8..20, 0_u8..3, 0_u8..10, delay, ttl, held, key).prop_map(
-        |(number, target, priority, delay, ttl, held, key)| MessageSpec {
+    let ordering_key = prop::option::weighted(0.4, 0_u8..2);
+    (0_u8..20, 0_u8..3, 0_u8..10, delay, ttl, held, key, ordering_key).prop_map(
+        |(number, target, priority, delay, ttl, held, key, ordering_key)| MessageSpec {
             number,
             target,
             priority,
@@ -79,6 +85,7 @@ fn new() -> impl Strategy<Value = MessageSpec> {
             ttl,
             held,
             key,
+            ordering_key,
         },
     )
 }
@@ -93,12 +100,14 @@ fn op() -> impl Strategy<Value = Op> {
         1 => (0_u8..20, 0_u8..2).prop_map(|(id, request)| Op::Discard(id, request)),
         6 => (prop::collection::vec((0_u8..3, 0_u8..4), 1..4), 1_u8..3)
             .prop_map(|(wants, node)| Op::Claim(wants, node)),
-        8 => prop::collection::vec((any::<u8>(), 0_u8..8, 0_u8..6), 1..4).prop_map(Op::Settle),
+        8 => prop::collection::vec((any::<u8>(), 0_u8..9, 0_u8..6), 1..4).prop_map(Op::Settle),
         2 => (0_u8..5).prop_map(Op::Sweep),
         3 => prop::collection::vec((0_u8..20, any::<bool>()), 1..8).prop_map(Op::HoldEnd),
         2 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::MakeRetriesDue),
         2 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Expedite),
         3 => (0_u8..20).prop_map(Op::ClaimOne),
+        3 => (0_u8..3, 1_u8..4, 0_u8..80).prop_map(|(target, count, bytes)| Op::Take(target, count, bytes)),
+        2 => prop::collection::vec(0_u8..20, 1..5).prop_map(Op::Ack),
         1 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Drop),
     ]
 }
@@ -154,7 +163,8 @@ impl CommandGenerator {
                     attempt: 1,
                     lease_end: now,
                 }));
-                Command::Insert(Insert::new(items, *atomic, LIMITS))
+                let dead_letter_if_full = !atomic && *free == 1 && all.iter().all(|new| !new.held);
+                Command::Insert(Insert { dead_letter_if_full, ..Insert::new(items, *atomic, LIMITS) })
             }
             Op::Cancel(number, _) => Command::Cancel(id(*number)),
             Op::Replay(number, _) => Command::Replay(id(*number)),
@@ -193,6 +203,18 @@ impl CommandGenerator {
             }
             Op::MakeRetriesDue(all) => Command::MakeDue(all.iter().copied().map(id).collect()),
             Op::Expedite(all) => Command::Expedite(all.iter().copied().map(id).collect()),
+            Op::Take(number, count, bytes) => {
+                let take = Take {
+                    target: target(*number),
+                    count: (*count).into(),
+                    max_bytes: (*bytes).into(),
+                    lease: Duration::from_secs(8),
+                };
+                Command::Take { take, aging_interval: Duration::from_secs(1) }
+            }
+            Op::Ack(all) => {
+                Command::Ack(all.iter().map(|number| Ack { message: id(*number), reply: None }).collect())
+            }
             Op::ClaimOne(number) => {
                 let lease = Duration::from_secs(8);
                 Command::ClaimOne(ClaimOne { owner: NodeId(1), term: 1, message: id(*number), lease })
@@ -205,10 +227,10 @@ impl CommandGenerator {
     pub(crate) fn record_reply(&mut self, reply: &Reply) {
         if let Reply::Claimed(granted) = reply {
             self.claims.extend(granted.iter().flat_map(|one| {
-                [1, 2].map(|node| Claim {
+                [0, 1, 2].map(|node| Claim {
                     message: one.message,
                     owner: NodeId(node),
-                    term: 1,
+                    term: node.min(1),
                     attempt: one.attempt,
                     lease_end: one.lease_end,
                 })
@@ -226,9 +248,13 @@ impl CommandGenerator {
             4 => SettleOutcome::RetryAt { at: now, counted: false },
             5 => SettleOutcome::Dead(DeadReason::Exhausted),
             6 => SettleOutcome::Released,
+            7 => SettleOutcome::Extend { until: now.plus(Duration::from_secs(5)) },
             _ => SettleOutcome::Expired,
         };
-        let unused = matches!(outcome, SettleOutcome::Released | SettleOutcome::Expired);
+        let unused = matches!(
+            outcome,
+            SettleOutcome::Released | SettleOutcome::Expired | SettleOutcome::Extend { .. }
+        );
         let attempt = (!unused).then(|| Attempt {
             number: claim.attempt,
             node: claim.owner,
@@ -245,7 +271,7 @@ impl CommandGenerator {
             error_class: None,
             response: None,
         });
-        Some(Settlement { claim, outcome, attempt, error: None })
+        Some(Settlement { claim, outcome, attempt, error: None, urgent: false })
     }
 }
 
@@ -264,6 +290,7 @@ fn message(new: &MessageSpec, now: Timestamp) -> NewMessage {
             fingerprint: Fingerprint([body; 16]),
         }),
         hold: new.held.then(|| HoldKind::Transaction(TransactionId(Uuid::nil()))),
+        ordering_key: new.ordering_key.map(|key| format!("key-{key}").into()),
         ..plain_message(id(new.number), "sender".parse().unwrap(), target(new.target), now)
     }
 }

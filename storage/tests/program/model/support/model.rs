@@ -1,13 +1,14 @@
 //! The model: plain lists and words, written from the contract alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hub_core::delivery::{SettleOutcome, Settlement};
-use hub_core::id::{MessageId, RequestId};
+use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::message::{NewMessage, Priority, PriorityRange, Status, priority_ranges};
 use hub_core::port::{
-    AcceptRefusal, Accepted, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome, SweepReport,
+    AcceptRefusal, Accepted, AckOutcome, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome,
+    FreeSlots, SweepReport,
 };
 use hub_core::time::Timestamp;
 use hub_storage::sqlite::command::{ClaimDue, GrantedClaim, HoldDecision, Insert, Item, Sweep};
@@ -38,6 +39,10 @@ struct Row {
     /// Number, node, start, outcome.
     attempts: BTreeMap<u32, (u64, i64, &'static str)>,
     claimed_at: i64,
+    /// When it joined the queue, as a count.
+    place: u64,
+    /// Whether it was the first of its ordering key after some entry.
+    is_head: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -53,6 +58,7 @@ pub(crate) struct Model {
     keys: BTreeMap<(String, String), Key>,
     totals: BTreeMap<String, Totals>,
     taken: u64,
+    places: u64,
     late: i64,
 }
 
@@ -101,6 +107,11 @@ impl Row {
         ["pending", "retrying"].contains(&self.word)
     }
 
+    /// Whether it waits for nothing but its time.
+    fn is_ready(&self) -> bool {
+        self.is_waiting() && (self.new.ordering_key.is_none() || self.is_head)
+    }
+
     fn end(&mut self, now: i64, word: &'static str) {
         (self.word, self.processed, self.claim) = (word, Some(now), None);
     }
@@ -111,6 +122,7 @@ impl Row {
 
     fn expire_lease(&mut self) {
         let Some((node, _)) = self.claim.take() else { return };
+        self.retries += u32::from(node == 0);
         self.word = if self.retries > 0 { "retrying" } else { "pending" };
         self.may_have_arrived = true;
         self.attempts.insert(self.attempt, (node, self.claimed_at, "no_answer"));
@@ -123,12 +135,31 @@ impl Row {
 
 impl Model {
     pub(crate) fn apply(&mut self, now: i64, request: RequestId, command: &Command) -> Reply {
+        let reply = self.run(now, request, command);
+        let mut open: Vec<&mut Row> = self.rows.values_mut().filter(|row| row.open()).collect();
+        open.sort_by_key(|row| row.place);
+        let mut keys = BTreeSet::new();
+        for row in open {
+            row.is_head = keys.insert((row.new.target.clone(), row.new.ordering_key.clone()));
+        }
+        reply
+    }
+
+    fn run(&mut self, now: i64, request: RequestId, command: &Command) -> Reply {
         match command {
+            Command::Take { take, aging_interval } => {
+                let free_slots =
+                    vec![FreeSlots { target: take.target.clone(), count: take.count, lease: take.lease }];
+                let claim =
+                    ClaimDue { owner: NodeId(0), term: 0, free_slots, aging_interval: *aging_interval };
+                Reply::Claimed(self.claim(now, &claim, take.max_bytes as i64))
+            }
+            Command::Ack(all) => Reply::Acked(all.iter().map(|ack| self.ack(now, ack.message)).collect()),
             Command::Insert(insert) => Reply::Inserted(self.insert(now, insert)),
             Command::Cancel(id) => Reply::Cancelled(self.cancel(now, *id, request)),
             Command::Replay(id) => Reply::DeadLetter(self.replay(now, *id, request)),
             Command::Discard(id) => Reply::DeadLetter(self.discard(now, *id, request)),
-            Command::Claim(claim) => Reply::Claimed(self.claim(now, claim)),
+            Command::Claim(claim) => Reply::Claimed(self.claim(now, claim, i64::MAX)),
             Command::Settle(all) => Reply::Settled(all.iter().map(|one| self.settle(now, one)).collect()),
             Command::Sweep(sweep) => Reply::Swept(self.sweep(now, sweep)),
             Command::Audit(_) | Command::PruneAudit(_) => Reply::Audited,
@@ -139,7 +170,7 @@ impl Model {
             Command::MakeDue(all) => Reply::Settled(all.iter().map(|id| self.make_due(now, *id)).collect()),
             Command::Expedite(all) => Reply::Settled(all.iter().map(|id| self.expedite(now, *id)).collect()),
             Command::ClaimOne(claim) => {
-                let row = self.rows.get_mut(&claim.message).filter(|row| row.is_waiting() && row.due <= now);
+                let row = self.rows.get_mut(&claim.message).filter(|row| row.is_ready() && row.due <= now);
                 Reply::Claimed(row.and_then(|row| row.claim_for(claim.owner.0, now)).into_iter().collect())
             }
             Command::DropDeadLetters(all) => {
@@ -153,7 +184,7 @@ impl Model {
         let mut answers = Vec::new();
         for item in &insert.items {
             let limits = insert.limits.for_sender(insert.extra_headroom);
-            answers.push(self.insert_one(now, item, &limits));
+            answers.push(self.insert_one(now, item, &limits, insert.dead_letter_if_full));
         }
         if insert.atomic && answers.iter().any(Result::is_err) {
             *self = before;
@@ -171,6 +202,7 @@ impl Model {
         now: i64,
         item: &Item,
         bounds: &BacklogLimits,
+        dead_letter_if_full: bool,
     ) -> Result<Accepted, AcceptRefusal> {
         let new = &item.message;
         let turn = item.virtual_time.map(Timestamp::as_millis);
@@ -191,7 +223,8 @@ impl Model {
             }
             return Ok(answer(*id, Timestamp::from_millis(*created), true));
         }
-        if let Some(bound) = self.exceeded_limit(now, new, bounds) {
+        let exceeded = self.exceeded_limit(now, new, bounds);
+        if let Some(bound) = exceeded.filter(|_| !dead_letter_if_full) {
             return Err(AcceptRefusal::BacklogFull {
                 target: new.target.clone(),
                 bound,
@@ -204,7 +237,8 @@ impl Model {
         }
         self.taken += 1;
         self.totals.entry(new.target.to_string()).or_default().accepted += 1;
-        let row = Row {
+        self.places += 1;
+        let mut row = Row {
             number: self.taken,
             new: new.clone(),
             word: match (&new.hold, &claim) {
@@ -224,9 +258,16 @@ impl Model {
             request: None,
             attempts: BTreeMap::new(),
             claimed_at: now,
+            place: self.places,
+            is_head: false,
         };
+        let mut answer = answer(new.id, new.created_at, false);
+        if exceeded.is_some() {
+            row.end(now, "dead_letter");
+            (row.attempt, row.reason, answer.status) = (0, Some("backlog_full"), Status::DeadLetter);
+        }
         self.rows.insert(new.id, row);
-        Ok(answer(new.id, new.created_at, false))
+        Ok(answer)
     }
 
     /// The bound that one more message would break.
@@ -240,7 +281,7 @@ impl Model {
         if bytes > 0 && bytes as u64 + text as u64 > bounds.bytes {
             return Some(BacklogBound::Bytes);
         }
-        let first = open().filter(|row| row.is_waiting()).map(|row| row.due).min()?;
+        let first = open().filter(|row| row.is_ready()).map(|row| row.due).min()?;
         let limit = bounds.age?.as_millis() as i64;
         (now - first >= limit).then_some(BacklogBound::Age)
     }
@@ -252,6 +293,8 @@ impl Model {
         } else if row.word == "held" {
             let age = row.new.too_old_at.as_millis() - row.new.created_at.as_millis();
             (row.word, row.too_old) = ("pending", now + age);
+            self.places += 1;
+            (row.place, row.is_head) = (self.places, false);
             row.due = row.new.deliver_at.map_or(now, |at| at.as_millis().max(now));
         }
         Some(status(row.word))
@@ -287,6 +330,8 @@ impl Model {
         let age = row.new.too_old_at.as_millis() - row.new.created_at.as_millis();
         (row.word, row.due, row.too_old, row.retries) = ("pending", now, now + age, 0);
         (row.processed, row.reason, row.request) = (None, None, Some(request));
+        self.places += 1;
+        (row.place, row.is_head) = (self.places, false);
         DeadLetterOutcome::Done(Status::Pending)
     }
 
@@ -302,7 +347,7 @@ impl Model {
         DeadLetterOutcome::Done(Status::Discarded)
     }
 
-    fn claim(&mut self, now: i64, claim: &ClaimDue) -> Vec<GrantedClaim> {
+    fn claim(&mut self, now: i64, claim: &ClaimDue, mut bytes: i64) -> Vec<GrantedClaim> {
         for row in self.rows.values_mut().filter(|row| row.claim.is_some_and(|(_, lease)| lease <= now)) {
             row.expire_lease();
         }
@@ -315,7 +360,7 @@ impl Model {
             let mut due: Vec<&mut Row> = self
                 .rows
                 .values_mut()
-                .filter(|row| row.is_waiting() && row.due <= now && row.new.target.as_str() == target)
+                .filter(|row| row.is_ready() && row.due <= now && row.new.target.as_str() == target)
                 .collect();
             let first = |priority: Priority| {
                 let of_priority = due.iter().filter(|row| row.new.priority == priority);
@@ -332,16 +377,34 @@ impl Model {
             };
             due.sort_by_key(|row| (turn(row), row.due, row.new.id));
             for row in due {
-                if left == 0 {
+                if left == 0 || (row.size() > bytes && !granted.is_empty()) {
                     break;
                 }
                 if let Some(one) = row.claim_for(claim.owner.0, now) {
                     left -= 1;
+                    bytes -= row.size();
                     granted.push(one);
                 }
             }
         }
         granted
+    }
+
+    fn ack(&mut self, now: i64, id: MessageId) -> AckOutcome {
+        let Some(row) = self.rows.get_mut(&id) else { return AckOutcome::NotFound };
+        if row.word == "delivered" {
+            return AckOutcome::Repeated;
+        }
+        if !row.open() || row.attempt == 0 {
+            return AckOutcome::Conflict(status(row.word));
+        }
+        if row.claim.is_none() {
+            (row.attempt, row.claimed_at) = (row.attempt + 1, now);
+        }
+        row.attempts.insert(row.attempt, (0, row.claimed_at, "delivered"));
+        row.end(now, "delivered");
+        self.totals.entry(row.new.target.to_string()).or_default().delivered += 1;
+        AckOutcome::Delivered
     }
 
     fn make_due(&mut self, now: i64, id: MessageId) -> bool {
@@ -365,14 +428,15 @@ impl Model {
             .attempt
             .as_ref()
             .map(|attempt| (attempt.node.0, attempt.started_at.as_millis(), attempt.outcome.as_str()));
+        let may_be_late = !matches!(settlement.outcome, SettleOutcome::Extend { .. });
         let Some(row) = self.rows.get_mut(&claim.message) else {
-            self.late += 1;
+            self.late += i64::from(may_be_late);
             return false;
         };
         let holds = row.attempt == claim.attempt && row.claim.is_some_and(|(node, _)| node == claim.owner.0);
         if !holds {
             let repeated = attempt.is_some() && row.attempts.get(&claim.attempt).copied() == attempt;
-            self.late += i64::from(!repeated);
+            self.late += i64::from(may_be_late && !repeated);
             return repeated;
         }
         if let Some(attempt) = attempt {
@@ -385,6 +449,7 @@ impl Model {
                 self.totals.entry(row.new.target.to_string()).or_default().delivered += 1;
             }
             SettleOutcome::Expired => row.end(now, "expired"),
+            SettleOutcome::Extend { until } => row.claim = Some((0, until.as_millis())),
             SettleOutcome::Dead(_) => {
                 row.end(now, "dead_letter");
                 row.reason = Some("exhausted");

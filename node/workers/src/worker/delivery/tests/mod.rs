@@ -159,6 +159,8 @@ impl Harness {
             expires_at: None,
             max_retries: None,
             traceparent: None,
+            ordering_key: None,
+            extras: None,
         }
     }
 

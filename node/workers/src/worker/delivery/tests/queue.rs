@@ -341,6 +341,11 @@ fn settle(rows: &mut BTreeMap<MessageId, Row>, end: Settlement) -> bool {
         SettleOutcome::Delivered => Status::Delivered,
         SettleOutcome::Dead(_) => Status::DeadLetter,
         SettleOutcome::Expired => Status::Expired,
+        SettleOutcome::Extend { until } => {
+            row.claim =
+                Some(Claim { owner: NodeId::CONSUMER, term: 0, lease_end: *until, ..end.claim.clone() });
+            Status::Delivering
+        }
         SettleOutcome::Released => {
             row.attempt -= 1;
             Status::Pending

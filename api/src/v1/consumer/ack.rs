@@ -1,0 +1,176 @@
+//! Acks: of one message, with its reply, and of many.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use hub_core::delivery::Ack;
+use hub_core::error::{FieldError, code};
+use hub_core::id::MessageId;
+use hub_core::message::{Attempt, MAX_REPLY_BYTES, Status, Summary};
+use hub_core::port::{AckOutcome, Consistency};
+use hub_types::consumer::{AckBatchInput, AckInput, LeaseView};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
+use crate::extract::{Caller, Params, message_id, read_body, read_optional_body};
+use crate::hub::Hub;
+use crate::json;
+use crate::problem::{self, Problem};
+use crate::v1::message::{conflict, no_message};
+
+/// Most ids in one call.
+const MAX_IDS: usize = 1_000;
+
+/// Acknowledge a message
+///
+/// Ends a pulled or deferred message as `delivered`. This works for any open message that was handed out at least once, even
+/// after its lease, and it is safe to repeat the call.
+#[utoipa::path(
+    post,
+    path = "/api/v1/messages/{id}/ack",
+    operation_id = "ackMessage",
+    tag = "consumers",
+    params(("id" = String, Path, description = "The message's id.", format = "uuid")),
+    request_body = Option<AckInput>,
+    responses((status = 200, description = "The message is delivered.", body = LeaseView)),
+)]
+pub(super) async fn ack(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    params: Params,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<LeaseView>, Problem> {
+    admit_call(&hub, &caller, params).await?;
+    let message = message_id(&id)?;
+    let body = read_optional_body(&hub, &headers, body, MAX_REPLY_BYTES + MAX_BODY_BYTES).await?;
+    let reply = json::read_valid(&body.bytes, |reader| reader.raw("reply"))?;
+    if reply.is_some_and(|reply| reply.get().len() > MAX_REPLY_BYTES) {
+        let detail = format!("must be at most {MAX_REPLY_BYTES} bytes");
+        return Err(Problem::fields(vec![FieldError::too_large("/reply", detail)]));
+    }
+    let ack = Ack { message, reply: reply.map(|reply| reply.get().into()) };
+    ack_all(&hub, &caller, vec![ack]).await?.pop().unwrap_or_else(|| Err(Problem::internal())).map(Json)
+}
+
+/// The result for one message of a batch of acks: delivered, or its problem.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+enum AckBatchItem<'a> {
+    /// The message is delivered.
+    Delivered(LeaseView),
+    /// The ack was refused.
+    Refused(Box<problem::Body<'a>>),
+}
+
+/// The result of a batch of acks.
+#[derive(Debug, Serialize, ToSchema)]
+struct AckBatchView<'a> {
+    /// One result for each id, in the order of the request.
+    results: Vec<AckBatchItem<'a>>,
+}
+
+/// Acknowledge several messages
+///
+/// Each message is acknowledged or refused on its own, and the answer is 200 even if all fail.
+#[utoipa::path(
+    post,
+    path = "/api/v1/messages/ack",
+    operation_id = "ackMessages",
+    tag = "consumers",
+    request_body = AckBatchInput,
+    responses((status = 200, description = "The result for each message, in the order of the request.", body = AckBatchView)),
+)]
+pub(super) async fn ack_batch(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    params: Params,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    admit_call(&hub, &caller, params).await?;
+    let body = read_body(&hub, &headers, body, MAX_BODY_BYTES, false).await?;
+    let acks = json::read_valid(&body.bytes, |reader| {
+        let acks = reader.array("ids", MAX_IDS, |item, path, errors| {
+            let message: Option<MessageId> = serde_json::from_str(item.get()).ok();
+            if message.is_none() {
+                FieldError::invalid(path.pointer(), "must be the id of a message").add_to(errors);
+            }
+            message.map(|message| Ack { message, reply: None })
+        });
+        if acks.is_none() && reader.has_no_errors() {
+            reader.invalid("ids", "is required");
+        }
+        acks.unwrap_or_default()
+    })?;
+    let outcomes = ack_all(&hub, &caller, acks).await?;
+    let results = outcomes.iter().map(|outcome| match outcome {
+        Ok(view) => AckBatchItem::Delivered(view.clone()),
+        Err(problem) => AckBatchItem::Refused(Box::new(problem.body(None, None))),
+    });
+    Ok(Json(AckBatchView { results: results.collect() }).into_response())
+}
+
+/// Acknowledges the caller's messages in one write. Returns a result for each ack, in order.
+async fn ack_all(
+    hub: &Hub,
+    caller: &Caller,
+    acks: Vec<Ack>,
+) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
+    let deadline = hub.deadline();
+    let ids: Vec<MessageId> = acks.iter().map(|ack| ack.message).collect();
+    // The target of a message never changes, so this node must catch up only if it lacks one.
+    let mut summaries = read_summaries(hub, &ids, Consistency::Stale, deadline).await?;
+    if summaries.contains(&None) {
+        summaries = read_summaries(hub, &ids, Consistency::Linearizable, deadline).await?;
+    }
+    let mut allowed = Vec::with_capacity(acks.len());
+    let mut checks = Vec::with_capacity(acks.len());
+    for (ack, summary) in acks.into_iter().zip(summaries) {
+        checks.push(
+            require_own(hub, caller, summary)
+                .map(|summary| allowed.push((with_kept_reply(ack, &summary), summary))),
+        );
+    }
+    let outcomes = if allowed.is_empty() {
+        Vec::new()
+    } else {
+        hub.store_call(deadline, hub.consumers.ack(allowed, deadline)).await?
+    };
+    let mut outcomes = outcomes.into_iter();
+    let results = ids.into_iter().zip(checks).map(|(id, check)| {
+        let outcome = check.and_then(|()| outcomes.next().ok_or_else(Problem::internal));
+        outcome.and_then(|outcome| ack_view(id, outcome)).map_err(|problem| problem.message_id(id))
+    });
+    Ok(results.collect())
+}
+
+/// Unless the sender asked for the reply, only its start is kept, like that of any response.
+fn with_kept_reply(ack: Ack, summary: &Summary) -> Ack {
+    if summary.keeps_reply() {
+        return ack;
+    }
+    let start =
+        |reply: Arc<str>| reply.get(..reply.floor_char_boundary(Attempt::MAX_RESPONSE_BYTES)).map(Arc::from);
+    Ack { reply: ack.reply.and_then(start), ..ack }
+}
+
+fn ack_view(id: MessageId, outcome: AckOutcome) -> Result<LeaseView, Problem> {
+    match outcome {
+        AckOutcome::Delivered | AckOutcome::Repeated => {
+            Ok(LeaseView { id, status: Status::Delivered.into(), retry_at: None, lease_until: None })
+        }
+        AckOutcome::Conflict(status) if status.is_open() => {
+            let detail = format!("the message is {status}, and nobody has received it yet");
+            Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_status(status.as_str()))
+        }
+        AckOutcome::Conflict(status) => Err(conflict(id, status, "acknowledged")),
+        AckOutcome::NotFound => Err(no_message()),
+    }
+}

@@ -1,0 +1,146 @@
+//! The calls that need the current lease on a message: nack and extend.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::HeaderMap;
+use hub_core::delivery::{ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome};
+use hub_core::error::code;
+use hub_core::id::MessageId;
+use hub_core::message::{Status, Summary};
+use hub_core::port::Consistency;
+use hub_types::consumer::{ExtendInput, LeaseView, NackInput};
+
+use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
+use crate::extract::{Caller, Params, message_id, read_body};
+use crate::hub::Hub;
+use crate::json::{self, Reader};
+use crate::problem::Problem;
+
+/// The longest reason of a nack, in characters.
+const MAX_REASON_CHARS: usize = 1_024;
+
+/// Return a message
+///
+/// Ends the attempt of a pulled or deferred message as failed. The message is retried by its service's rules, or becomes a dead
+/// letter if it has no retry left or `reject` is set. 409 says that the attempt has ended already, for example with its lease.
+#[utoipa::path(
+    post,
+    path = "/api/v1/messages/{id}/nack",
+    operation_id = "nackMessage",
+    tag = "consumers",
+    params(("id" = String, Path, description = "The message's id.", format = "uuid")),
+    request_body = NackInput,
+    responses((status = 200, description = "The message waits for a retry, or is a dead letter.", body = LeaseView)),
+)]
+pub(super) async fn nack(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    params: Params,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<LeaseView>, Problem> {
+    admit_call(&hub, &caller, params).await?;
+    let id = message_id(&id)?;
+    let body = read_body(&hub, &headers, body, MAX_BODY_BYTES, false).await?;
+    let (attempt, nack) = json::read_valid(&body.bytes, |reader| (read_attempt(reader), read_nack(reader)))?;
+    let deadline = hub.deadline();
+    let (lease, summary) = find_lease(&hub, &caller, id, attempt, deadline).await?;
+    let (status, retry_at) =
+        match hub.store_call(deadline, hub.consumers.nack(lease, &summary, nack, deadline)).await? {
+            Some(SettleOutcome::RetryAt { at, .. }) => (Status::Retrying, Some(at)),
+            Some(_) => (Status::DeadLetter, None),
+            None => return Err(lease_lost(id, attempt)),
+        };
+    Ok(Json(LeaseView { id, status: status.into(), retry_at, lease_until: None }))
+}
+
+/// Extend a lease
+///
+/// Sets the end of the lease on a pulled or deferred message. It can be extended again and again. 409 says that the attempt has
+/// ended already: stop the work, or finish it and acknowledge the message.
+#[utoipa::path(
+    post,
+    path = "/api/v1/messages/{id}/extend",
+    operation_id = "extendLease",
+    tag = "consumers",
+    params(("id" = String, Path, description = "The message's id.", format = "uuid")),
+    request_body = ExtendInput,
+    responses((status = 200, description = "The lease has its new end.", body = LeaseView)),
+)]
+pub(super) async fn extend(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    params: Params,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<LeaseView>, Problem> {
+    admit_call(&hub, &caller, params).await?;
+    let id = message_id(&id)?;
+    let body = read_body(&hub, &headers, body, MAX_BODY_BYTES, false).await?;
+    let (attempt, seconds) = json::read_valid(&body.bytes, |reader| {
+        (read_attempt(reader), reader.required_number("seconds", 1, MAX_LEASE.as_secs()).unwrap_or_default())
+    })?;
+    let deadline = hub.deadline();
+    let (lease, _) = find_lease(&hub, &caller, id, attempt, deadline).await?;
+    let until = hub.clock.now().plus(Duration::from_secs(seconds));
+    let settled = hub.consumer_queue.settle_leases(vec![lease.extend(until)], deadline);
+    if hub.store_call(deadline, settled).await? != [true] {
+        return Err(lease_lost(id, attempt));
+    }
+    Ok(Json(LeaseView { id, status: Status::Delivering.into(), retry_at: None, lease_until: Some(until) }))
+}
+
+fn read_attempt(reader: &mut Reader<'_, '_, '_>) -> u32 {
+    reader.required_number("attempt", 1, u32::MAX.into()).unwrap_or_default() as u32
+}
+
+fn read_nack(reader: &mut Reader<'_, '_, '_>) -> Nack {
+    let delay = reader.number("delay_seconds", 0, MAX_LEASE.as_secs()).map(Duration::from_secs);
+    let reject = reader.typed("reject", "true or false").unwrap_or(false);
+    if reject && delay.is_some() {
+        reader.invalid("delay_seconds", "cannot be combined with reject: a rejected message is not retried");
+    }
+    let reason = reader.text("reason");
+    if reason
+        .as_ref()
+        .is_some_and(|reason| reason.chars().count() > MAX_REASON_CHARS || reason.contains('\0'))
+    {
+        reader.invalid("reason", format!("must be at most {MAX_REASON_CHARS} characters, none of them NUL"));
+    }
+    Nack { delay, reject, reason: reason.map(Arc::from) }
+}
+
+/// The caller's lease for this attempt, and the state of its message.
+async fn find_lease(
+    hub: &Hub,
+    caller: &Caller,
+    id: MessageId,
+    attempt: u32,
+    deadline: Instant,
+) -> Result<(ConsumerLease, Summary), Problem> {
+    let found = read_summaries(hub, &[id], Consistency::Linearizable, deadline).await?.pop().flatten();
+    let summary = require_own(hub, caller, found)?;
+    match ConsumerLease::find(id, &summary, attempt) {
+        Ok(lease) => Ok((lease, summary)),
+        Err(LeaseRefusal::HeldByNode) => {
+            let detail = format!("a node still holds attempt {attempt}: its deferral is not stored yet");
+            Err(Problem::new(code::DEFERRAL_PENDING, detail)
+                .message_id(id)
+                .retry_after(Duration::from_secs(1)))
+        }
+        Err(LeaseRefusal::Lost(status)) => Err(lease_lost(id, attempt).message_status(status.as_str())),
+    }
+}
+
+fn lease_lost(id: MessageId, attempt: u32) -> Problem {
+    let detail = format!(
+        "attempt {attempt} holds no lease on the message: it has expired, or has ended with an ack or a nack"
+    );
+    Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id)
+}

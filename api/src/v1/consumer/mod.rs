@@ -1,0 +1,60 @@
+//! The calls of consumers: services that pull their messages, or have deferred a pushed one.
+
+mod ack;
+mod lease;
+mod receive;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use hub_core::access::Scope;
+use hub_core::control::Formats;
+use hub_core::id::MessageId;
+use hub_core::message::Summary;
+use hub_core::port::Consistency;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::message::no_message;
+use crate::extract::{Caller, Params};
+use crate::hub::Hub;
+use crate::port_errors::read_problem;
+use crate::problem::Problem;
+
+/// The largest body of a call, apart from a reply.
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(receive::receive))
+        .routes(routes!(ack::ack))
+        .routes(routes!(ack::ack_batch))
+        .routes(routes!(lease::nack))
+        .routes(routes!(lease::extend))
+}
+
+/// Checks what all these calls have in common: the scope, an empty query, and that the cluster can store leases.
+async fn admit_call(hub: &Hub, caller: &Caller, params: Params) -> Result<(), Problem> {
+    caller.require_any(&[Scope::MessagesReceive, Scope::MessagesAdmin])?;
+    params.finish()?;
+    hub.require_formats(Formats::V0_3, "", hub.deadline()).await
+}
+
+async fn read_summaries(
+    hub: &Hub,
+    ids: &[MessageId],
+    consistency: Consistency,
+    deadline: Instant,
+) -> Result<Vec<Option<Summary>>, Problem> {
+    hub.store_call(deadline, hub.consumer_queue.statuses(ids, consistency, deadline))
+        .await
+        .map_err(read_problem)
+}
+
+/// The message, if the caller is its consumer. For all others it does not exist. Only the hub consumes publications.
+fn require_own(hub: &Hub, caller: &Caller, found: Option<Summary>) -> Result<Summary, Problem> {
+    let is_topic = |summary: &Summary| {
+        hub.view.current().services.get(&summary.target).is_some_and(|target| target.is_topic())
+    };
+    found.filter(|summary| caller.0.may_consume(&summary.target) && !is_topic(summary)).ok_or_else(no_message)
+}

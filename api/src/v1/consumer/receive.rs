@@ -1,0 +1,147 @@
+//! `POST /services/{name}/receive`.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use hub_core::error::code;
+use hub_core::id::ServiceName;
+use hub_core::message::Message;
+use hub_core::port::{Claimed, Receive, StoreError};
+use hub_core::registry::DeliveryMode;
+use hub_core::trace::TraceContext;
+use hub_types::consumer::{ReceiveInput, ReceivedBatch, ReceivedMessage};
+
+use super::{MAX_BODY_BYTES, admit_call};
+use crate::extract::{Caller, HalfClose, Params, read_optional_body, service_name};
+use crate::hub::Hub;
+use crate::json;
+use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
+use crate::problem::Problem;
+
+const MAX_MESSAGES: u64 = 100;
+const DEFAULT_LEASE_SECONDS: u64 = 30;
+/// If a response is lost, its messages wait for this long.
+const MAX_LEASE_SECONDS: u64 = 300;
+
+/// Receive messages
+///
+/// Leases due messages of a service with the mode `pull`. End each with `ack` or `nack`, or `extend` its lease. A lease that
+/// expires counts as a retry, and the message is due again. A paused service gets no messages. If the response is lost, call
+/// again: the messages return after their lease.
+#[utoipa::path(
+    post,
+    path = "/api/v1/services/{name}/receive",
+    operation_id = "receiveMessages",
+    tag = "consumers",
+    params(("name" = String, Path, description = "The service's name.")),
+    request_body = Option<ReceiveInput>,
+    responses((status = 200, description = "The leased messages; none if the wait is over.", body = ReceivedBatch)),
+)]
+pub(super) async fn receive(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    half_close: HalfClose,
+    params: Params,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    admit_call(&hub, &caller, params).await?;
+    let target = service_name(&name)?;
+    caller.require_consumer(&target)?;
+    let body = read_optional_body(&hub, &headers, body, MAX_BODY_BYTES).await?;
+    let (count, lease, wait) = json::read_valid(&body.bytes, |reader| {
+        (
+            reader.number("max", 1, MAX_MESSAGES).unwrap_or(1) as u32,
+            Duration::from_secs(
+                reader.number("lease_seconds", 1, MAX_LEASE_SECONDS).unwrap_or(DEFAULT_LEASE_SECONDS),
+            ),
+            reader.number("wait_seconds", 0, MAX_WAIT_SECONDS.into()).unwrap_or(0) as u32,
+        )
+    })?;
+    drop(body);
+    require_pull(&hub, &target).await?;
+
+    let long_poll = LongPoll::begin(&hub, half_close, wait)?;
+    let timeout = hub.options.get().deadline;
+    let receive = Receive { target, count, lease, timeout, wait: Box::pin(long_poll.over()) };
+    let leased = hub.consumers.receive(receive).await.map_err(receive_problem)?;
+    let messages = leased.iter().map(received_message).collect::<Result<_, _>>().map_err(|error| {
+        tracing::error!(%error, "a stored message is not JSON");
+        Problem::internal()
+    })?;
+    Ok(long_poll.finish(Json(ReceivedBatch { messages }).into_response()))
+}
+
+/// Fails unless the service pulls. Asks the cluster before it refuses, because the service may just have registered.
+async fn require_pull(hub: &Hub, name: &ServiceName) -> Result<(), Problem> {
+    let mode =
+        |state: hub_core::control::State| state.services.get(name).map(|service| service.delivery.mode);
+    if mode(hub.view.current()) == Some(DeliveryMode::Pull) {
+        return Ok(());
+    }
+    let detail = match mode(hub.read_control(true, hub.deadline()).await?) {
+        Some(DeliveryMode::Pull) => return Ok(()),
+        Some(DeliveryMode::Push) => {
+            format!("the hub pushes to {name}: to receive its messages, register it with the mode `pull`")
+        }
+        Some(DeliveryMode::Topic) => {
+            format!("{name} is a topic: subscribe a service with the mode `pull`, and receive for that")
+        }
+        None => return Err(Problem::new(code::NO_SERVICE, format!("no service {name} is registered"))),
+    };
+    Err(Problem::new(code::WRONG_MODE, detail))
+}
+
+fn receive_problem(error: StoreError) -> Problem {
+    match error {
+        StoreError::Unknown(reason) => {
+            let detail = "messages may have been leased: call again, and they return after their lease";
+            Problem::new(code::UNKNOWN_OUTCOME, detail).with_cause(reason).outcome_unknown()
+        }
+        error => error.into(),
+    }
+}
+
+fn received_message(leased: &Claimed) -> Result<ReceivedMessage<'_>, serde_json::Error> {
+    // No `..` here: decide for each new field whether the consumer gets it, as for a push.
+    let Message {
+        id,
+        sender,
+        target,
+        message_type,
+        content,
+        metadata,
+        created_at,
+        ordering_key,
+        traceparent,
+        extras: _,
+        priority: _,
+        expires_at: _,
+        max_retries: _,
+    } = &leased.message;
+    let publication = leased.message.publication();
+    let trace = traceparent.as_deref().and_then(TraceContext::parse);
+    Ok(ReceivedMessage {
+        id: *id,
+        sender_service: sender.as_str().into(),
+        target_service: target.as_str().into(),
+        message_type: Cow::Borrowed(message_type),
+        content: Cow::Borrowed(serde_json::from_str(content)?),
+        metadata: Cow::Borrowed(serde_json::from_str(metadata.as_deref().unwrap_or("{}"))?),
+        created_at: *created_at,
+        attempt: leased.claim.attempt,
+        ordering_key: ordering_key.as_deref().map(Cow::Borrowed),
+        topic: publication.map(|(topic, _)| topic.as_str().into()),
+        publication_id: publication.map(|(_, id)| id),
+        traceparent: trace.map(|trace| trace.parent.into()),
+        tracestate: trace.and_then(|trace| trace.state).map(Cow::Borrowed),
+        lease_until: leased.claim.lease_end,
+    })
+}

@@ -1,0 +1,97 @@
+//! Starts the workers that act on messages without calling a service: those for consumers, for callers that wait, and for topics.
+
+use std::sync::Arc;
+
+use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::port::{Consumers, MessageWatcher, StoreListener};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
+use hub_node_workers::worker::consumers::{self, WaitingConsumers};
+use hub_node_workers::worker::delivery;
+use hub_node_workers::worker::fan_out::{self, DueTopics};
+use hub_node_workers::worker::watcher::Watcher;
+
+use crate::context::{NodeContext, metrics_error};
+use crate::error::CodedError;
+use crate::groups::Groups;
+
+/// A task that serves requests, and so outlives the REST interface.
+const fn task(name: &'static str) -> TaskKind {
+    TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel: OnCancel::Drop }
+}
+
+const FAN_OUT_TASK: TaskKind =
+    TaskKind { stage: Stage::Work, on_cancel: OnCancel::Finish, ..task("fan_out") };
+
+/// What the API needs of these workers.
+pub(crate) struct ConsumerPorts {
+    /// Serves consumers.
+    pub consumers: Arc<dyn Consumers>,
+    /// Tells when a message has ended.
+    pub watcher: Arc<dyn MessageWatcher>,
+}
+
+/// Passes the store's hints on. The store keeps it, so nothing here may refer to the store.
+struct Listener {
+    consumers: Arc<WaitingConsumers>,
+    topics: Arc<DueTopics>,
+    watcher: Arc<Watcher>,
+}
+
+impl StoreListener for Listener {
+    fn on_due(&self, target: &ServiceName) {
+        self.consumers.on_due(target);
+        self.topics.on_due(target);
+    }
+
+    fn on_ended(&self, messages: &[MessageId]) {
+        self.watcher.on_ended(messages);
+    }
+}
+
+/// Starts the workers. Consumers' attempts count in `metrics`.
+///
+/// # Errors
+/// The metrics cannot be registered.
+pub(super) fn start(
+    context: &NodeContext,
+    node: NodeId,
+    groups: &Groups,
+    metrics: Arc<delivery::Metrics>,
+) -> Result<ConsumerPorts, CodedError> {
+    let queue = &groups.messages.consumers;
+    let (watcher, poller) = Watcher::new(Arc::clone(queue), context.dyn_clock());
+    let (consumers, consumer_worker) = consumers::Ports {
+        queue: Arc::clone(queue),
+        registry: groups.state.clone(),
+        max_retries: context.settings.select(|config| config.delivery.max_retries),
+        clock: context.dyn_clock(),
+        ids: Arc::clone(&context.ids),
+        metrics,
+    }
+    .build(&context.registry)
+    .map_err(metrics_error)?;
+    let delivery = groups.delivery.clone();
+    let fan_out = fan_out::Ports {
+        node,
+        queue: Arc::clone(queue),
+        store: Arc::clone(&groups.messages.store),
+        control: groups.proposals(),
+        registry: groups.state.clone(),
+        is_delivering: Arc::new(move || delivery.is_delivering()),
+        max_age: context.settings.select(|config| config.messages.max_age),
+        clock: context.dyn_clock(),
+    }
+    .build(&context.registry)
+    .map_err(metrics_error)?;
+
+    let listener = Listener {
+        consumers: consumers.waiting(),
+        topics: fan_out.due_topics(),
+        watcher: Arc::clone(&watcher),
+    };
+    queue.listen(Arc::new(listener));
+    context.tasks.spawn_worker(task("watcher"), poller);
+    context.tasks.spawn_worker(task("consumers"), consumer_worker);
+    context.tasks.spawn_worker(FAN_OUT_TASK, fan_out);
+    Ok(ConsumerPorts { consumers: Arc::new(consumers), watcher })
+}

@@ -1,0 +1,224 @@
+//! Serves consumers: leases messages to those that pull, and settles acks and nacks by the rules of their service.
+
+mod waiting;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use async_trait::async_trait;
+use hub_core::delivery::{
+    Ack, AttemptOutcome, ConsumerLease, DeadReason, Nack, RetryPolicy, SettleOutcome, Settlement,
+};
+use hub_core::id::ServiceName;
+use hub_core::message::Summary;
+use hub_core::port::{
+    AckOutcome, Claimed, Clock, ConsumerQueue, Consumers, IdSource, Receive, StoreError, Take,
+};
+use hub_core::registry::{DeliveryMode, Service};
+use hub_core::reloadable::Reloadable;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+pub use self::waiting::WaitingConsumers;
+use super::Registry;
+use super::dead_letter_log::{self, DeadLetterEvent};
+use super::delivery::Metrics;
+use crate::lifecycle::{ShutdownTokens, Worker};
+
+/// Most bytes of content and metadata that one call receives.
+const MAX_RECEIVED_BYTES: u64 = 16 << 20;
+
+/// The ports and settings of the consumers' side of a node.
+pub struct Ports {
+    /// The store.
+    pub queue: Arc<dyn ConsumerQueue>,
+    /// The control state.
+    pub registry: Registry,
+    /// Retries after the first attempt, unless the message or the service says otherwise.
+    pub max_retries: Reloadable<u8>,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// Random numbers.
+    pub ids: Arc<dyn IdSource>,
+    /// The metrics of delivery.
+    pub metrics: Arc<Metrics>,
+}
+
+impl Ports {
+    /// Creates the manager, and the worker that it needs.
+    ///
+    /// # Errors
+    /// Its metrics are already registered.
+    pub fn build(
+        self,
+        registry: &prometheus::Registry,
+    ) -> Result<(ConsumerManager, ConsumerWorker), prometheus::Error> {
+        let waiting = Arc::new(WaitingConsumers::new(registry)?);
+        let (dead, dead_letters) = unbounded_channel();
+        let worker =
+            ConsumerWorker { waiting: Arc::clone(&waiting), queue: Arc::clone(&self.queue), dead_letters };
+        Ok((ConsumerManager { ports: self, waiting, dead }, worker))
+    }
+}
+
+/// Answers the calls of consumers.
+pub struct ConsumerManager {
+    ports: Ports,
+    waiting: Arc<WaitingConsumers>,
+    dead: UnboundedSender<DeadLetterEvent>,
+}
+
+impl ConsumerManager {
+    /// The consumers that wait, for the store's listener.
+    #[must_use]
+    pub fn waiting(&self) -> Arc<WaitingConsumers> {
+        Arc::clone(&self.waiting)
+    }
+
+    /// The service, if its consumers may get messages now.
+    fn receiving_service(&self, target: &ServiceName) -> Option<Arc<Service>> {
+        let state = self.ports.registry.borrow();
+        let service = state.services.get(target).filter(|_| state.restore_hold.is_none())?;
+        (service.delivery.mode == DeliveryMode::Pull && !service.paused).then(|| Arc::clone(service))
+    }
+
+    fn allowed_retries(&self, policy: &RetryPolicy, of_message: Option<u8>) -> u32 {
+        policy.allowed_retries(of_message, *self.ports.max_retries.get())
+    }
+
+    /// Leases what is due now. Messages whose expired leases have used up their retries become dead letters.
+    async fn take(
+        &self,
+        service: &Service,
+        take: &Take,
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError> {
+        let queue = &self.ports.queue;
+        loop {
+            let taken = queue.take(take.clone(), deadline).await?;
+            let (live, exhausted): (Vec<_>, Vec<_>) = taken.into_iter().partition(|one| {
+                one.retry_count <= self.allowed_retries(&service.retry, one.message.max_retries)
+            });
+            if exhausted.is_empty() {
+                return Ok(live);
+            }
+            let outcome = SettleOutcome::Dead(DeadReason::Exhausted);
+            let dead = |one: Claimed| Settlement {
+                urgent: true,
+                ..Settlement::without_attempt(one.claim, outcome.clone())
+            };
+            match queue.settle_leases(exhausted.into_iter().map(dead).collect(), deadline).await {
+                Ok(settled) => {
+                    let count = settled.into_iter().filter(|done| *done).count();
+                    self.log_dead_letters(&service.name, DeadReason::Exhausted, count, None);
+                }
+                // Whoever takes them after their leases tries again.
+                Err(error) => {
+                    tracing::debug!(%error, "messages without retries left could not be made dead letters");
+                    return Ok(live);
+                }
+            }
+            if !live.is_empty() {
+                return Ok(live);
+            }
+        }
+    }
+
+    fn log_dead_letters(
+        &self,
+        service: &ServiceName,
+        reason: DeadReason,
+        count: usize,
+        error: Option<Arc<str>>,
+    ) {
+        if count > 0 {
+            // The receiver is gone only while the node stops.
+            let _ = self.dead.send(DeadLetterEvent {
+                service: service.clone(),
+                reason,
+                count: count as u64,
+                error,
+            });
+        }
+    }
+}
+
+#[async_trait]
+impl Consumers for ConsumerManager {
+    async fn receive(&self, receive: Receive<'_>) -> Result<Vec<Claimed>, StoreError> {
+        let Receive { target, count, lease, timeout, mut wait } = receive;
+        let take = Take { target, count, max_bytes: MAX_RECEIVED_BYTES, lease };
+        let consumer = self.waiting.register(&take.target);
+        loop {
+            if let Some(service) = self.receiving_service(&take.target) {
+                let leased = self.take(&service, &take, self.ports.clock.instant() + timeout).await?;
+                if leased.len() >= count as usize {
+                    // More may be due.
+                    self.waiting.on_due(&take.target);
+                }
+                if !leased.is_empty() {
+                    self.ports.metrics.pulled(&take.target, leased.len());
+                    return Ok(leased);
+                }
+            }
+            tokio::select! {
+                biased;
+                () = &mut wait => return Ok(Vec::new()),
+                () = consumer.woken() => {}
+            }
+        }
+    }
+
+    async fn ack(&self, acks: Vec<(Ack, Summary)>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError> {
+        let (acks, summaries): (Vec<Ack>, Vec<Summary>) = acks.into_iter().unzip();
+        let outcomes = self.ports.queue.ack(acks, deadline).await?;
+        let now = self.ports.clock.now();
+        for (summary, _) in
+            summaries.iter().zip(&outcomes).filter(|(_, outcome)| **outcome == AckOutcome::Delivered)
+        {
+            self.ports.metrics.count_attempt(&summary.target, AttemptOutcome::Delivered);
+            self.ports.metrics.delivered(&summary.target, now.since(summary.created_at));
+        }
+        Ok(outcomes)
+    }
+
+    async fn nack(
+        &self,
+        lease: ConsumerLease,
+        summary: &Summary,
+        nack: Nack,
+        deadline: Instant,
+    ) -> Result<Option<SettleOutcome>, StoreError> {
+        let Ports { queue, registry, clock, ids, metrics, .. } = &self.ports;
+        let target = &summary.target;
+        let policy =
+            registry.borrow().services.get(target).map(|service| service.retry.clone()).unwrap_or_default();
+        let max_retries = self.allowed_retries(&policy, summary.max_retries);
+        let settlement = lease.nack(nack, &policy, max_retries, clock.now(), |bound| ids.random_below(bound));
+        if queue.settle_leases(vec![settlement.clone()], deadline).await? != [true] {
+            return Ok(None);
+        }
+        if let Some(attempt) = &settlement.attempt {
+            metrics.count_attempt(target, attempt.outcome);
+        }
+        if let SettleOutcome::Dead(reason) = settlement.outcome {
+            self.log_dead_letters(target, reason, 1, settlement.error);
+        } else if summary.has_ordering_key {
+            metrics.key_blocked(target);
+        }
+        Ok(Some(settlement.outcome))
+    }
+}
+
+/// Polls the store for waiting consumers, and logs their dead letters.
+pub struct ConsumerWorker {
+    waiting: Arc<WaitingConsumers>,
+    queue: Arc<dyn ConsumerQueue>,
+    dead_letters: UnboundedReceiver<DeadLetterEvent>,
+}
+
+#[async_trait]
+impl Worker for ConsumerWorker {
+    async fn run(self, tokens: ShutdownTokens) {
+        tokio::join!(self.waiting.poll(&*self.queue), dead_letter_log::log(self.dead_letters, tokens.soft));
+    }
+}

@@ -1,0 +1,161 @@
+//! Fans out one batch of a topic's publications: leases them, finds their subscribers, stores the copies, and ends them.
+
+use std::time::{Duration, Instant};
+
+use hub_core::control::State;
+use hub_core::delivery::{DeadReason, SettleOutcome, Settlement};
+use hub_core::id::ServiceName;
+use hub_core::message::{NewMessage, Status};
+use hub_core::port::{AcceptMode, BACKLOG_FULL_ERROR, Claimed, StoreError, Take};
+use hub_core::topic::Publication;
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::Ports;
+use super::metrics::Metrics;
+use crate::worker::dead_letter_log::DeadLetterEvent;
+
+/// If this node dies, its publications wait for this long. The lease is extended when half of it has passed.
+pub(super) const LEASE: Duration = Duration::from_secs(10);
+/// Time limit for one call to the store or to the control group.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long publications wait after their copies could not be stored.
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Most publications in a batch, and most bytes of them.
+const MAX_PUBLICATIONS: u32 = 256;
+const MAX_PUBLICATION_BYTES: u64 = 4 << 20;
+/// A write of copies ends once it has this many, or this many bytes. Other messages get their turn between two writes.
+const MAX_COPIES: usize = 1_000;
+const MAX_COPY_BYTES: usize = 1 << 20;
+
+pub(super) struct BatchRunner<'a> {
+    pub(super) ports: &'a Ports,
+    pub(super) metrics: &'a Metrics,
+    pub(super) dead: UnboundedSender<DeadLetterEvent>,
+}
+
+/// Whether the publications of a topic may be fanned out.
+fn is_active(state: &State, topic: &ServiceName) -> bool {
+    state.restore_hold.is_none()
+        && state.services.get(topic).is_some_and(|topic| topic.is_topic() && !topic.paused)
+}
+
+impl BatchRunner<'_> {
+    /// Returns whether more publications may be due at once. After a failure, the next poll finds them.
+    pub(super) async fn run(&self, topic: &ServiceName) -> bool {
+        self.try_run(topic).await.unwrap_or_else(|error| {
+            tracing::debug!(%topic, %error, "publications could not be fanned out; they are tried again");
+            false
+        })
+    }
+
+    async fn try_run(&self, topic: &ServiceName) -> Result<bool, StoreError> {
+        let Ports { node, queue, control, registry, clock, .. } = self.ports;
+        if control.leadership().leader.is_none() || !is_active(&registry.borrow(), topic) {
+            return Ok(false);
+        }
+        let started_at = clock.now();
+        let take = Take {
+            target: topic.clone(),
+            count: MAX_PUBLICATIONS,
+            max_bytes: MAX_PUBLICATION_BYTES,
+            lease: LEASE,
+        };
+        let leased = queue.take(take, self.deadline()).await?;
+        if leased.is_empty() {
+            return Ok(false);
+        }
+
+        // Every subscription that was answered before a publish began must count, whichever node answered it.
+        let barrier = control.read_barrier(self.deadline()).await;
+        let state = registry.borrow().clone();
+        if barrier.is_err() || !is_active(&state, topic) {
+            self.settle_all(&leased, &SettleOutcome::Released).await?;
+            return Ok(false);
+        }
+
+        let publications: Vec<_> = leased.iter().map(|one| Publication::new(&one.message, &state)).collect();
+        if let Err(error) = self.store_copies(topic, &publications, &leased).await {
+            // Some copies may exist, so this is no release: a cancellation must say that the message may have arrived.
+            let retry = SettleOutcome::RetryAt { at: clock.now().plus(RETRY_DELAY), counted: false };
+            self.settle_all(&leased, &retry).await?;
+            return Err(error);
+        }
+
+        let now = clock.now();
+        let settlements = publications.iter().zip(&leased);
+        let settlements = settlements
+            .map(|(publication, one)| publication.settlement(one.claim.clone(), *node, started_at, now));
+        let settled = queue.settle_leases(settlements.collect(), self.deadline()).await?;
+        for (publication, _) in publications.iter().zip(settled).filter(|(_, is_settled)| *is_settled) {
+            self.metrics.published(topic, publication.subscriber_count());
+        }
+        Ok(true)
+    }
+
+    async fn store_copies(
+        &self,
+        topic: &ServiceName,
+        publications: &[Publication<'_>],
+        leased: &[Claimed],
+    ) -> Result<(), StoreError> {
+        let clock = &self.ports.clock;
+        let max_age = *self.ports.max_age.get();
+        let mut lease_end = leased.iter().map(|one| one.claim.lease_end).min().unwrap_or_default();
+        let mut copies = Vec::new();
+        let mut bytes = 0;
+        for publication in publications {
+            for copy in publication.copies(clock.now(), max_age) {
+                bytes += copy.size_hint();
+                copies.push(copy);
+                if copies.len() < MAX_COPIES && bytes < MAX_COPY_BYTES {
+                    continue;
+                }
+                bytes = 0;
+                self.accept(topic, std::mem::take(&mut copies)).await?;
+                if lease_end.since(clock.now()) < LEASE / 2 {
+                    lease_end = clock.now().plus(LEASE);
+                    self.settle_all(leased, &SettleOutcome::Extend { until: lease_end }).await?;
+                }
+            }
+        }
+        self.accept(topic, copies).await
+    }
+
+    async fn accept(&self, topic: &ServiceName, copies: Vec<NewMessage>) -> Result<(), StoreError> {
+        if copies.is_empty() {
+            return Ok(());
+        }
+        let subscribers: Vec<ServiceName> = copies.iter().map(|copy| copy.target.clone()).collect();
+        let count = subscribers.len();
+        let results = self.ports.store.accept(copies, AcceptMode::DeadLetterIfFull, self.deadline()).await?;
+        let mut backlog_full = 0;
+        for (service, result) in subscribers.into_iter().zip(results) {
+            let refused =
+                |refusal| StoreError::Unknown(format!("the copy for {service} was refused: {refusal}"));
+            if result.map_err(refused)?.status == Status::DeadLetter {
+                backlog_full += 1;
+                let error = Some(BACKLOG_FULL_ERROR.into());
+                // The receiver outlives this sender.
+                let _ = self.dead.send(DeadLetterEvent {
+                    service,
+                    reason: DeadReason::BacklogFull,
+                    count: 1,
+                    error,
+                });
+            }
+        }
+        self.metrics.copied(topic, count - backlog_full, backlog_full);
+        Ok(())
+    }
+
+    /// Settles all leases alike. It does no harm if one was lost: whoever holds it now stores the same copies.
+    async fn settle_all(&self, leased: &[Claimed], outcome: &SettleOutcome) -> Result<(), StoreError> {
+        let settlements =
+            leased.iter().map(|one| Settlement::without_attempt(one.claim.clone(), outcome.clone()));
+        self.ports.queue.settle_leases(settlements.collect(), self.deadline()).await.map(drop)
+    }
+
+    fn deadline(&self) -> Instant {
+        self.ports.clock.instant() + STEP_TIMEOUT
+    }
+}

@@ -1,0 +1,48 @@
+//! Metrics of the fan-out.
+
+use hub_core::id::ServiceName;
+use prometheus::{IntCounterVec, Opts, Registry};
+
+use crate::worker::labels::Labels;
+
+/// Number of topics with their own label.
+const LABELLED_TOPICS: usize = 100;
+
+pub(super) struct Metrics {
+    publications: IntCounterVec,
+    copies: IntCounterVec,
+    labels: Labels,
+}
+
+impl Metrics {
+    pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
+        let publications = IntCounterVec::new(
+            Opts::new(
+                "hub_topic_publications_total",
+                "Publications fanned out, by topic and result: copied or no_subscriber",
+            ),
+            &["topic", "result"],
+        )?;
+        let copies = IntCounterVec::new(
+            Opts::new(
+                "hub_topic_copies_total",
+                "Copies stored for subscribers, by topic and result: accepted or backlog_full",
+            ),
+            &["topic", "result"],
+        )?;
+        registry.register(Box::new(publications.clone()))?;
+        registry.register(Box::new(copies.clone()))?;
+        Ok(Self { publications, copies, labels: Labels::new(LABELLED_TOPICS) })
+    }
+
+    pub(super) fn published(&self, topic: &ServiceName, subscribers: usize) {
+        let result = if subscribers > 0 { "copied" } else { "no_subscriber" };
+        self.publications.with_label_values(&[self.labels.label(topic), result]).inc();
+    }
+
+    pub(super) fn copied(&self, topic: &ServiceName, accepted: usize, backlog_full: usize) {
+        let topic = self.labels.label(topic);
+        self.copies.with_label_values(&[topic, "accepted"]).inc_by(accepted as u64);
+        self.copies.with_label_values(&[topic, "backlog_full"]).inc_by(backlog_full as u64);
+    }
+}
