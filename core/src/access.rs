@@ -124,6 +124,13 @@ impl Principal {
             || (self.has_scope(Scope::MessagesReceive) && self.is_service(service))
     }
 
+    /// Whether the caller may change the subscriptions of `service`.
+    #[must_use]
+    pub fn may_subscribe(&self, service: &ServiceName) -> bool {
+        self.has_scope(Scope::ClusterAdmin)
+            || (self.has_scope(Scope::TopicsSubscribe) && self.is_service(service))
+    }
+
     /// Whether the caller may register and change `service`.
     #[must_use]
     pub fn may_register(&self, service: &ServiceName) -> bool {

@@ -34,6 +34,9 @@ fn update_record<T>(
     change: impl FnOnce(&mut Record, &Context<'_>) -> T,
 ) -> Result<T, Refusal> {
     let Some(registered) = state.services.get(service) else { return Err(Refusal::NoService) };
+    if !registered.is_pushed() {
+        return Err(Refusal::WrongMode(registered.delivery.mode));
+    }
     let context = Context {
         service,
         clock: state.clock,

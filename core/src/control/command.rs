@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BreakerCommand, Formats, JobCommand, TransactionCommand};
+use super::{BreakerCommand, Formats, JobCommand, TopicCommand, TransactionCommand};
 use crate::breaker;
 use crate::delivery::RetryPolicy;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
-use crate::registry::{DeliverySettings, Health, HealthCheck, KeyFormat};
+use crate::registry::{DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat};
 use crate::time::Timestamp;
 
 /// What a service registers with. The API checks it, and `apply` checks it again.
@@ -48,27 +48,14 @@ impl Registration {
     /// registration is refused.
     pub const NEW: u64 = 0;
 
-    /// The JSON pointer of a field that only the formats of version 0.2 can hold, if there is one.
-    #[must_use]
-    pub fn needs_v0_2(&self) -> Option<&'static str> {
-        let needs = [
-            (self.delivery.idempotency_key != KeyFormat::default(), "/delivery/idempotency_key"),
-            (!self.retry.never_on.is_empty(), "/retry/never_on"),
-            (self.health_check.headers.is_some(), "/health_check/headers"),
-        ];
-        needs.into_iter().find_map(|(needs, field)| needs.then_some(field))
-    }
-}
-
-#[cfg(test)]
-impl Registration {
     /// A service without instances, with the default settings.
-    pub(super) fn named(name: &str) -> Self {
+    #[must_use]
+    pub fn new(name: ServiceName, mode: DeliveryMode, fresh_secret: Arc<str>) -> Self {
         Self {
-            name: name.parse().unwrap(),
+            name,
             version: None,
             instances: Vec::new(),
-            delivery: DeliverySettings::default(),
+            delivery: DeliverySettings { mode, ..DeliverySettings::default() },
             retry: RetryPolicy::default(),
             health_check: HealthCheck::default(),
             transactions_path: None,
@@ -76,9 +63,32 @@ impl Registration {
             message_types: Vec::new(),
             metadata: None,
             tags: Vec::new(),
-            fresh_secret: format!("whsec_{:032}", 1).into(),
+            fresh_secret,
             if_revision: None,
         }
+    }
+
+    /// The newest formats that a field needs, with its JSON pointer; `None` if the first formats hold all fields.
+    #[must_use]
+    pub fn required_formats(&self) -> Option<(Formats, &'static str)> {
+        let needs = [
+            (self.delivery.mode != DeliveryMode::Push, Formats::V0_3, "/delivery/mode"),
+            (
+                self.delivery.idempotency_key != KeyFormat::default(),
+                Formats::V0_2,
+                "/delivery/idempotency_key",
+            ),
+            (!self.retry.never_on.is_empty(), Formats::V0_2, "/retry/never_on"),
+            (self.health_check.headers.is_some(), Formats::V0_2, "/health_check/headers"),
+        ];
+        needs.into_iter().find_map(|(needs, formats, field)| needs.then_some((formats, field)))
+    }
+}
+
+#[cfg(test)]
+impl Registration {
+    pub(super) fn named(name: &str) -> Self {
+        Self::new(name.parse().unwrap(), DeliveryMode::Push, format!("whsec_{:032}", 1).into())
     }
 }
 
@@ -208,7 +218,8 @@ pub enum Command {
     /// Registers or updates a service. Replies with `Service`. Replaces everything except the instances: it adds or updates those
     /// that are named, and they keep their health unless their URL changes. A new or moved instance starts as passing, and so
     /// does one that sends heartbeats. If the service has its critical instances removed after a while, registering again
-    /// restarts that time. If nothing has changed, the revision stays the same.
+    /// restarts that time. If nothing has changed, the revision stays the same. A service that changes to the mode `pull` loses
+    /// its instances and its breaker. A mode never changes from or to `topic`.
     Register(Box<Registration>),
     /// Removes a service. Its messages wait, as for any service that is not registered. Replies with `Done`. Refused while the
     /// service takes part in transactions that have not ended, unless forced: its branches are then stuck until it is back or an
@@ -312,6 +323,8 @@ pub enum Command {
     Transaction(TransactionCommand),
     /// A command about bulk jobs.
     Job(JobCommand),
+    /// A command about a topic.
+    Topic(TopicCommand),
     /// Ends the restore hold of a restored cluster, which then calls targets, instances and participants. Replies with `Done`.
     /// Only a cluster under a restore hold gets this command, and every version that can be part of one can read it.
     Resume,

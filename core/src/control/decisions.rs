@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::requests::CachedReply;
 use super::services::{self, service_reply};
-use super::{Formats, OperatorDecisions, Refusal, ServiceChange, State, pauses};
+use super::{Formats, OperatorDecisions, Refusal, ServiceChange, State, pauses, topics};
 use crate::breaker::{Mode, Record};
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{Pause, PauseCause, Service};
@@ -34,6 +34,12 @@ impl State {
             || self.operator_breaker(name).is_some()
     }
 
+    /// Whether an operator has set the mode or the settings of the service's breaker, registered or not.
+    pub(super) fn has_operator_breaker(&self, name: &ServiceName) -> bool {
+        self.operator_breaker(name).is_some()
+            || self.decisions.get(name).is_some_and(|decisions| decisions.breaker.is_some())
+    }
+
     fn operator_breaker(&self, name: &ServiceName) -> Option<&Arc<Record>> {
         self.breakers.get(name).filter(|record| record.mode != Mode::Auto || record.config.is_some())
     }
@@ -58,6 +64,7 @@ pub(super) fn own_change(
     change: &ServiceChange,
 ) -> Result<CachedReply, Refusal> {
     services::check_formats(state, Formats::V0_3)?;
+    topics::require_no_topic(state, name)?;
     if let Some(revisions) = revisions {
         services::check_revision(state, name, revisions)?;
     }
@@ -91,6 +98,7 @@ pub(super) fn own_deregister(
     revision: Option<u64>,
 ) -> Result<CachedReply, Refusal> {
     services::check_formats(state, Formats::V0_3)?;
+    topics::require_no_topic(state, name)?;
     if let Some(revision) = revision {
         services::check_revision(state, name, &[revision])?;
     }

@@ -7,7 +7,7 @@ use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
     Command, Formats, Refusal, Reply, State, breakers, decisions, formats, jobs, members, pauses, services,
-    transactions,
+    topics, transactions,
 };
 use crate::codec::CodecError;
 use crate::id::RequestId;
@@ -116,6 +116,7 @@ impl Machine {
             Command::Breaker(command) => breakers::apply(state, command),
             Command::Transaction(command) => transactions::apply(state, cx, request, command),
             Command::Job(command) => jobs::apply(state, command),
+            Command::Topic(command) => topics::apply(state, command),
             Command::FinishUpgrade(formats) => formats::finish_upgrade(state, *formats),
             Command::Resume => {
                 if state.restore_hold.take().is_some() {

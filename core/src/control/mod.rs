@@ -1,4 +1,4 @@
-//! The replicated control state machine: members, the service registry, breakers, transactions, bulk jobs, and
+//! The replicated control state machine: members, the service registry, subscriptions, breakers, transactions, bulk jobs, and
 //! the table of repeated requests.
 
 mod archive;
@@ -19,6 +19,10 @@ mod requests;
 mod restore;
 mod services;
 mod state;
+#[cfg(test)]
+mod test_log;
+mod topic_command;
+mod topics;
 mod transaction_command;
 mod transactions;
 mod wire;
@@ -35,5 +39,6 @@ pub use recovery::{ServiceRecoveries, ServiceRecovery};
 pub use reply::{Refusal, Reply};
 pub use restore::{RestoreHold, RestoreParams};
 pub use state::{OperatorDecisions, State};
+pub use topic_command::TopicCommand;
 pub use transaction_command::{DriverStep, TransactionCommand};
 pub use wire::{transaction_from_bytes, transaction_to_bytes};

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::breaker::{Record, Refused};
 use crate::id::NodeId;
 use crate::job::Job;
-use crate::registry::Service;
+use crate::registry::{DeliveryMode, Service};
 use crate::transaction::{self, Transaction};
 
 /// Why a command had no effect.
@@ -63,6 +63,18 @@ pub enum Refusal {
     /// A service asked to end what an operator has decided.
     #[error("an operator has decided otherwise")]
     OperatorDecision,
+    /// The command does not apply to a service with this mode.
+    #[error("service has the mode {}", .0.as_str())]
+    WrongMode(DeliveryMode),
+    /// No such topic.
+    #[error("no such topic")]
+    NoTopic,
+    /// The service has no subscription to the topic.
+    #[error("no such subscription")]
+    NoSubscription,
+    /// The limit on the subscribers of a topic is reached.
+    #[error("topic has too many subscribers")]
+    TooManySubscribers,
 }
 
 impl Refusal {

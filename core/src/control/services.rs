@@ -8,13 +8,13 @@ use imbl::OrdMap;
 use super::requests::CachedReply;
 use super::{
     ExpiredInstance, Formats, HealthChange, Refusal, Registration, State, breakers, decisions, pauses,
-    recovery,
+    recovery, topics,
 };
 use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{
-    CheckKind, Health, HealthCheck, Instance, MAX_INSTANCES, MAX_SERVICES, Secret, Service, TargetUrl,
-    check_registration, check_secret,
+    CheckKind, DeliveryMode, Health, HealthCheck, Instance, MAX_INSTANCES, MAX_SERVICES, Secret, Service,
+    TargetUrl, check_registration, check_secret,
 };
 use crate::time::Timestamp;
 use crate::transaction;
@@ -64,9 +64,12 @@ pub(super) fn register(
     if let Some(error) = check_registration(registration).into_iter().next() {
         return Err(invalid(error));
     }
-    if let Some(field) = registration.needs_v0_2().filter(|_| state.formats < Formats::V0_2) {
-        return Err(invalid(FieldError::invalid(field, Formats::V0_2.upgrade_required_message())));
+    if let Some((formats, field)) = registration.required_formats()
+        && state.formats < formats
+    {
+        return Err(invalid(FieldError::invalid(field, formats.upgrade_required_message())));
     }
+    check_mode(state, registration)?;
     let name = &registration.name;
     let old = state.services.get(name).cloned();
     let current = old.as_ref().map_or(0, |service| service.revision);
@@ -81,6 +84,10 @@ pub(super) fn register(
     if let Some(old) = old {
         let mut new = updated_service(&old, registration, state.clock)?;
         decisions::reapply(state, &mut new);
+        if !new.is_pushed() {
+            new.instances.clear();
+            state.breakers.remove(name);
+        }
         put(state, index, &old, new);
         recovery::recover(state, name);
         return Ok(service_reply(name.clone(), false, None));
@@ -95,6 +102,30 @@ pub(super) fn register(
     state.services.insert(name.clone(), Arc::new(service));
     recovery::recover(state, name);
     Ok(service_reply(name.clone(), true, Some(secret)))
+}
+
+/// Refuses a mode that the name cannot have now.
+fn check_mode(state: &State, registration: &Registration) -> Result<(), Refusal> {
+    let name = &registration.name;
+    let mode = registration.delivery.mode;
+    if let Some(old) = state.services.get(name)
+        && old.is_topic() != (mode == DeliveryMode::Topic)
+    {
+        return Err(Refusal::WrongMode(old.delivery.mode));
+    }
+    if mode == DeliveryMode::Push {
+        return Ok(());
+    }
+    if state.has_operator_breaker(name) {
+        let detail =
+            "must be \"push\" while an operator has set the mode or the settings of the circuit breaker";
+        return Err(invalid(FieldError::invalid("/delivery/mode", detail)));
+    }
+    // Without instances, it could not learn the decisions.
+    match state.transactions.open_branches(name) {
+        0 => Ok(()),
+        open => Err(Refusal::Transaction(transaction::Refused::BranchesOpen { open })),
+    }
 }
 
 fn new_service(registration: &Registration, clock: Timestamp) -> Service {
@@ -215,7 +246,7 @@ fn reset_health(service: &mut Service, clock: Timestamp) {
     }
 }
 
-/// Removes a service with its breaker.
+/// Removes a service with its breaker and its subscriptions.
 pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> Result<CachedReply, Refusal> {
     let open = if force { 0 } else { state.transactions.open_branches(name) };
     if open > 0 && state.services.contains_key(name) {
@@ -223,6 +254,7 @@ pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> 
     }
     state.breakers.remove(name);
     state.recoveries.remove(name);
+    topics::remove_subscriptions(state, name);
     state.services.remove(name).map(|_| CachedReply::Done).ok_or(Refusal::NoService)
 }
 

@@ -5,6 +5,7 @@ use imbl::ordmap::DiffItem;
 use super::{breaker, breaker_step, ensure, transactions, transactions_step};
 use crate::control::{Machine, OperatorDecisions, State};
 use crate::registry::{CheckKind, Health, MAX_INSTANCES, MAX_SERVICES, Service, TargetUrl};
+use crate::topic::MAX_SUBSCRIBERS;
 
 /// Checks the whole state and the request table. Goes through everything.
 pub fn control(machine: &Machine) -> Result<(), String> {
@@ -31,6 +32,16 @@ pub fn control(machine: &Machine) -> Result<(), String> {
         ensure(own, || format!("{name}: settings are out of range"))?;
         breaker(record, state.clock).map_err(|problem| format!("{name}: {problem}"))?;
     }
+    for (topic, subscribers) in &state.subscriptions {
+        ensure(state.topic(topic).is_some(), || format!("{topic} has subscribers, but is not a topic"))?;
+        ensure((1..=MAX_SUBSCRIBERS).contains(&subscribers.len()), || {
+            format!("{topic} has {} subscribers", subscribers.len())
+        })?;
+        for name in subscribers.keys() {
+            let is_service = state.services.get(name).is_some_and(|service| !service.is_topic());
+            ensure(is_service, || format!("{name} subscribes to {topic}, but is not a service"))?;
+        }
+    }
     for (name, held) in &state.decisions {
         decisions(state.services.get(name).map(|service| &**service), held)
             .map_err(|problem| format!("{name}: {problem}"))?;
@@ -55,6 +66,8 @@ fn service(state: &State, service: &Service) -> Result<(), String> {
     let in_order = service.created_at <= service.updated_at && service.updated_at <= state.clock;
     ensure(in_order, || "was changed before it was created, or in the future".into())?;
     ensure(service.instances.len() <= MAX_INSTANCES, || "too many instances".into())?;
+    let is_called = !service.instances.is_empty() || state.breakers.contains_key(&service.name);
+    ensure(service.is_pushed() || !is_called, || "has instances or a breaker, but is not pushed to".into())?;
     for (id, instance) in &service.instances {
         let normal = instance.url.parse::<TargetUrl>().is_ok_and(|url| url.to_string() == *instance.url);
         ensure(*id == instance.id && normal, || format!("instance {id} is misplaced"))?;

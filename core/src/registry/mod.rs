@@ -13,5 +13,6 @@ pub use health::{CheckKind, Health, HealthCheck, HealthTracker};
 pub use service::{DeliveryMode, DeliverySettings, Instance, KeyFormat, Pause, PauseCause, Secret, Service};
 pub use url::{Host, MAX_URL_LEN, TargetUrl, UrlError};
 pub use validate::{
-    MAX_INSTANCES, MAX_METADATA_BYTES, MAX_SERVICES, check_registration, check_secret, is_path, is_short_text,
+    MAX_INSTANCES, MAX_METADATA_BYTES, MAX_SERVICES, check_registration, check_secret, check_subscription,
+    is_path, is_short_text,
 };

@@ -213,6 +213,12 @@ impl Service {
         check
     }
 
+    /// Whether the hub calls it. Only then does it have instances, health checks and a breaker.
+    #[must_use]
+    pub fn is_pushed(&self) -> bool {
+        self.delivery.mode == DeliveryMode::Push
+    }
+
     /// Whether it is a topic.
     #[must_use]
     pub fn is_topic(&self) -> bool {

@@ -1,17 +1,18 @@
-//! The rules for registrations. The API uses them to report every bad field. Every replica applies them again, so nothing here
-//! may depend on configuration, locale or the version of a library.
+//! The rules for registrations and subscriptions. The API uses them to report every bad field. Every replica applies them again,
+//! so nothing here may depend on configuration, locale or the version of a library.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 
 use super::url::is_plain_path;
-use super::{CheckKind, DeliverySettings, HealthCheck, TargetUrl};
+use super::{CheckKind, DeliveryMode, DeliverySettings, HealthCheck, TargetUrl};
 use crate::breaker;
 use crate::control::Registration;
 use crate::delivery::RetryPolicy;
 use crate::error::FieldError;
 use crate::json::{self, RootKind};
+use crate::topic::Subscription;
 
 /// Most services of a cluster.
 pub const MAX_SERVICES: usize = 10_000;
@@ -24,6 +25,8 @@ const MAX_METADATA_DEPTH: usize = 128;
 const MAX_HEADERS: usize = 32;
 const MAX_HEADER_VALUE: usize = 1_024;
 const MAX_MESSAGE_TYPES: usize = 100;
+const MAX_FILTER_NAMES: usize = 10;
+const MAX_FILTER_VALUES: usize = 100;
 const MAX_TAGS: usize = 50;
 const MAX_STATUSES: usize = 64;
 const MAX_PATH: usize = 1_024;
@@ -60,6 +63,7 @@ pub fn check_registration(registration: &Registration) -> Vec<FieldError> {
     if let Some(version) = &registration.version {
         check_text(&mut errors, "/version", version);
     }
+    check_push_only(&mut errors, registration);
     check_instances(&mut errors, registration);
     check_delivery(&mut errors, &registration.delivery);
     check_retry(&mut errors, &registration.retry);
@@ -77,6 +81,32 @@ pub fn check_registration(registration: &Registration) -> Vec<FieldError> {
     }
     if let Some(error) = check_secret(&registration.fresh_secret) {
         errors.push(error);
+    }
+    errors
+}
+
+/// Every bad field of a subscription; empty if it is good.
+#[must_use]
+pub fn check_subscription(subscription: &Subscription) -> Vec<FieldError> {
+    let mut errors = Vec::new();
+    check_list(&mut errors, "/message_types", &subscription.message_types, MAX_MESSAGE_TYPES);
+    if subscription.metadata.len() > MAX_FILTER_NAMES {
+        errors
+            .push(FieldError::invalid("/metadata", format!("must have at most {MAX_FILTER_NAMES} entries")));
+        return errors;
+    }
+    for (name, values) in &subscription.metadata {
+        let pointer = format!("/metadata{}", json::pointer(name));
+        if !is_short_text(name) {
+            errors.push(FieldError::invalid(
+                "/metadata",
+                "must have names of 1 to 100 characters, none of them a control character",
+            ));
+        } else if values.is_empty() {
+            errors.push(FieldError::invalid(pointer, "must list at least one value"));
+        } else {
+            check_list(&mut errors, &pointer, values, MAX_FILTER_VALUES);
+        }
     }
     errors
 }
@@ -129,6 +159,26 @@ fn check_list<T: AsRef<str>>(errors: &mut Vec<FieldError>, pointer: &str, items:
         check_text(errors, &pointer, item.as_ref());
         if !seen.insert(item.as_ref()) {
             errors.push(FieldError::invalid(pointer, "is there twice"));
+        }
+    }
+}
+
+/// Refuses what a service that is never called cannot have.
+fn check_push_only(errors: &mut Vec<FieldError>, registration: &Registration) {
+    let mode = registration.delivery.mode;
+    if mode == DeliveryMode::Push {
+        return;
+    }
+    for (pointer, is_set) in [
+        ("/instances", !registration.instances.is_empty()),
+        ("/health_check", registration.health_check.kind != CheckKind::None),
+        ("/breaker", registration.breaker.is_some()),
+        ("/delivery/rate_per_second", registration.delivery.rate_per_second.is_some()),
+    ] {
+        if is_set {
+            let detail =
+                format!("needs the delivery mode `push`: with `{}`, the hub calls nothing", mode.as_str());
+            errors.push(FieldError::invalid(pointer, detail));
         }
     }
 }

@@ -87,7 +87,7 @@ impl<'a> Publication<'a> {
         let max_age =
             subscriber.delivery.max_age_s.map_or(max_age, |seconds| Duration::from_secs(seconds.into()));
         NewMessage {
-            id: copy_id(self.message, &subscriber.name),
+            id: copy_id(self.message.id, created_at, subscriber.name.as_str()),
             sender,
             target: subscriber.name.clone(),
             message_type,
@@ -151,13 +151,15 @@ pub fn copies_of(record: &Record) -> Option<Vec<(ServiceName, MessageId)>> {
     };
     let response = record.attempts.last().filter(is_fan_out)?.response.as_deref()?;
     let FanOutResponse { subscribers } = serde_json::from_str(response).ok()?;
-    let with_id = |subscriber| {
-        let id = copy_id(&record.message, &subscriber);
+    let with_id = |subscriber: ServiceName| {
+        let id = copy_id(record.message.id, record.message.created_at, subscriber.as_str());
         (subscriber, id)
     };
     Some(subscribers.into_iter().map(with_id).collect())
 }
 
-fn copy_id(publication: &Message, subscriber: &ServiceName) -> MessageId {
-    derived_id(publication.created_at, &[publication.id.0.as_bytes(), subscriber.as_str().as_bytes()])
+/// The id of a subscriber's copy of the publication with this id and time.
+#[must_use]
+pub fn copy_id(publication: MessageId, created_at: Timestamp, subscriber: &str) -> MessageId {
+    derived_id(created_at, &[publication.0.as_bytes(), subscriber.as_bytes()])
 }

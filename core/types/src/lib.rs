@@ -12,3 +12,4 @@ pub mod message_input;
 pub mod parse;
 pub mod resend;
 pub mod time;
+pub mod topic;

@@ -250,7 +250,7 @@ pub struct CopyView {
 /// What became of a message while its sender waited.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct OutcomeView {
+pub struct MessageOutcomeView {
     /// Its id.
     #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
     pub id: MessageId,

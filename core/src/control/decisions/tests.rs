@@ -1,15 +1,9 @@
 //! What a service can and cannot do about an operator's decisions.
 
-use uuid::Uuid;
-
 use super::*;
 use crate::breaker::{BreakerOverride, Config};
-use crate::codec::{Command as _, Decoded};
+use crate::control::test_log::apply_checked;
 use crate::control::{BreakerChange, BreakerCommand, Command, Machine, Registration, Reply};
-use crate::id::RequestId;
-use crate::invariant;
-use crate::port::{Entry, MemoryMachine as _, Submitted};
-use crate::time::Timestamp;
 
 const REFUSED: Reply = Reply::Refused(Refusal::OperatorDecision);
 const RESUME: ServiceChange = ServiceChange::SetPaused { paused: false };
@@ -44,18 +38,8 @@ impl Cluster {
         cluster
     }
 
-    /// Applies the command as the log holds it, and continues from a snapshot.
     fn apply(&mut self, command: Command) -> Reply {
-        assert_eq!(Command::decode(command.encode()), Ok(Decoded::Value(command.clone())));
-        let index = self.0.state().revision + 1;
-        let commands = vec![Submitted { request: RequestId(Uuid::from_u128(index.into())), command }];
-        let now = Timestamp::from_millis(1_800_000_000_000);
-        let reply = self.0.apply(&Entry { index, term: 1, now, commands }).remove(0);
-        assert_eq!(invariant::control(&self.0), Ok(()));
-        let restored = Machine::decode(self.0.encode().into()).unwrap();
-        assert_eq!(restored, self.0);
-        self.0 = restored;
-        reply
+        apply_checked(&mut self.0, command)
     }
 
     fn register(&mut self) {

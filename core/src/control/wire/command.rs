@@ -12,7 +12,7 @@ use super::{
     KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SET_DRAINING, KIND_SET_HEALTH,
     KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
 };
-use super::{breaker_command, job, registration, transaction_command};
+use super::{breaker_command, job, registration, topic, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
 use crate::control::{Command, ExpiredInstance, Formats, Gone, HealthChange, ServiceChange};
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
@@ -367,6 +367,7 @@ impl codec::Command for Command {
             Self::Breaker(command) => breaker_command::encode(command),
             Self::Transaction(command) => transaction_command::encode(command),
             Self::Job(command) => job::encode(command),
+            Self::Topic(command) => topic::encode(command),
             Self::Resume => Envelope::required(KIND_RESUME, 1, &()),
             Self::FinishUpgrade(formats) => Envelope::required(KIND_FINISH_UPGRADE, 1, &formats.number()),
         }
@@ -419,6 +420,8 @@ impl codec::Command for Command {
                     Self::Breaker(command)
                 } else if let Some(command) = transaction_command::decode(kind, body)? {
                     Self::Transaction(command)
+                } else if let Some(command) = topic::decode(kind, body)? {
+                    Self::Topic(command)
                 } else if let Some(command) = job::decode(kind, body)? {
                     Self::Job(command)
                 } else {
@@ -438,6 +441,7 @@ impl codec::Command for Command {
             Self::Breaker(command) => breaker_command::size_hint(command),
             Self::Transaction(command) => transaction_command::size_hint(command),
             Self::Job(command) => job::size_hint(command),
+            Self::Topic(command) => 64 + topic::encode(command).body.len(),
             Self::Gone(gone) | Self::GoneForMessage(gone, _) => 256 + gone.url.len(),
             Self::ChangeAt { revisions, .. } => 512 + 9 * revisions.len(),
             Self::OwnChange { revisions, .. } => 512 + 9 * revisions.as_ref().map_or(0, Vec::len),

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::KIND_REGISTER;
-use super::shared::{DeliveryV1, HealthCheckV1, HealthCheckV2, LimitsV1, RetryV1, ServiceOptionsV1};
+use super::shared::{
+    DeliveryModeV1, DeliveryV1, HealthCheckV1, HealthCheckV2, LimitsV1, RetryV1, ServiceOptionsV1,
+};
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::control::Registration;
 use crate::id::{InstanceId, ServiceName};
+use crate::registry::DeliveryMode;
 
 #[derive(Serialize, Deserialize)]
 struct RegisterV1 {
@@ -54,6 +57,13 @@ struct RegisterV5 {
     limits: Option<LimitsV1>,
     transactions_path: Option<Arc<str>>,
     options: ServiceOptionsV1,
+}
+
+/// A registration with another mode than `push`.
+#[derive(Serialize, Deserialize)]
+struct RegisterV6 {
+    fifth: RegisterV5,
+    mode: DeliveryModeV1,
 }
 
 impl From<&Registration> for RegisterV1 {
@@ -131,6 +141,14 @@ impl From<RegisterV5> for Registration {
     }
 }
 
+impl From<RegisterV6> for Registration {
+    fn from(register: RegisterV6) -> Self {
+        let mut whole = Self::from(register.fifth);
+        whole.delivery.mode = register.mode.into();
+        whole
+    }
+}
+
 pub(super) fn encode(registration: &Registration) -> Envelope {
     let first = RegisterV1::from(registration);
     let check = HealthCheckV2::from(&registration.health_check);
@@ -138,6 +156,11 @@ pub(super) fn encode(registration: &Registration) -> Envelope {
     let options =
         ServiceOptionsV1::new(&registration.delivery, &registration.retry, &registration.health_check);
     let transactions_path = registration.transactions_path.clone();
+    let mode = registration.delivery.mode;
+    if mode != DeliveryMode::Push {
+        let fifth = RegisterV5 { second: RegisterV2 { first, check }, limits, transactions_path, options };
+        return Envelope::required(KIND_REGISTER, 6, &RegisterV6 { fifth, mode: mode.into() });
+    }
     if !options.is_empty() {
         let second = RegisterV2 { first, check };
         let body = RegisterV5 { second, limits, transactions_path, options };
@@ -166,6 +189,7 @@ pub(super) fn decode(envelope: &Envelope) -> Result<Option<Registration>, CodecE
         (KIND_REGISTER, 3) => decode_body::<RegisterV3>(body)?.into(),
         (KIND_REGISTER, 4) => decode_body::<RegisterV4>(body)?.into(),
         (KIND_REGISTER, 5) => decode_body::<RegisterV5>(body)?.into(),
+        (KIND_REGISTER, 6) => decode_body::<RegisterV6>(body)?.into(),
         _ => return Ok(None),
     }))
 }

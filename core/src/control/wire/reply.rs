@@ -9,8 +9,8 @@ use uuid::Uuid;
 use super::breaker::RefusedV1;
 use super::job::JobV1;
 use super::record::RecordV1;
-use super::service::{ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5};
-use super::shared::HealthCheckV2;
+use super::service::{ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5, ServiceV6};
+use super::shared::{DeliveryModeV1, HealthCheckV2};
 use super::transaction::{TransactionRefusedV1, TransactionV1, TransactionV2};
 use super::{KIND_REPLY, KIND_REPLY_TRANSACTION};
 use crate::codec::{self, CodecError, Envelope, decode_body};
@@ -34,6 +34,10 @@ pub(super) enum RefusalV1 {
     NoJob,
     TooManyJobs,
     OperatorDecision,
+    WrongMode(DeliveryModeV1),
+    NoTopic,
+    NoSubscription,
+    TooManySubscribers,
 }
 
 impl From<&Refusal> for RefusalV1 {
@@ -55,6 +59,10 @@ impl From<&Refusal> for RefusalV1 {
             Refusal::NoJob => Self::NoJob,
             Refusal::TooManyJobs => Self::TooManyJobs,
             Refusal::OperatorDecision => Self::OperatorDecision,
+            Refusal::WrongMode(mode) => Self::WrongMode((*mode).into()),
+            Refusal::NoTopic => Self::NoTopic,
+            Refusal::NoSubscription => Self::NoSubscription,
+            Refusal::TooManySubscribers => Self::TooManySubscribers,
         }
     }
 }
@@ -76,6 +84,10 @@ impl From<RefusalV1> for Refusal {
             RefusalV1::NoJob => Self::NoJob,
             RefusalV1::TooManyJobs => Self::TooManyJobs,
             RefusalV1::OperatorDecision => Self::OperatorDecision,
+            RefusalV1::WrongMode(mode) => Self::WrongMode(mode.into()),
+            RefusalV1::NoTopic => Self::NoTopic,
+            RefusalV1::NoSubscription => Self::NoSubscription,
+            RefusalV1::TooManySubscribers => Self::TooManySubscribers,
         }
     }
 }
@@ -96,9 +108,13 @@ enum ReplyV1 {
     Transaction(Box<TransactionV1>),
     ServiceWithOptions { service: Box<ServiceV5>, created: bool, secret: Option<Arc<str>> },
     Job(Box<JobV1>),
+    ServiceWithMode { service: Box<ServiceV6>, created: bool, secret: Option<Arc<str>> },
 }
 
 fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> ReplyV1 {
+    if let Some(with_mode) = ServiceV6::if_needed(service) {
+        return ReplyV1::ServiceWithMode { service: Box::new(with_mode), created, secret };
+    }
     if let Some(with_options) = ServiceV5::if_needed(service) {
         return ReplyV1::ServiceWithOptions { service: Box::new(with_options), created, secret };
     }
@@ -152,6 +168,9 @@ impl From<ReplyV1> for Reply {
                 Self::Service { service: Arc::new((*service).into()), created, secret }
             }
             ReplyV1::ServiceWithOptions { service, created, secret } => {
+                Self::Service { service: Arc::new((*service).into()), created, secret }
+            }
+            ReplyV1::ServiceWithMode { service, created, secret } => {
                 Self::Service { service: Arc::new((*service).into()), created, secret }
             }
             ReplyV1::Changed(count) => Self::Changed(count),

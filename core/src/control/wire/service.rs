@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::KIND_SNAPSHOT_SERVICE;
 use super::shared::{
-    DeliveryV1, HealthCheckV1, HealthCheckV2, HealthV1, LimitsV1, RetryV1, ServiceOptionsV1,
+    DeliveryModeV1, DeliveryV1, HealthCheckV1, HealthCheckV2, HealthV1, LimitsV1, RetryV1, ServiceOptionsV1,
 };
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::id::{InstanceId, ServiceName};
@@ -251,16 +251,19 @@ impl ServiceV5 {
     /// `None` if an earlier version can express it.
     pub(super) fn if_needed(service: &Service) -> Option<Self> {
         let options = ServiceOptionsV1::new(&service.delivery, &service.retry, &service.health_check);
-        if options.is_empty() && service.pause.is_none() {
-            return None;
-        }
-        Some(Self {
+        (!options.is_empty() || service.pause.is_some()).then(|| service.into())
+    }
+}
+
+impl From<&Service> for ServiceV5 {
+    fn from(service: &Service) -> Self {
+        Self {
             second: service.into(),
             limits: LimitsV1::if_needed(&service.delivery, service.breaker),
             transactions_path: service.transactions_path.clone(),
-            options,
+            options: ServiceOptionsV1::new(&service.delivery, &service.retry, &service.health_check),
             pause: service.pause.clone().map(PauseV1::from),
-        })
+        }
     }
 }
 
@@ -277,10 +280,34 @@ impl From<ServiceV5> for Service {
     }
 }
 
+/// A service with another mode than `push`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ServiceV6 {
+    fifth: ServiceV5,
+    mode: DeliveryModeV1,
+}
+
+impl ServiceV6 {
+    /// `None` if an earlier version can express it.
+    pub(super) fn if_needed(service: &Service) -> Option<Self> {
+        (!service.is_pushed()).then(|| Self { fifth: service.into(), mode: service.delivery.mode.into() })
+    }
+}
+
+impl From<ServiceV6> for Service {
+    fn from(service: ServiceV6) -> Self {
+        let mut whole = Self::from(service.fifth);
+        whole.delivery.mode = service.mode.into();
+        whole
+    }
+}
+
 /// A service as snapshots store it.
 pub(super) fn encode(service: &Service) -> Envelope {
-    if let Some(wishing) = ServiceV5::if_needed(service) {
-        Envelope::required(KIND_SNAPSHOT_SERVICE, 5, &wishing)
+    if let Some(with_mode) = ServiceV6::if_needed(service) {
+        Envelope::required(KIND_SNAPSHOT_SERVICE, 6, &with_mode)
+    } else if let Some(with_options) = ServiceV5::if_needed(service) {
+        Envelope::required(KIND_SNAPSHOT_SERVICE, 5, &with_options)
     } else if let Some(transacting) = ServiceV4::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 4, &transacting)
     } else if let Some(limited) = ServiceV3::if_needed(service) {
@@ -301,6 +328,7 @@ pub(super) fn decode(envelope: &Envelope) -> Result<Service, CodecError> {
         3 => decode_body::<ServiceV3>(body)?.into(),
         4 => decode_body::<ServiceV4>(body)?.into(),
         5 => decode_body::<ServiceV5>(body)?.into(),
+        6 => decode_body::<ServiceV6>(body)?.into(),
         version => return Err(CodecError::Unknown { kind: envelope.kind, version }),
     })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::breaker::ConfigV1;
+use super::frozen::frozen;
 use crate::breaker::Config;
 use crate::control::Member;
 use crate::delivery::RetryPolicy;
@@ -318,3 +319,5 @@ impl From<MemberV1> for Member {
         }
     }
 }
+
+frozen!(enum DeliveryModeV1 of DeliveryMode { Push {}, Pull {}, Topic {} });

@@ -11,14 +11,14 @@ use super::breaker::ConfigV1;
 use super::job::{self, JobV1};
 use super::record::RecordV1;
 use super::reply::RefusalV1;
-use super::service;
 use super::shared::MemberV1;
 use super::transaction::{PauseV1, read_transaction, transaction_part};
 use super::{
     KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_JOB,
     KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS,
-    KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
+use super::{service, topic};
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
 use crate::control::requests::{CachedReply, RequestEntry, RequestTable};
@@ -204,6 +204,9 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
     for service in state.services.values() {
         service::encode(service).write(nil, &mut out);
     }
+    for part in topic::snapshot_parts(state) {
+        part.write(nil, &mut out);
+    }
     for (service, record) in &state.breakers {
         let body = BreakerV1 { service: service.clone(), record: RecordV1::from(&**record) };
         Envelope::required(KIND_SNAPSHOT_BREAKER, 1, &body).write(nil, &mut out);
@@ -308,6 +311,7 @@ fn decode_part(
             let service = service::decode(envelope)?;
             state.services.insert(service.name.clone(), Arc::new(service));
         }
+        (KIND_SNAPSHOT_SUBSCRIPTION, 1) => topic::decode_part(state, &envelope.body)?,
         (KIND_SNAPSHOT_TRANSACTION, _) => state.transactions.put(read_transaction(envelope)?),
         (KIND_SNAPSHOT_PAUSE, 1) => {
             state.transactions.pause = Some(decode_body::<PauseV1>(&envelope.body)?.into());

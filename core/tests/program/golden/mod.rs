@@ -6,6 +6,7 @@
 mod decisions;
 mod jobs;
 mod service_options;
+mod topics;
 mod transaction;
 
 use std::path::PathBuf;
@@ -479,7 +480,7 @@ fn golden(name: &str, make: impl FnOnce() -> Vec<u8>) -> Bytes {
 #[test]
 fn commands_of_every_release_are_read() {
     let all = commands().into_iter().chain(breaker_commands()).chain(transaction::commands());
-    let all = all.chain(decisions::commands());
+    let all = all.chain(decisions::commands()).chain(topics::commands());
     for (name, expected) in
         all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
     {
@@ -499,6 +500,7 @@ fn commands_of_every_release_are_read() {
 #[test]
 fn replies_of_every_release_are_read() {
     let all = replies().into_iter().chain(breaker_replies()).chain(transaction::replies());
+    let all = all.chain(topics::replies());
     for (name, expected) in
         all.chain(service_options::replies()).chain(jobs::replies()).chain(decisions::replies())
     {

@@ -132,12 +132,11 @@ fn everything_wrong_is_said_at_once() {
         ("/max_retries", 1003),
         ("/message_type", 1003),
         ("/metadata", 1003),
-        ("/ordering_key", code::NOT_BUILT.0),
+        ("/ordering_key", 1003),
         ("/priority", 1003),
         ("/priority", 1003),
         ("/sender_service", 1003),
-        ("/target_service", 1003),
-        ("/topic", code::NOT_BUILT.0),
+        ("/topic", 1003),
         ("/ttl_seconds", 1003),
     ];
     assert_eq!(field_errors(text), expected.map(|(pointer, code)| (pointer.to_owned(), code)));

@@ -1,0 +1,24 @@
+//! Applies commands in tests.
+
+use uuid::Uuid;
+
+use super::{Command, Machine, Reply};
+use crate::codec::{Command as _, Decoded};
+use crate::id::RequestId;
+use crate::invariant;
+use crate::port::{Entry, MemoryMachine as _, Submitted};
+use crate::time::Timestamp;
+
+/// Applies the command as the log holds it, checks the invariants, and continues from a snapshot.
+pub(super) fn apply_checked(machine: &mut Machine, command: Command) -> Reply {
+    assert_eq!(Command::decode(command.encode()), Ok(Decoded::Value(command.clone())));
+    let index = machine.state().revision + 1;
+    let commands = vec![Submitted { request: RequestId(Uuid::from_u128(index.into())), command }];
+    let now = Timestamp::from_millis(1_800_000_000_000);
+    let reply = machine.apply(&Entry { index, term: 1, now, commands }).remove(0);
+    assert_eq!(invariant::control(machine), Ok(()));
+    let restored = Machine::decode(machine.encode().into()).unwrap();
+    assert_eq!(restored, *machine);
+    *machine = restored;
+    reply
+}

@@ -1,0 +1,34 @@
+//! What can be proposed about topics. `Register` creates one, with the mode `topic`.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::ServiceName;
+use crate::topic::Subscription;
+
+/// A command about a topic. Needs [`Formats::V0_3`](super::Formats::V0_3).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicCommand {
+    /// Removes a topic with its subscriptions, but never a service. Replies with `Done`.
+    Delete {
+        /// The topic.
+        topic: ServiceName,
+    },
+    /// Adds a subscription, or replaces its filters. Replies with `Changed`: 1 if it is new, or else 0.
+    Subscribe {
+        /// The topic.
+        topic: ServiceName,
+        /// The subscriber.
+        service: ServiceName,
+        /// Its filters.
+        subscription: Arc<Subscription>,
+    },
+    /// Removes a subscription. Replies with `Done`.
+    Unsubscribe {
+        /// The topic.
+        topic: ServiceName,
+        /// The subscriber.
+        service: ServiceName,
+    },
+}

@@ -1,0 +1,83 @@
+//! Commands about topics and their subscriptions. Subscriptions have a table of their own, because a registration replaces all
+//! settings of its service.
+
+use std::sync::Arc;
+
+use super::requests::CachedReply;
+use super::{Formats, Refusal, State, TopicCommand, decisions, services};
+use crate::id::ServiceName;
+use crate::registry::{Service, check_subscription};
+use crate::topic::{MAX_SUBSCRIBERS, Subscription};
+
+impl State {
+    /// The topic with this name.
+    #[must_use]
+    pub fn topic(&self, name: &ServiceName) -> Option<&Arc<Service>> {
+        self.services.get(name).filter(|service| service.is_topic())
+    }
+}
+
+pub(super) fn apply(state: &mut State, command: &TopicCommand) -> Result<CachedReply, Refusal> {
+    services::check_formats(state, Formats::V0_3)?;
+    let (TopicCommand::Delete { topic }
+    | TopicCommand::Subscribe { topic, .. }
+    | TopicCommand::Unsubscribe { topic, .. }) = command;
+    state.topic(topic).ok_or(Refusal::NoTopic)?;
+    match command {
+        TopicCommand::Delete { .. } => decisions::deregister(state, topic, true),
+        TopicCommand::Subscribe { service, subscription, .. } => {
+            subscribe(state, topic, service, subscription)
+        }
+        TopicCommand::Unsubscribe { service, .. } => {
+            unsubscribe(state, topic, service).then_some(CachedReply::Done).ok_or(Refusal::NoSubscription)
+        }
+    }
+}
+
+fn subscribe(
+    state: &mut State,
+    topic: &ServiceName,
+    service: &ServiceName,
+    subscription: &Arc<Subscription>,
+) -> Result<CachedReply, Refusal> {
+    if let Some(error) = check_subscription(subscription).into_iter().next() {
+        return Err(services::invalid(error));
+    }
+    services::find(state, service)?;
+    require_no_topic(state, service)?;
+    let subscribers = state.subscriptions.entry(topic.clone()).or_default();
+    let is_new = !subscribers.contains_key(service);
+    if is_new && subscribers.len() >= MAX_SUBSCRIBERS {
+        return Err(Refusal::TooManySubscribers);
+    }
+    subscribers.insert(service.clone(), Arc::clone(subscription));
+    Ok(CachedReply::Changed(is_new.into()))
+}
+
+/// Returns whether the subscription existed. The table holds no empty entry.
+fn unsubscribe(state: &mut State, topic: &ServiceName, service: &ServiceName) -> bool {
+    let Some(subscribers) = state.subscriptions.get_mut(topic) else { return false };
+    let existed = subscribers.remove(service).is_some();
+    if subscribers.is_empty() {
+        state.subscriptions.remove(topic);
+    }
+    existed
+}
+
+/// Removes the subscriptions of a topic or a service that is deregistered.
+pub(super) fn remove_subscriptions(state: &mut State, name: &ServiceName) {
+    state.subscriptions.remove(name);
+    for (topic, subscribers) in &state.subscriptions.clone() {
+        if subscribers.contains_key(name) {
+            unsubscribe(state, topic, name);
+        }
+    }
+}
+
+/// Refuses a topic where only a service will do.
+pub(super) fn require_no_topic(state: &State, name: &ServiceName) -> Result<(), Refusal> {
+    state.topic(name).map_or(Ok(()), |topic| Err(Refusal::WrongMode(topic.delivery.mode)))
+}
+
+#[cfg(test)]
+mod tests;
